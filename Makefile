@@ -39,7 +39,7 @@ help:
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
 	@echo "make lint      format, clippy, links and words of the documentation"
 	@echo "make build     release build of every program"
-	@echo "make sim [SEEDS=5000]   both engines through random faults"
+	@echo "make sim [SEEDS=5000]   both engines, and switches between them, through random faults"
 	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos]   clusters of real nodes with random faults"
 	@echo "make bench     criterion benches"
 	@echo "make compare [PLAN=benches/experiments/quick.toml]   the engines side by side, with a report"
@@ -94,7 +94,7 @@ compare-etcd:
 	target/release/compare-etcd --rounds $(ROUNDS) $(BASE:%=--base %)
 
 sim:
-	$(CARGO) run --release --package simulator -- --engine both --seeds 1..$$(( $(SEEDS) + 1 ))
+	$(CARGO) run --release --package simulator -- --engine all --seeds 1..$$(( $(SEEDS) + 1 ))
 
 # soak/README.md. Both engines, unless one is chosen on the command line.
 soak: ENGINE = both

@@ -23,7 +23,7 @@ fn recovered(entries: u64) -> Recovered {
     let mut ballots = BallotIndex::default();
     tail.iter().for_each(|entry| ballots.set(entry.index, entry.ballot));
     let hard_state = HardState { ballot, lease_grant: Duration::ZERO }.encode();
-    let log = RecoveredLog { hard_state: Some(hard_state), commit: applied, ballots, tail, memberships: vec![] };
+    let log = RecoveredLog { hard_state: Some(hard_state), commit: applied, ballots, tail, ..RecoveredLog::default() };
     Recovered { applied: LogId { index: applied, ballot }, log, ..Recovered::blank(founders(3)) }
 }
 

@@ -54,6 +54,11 @@ pub trait Engine: Debug + Send + Sized + 'static {
     /// The supported read modes. The engine rejects others.
     const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Log];
 
+    /// The engine that runs in this era.
+    fn name_in(_era: Era) -> EngineName {
+        Self::NAME
+    }
+
     /// Restores the engine's state after a start.
     ///
     /// # Errors
@@ -209,7 +214,6 @@ pub struct LogId {
 /// What a node has stored when it starts.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    pub era: Era,
     /// The last trimmed entry.
     pub base: LogId,
     /// The last applied entry, at or above `base`. If the node crashed while it installed a snapshot, the log may hold
@@ -226,7 +230,6 @@ impl Recovered {
     /// The state of a new node in a cluster with these founders.
     pub fn blank(membership: Membership) -> Recovered {
         Recovered {
-            era: Era(0),
             base: LogId::default(),
             applied: LogId::default(),
             log_time: LogTime::default(),
@@ -275,6 +278,12 @@ pub enum Input<M> {
         id: RequestId,
         /// The next leader. `None` selects the most up-to-date voter.
         to: Option<NodeId>,
+    },
+    /// End the era, unless `to` runs in it ([`switchable`](crate::switchable)). Completes when an entry with this id is
+    /// applied.
+    SwitchEngine {
+        id: RequestId,
+        to: EngineName,
     },
     /// Start an election at this node even if there is a leader. Leases are still honoured.
     Campaign,
@@ -367,6 +376,13 @@ pub struct Outgoing<M> {
     /// The write that must be durable before the message is sent. Zero if there is none.
     pub after: WriteId,
     pub message: M,
+}
+
+impl<M> Outgoing<M> {
+    /// Converts the message, and keeps its destination and its write.
+    pub fn map<N>(self, convert: impl FnOnce(M) -> N) -> Outgoing<N> {
+        Outgoing { to: self.to, lane: self.lane, after: self.after, message: convert(self.message) }
+    }
 }
 
 /// A read that may be served once the state machine has applied `index`.

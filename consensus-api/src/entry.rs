@@ -85,7 +85,8 @@ pub enum Payload {
     Membership { id: RequestId, membership: Arc<Membership> },
     /// Advances the log time while there are sessions and no client writes.
     Tick,
-    /// Ends an era. Entries after it are void.
+    /// Ends an era: its entries after this one are void, and `engine` continues with the same members. If these are no
+    /// longer `membership`, the StopSign itself is void.
     StopSign { id: RequestId, engine: EngineName, membership: Arc<Membership> },
 }
 

@@ -21,7 +21,7 @@ use bincode::{Decode, Encode};
 
 use crate::engine::{ReadReady, Rejected, Rejection};
 use crate::entry::Data;
-use crate::ids::{Ballot, NodeId, RequestId};
+use crate::ids::{Ballot, EngineName, NodeId, RequestId};
 use crate::membership::Membership;
 use crate::reads::ReadMode;
 
@@ -38,6 +38,8 @@ pub enum AdminRequest {
     ChangeMembership(Arc<Membership>),
     /// Transfer leadership to this voter, or to the most up-to-date one.
     TransferLeadership(Option<NodeId>),
+    /// Continue with this engine.
+    SwitchEngine(EngineName),
 }
 
 /// A request or an answer between a follower and the leader.

@@ -39,13 +39,32 @@ number!(
     GroupId(u32), "g"
 );
 number!(
-    /// A part of the log that one engine writes, ended by a StopSign. Always zero for now.
+    /// A part of the log that one engine writes, ended by a StopSign. A new cluster begins in era zero.
     Era(u32), "e"
 );
 number!(
     /// Identifies a [`LogRead`](crate::LogRead).
     LogReadId(u64), "b"
 );
+
+impl Era {
+    /// The bits of a ballot's round below its era. At one election per second they last for 136 years.
+    const ROUND_BITS: u32 = 32;
+
+    pub fn next(self) -> Era {
+        Era(self.0 + 1)
+    }
+
+    /// Whether the cluster's first engine runs in this era.
+    pub fn is_even(self) -> bool {
+        self.0.is_multiple_of(2)
+    }
+
+    /// Lower than every ballot in use in this era, and higher than those of earlier eras.
+    pub fn first_ballot(self) -> Ballot {
+        Ballot::new(u64::from(self.0) << Era::ROUND_BITS, NodeId::NONE)
+    }
+}
 
 impl NodeId {
     /// No node: no vote was given, or no leader is known.
@@ -148,11 +167,19 @@ impl Ballot {
     pub const fn new(round: u64, node: NodeId) -> Ballot {
         Ballot { round, node }
     }
+
+    /// The upper half of the round, so that ballots keep growing when the engine is switched.
+    pub fn era(self) -> Era {
+        Era((self.round >> Era::ROUND_BITS) as u32)
+    }
 }
 
 impl fmt::Display for Ballot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.round, self.node)
+        match self.era() {
+            Era(0) => write!(f, "{}.{}", self.round, self.node),
+            era => write!(f, "{era}:{}.{}", self.round - era.first_ballot().round, self.node),
+        }
     }
 }
 

@@ -65,6 +65,7 @@ pub mod replicated_log;
 pub mod snapshot;
 pub mod state_machine;
 pub mod store;
+pub mod switchable;
 pub mod tables;
 #[cfg(feature = "testkit")]
 pub mod testkit;
@@ -89,6 +90,7 @@ pub use replicated_log::{Applied, Event, EventStream, ReplicaStatus, ReplicatedL
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
 pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine};
 pub use store::{LogCounter, LogCounts, ReadApplied, Store, StoreCounts};
+pub use switchable::Switchable;
 pub use tables::{Table, TableBatch, TableRead, Tables};
 pub use time::{LogTime, MonoTime};
 pub use transport::{Incoming, Lane, Transport};

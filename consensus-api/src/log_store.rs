@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::ballot_index::BallotIndex;
 use crate::engine::LogId;
-use crate::entry::{Entries, SharedEntry};
+use crate::entry::{Entries, Entry, Payload, SharedEntry};
 use crate::ids::{LogIndex, WriteId};
 use crate::membership::Membership;
 
@@ -49,6 +49,20 @@ pub struct RecoveredLog {
     pub tail: Vec<SharedEntry>,
     /// Every entry that changes the members, in order.
     pub memberships: Vec<(LogIndex, Arc<Membership>)>,
+    /// Every StopSign with the members that it names, in order.
+    pub stop_signs: Vec<(LogIndex, Arc<Membership>)>,
+}
+
+impl RecoveredLog {
+    /// Registers the next entry of the log, everywhere but in `tail`.
+    pub fn add(&mut self, entry: &Entry) {
+        self.ballots.set(entry.index, entry.ballot);
+        match &entry.payload {
+            Payload::Membership { membership, .. } => self.memberships.push((entry.index, membership.clone())),
+            Payload::StopSign { membership, .. } => self.stop_signs.push((entry.index, membership.clone())),
+            Payload::Noop | Payload::Command { .. } | Payload::Tick => {}
+        }
+    }
 }
 
 /// A durable log. One thread writes, others may read at the same time.

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bincode::de::Decoder;
+use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
-use crate::ids::{LogIndex, NodeId, StoreId};
+use crate::ids::{Era, LogIndex, NodeId, StoreId};
 use crate::quorum::Quorums;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -81,7 +83,7 @@ impl Membership {
     }
 }
 
-/// A state machine's reply to a membership change that is void.
+/// A state machine's reply to a membership change or a StopSign that is void.
 pub const VOID_REPLY: &[u8] = b"void";
 
 /// The members in the state machine's tables. The same at every replica.
@@ -93,7 +95,7 @@ pub const VOID_REPLY: &[u8] = b"void";
 ///
 /// It has two configurations because in Multi-Paxos a change takes effect some slots after its entry. A node that
 /// restarts in between needs the previous one.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode)]
 pub struct AppliedMembership {
     /// The configuration of the latest change, or the founders.
     pub latest: Arc<Membership>,
@@ -103,13 +105,35 @@ pub struct AppliedMembership {
     pub previous: Option<Arc<Membership>>,
     /// Every node that has ever voted, with its store.
     pub voted: BTreeMap<NodeId, StoreId>,
+    /// The era of the next entry.
+    pub era: Era,
+    /// The index of the StopSign before that era; zero in the first one.
+    pub era_base: LogIndex,
+}
+
+/// Decodes a whole record only: in backups of version 0.1 it ends before the era.
+impl<C> Decode<C> for AppliedMembership {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (latest, since, previous, voted) = Decode::decode(decoder)?;
+        let (era, era_base) = match Decode::decode(decoder) {
+            Err(DecodeError::UnexpectedEnd { .. }) => Default::default(),
+            decoded => decoded?,
+        };
+        Ok(AppliedMembership { latest, since, previous, voted, era, era_base })
+    }
 }
 
 impl AppliedMembership {
     /// The founders, before any change.
     pub fn initial(founders: Arc<Membership>) -> AppliedMembership {
-        let mut applied =
-            AppliedMembership { latest: founders, since: LogIndex::ZERO, previous: None, voted: BTreeMap::new() };
+        let mut applied = AppliedMembership {
+            latest: founders,
+            since: LogIndex::ZERO,
+            previous: None,
+            voted: BTreeMap::new(),
+            era: Era(0),
+            era_base: LogIndex::ZERO,
+        };
         applied.remember_voters();
         applied
     }
@@ -131,6 +155,18 @@ impl AppliedMembership {
         self.previous = Some(std::mem::replace(&mut self.latest, members.clone()));
         self.since = index;
         self.remember_voters();
+        true
+    }
+
+    /// Applies the StopSign at `index`. Returns false if it is void because the members have changed since it was
+    /// proposed: as with a void change, a Multi-Paxos leader may find it behind a change that is not in force yet.
+    pub fn end_era(&mut self, index: LogIndex, members: &Arc<Membership>) -> bool {
+        if members.version != self.latest.version {
+            return false;
+        }
+        // With the previous members, Multi-Paxos would let them decide for α slots after a change that Raft has completed.
+        (self.latest, self.previous) = (members.clone(), None);
+        (self.era, self.era_base) = (self.era.next(), index);
         true
     }
 
@@ -180,6 +216,15 @@ mod tests {
         assert!(!applied.apply(LogIndex(7), &members(3, &[1, 3])));
         assert_eq!(applied, before);
         assert!(applied.apply(LogIndex(8), &members(2, &[1, 3])));
+    }
+
+    #[test]
+    fn a_record_without_an_era_is_of_the_first_one() {
+        let mut applied = AppliedMembership::initial(members(0, &[1]));
+        let old = crate::codec::encode(&(&applied.latest, applied.since, &applied.previous, &applied.voted));
+        assert_eq!(old.and_then(|old| crate::codec::decode(&old)), Ok(applied.clone()));
+        assert!(applied.end_era(LogIndex(5), &members(0, &[1])));
+        assert_eq!(crate::codec::encode(&applied).and_then(|new| crate::codec::decode(&new)), Ok(applied));
     }
 
     #[test]

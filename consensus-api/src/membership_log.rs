@@ -36,9 +36,7 @@ impl MembershipLog {
     #[inline]
     pub fn put(&mut self, entry: &Entry) {
         match &entry.payload {
-            Payload::Membership { membership, .. } | Payload::StopSign { membership, .. }
-                if entry.index > self.through =>
-            {
+            Payload::Membership { membership, .. } if entry.index > self.through => {
                 self.uncommitted.insert(entry.index, membership.clone());
             }
             // The common case is fast: without uncommitted changes there is no lookup.

@@ -23,7 +23,7 @@ use crate::engine::{
     EngineConfig, EngineError, EngineStatus, LogId, LogRead, Outgoing, Recovered, Rejection, Role, SendSnapshot,
 };
 use crate::entry::{Payload, SharedEntry};
-use crate::ids::{Ballot, EngineName, LogIndex, LogReadId, NodeId, WriteId};
+use crate::ids::{Ballot, EngineName, Era, LogIndex, LogReadId, NodeId, WriteId};
 use crate::log_store::Write;
 use crate::membership::{AppliedMembership, Membership};
 use crate::reads::ReadMode;
@@ -104,6 +104,16 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// Called before each step: whether this node's disk hangs ([`DiskActivity`](crate::detector::DiskActivity)). A node
     /// whose disk hangs must not campaign, since it could not lead.
     fn set_disk_stalled(&mut self, _is_stalled: bool) {}
+
+    /// The protocol that runs in this era. Only [`Switchable`](crate::Switchable) has more than one.
+    fn name_in(_era: Era) -> EngineName {
+        Self::NAME
+    }
+
+    /// The mode in which a read is served now if a client asks for `mode`. `None` rejects the read.
+    fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
+        Self::READS.contains(&mode).then_some(mode)
+    }
 
     /// Whether this node leads although it was removed. It must then transfer its leadership (Raft thesis §4.2.2).
     fn is_removed_leader(&self) -> bool {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 
 use crate::engine::{EngineStatus, Rejection, RoleChange};
-use crate::ids::{EngineName, LogIndex, NodeId};
+use crate::ids::{EngineName, Era, LogIndex, NodeId};
 use crate::membership::Membership;
 use crate::reads::ReadMode;
 
@@ -40,6 +40,7 @@ pub enum RequestError {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
+    /// The engine of the era that this node is in.
     pub engine_name: EngineName,
     pub node: NodeId,
     pub engine: EngineStatus,
@@ -105,6 +106,11 @@ pub trait ReplicatedLog: Send + Sync {
     /// Other requests wait in the meantime. If the transfer times out, the old leader continues
     /// ([`Rejection::TransferFailed`]).
     async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), RequestError>;
+
+    /// Makes the cluster continue with the engine `to`, and returns the era once this node is in it. Changes nothing if
+    /// `to` runs already. Waits up to `timeout` for a membership change to end; other requests wait for the election in the
+    /// new era. [`Rejection::Unsupported`] unless the replica runs a [`Switchable`](crate::Switchable) with that engine.
+    async fn switch_engine(&self, to: EngineName, timeout: Duration) -> Result<Era, RequestError>;
 
     /// Starts an election at this node.
     async fn campaign(&self) -> Result<(), RequestError>;

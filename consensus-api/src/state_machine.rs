@@ -52,7 +52,10 @@ impl AppliedState {
             Payload::Command { data, .. } if !data.is_empty() => EntryAction::Execute(data),
             Payload::Membership { membership, .. } | Payload::StopSign { membership, .. } => {
                 let applied = self.membership.get_or_insert_with(|| AppliedMembership::initial(Default::default()));
-                let is_void = !applied.apply(entry.index, membership);
+                let is_void = match entry.payload {
+                    Payload::StopSign { .. } => !applied.end_era(entry.index, membership),
+                    _ => !applied.apply(entry.index, membership),
+                };
                 EntryAction::Reply(Bytes::from_static(if is_void { VOID_REPLY } else { b"" }))
             }
             Payload::Command { .. } | Payload::Noop | Payload::Tick => EntryAction::Reply(Bytes::new()),

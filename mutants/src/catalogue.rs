@@ -31,6 +31,8 @@ pub(crate) struct Mutant {
 pub(crate) enum Engine {
     Raft,
     Paxos,
+    /// Both in turn.
+    Switch,
 }
 
 impl fmt::Display for Engine {
@@ -38,6 +40,7 @@ impl fmt::Display for Engine {
         f.write_str(match self {
             Engine::Raft => "Raft",
             Engine::Paxos => "Multi-Paxos",
+            Engine::Switch => "both in turn",
         })
     }
 }

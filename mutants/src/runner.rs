@@ -140,7 +140,11 @@ impl Programs {
         clients_alone: bool,
     ) -> Result<Option<(u64, String)>> {
         let mut simulator = Command::new(&self.simulator);
-        let engine = if engine == Engine::Raft { "raft" } else { "paxos" };
+        let engine = match engine {
+            Engine::Raft => "raft",
+            Engine::Paxos => "paxos",
+            Engine::Switch => "switch",
+        };
         simulator.args(["first-failure", "--engine", engine]).arg(format!("--seeds={first}..{}", last + 1));
         if clients_alone {
             simulator.arg("--clients-alone");
@@ -159,7 +163,11 @@ impl Programs {
 
     /// Runs a scenario, which must pass without the mutant.
     fn play(&self, mutant: &str, engine: Engine, name: &str) -> Result<Option<Found>> {
-        let module = if engine == Engine::Raft { "raft" } else { "multi_paxos" };
+        let module = match engine {
+            Engine::Raft => "raft",
+            Engine::Paxos => "multi_paxos",
+            Engine::Switch => "switch",
+        };
         let mut scenarios = Command::new(&self.scenarios);
         scenarios.arg(format!("{module}::{name}"));
         let output = run(&mut scenarios, Some(mutant))?;

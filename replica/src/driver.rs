@@ -17,8 +17,8 @@ use std::sync::mpsc as threads;
 use std::time::Duration;
 
 use consensus_api::{
-    Engine, EngineStatus, Input, Lane, LogId, LogIndex, LogRead, Membership, MonoTime, NodeId, Outgoing, ReadMode,
-    Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId, codec,
+    Engine, EngineName, EngineStatus, Input, Lane, LogId, LogIndex, LogRead, Membership, MonoTime, NodeId, Outgoing,
+    ReadMode, Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId, codec,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -42,6 +42,7 @@ pub(crate) enum Request {
     Read { id: RequestId, mode: ReadMode },
     ChangeMembership { id: RequestId, target: Arc<Membership> },
     TransferLeadership { id: RequestId, to: Option<NodeId> },
+    SwitchEngine { id: RequestId, to: EngineName },
     Campaign,
     Snapshot(SnapshotReply),
     Stop,
@@ -350,6 +351,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
             Request::Read { id, mode } => Input::Read { id, mode },
             Request::ChangeMembership { id, target } => Input::ChangeMembership { id, target },
             Request::TransferLeadership { id, to } => Input::TransferLeadership { id, to },
+            Request::SwitchEngine { id, to } => Input::SwitchEngine { id, to },
             Request::Campaign => Input::Campaign,
             Request::Snapshot(reply) => {
                 self.snapshots.take(Some(reply));
@@ -370,6 +372,10 @@ impl<E: Engine, T: Transport> ActionHandler<E::Message> for Driver<E, T> {
 
     fn change_role(&mut self, change: RoleChange) -> Result<(), String> {
         let before = *self.shared.role.borrow();
+        let era = change.ballot.era();
+        if era != before.ballot.era() {
+            tracing::info!(engine = %E::name_in(era), era = era.0, "engine switched");
+        }
         let role = role_metrics::name(self.node, &before, &change);
         tracing::info!(role, leader = change.leader.map(|node| node.0), ballot = %change.ballot, "role");
         role_metrics::count(&self.shared.counters, &before, &change);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
-    Applied, EngineName, Event, EventStream, LogIndex, Membership, NodeId, ReadMode, Rejection, ReplicaStatus,
+    Applied, EngineName, Era, Event, EventStream, LogIndex, Membership, NodeId, ReadMode, Rejection, ReplicaStatus,
     ReplicatedLog, RequestError, RequestId, RoleChange,
 };
 use tokio::sync::{mpsc, oneshot, watch};
@@ -34,7 +34,7 @@ pub(crate) const NEW_LEADER_GRACE: Duration = Duration::from_millis(500);
 pub(crate) const ATTEMPT_TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 pub struct Replica {
-    pub(crate) engine_name: EngineName,
+    pub(crate) engine_name: fn(Era) -> EngineName,
     pub(crate) node: NodeId,
     /// How long one attempt of a repeatable request waits.
     pub(crate) attempt_timeout: Duration,
@@ -203,16 +203,18 @@ impl ReplicatedLog for Replica {
         let awaits = if mode == ReadMode::Log { Awaits::Entry } else { Awaits::Index };
         let deadline = since + timeout;
         let request = |id| Request::Read { id, mode };
+        let mut needs_leader = mode != ReadMode::Quorum;
         loop {
-            let answer = if mode == ReadMode::Quorum {
-                // Needs no leader.
-                self.request_once(deadline, std::future::pending(), awaits, request).await?
-            } else {
+            let answer = if needs_leader {
                 self.request_leader(deadline, timeout, awaits, request).await?
+            } else {
+                self.request_once(deadline, std::future::pending(), awaits, request).await?
             };
             match answer {
                 Some(Answer::Ready(index)) => return Ok(index),
                 Some(Answer::Applied(applied)) => return Ok(applied.index),
+                // The cluster has switched to an engine without quorum reads.
+                Some(Answer::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. })) => needs_leader = true,
                 // The leader has changed, or a snapshot has replaced the read's entry. Repeat the read.
                 Some(Answer::Unknown) | None if Instant::now() < deadline => {}
                 // A read changes nothing, so its outcome is never unknown: it lacked a quorum.
@@ -226,7 +228,8 @@ impl ReplicatedLog for Replica {
 
     fn status(&self) -> ReplicaStatus {
         let StatusSnapshot { engine, applied_index, snapshot_index } = self.shared.read();
-        let (engine_name, node, stalls) = (self.engine_name, self.node, self.shared.watchdog.stalls());
+        let engine_name = (self.engine_name)(engine.ballot.era());
+        let (node, stalls) = (self.node, self.shared.watchdog.stalls());
         ReplicaStatus { engine_name, node, engine, applied_index, snapshot_index, stalls }
     }
 
@@ -236,6 +239,10 @@ impl ReplicatedLog for Replica {
 
     async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), RequestError> {
         self.transfer(to, Instant::now() + timeout).await
+    }
+
+    async fn switch_engine(&self, to: EngineName, timeout: Duration) -> Result<Era, RequestError> {
+        self.switch_to(to, Instant::now() + timeout).await
     }
 
     async fn campaign(&self) -> Result<(), RequestError> {

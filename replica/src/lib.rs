@@ -66,6 +66,7 @@ mod receiver;
 mod recovery;
 mod role_metrics;
 mod snapshots;
+mod switch_engine;
 #[cfg(test)]
 mod test_harness;
 pub mod transfer;
@@ -189,7 +190,7 @@ where
     };
     tokio::spawn(supervise(driver, workers, shutdown, pending.clone(), stopped_sender, receiver_task));
     Ok(Replica {
-        engine_name: E::NAME,
+        engine_name: E::name_in,
         node,
         attempt_timeout,
         requests: request_sender,

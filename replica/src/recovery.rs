@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use consensus_api::{
-    AppliedMembership, Engine, EngineConfig, Era, LogId, LogStore, Membership, MonoTime, Recovered, StateMachine,
+    AppliedMembership, Engine, EngineConfig, LogId, LogStore, Membership, MonoTime, Recovered, StateMachine,
 };
 
 use crate::core::Core;
@@ -56,7 +56,6 @@ pub fn recover<E: Engine, L: LogStore, S: StateMachine>(
     let engine = E::recover(
         config,
         Recovered {
-            era: Era(0),
             base: log.base(),
             applied: applied.position,
             log_time: applied.log_time,

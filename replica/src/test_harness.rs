@@ -71,7 +71,7 @@ impl Harness {
         };
         let status = StatusSnapshot { engine, applied_index: LogIndex::ZERO, snapshot_index: LogIndex::ZERO };
         let replica = Replica {
-            engine_name: EngineName::new("none"),
+            engine_name: |_| EngineName::new("none"),
             node: NodeId(1),
             attempt_timeout: ATTEMPT,
             requests,

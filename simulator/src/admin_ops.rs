@@ -1,9 +1,9 @@
-//! Membership changes and leader transfers, and the configurations that limit which disks may be lost.
+//! Membership changes, leader transfers and engine switches, and the configurations that limit which disks may be lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use consensus_api::{Input, LogIndex, LogStore, Membership, NodeId, RequestId};
+use consensus_api::{EngineName, Era, Input, LogIndex, LogStore, Membership, NodeId, RequestId};
 
 use crate::checks::{Identity, Violation, same_value};
 use crate::disk::Disk;
@@ -28,6 +28,18 @@ impl<P: Protocol> World<P> {
         let Some(id) = self.next_request(node) else { return Ok(None) };
         self.input(node, Event::TransferRequested(id, to), Input::TransferLeadership { id, to })?;
         Ok(Some(id))
+    }
+
+    /// Requests an engine switch at a node. Returns `None` if the node is down or paused.
+    pub fn switch_engine(&mut self, node: NodeId, to: EngineName) -> Result<Option<RequestId>, Violation> {
+        let Some(id) = self.next_request(node) else { return Ok(None) };
+        self.input(node, Event::SwitchRequested(id, to), Input::SwitchEngine { id, to })?;
+        Ok(Some(id))
+    }
+
+    /// The era after the last StopSign that is chosen.
+    pub fn era(&self) -> Era {
+        self.checks.configurations().era_at(LogIndex(u64::MAX))
     }
 
     /// The configuration of these voters and learners, each with its current disk.

@@ -118,7 +118,8 @@ impl<P: Protocol> World<P> {
 
     /// Compares the membership in the tables with the expected one after a configuration entry.
     fn check_members(&mut self, id: NodeId, entries: &[SharedEntry], replies: &[Bytes]) -> Result<(), Violation> {
-        let names = |entry: &SharedEntry| matches!(entry.payload, Payload::Membership { .. });
+        let names =
+            |entry: &SharedEntry| matches!(entry.payload, Payload::Membership { .. } | Payload::StopSign { .. });
         if !entries.iter().any(names) {
             return Ok(());
         }

@@ -28,7 +28,7 @@ use consensus_api::{
 };
 
 use crate::disk::Disk;
-use crate::protocol::{CarriedEntries, DurableClaims};
+use crate::protocol::{CarriedEntries, DurableClaims, Epochs};
 
 use accepted_slots::AcceptedSlots;
 use agreement::Agreement;
@@ -75,11 +75,6 @@ use violated;
 /// Whether two entries hold the same value. Ballots may differ: in Paxos a chosen value may be accepted under several.
 pub(crate) fn same_value(a: &Entry, b: &Entry) -> bool {
     a.payload == b.payload && a.log_time == b.log_time
-}
-
-/// The scope of one leader: a ballot, or in Raft every ballot of a round.
-fn epoch(round_is_epoch: bool, ballot: Ballot) -> Ballot {
-    if round_is_epoch { Ballot::new(ballot.round, NodeId::NONE) } else { ballot }
 }
 
 /// What limited a trim at the time of its request.
@@ -130,7 +125,7 @@ pub(crate) struct Checks {
     leadership: Leadership,
     ballots: Ballots,
     log_matching: LogMatching,
-    round_is_epoch: bool,
+    epochs: Epochs,
     accepted_slots: AcceptedSlots,
     installation: Installation,
     pub(crate) requests: Requests,
@@ -149,20 +144,20 @@ pub(crate) type IdentifiedDisk<'a> = (Identity, &'a Disk);
 
 impl Checks {
     /// `window` is the number of slots that Multi-Paxos may have open.
-    pub(crate) fn new(round_is_epoch: bool, founders: Membership, window: u64) -> Checks {
+    pub(crate) fn new(epochs: Epochs, founders: Membership, window: u64) -> Checks {
         Checks {
             muted: false,
             agreement: Agreement::default(),
-            chosen: Chosen::new(round_is_epoch),
-            configurations: Configurations::new(round_is_epoch, founders, window),
+            chosen: Chosen::new(epochs),
+            configurations: Configurations::new(epochs, founders, window),
             apply_order: ApplyOrder::default(),
-            durable_before_send: DurableBeforeSend::new(round_is_epoch),
-            leadership: Leadership::new(round_is_epoch),
-            ballots: Ballots::new(round_is_epoch),
-            log_matching: LogMatching::new(round_is_epoch),
-            round_is_epoch,
+            durable_before_send: DurableBeforeSend::new(epochs),
+            leadership: Leadership::new(epochs),
+            ballots: Ballots::new(epochs),
+            log_matching: LogMatching::new(epochs),
+            epochs,
             accepted_slots: AcceptedSlots::default(),
-            installation: Installation::new(round_is_epoch),
+            installation: Installation::new(epochs),
             requests: Requests::default(),
             reads: Reads::default(),
             sessions: Sessions::default(),
@@ -189,7 +184,7 @@ impl Checks {
         applied: LogIndex,
     ) -> Result<(), Violation> {
         self.leadership.started(node);
-        let recovered = self.check_recovered_log((node, disk), status.last_index);
+        let recovered = self.check_recovered_log((node, disk), status);
         // Recovery may have moved the base up to the tables' applied index.
         self.log_matching.started(node, disk.base());
         let (order, ballots) = (self.apply_order.started(node, applied), self.ballots.started(node, status));
@@ -197,22 +192,25 @@ impl Checks {
     }
 
     /// Recovery keeps the entries above the base, as after an installation: the crash may have interrupted one.
-    fn check_recovered_log(&mut self, (node, disk): NodeDisk<'_>, after: LogIndex) -> Result<(), Violation> {
+    fn check_recovered_log(&mut self, (node, disk): NodeDisk<'_>, status: &EngineStatus) -> Result<(), Violation> {
         let base = disk.base();
         let entries = disk.durable_entries();
         let before = entries.last().map_or(base.index, |entry| entry.index);
         // Terms never decrease along a log. If the first one is lower, the log had another entry at the base.
         let lower = entries.first().map(|first| first.ballot).filter(|first| first.round < base.ballot.round);
         let old_ballot = lower.or(self.log_matching.epoch_at(node, base.index));
-        let log = LogAfterInstall { base, old_ballot, old_last: before, new_last: after };
+        let log = LogAfterInstall { base, old_ballot, old_last: before, new_last: status.last_index };
         // Otherwise, if the log was trimmed before the crash, the disk no longer shows it. A leader removes these
         // entries later (figure 8).
         let is_hidden = self.log_matching.waits_for_engine(node) && lower.is_none();
-        if !self.round_is_epoch {
+        let era = self.ballots.on_disk(node).era();
+        if !self.epochs.are_rounds(era) {
+            let entries: Vec<SharedEntry> = entries.into_iter().filter(|entry| entry.ballot.era() == era).collect();
             self.accepted_slots.trimmed(node, base.index);
             self.accepted_slots.started(node, &entries)?;
         }
-        if is_hidden { Ok(()) } else { self.installation.log_after_install(node, &log) }
+        // The entries of an era that the tables have left are void.
+        if is_hidden || status.ballot.era() > era { Ok(()) } else { self.installation.log_after_install(node, &log) }
     }
 
     pub(crate) fn wiped(&mut self, node: NodeId) {
@@ -283,10 +281,13 @@ impl Checks {
 
     fn check_write(&mut self, owner: Identity, write: &Write, disks: &[IdentifiedDisk<'_>]) -> Result<(), Violation> {
         let (node, _) = owner;
+        let era = self.ballots.on_disk(node).era();
         self.ballots.written(node, write)?;
         self.chosen.written(owner, self.ballots.on_disk(node), write, (&mut self.configurations, disks))?;
         self.log_matching.written(node, write)?;
-        if !self.round_is_epoch {
+        if self.ballots.on_disk(node).era() > era {
+            self.accepted_slots.wiped(node);
+        } else if !self.epochs.are_rounds(era) {
             self.accepted_slots.written(node, write)?;
         }
         durability::written(write, self.agreement.committed(), (&self.configurations, disks))

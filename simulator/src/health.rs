@@ -50,8 +50,8 @@ impl<P: Protocol> World<P> {
     /// The reads of running processes that wait for a quorum and need no leader, with the time of each request.
     pub(crate) fn waiting_quorum_reads(&self) -> impl Iterator<Item = (RequestId, MonoTime)> {
         let runs = |id: &RequestId| self.nodes.get(&id.origin).is_some_and(|node| node.boot == id.boot);
-        let is_quorum_read = |mode| mode == ReadMode::Quorum && P::READS.contains(&mode);
-        let waiting = self.pending_reads.iter().filter(move |(id, read)| is_quorum_read(read.mode) && runs(id));
+        let is_quorum_read = |id: &RequestId, mode| mode == ReadMode::Quorum && self.has_quorum_reads(id.origin);
+        let waiting = self.pending_reads.iter().filter(move |(id, read)| is_quorum_read(id, read.mode) && runs(id));
         waiting.map(|(id, read)| (*id, read.requested_at))
     }
 

@@ -66,7 +66,7 @@ pub mod world;
 pub use checks::Violation;
 pub use disk::Disk;
 pub use profile::Profile;
-pub use protocol::Protocol;
+pub use protocol::{Protocol, Switching};
 pub use schedule::{Case, Failure, Report, run_case};
 pub use script::Script;
 pub use world::{World, WorldConfig};

@@ -3,16 +3,46 @@
 
 mod paxos;
 mod raft;
+mod switchable;
 
 use std::fmt;
 use std::hash::Hash;
 
 use consensus_api::forwarding::{AdminRequest, Forwarded};
 use consensus_api::{
-    Ballot, Engine, EngineMessage, LogId, LogIndex, ProtocolEngine, ReadMode, Rejected, RequestId, SharedEntry,
+    Ballot, Engine, EngineMessage, EngineName, Era, LogId, LogIndex, ProtocolEngine, ReadMode, Rejected, RequestId,
+    SharedEntry,
 };
 
 use crate::transcript;
+
+pub use switchable::Switching;
+
+/// Whether all ballots of a round are one epoch, in even and in odd eras. It selects Raft's invariants or those of Paxos.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Epochs {
+    even: bool,
+    odd: bool,
+}
+
+impl Epochs {
+    pub(crate) const fn always(round_is_epoch: bool) -> Epochs {
+        Epochs { even: round_is_epoch, odd: round_is_epoch }
+    }
+
+    pub(crate) fn are_rounds(self, era: Era) -> bool {
+        if era.is_even() { self.even } else { self.odd }
+    }
+
+    pub(crate) fn are_ever_rounds(self) -> bool {
+        self.even || self.odd
+    }
+
+    /// The scope of one leader: a ballot, or in Raft every ballot of a round.
+    pub(crate) fn of(self, ballot: Ballot) -> Ballot {
+        if self.are_rounds(ballot.era()) { Ballot { round: ballot.round, ..Ballot::ZERO } } else { ballot }
+    }
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DurableClaims {
@@ -78,6 +108,9 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
     /// Whether all ballots of a round are one epoch, as in Raft. In Paxos each ballot is an epoch.
     const ROUND_IS_EPOCH: bool;
 
+    /// The same for each era.
+    const EPOCHS: Epochs = Epochs::always(Self::ROUND_IS_EPOCH);
+
     /// A short description. Its first word is the message's name.
     fn describe(message: &Self::Message) -> String;
 
@@ -90,6 +123,15 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
     /// The log entries in the message. They may not be durable anywhere yet.
     fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>>;
 
+    fn can_switch() -> bool {
+        Self::name_in(Era(1)) != Self::NAME
+    }
+
+    /// The engine's name in reports and after `--engine`.
+    fn label() -> EngineName {
+        if Self::can_switch() { EngineName::new("switch") } else { Self::NAME }
+    }
+
     fn name(message: &Self::Message) -> String {
         Self::describe(message).split(' ').next().unwrap_or_default().to_owned()
     }
@@ -98,6 +140,10 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
 /// The same as [`Protocol`], for the messages of a protocol inside [`ProtocolEngine`].
 trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash> {
     const ROUND_IS_EPOCH: bool;
+
+    /// The same for each era.
+    const EPOCHS: Epochs = Epochs::always(Self::ROUND_IS_EPOCH);
+
     fn describe(message: &Self::Message) -> String;
     fn claims(message: &Self::Message) -> DurableClaims;
     fn is_vote(message: &Self::Message) -> bool;
@@ -106,6 +152,8 @@ trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash> {
 
 impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
     const ROUND_IS_EPOCH: bool = P::ROUND_IS_EPOCH;
+
+    const EPOCHS: Epochs = P::EPOCHS;
 
     fn describe(message: &Self::Message) -> String {
         match message {
@@ -161,6 +209,9 @@ fn describe_forwarded(forwarded: &Forwarded) -> String {
         Forwarded::Admin { ballot, id, request: AdminRequest::TransferLeadership(to) } => {
             let to = to.map_or("the most advanced".to_owned(), |node| node.to_string());
             format!("TransferLeadership {ballot} {id} to {to}")
+        }
+        Forwarded::Admin { ballot, id, request: AdminRequest::SwitchEngine(to) } => {
+            format!("SwitchEngine {ballot} {id} to {to}")
         }
         Forwarded::Reject { rejected } => {
             format!("Reject {}", list(rejected, |Rejected { id, reason }| format!("{id}: {reason}")))

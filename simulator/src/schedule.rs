@@ -103,7 +103,7 @@ pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<St
 fn run_with_trace<P: Protocol>(case: &Case, events_max: usize) -> (Result<Report, Box<Failure>>, Vec<String>) {
     let knobs = Knobs::draw(case);
     let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
-    let engine: EngineName = P::NAME;
+    let engine: EngineName = P::label();
     let failure = |what, events, history| {
         Box::new(Failure {
             engine,

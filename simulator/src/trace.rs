@@ -5,8 +5,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use consensus_api::{
-    Lane, LogIndex, LogRead, Membership, MonoTime, NodeId, Payload, ReadMode, Rejected, Rejection, RequestId, Role,
-    RoleChange, SendSnapshot, SharedEntry, StoreId, Write, WriteId,
+    EngineName, Lane, LogIndex, LogRead, Membership, MonoTime, NodeId, Payload, ReadMode, Rejected, Rejection,
+    RequestId, Role, RoleChange, SendSnapshot, SharedEntry, StoreId, Write, WriteId,
 };
 
 use crate::answers::ReadPath;
@@ -50,6 +50,7 @@ pub enum Event<M> {
     Proposed(RequestId, bytes::Bytes),
     MembershipRequested(RequestId, Arc<Membership>),
     TransferRequested(RequestId, Option<NodeId>),
+    SwitchRequested(RequestId, EngineName),
     /// A configuration is chosen; so many of its voters were learners before.
     MembershipChosen(Arc<Membership>, usize),
     /// A member has crashed during a membership change.
@@ -200,6 +201,8 @@ counts! {
     changes_outdated: "membership changes rejected as outdated",
     transfers_done: "leadership transfers completed",
     transfers_failed: "leadership transfers failed",
+    stop_signs: "StopSigns applied",
+    stop_signs_void: "void StopSigns skipped",
 }
 
 impl Counts {
@@ -245,6 +248,10 @@ impl Counts {
                 self.learners_promoted += *promoted as u64;
             }
             Event::ChangeInterrupted(_) => self.changes_interrupted += 1,
+            Event::MembershipApplied(_, entry, is_void) if matches!(entry.payload, Payload::StopSign { .. }) => {
+                self.stop_signs += u64::from(!*is_void);
+                self.stop_signs_void += u64::from(*is_void);
+            }
             Event::MembershipApplied(_, _, is_void) => self.changes_void += u64::from(*is_void),
             Event::Transferred(_) => self.transfers_done += 1,
             Event::ReadServed(_, _, means) => {

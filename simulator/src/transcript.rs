@@ -162,6 +162,7 @@ fn cause<P: Protocol>(event: &Event<P::Message>) -> Option<String> {
             format!("{} receives membership change {id}: {}", id.origin, members(target))
         }
         Event::TransferRequested(id, Some(to)) => format!("{} receives leader transfer {id} to {to}", id.origin),
+        Event::SwitchRequested(id, to) => format!("{} receives switch {id} to {to}", id.origin),
         Event::TransferRequested(id, None) => format!("{} receives leader transfer {id}", id.origin),
         Event::ChangeInterrupted(node) => format!("{node} crashed during a membership change"),
         Event::Transferred(leader) => format!("leadership was transferred to {leader}"),

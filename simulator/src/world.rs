@@ -162,7 +162,7 @@ impl<P: Protocol> World<P> {
             nodes: nodes.collect(),
             network: Network::new(config.all_nodes(), config.links),
             queue: EventQueue::new(),
-            checks: Checks::new(P::ROUND_IS_EPOCH, config.founders(), config.limits.reconfiguration_window),
+            checks: Checks::new(P::EPOCHS, config.founders(), config.limits.reconfiguration_window),
             trace: Trace::new(config.trace_max),
             atlas: FaultAtlas::new(config.founders()),
             requested_memberships: Vec::new(),

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use consensus_api::{LogCounter, LogCounts, LogId, LogIndex, LogStore, Payload, RecoveredLog, SharedEntry, Write};
+use consensus_api::{LogCounter, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, Write};
 
 /// A [`LogStore`] in memory. It never fails. A clone shares the same log.
 #[derive(Clone, Debug, Default)]
@@ -76,10 +76,7 @@ impl LogStore for MemoryLog {
         };
         log.tail.reverse();
         for entry in state.entries.values() {
-            log.ballots.set(entry.index, entry.ballot);
-            if let Payload::Membership { membership, .. } | Payload::StopSign { membership, .. } = &entry.payload {
-                log.memberships.push((entry.index, membership.clone()));
-            }
+            log.add(entry);
         }
         Ok(log)
     }

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Data, Entry, LogCounts, LogId, LogIndex, LogStore, Payload, RecoveredLog, SharedEntry, Write};
+use consensus_api::{Data, Entry, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, Write};
 use rocksdb::{ColumnFamily, DB, ReadOptions};
 
 use crate::database::{Batch, Database, Durability};
@@ -206,10 +206,7 @@ pub(crate) struct Recovery {
 
 impl Recovery {
     pub(crate) fn add(&mut self, entry: Entry) {
-        self.log.ballots.set(entry.index, entry.ballot);
-        if let Payload::Membership { membership, .. } | Payload::StopSign { membership, .. } = &entry.payload {
-            self.log.memberships.push((entry.index, membership.clone()));
-        }
+        self.log.add(&entry);
         self.tail_bytes += entry.size_bytes();
         self.tail.push_back(Arc::new(entry));
         while self.tail_bytes > self.tail_bytes_max && self.tail.len() > 1 {

@@ -1,13 +1,13 @@
-//! Membership changes and leadership transfers. The checks are the same for every protocol.
+//! Membership changes, leadership transfers and engine switches. The checks are the same for every protocol.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::detector::stall_timeout;
 use crate::engine::{Rejected, Rejection};
-use crate::entry::Payload;
+use crate::entry::{Data, Payload};
 use crate::forwarding::AdminRequest;
-use crate::ids::{NodeId, RequestId};
+use crate::ids::{EngineName, NodeId, RequestId};
 use crate::leader_transfer::Transfer;
 use crate::membership::Membership;
 use crate::membership_change::{check, check_learner, check_live, new_voters};
@@ -58,7 +58,25 @@ impl<P: Protocol> ProtocolEngine<P> {
         match request {
             AdminRequest::ChangeMembership(target) => self.change_membership(id, &target),
             AdminRequest::TransferLeadership(to) => self.begin_transfer(TransferReason::Request(id), to),
+            AdminRequest::SwitchEngine(to) => self.switch_engine(id, to),
         }
+    }
+
+    fn switch_engine(&mut self, id: RequestId, to: EngineName) -> Result<(), Rejection> {
+        let era = self.ballot.era();
+        if to == P::name_in(era) {
+            // Only a committed entry shows that this era has not ended.
+            return self.append(Payload::Command { id, data: Data::default() });
+        }
+        if to != P::name_in(era.next()) {
+            return Err(Rejection::Unsupported { what: format!("a switch to {to}") });
+        }
+        // Each protocol has its own way through a membership change, and cannot complete the other's.
+        let membership = self.protocol.changeable_members()?;
+        if self.protocol.status().is_changing {
+            return Err(Rejection::ChangePending);
+        }
+        self.append(Payload::StopSign { id, engine: to, membership })
     }
 
     fn change_membership(&mut self, id: RequestId, target: &Membership) -> Result<(), Rejection> {

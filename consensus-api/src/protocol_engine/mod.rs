@@ -20,7 +20,7 @@ use crate::detector::DiskActivity;
 use crate::engine::{Effects, Engine, EngineConfig, EngineError, EngineStatus, Input, Outgoing, Recovered, RoleChange};
 use crate::entry::Payload;
 use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
-use crate::ids::{Ballot, EngineName, LogIndex, NodeId};
+use crate::ids::{Ballot, EngineName, Era, LogIndex, NodeId};
 use crate::log_ticker::LogTicker;
 use crate::protocol::{Protocol, ProtocolInput, ProtocolOutput};
 use crate::reads::ReadMode;
@@ -72,6 +72,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
 
     const READS: &'static [ReadMode] = P::READS;
 
+    fn name_in(era: Era) -> EngineName {
+        P::name_in(era)
+    }
+
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let (applied, compacted, log) = (recovered.applied.index, recovered.base.index, &recovered.log);
         let latest = log.tail.iter().map(|entry| entry.log_time).fold(recovered.log_time, LogTime::max);
@@ -121,6 +125,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
                 self.on_admin_request(id, AdminRequest::ChangeMembership(target));
             }
             Input::TransferLeadership { id, to } => self.on_admin_request(id, AdminRequest::TransferLeadership(to)),
+            Input::SwitchEngine { id, to } => self.on_admin_request(id, AdminRequest::SwitchEngine(to)),
             Input::Campaign => self.step_protocol(ProtocolInput::Campaign),
             Input::Persisted { write } => {
                 self.apply_queue.persisted(write);
@@ -190,6 +195,8 @@ impl<P: Protocol> ProtocolEngine<P> {
             }
         }
         let mut output = self.protocol.take_output();
+        // An era may have ended.
+        self.follow_leadership();
         self.forward_requests();
         if !output.messages.is_empty() {
             self.send_messages(std::mem::take(&mut output.messages));
@@ -207,13 +214,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 
     fn send_messages(&mut self, messages: Vec<Outgoing<P::Message>>) {
-        let wrap = |Outgoing { to, lane, after, message }| Outgoing {
-            to,
-            lane,
-            after,
-            message: EngineMessage::Protocol(message),
-        };
-        let messages = messages.into_iter().map(wrap);
+        let messages = messages.into_iter().map(|outgoing| outgoing.map(EngineMessage::Protocol));
         if self.effects.messages.is_empty() {
             // Wraps them in place, where the sizes allow it.
             self.effects.messages = messages.collect();
@@ -252,9 +253,10 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         let abandoned = self.forward_queue.abandon(leader);
         self.effects.rejected.extend(abandoned);
-        if before.0 == Some(self.config.node) {
+        let is_new_era = before.1.era() != ballot.era();
+        if is_new_era || before.0 == Some(self.config.node) {
             self.transfers = Transfers::default();
-            self.abandon_reads();
+            self.abandon_reads(is_new_era);
         }
         if self.is_leader() {
             self.seen = (ballot, RequestDedup::default());

@@ -72,15 +72,15 @@ impl ReadBatches {
         ids.iter().for_each(|id| assert!(self.ids.remove(id), "{id} is not in any batch"));
     }
 
-    /// Removes the reads that need a leader.
-    fn abandon(&mut self) -> Vec<RequestId> {
+    /// Removes the reads that need a leader. In a new era it removes all, since the new protocol knows none of them.
+    fn abandon(&mut self, is_new_era: bool) -> Vec<RequestId> {
         let mut abandoned = Vec::new();
         let mut stays = |mode: ReadMode, ids: &mut Vec<RequestId>| {
-            let needs_no_leader = mode == ReadMode::Quorum;
-            if !needs_no_leader {
+            let continues = mode == ReadMode::Quorum && !is_new_era;
+            if !continues {
                 abandoned.append(ids);
             }
-            needs_no_leader
+            continues
         };
         self.waiting.retain(|mode, ids| stays(*mode, ids));
         self.started.retain(|_, (mode, ids)| stays(*mode, ids));
@@ -95,8 +95,10 @@ impl<P: Protocol> ProtocolEngine<P> {
             return self.on_propose(id, Data::default());
         }
         self.observe_time();
+        let Some(mode) = self.protocol.read_mode(mode) else {
+            return self.reject_if_failed(id, Err(unsupported(mode)));
+        };
         let outcome = match self.leader {
-            _ if !P::READS.contains(&mode) => Err(unsupported(mode)),
             _ if mode == ReadMode::Quorum => self.push_read(id, mode),
             None => Err(Rejection::NoLeader),
             Some(leader) if leader == self.config.node => self.push_read(id, mode),
@@ -113,9 +115,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 
     pub(super) fn push_read(&mut self, id: RequestId, mode: ReadMode) -> Result<(), Rejection> {
-        if !P::READS.contains(&mode) {
-            return Err(unsupported(mode));
-        }
+        let mode = self.protocol.read_mode(mode).ok_or_else(|| unsupported(mode))?;
         self.reads.push(id, mode, self.config.limits.reads_max)
     }
 
@@ -133,9 +133,9 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    /// Rejects the waiting reads after this node has stepped down.
-    pub(super) fn abandon_reads(&mut self) {
-        let (ids, leader) = (self.reads.abandon(), self.leader);
+    /// Rejects the waiting reads after this node has stepped down or entered an era.
+    pub(super) fn abandon_reads(&mut self, is_new_era: bool) {
+        let (ids, leader) = (self.reads.abandon(is_new_era), self.leader);
         self.reject(ids.into_iter().map(|id| Rejected { id, reason: Rejection::NotLeader { leader } }));
     }
 

@@ -256,7 +256,8 @@ pub fn recovery_returns_recent_entries_and_all_memberships<F: LogStoreFactory>(f
     let each = entry(1, 1, "filler").size_bytes();
     let log = store.recover(2 * each).expect("recovers");
     assert_eq!(indexes(&log.tail), [8, 9]);
-    assert_eq!(log.memberships, [(LogIndex(2), members(1)), (LogIndex(5), members(2))]);
+    assert_eq!(log.memberships, [(LogIndex(2), members(1))]);
+    assert_eq!(log.stop_signs, [(LogIndex(5), members(2))]);
     assert_eq!(indexes(&store.recover(0).expect("recovers").tail), [9]);
 }
 

@@ -20,7 +20,7 @@ use crate::engine::{
 use crate::entry::{Data, Entry, Payload, SharedEntry};
 use crate::forwarding::Forwarded;
 use crate::hard_state::encode_ballot;
-use crate::ids::{Ballot, Era, LogIndex, NodeId, RequestId, StoreId, WriteId};
+use crate::ids::{Ballot, LogIndex, NodeId, RequestId, StoreId, WriteId};
 use crate::log_store::{RecoveredLog, Write};
 use crate::membership::{AppliedMembership, Member, Membership};
 use crate::protocol::Protocol;
@@ -68,7 +68,6 @@ impl Disk {
         let mut ballots = BallotIndex::default();
         self.entries.values().for_each(|entry| ballots.set(entry.index, entry.ballot));
         Recovered {
-            era: Era(0),
             base: self.base,
             applied: LogId { index: self.applied, ballot: ballots.get(self.applied).unwrap_or(self.base.ballot) },
             log_time: LogTime::default(),
@@ -79,6 +78,7 @@ impl Disk {
                 ballots,
                 tail: self.entries.values().rev().take(3).rev().cloned().collect(),
                 memberships: self.configs().collect(),
+                ..RecoveredLog::default()
             },
         }
     }

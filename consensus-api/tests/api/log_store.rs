@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consensus_api::testkit::log_store::{LogStoreFactory, WrittenPart, run_all};
-use consensus_api::{LogId, LogIndex, LogStore, Payload, RecoveredLog, SharedEntry, Write};
+use consensus_api::{LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, Write};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
@@ -113,10 +113,7 @@ impl LogStore for Store {
         let hard_state = content.hard_state.clone();
         let mut log = RecoveredLog { hard_state, commit: content.commit, ..RecoveredLog::default() };
         for entry in content.entries.values() {
-            log.ballots.set(entry.index, entry.ballot);
-            if let Payload::Membership { membership, .. } | Payload::StopSign { membership, .. } = &entry.payload {
-                log.memberships.push((entry.index, membership.clone()));
-            }
+            log.add(entry);
         }
         let mut bytes = 0;
         for entry in content.entries.values().rev() {

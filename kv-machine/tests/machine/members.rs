@@ -96,7 +96,7 @@ fn a_membership_entry_sets_the_latest_and_the_previous_members() {
     let kv = kv_with_changes(&[(1, &[1, 2]), (2, &[2, 3])]).restart();
     let (latest, previous) = (membership(2, &[2, 3]), Some(membership(1, &[1, 2])));
     let members = members_of(&kv);
-    assert_eq!(members, AppliedMembership { latest, since: LogIndex(2), previous, voted: members.voted.clone() });
+    assert_eq!(members, AppliedMembership { latest, since: LogIndex(2), previous, ..members.clone() });
 }
 
 #[test]
@@ -111,16 +111,20 @@ fn a_membership_entry_with_a_wrong_version_is_void() {
 }
 
 #[test]
-fn a_stop_sign_changes_the_members_like_a_membership_entry() {
+fn a_stop_sign_ends_the_era_if_it_names_the_present_members() {
     let mut kv = kv_with_changes(&[]);
     let stop_sign = |version, nodes: &[u64]| Payload::StopSign {
         id: RequestId::default(),
         engine: consensus_api::EngineName::new("next"),
         membership: membership(version, nodes),
     };
-    assert_eq!(kv.apply_next(stop_sign(2, &[1, 2])), VOID_REPLY);
+    assert_eq!(kv.apply_next(stop_sign(1, &[1, 2])), VOID_REPLY);
+    assert_eq!(kv.change_members(membership(1, &[1, 2])), b"".as_ref());
+    assert_eq!(kv.apply_next(stop_sign(0, &[1])), VOID_REPLY);
     assert_eq!(kv.apply_next(stop_sign(1, &[1, 2])), b"".as_ref());
-    assert_eq!(members_of(&kv).latest, membership(1, &[1, 2]));
+    let members = members_of(&kv.restart());
+    assert_eq!((members.latest, members.previous), (membership(1, &[1, 2]), None));
+    assert_eq!((members.era.0, members.era_base), (1, LogIndex(4)));
 }
 
 #[test]
@@ -134,7 +138,7 @@ fn concurrent_changes_in_one_slice_apply_only_once() {
     assert_eq!(kv.machine.apply(&entries).unwrap(), [b"".as_ref(), VOID_REPLY, b"".as_ref()]);
     let (latest, previous) = (membership(2, &[1, 4]), Some(membership(1, &[1, 2])));
     let members = members_of(&kv.restart());
-    assert_eq!(members, AppliedMembership { latest, since: LogIndex(3), previous, voted: members.voted.clone() });
+    assert_eq!(members, AppliedMembership { latest, since: LogIndex(3), previous, ..members.clone() });
 }
 
 #[test]

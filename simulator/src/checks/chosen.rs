@@ -6,6 +6,8 @@
 //! reaches a majority also chooses the log below it (§5.4.2), read here from the disk that completed the majority. A
 //! leader counts by the latest configuration in its log, which may be newer than the entry (thesis §4.1).
 //!
+//! Above the StopSign that ends an era, only values of later eras count.
+//!
 //! A voter is a node with its disk: after a disk was replaced, what the old one had accepted does not count.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,11 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use consensus_api::{Ballot, LogIndex, LogStore, Membership, NodeId, SharedEntry, Write};
 
 use super::configurations::Configurations;
-use super::{IdentifiedDisk, Identity, Violation, same_value, violated};
+use super::{Epochs, IdentifiedDisk, Identity, Violation, same_value, violated};
 
 #[derive(Debug)]
 pub(super) struct Chosen {
-    round_is_epoch: bool,
+    epochs: Epochs,
     accepted: BTreeMap<(LogIndex, Ballot), BTreeSet<Identity>>,
     chosen: BTreeMap<LogIndex, SharedEntry>,
     through: LogIndex,
@@ -26,9 +28,9 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
-    pub(super) fn new(round_is_epoch: bool) -> Chosen {
+    pub(super) fn new(epochs: Epochs) -> Chosen {
         let (accepted, chosen) = (BTreeMap::new(), BTreeMap::new());
-        Chosen { round_is_epoch, accepted, chosen, through: LogIndex::ZERO, last_term: 0 }
+        Chosen { epochs, accepted, chosen, through: LogIndex::ZERO, last_term: 0 }
     }
 
     /// `promised` is the ballot on the disk that performed the write.
@@ -40,7 +42,15 @@ impl Chosen {
         (configurations, disks): (&mut Configurations, &[IdentifiedDisk<'_>]),
     ) -> Result<(), Violation> {
         for entry in &write.entries {
-            if self.round_is_epoch && entry.ballot.round != promised.round {
+            let era = entry.ballot.era();
+            if era > configurations.era_at(entry.index) {
+                return violated!("eras", "node {} accepts {entry:?} before the start of its era", owner.0);
+            }
+            // The entry is void, or it is copied by a node that leaves its era.
+            if era < configurations.era_at(entry.index) || era < promised.era() {
+                continue;
+            }
+            if self.epochs.are_rounds(era) && entry.ballot.round != promised.round {
                 continue;
             }
             if !configurations.is_known(entry.index) {
@@ -97,14 +107,19 @@ impl Chosen {
         entry: &SharedEntry,
         disks: &[IdentifiedDisk<'_>],
     ) -> Result<(), Violation> {
-        if self.round_is_epoch {
+        if self.epochs.are_rounds(entry.ballot.era()) {
             self.choose_below(owner, entry, disks)?;
         }
         self.choose(entry)
     }
 
-    fn update_configurations(&self, configurations: &mut Configurations) -> Result<(), Violation> {
-        configurations.add_chosen(self.through, |index| self.chosen.get(&index).cloned())
+    fn update_configurations(&mut self, configurations: &mut Configurations) -> Result<(), Violation> {
+        if let Some(stop_sign) = configurations.add_chosen(self.through, |index| self.chosen.get(&index).cloned())? {
+            self.through = stop_sign;
+            self.chosen.split_off(&stop_sign.next());
+            self.accepted.split_off(&(stop_sign.next(), Ballot::ZERO));
+        }
+        Ok(())
     }
 
     pub(super) fn through(&self) -> LogIndex {

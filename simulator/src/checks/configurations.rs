@@ -5,27 +5,30 @@
 //!   Multi-Paxos   slot s: the latest configuration chosen in slots up to s − α (Lamport, The Part-Time Parliament)
 //! ```
 //!
-//! A change must name the version that follows the current one. Otherwise it is void at every node.
+//! A change must name the version that follows the current one. Otherwise it is void at every node. So is a StopSign
+//! that does not name the current one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, EngineStatus, Entry, LogIndex, Membership, NodeId, Payload, Role,
+    AppliedMembership, AppliedState, Ballot, EngineStatus, Entry, Era, LogIndex, Membership, NodeId, Payload, Role,
     SharedEntry, Write,
 };
 
-use super::{Identity, Violation, violated};
+use super::{Epochs, Identity, Violation, violated};
 
 /// The index of a configuration entry, and its configuration.
 type IndexedConfig = (LogIndex, Arc<Membership>);
 
 #[derive(Debug)]
 pub(crate) struct Configurations {
-    round_is_epoch: bool,
+    epochs: Epochs,
     window: u64,
     /// The founders, then each configuration that was chosen and not void, in order.
     chosen: Vec<IndexedConfig>,
+    /// The index of each StopSign that was chosen and not void, in order.
+    stop_signs: Vec<LogIndex>,
     /// Every entry up to here is chosen.
     chosen_through: LogIndex,
     /// The configurations in each node's log, as of the last write that its engine issued.
@@ -49,13 +52,13 @@ fn latest_config(log: &BTreeMap<LogIndex, Arc<Membership>>, through: LogIndex) -
 }
 
 impl Configurations {
-    pub(super) fn new(round_is_epoch: bool, founders: Membership, window: u64) -> Configurations {
+    pub(super) fn new(epochs: Epochs, founders: Membership, window: u64) -> Configurations {
         let founders = Arc::new(founders);
-        let window = if round_is_epoch { 0 } else { window };
         let mut configurations = Configurations {
-            round_is_epoch,
+            epochs,
             window,
             chosen: vec![(LogIndex::ZERO, founders.clone())],
+            stop_signs: Vec::new(),
             chosen_through: LogIndex::ZERO,
             logs: BTreeMap::new(),
             leader_logs: BTreeMap::new(),
@@ -68,6 +71,20 @@ impl Configurations {
 
     fn add_members(&mut self, members: &Membership) {
         self.members.extend(members.members.iter().map(|(node, member)| (*node, member.store)));
+    }
+
+    /// The era of an index, by the StopSigns that are chosen so far.
+    pub(crate) fn era_at(&self, index: LogIndex) -> Era {
+        Era(self.stop_signs.partition_point(|stop_sign| *stop_sign < index) as u32)
+    }
+
+    fn era_base(&self, era: Era) -> LogIndex {
+        self.stop_signs.iter().take(era.0 as usize).next_back().copied().unwrap_or_default()
+    }
+
+    /// How many slots after its entry at `since` a configuration takes effect.
+    fn delay(&self, since: LogIndex) -> u64 {
+        if since == LogIndex::ZERO || self.epochs.are_rounds(self.era_at(since)) { 0 } else { self.window }
     }
 
     pub(crate) fn chosen(&self) -> &[IndexedConfig] {
@@ -86,24 +103,24 @@ impl Configurations {
 
     /// The last index before a configuration at `since` takes effect.
     pub(crate) fn last_before(&self, since: LogIndex) -> LogIndex {
-        if since == LogIndex::ZERO { since } else { LogIndex((since.0 + self.window).saturating_sub(1).max(since.0)) }
+        LogIndex(since.0 + self.delay(since).saturating_sub(1))
     }
 
     /// The configuration in force at a slot.
     pub(super) fn config_at(&self, slot: LogIndex) -> IndexedConfig {
-        let is_in_force = |(since, _): &&IndexedConfig| *since == LogIndex::ZERO || since.0 + self.window <= slot.0;
+        let is_in_force = |(since, _): &&IndexedConfig| since.0 + self.delay(*since) <= slot.0;
         self.chosen.iter().rev().find(is_in_force).unwrap_or(&self.chosen[0]).clone()
     }
 
     /// Whether the configuration of a slot is known, so that the slot may hold a value.
     pub(super) fn is_known(&self, slot: LogIndex) -> bool {
-        self.round_is_epoch || slot.0 <= self.chosen_through.0 + self.window
+        self.epochs.are_rounds(self.era_at(slot)) || slot.0 <= self.chosen_through.0 + self.window
     }
 
     /// The configurations by which an entry may have been counted. In Raft these are the one in force at the entry and
     /// all later ones of its leader.
     pub(super) fn counted_by(&self, index: LogIndex, ballot: Ballot) -> Vec<IndexedConfig> {
-        if !self.round_is_epoch {
+        if !self.epochs.are_rounds(ballot.era()) {
             return vec![self.config_at(index)];
         }
         let Some(log) = self.leader_logs.get(&ballot.round) else { return vec![self.config_at(index)] };
@@ -121,21 +138,30 @@ impl Configurations {
 
     /// Takes in the configurations that are chosen up to `through`. Each is one step from the one before: in Raft one
     /// voter more or less, or joint consensus (thesis §4.3); in Multi-Paxos any, once the one before is in force.
+    /// Stops at a StopSign that ends the era, and returns its index.
     pub(super) fn add_chosen(
         &mut self,
         through: LogIndex,
         at: impl Fn(LogIndex) -> Option<SharedEntry>,
-    ) -> Result<(), Violation> {
+    ) -> Result<Option<LogIndex>, Violation> {
         while self.chosen_through < through {
             self.chosen_through = self.chosen_through.next();
             let Some(entry) = at(self.chosen_through) else { continue };
             let (since, before) = self.latest_chosen().clone();
+            let is_in_force = since.0 + self.delay(since) <= entry.index.0;
+            if matches!(&entry.payload, Payload::StopSign { membership, .. } if membership.version == before.version) {
+                self.stop_signs.push(entry.index);
+                if before.is_joint() || !is_in_force {
+                    return violated!("eras", "an era ends at {}, during the change to {before:?}", entry.index);
+                }
+                return Ok(Some(entry.index));
+            }
             let Some(members) = config_of(&entry).filter(|members| members.version == before.version + 1) else {
                 continue;
             };
             let moved = before.voters.symmetric_difference(&members.voters).count();
-            let is_one_step = match (self.round_is_epoch, before.is_joint()) {
-                (false, _) => since == LogIndex::ZERO || since.0 + self.window <= entry.index.0,
+            let is_one_step = match (self.epochs.are_rounds(entry.ballot.era()), before.is_joint()) {
+                (false, _) => is_in_force,
                 (true, true) => moved == 0 && !members.is_joint(),
                 (true, false) => moved <= 1 || (members.is_joint() && members.outgoing == before.voters),
             };
@@ -149,7 +175,7 @@ impl Configurations {
                 );
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Records a write. Returns the term if its leader has changed its voters by it.
@@ -160,7 +186,8 @@ impl Configurations {
         }
         let mut changed = None;
         for entry in &write.entries {
-            let own_term = Some(entry.ballot.round).filter(|_| self.round_is_epoch && entry.ballot.node == node);
+            let own_term = Some(entry.ballot.round)
+                .filter(|_| self.epochs.are_rounds(entry.ballot.era()) && entry.ballot.node == node);
             if let Some(term) = own_term {
                 let before = latest_config(log, LogIndex(entry.index.0.saturating_sub(1)));
                 self.leader_logs.entry(term).or_insert_with(|| before.into_iter().collect());
@@ -210,8 +237,16 @@ impl Configurations {
     }
 
     pub(super) fn stepped(&mut self, node: NodeId, status: &EngineStatus) -> Result<(), Violation> {
-        let commit = status.commit_index;
-        let expected = match self.round_is_epoch {
+        let (commit, era) = (status.commit_index, status.ballot.era());
+        if era != self.era_at(commit.next()) {
+            return violated!("eras", "node {node} is in era {} at commit index {commit}", era.0);
+        }
+        // Raft does not see the void changes of an earlier Multi-Paxos era.
+        let base = self.era_base(era);
+        if let Some(log) = self.logs.get_mut(&node) {
+            log.retain(|index, _| *index > base || self.chosen.iter().any(|(since, _)| since == index));
+        }
+        let expected = match self.epochs.are_rounds(era) {
             true => self.logs.get(&node).and_then(|log| log.values().next_back().cloned()),
             // A follower may not know yet that a configuration is chosen; it takes effect only `window` slots later.
             false => Some(self.config_at(commit.next()).1),
@@ -227,7 +262,7 @@ impl Configurations {
             return Ok(());
         }
         let may_lead =
-            if self.round_is_epoch { self.may_campaign(node, commit) } else { self.votes_soon(node, commit) };
+            if self.epochs.are_rounds(era) { self.may_campaign(node, commit) } else { self.votes_soon(node, commit) };
         if may_lead {
             return Ok(());
         }
@@ -248,7 +283,7 @@ impl Configurations {
     }
 
     pub(super) fn applied(&self, node: NodeId, index: LogIndex, is_void: bool) -> Result<(), Violation> {
-        let counts = self.chosen.iter().any(|(since, _)| *since == index);
+        let counts = self.chosen.iter().any(|(since, _)| *since == index) || self.stop_signs.contains(&index);
         if counts != is_void {
             return Ok(());
         }
@@ -260,11 +295,13 @@ impl Configurations {
     pub(super) fn applied_at(&self, index: LogIndex) -> AppliedMembership {
         let known = self.chosen.iter().take_while(|(since, _)| *since <= index).count().max(1);
         let (since, latest) = self.chosen[known - 1].clone();
-        let previous = known.checked_sub(2).map(|place| self.chosen[place].1.clone());
+        let era = self.era_at(index.next());
+        let era_base = self.era_base(era);
+        let previous = known.checked_sub(2).filter(|_| since > era_base).map(|place| self.chosen[place].1.clone());
         let voters = self.chosen[..known].iter().flat_map(|(_, members)| {
             members.all_voters().filter_map(|node| Some((node, members.members.get(&node)?.store)))
         });
-        AppliedMembership { latest, since, previous, voted: voters.collect() }
+        AppliedMembership { latest, since, previous, voted: voters.collect(), era, era_base }
     }
 
     /// Checks the membership in a node's tables.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use consensus_api::engine::decode_ballot;
 use consensus_api::{Ballot, LogIndex, LogStore, NodeId};
 
-use super::{NodeDisk, Violation, violated};
+use super::{Epochs, NodeDisk, Violation, violated};
 use crate::disk::Disk;
 use crate::protocol::{CarriedEntries, ClaimedBallot, DurableClaims, EntryClaim};
 
@@ -18,13 +18,13 @@ const TERMS_MAX: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct DurableBeforeSend {
-    round_is_epoch: bool,
+    epochs: Epochs,
     leader_logs: BTreeMap<u64, BTreeMap<LogIndex, u64>>,
 }
 
 impl DurableBeforeSend {
-    pub(super) fn new(round_is_epoch: bool) -> DurableBeforeSend {
-        DurableBeforeSend { round_is_epoch, leader_logs: BTreeMap::new() }
+    pub(super) fn new(epochs: Epochs) -> DurableBeforeSend {
+        DurableBeforeSend { epochs, leader_logs: BTreeMap::new() }
     }
 
     pub(super) fn sent(&self, (node, disk): NodeDisk<'_>, claims: &DurableClaims) -> Result<(), Violation> {
@@ -43,7 +43,11 @@ impl DurableBeforeSend {
     }
 
     pub(super) fn record_leader_log(&mut self, carried: &CarriedEntries<'_>) {
-        let Some((ballot, prev)) = carried.ballot.zip(carried.prev).filter(|_| self.round_is_epoch) else { return };
+        let Some((ballot, prev)) =
+            carried.ballot.zip(carried.prev).filter(|(ballot, _)| self.epochs.are_rounds(ballot.era()))
+        else {
+            return;
+        };
         let log = self.leader_logs.entry(ballot.round).or_default();
         log.insert(prev.index, prev.ballot.round);
         log.extend(carried.entries.iter().map(|entry| (entry.index, entry.ballot.round)));
@@ -55,7 +59,7 @@ impl DurableBeforeSend {
     /// Whether the ballot on disk covers the claimed one. In Raft a claim without a node (`NodeId::NONE`) covers the
     /// term alone, and one with a node also the vote.
     fn covers(&self, on_disk: Ballot, ballot: Ballot) -> bool {
-        if self.round_is_epoch && on_disk.round == ballot.round {
+        if self.epochs.are_rounds(ballot.era()) && on_disk.round == ballot.round {
             return ballot.node == NodeId::NONE || ballot.node == on_disk.node;
         }
         on_disk >= ballot
@@ -65,8 +69,11 @@ impl DurableBeforeSend {
     /// term 1, a leader of term 2 replaces it, and both writes are durable before the first answer leaves. The answer
     /// was true in term 1, and a leader of term 2 that lacks 245 was elected without node 2's vote.
     fn holds(&self, disk: &Disk, on_disk: Ballot, claim: &EntryClaim) -> bool {
-        let is_replaced = |ballot: Ballot| self.round_is_epoch && on_disk.round > ballot.round;
+        let is_replaced = |ballot: Ballot| self.epochs.are_rounds(ballot.era()) && on_disk.round > ballot.round;
+        // The end of an era replaces its entries by the committed ones.
+        let (ClaimedBallot::AtLeast(claimed) | ClaimedBallot::LeaderOf(claimed)) = claim.ballot;
         if disk.base().index >= claim.index
+            || on_disk.era() > claimed.era()
             || matches!(claim.ballot, ClaimedBallot::LeaderOf(ballot) if is_replaced(ballot))
         {
             return true;

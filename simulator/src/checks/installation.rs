@@ -6,16 +6,16 @@
 
 use consensus_api::{AppliedMembership, AppliedState, NodeId, SnapshotManifest};
 
-use super::{LogAfterInstall, Violation, violated};
+use super::{Epochs, LogAfterInstall, Violation, violated};
 
 #[derive(Debug)]
 pub(super) struct Installation {
-    round_is_epoch: bool,
+    epochs: Epochs,
 }
 
 impl Installation {
-    pub(super) fn new(round_is_epoch: bool) -> Installation {
-        Installation { round_is_epoch }
+    pub(super) fn new(epochs: Epochs) -> Installation {
+        Installation { epochs }
     }
 
     pub(super) fn installed(
@@ -47,7 +47,8 @@ impl Installation {
     pub(super) fn log_after_install(&self, node: NodeId, log: &LogAfterInstall) -> Result<(), Violation> {
         let LogAfterInstall { base, old_ballot, old_last, new_last } = *log;
         let through = base.index;
-        let different = old_ballot.filter(|old_ballot| self.round_is_epoch && old_ballot.round != base.ballot.round);
+        let different = old_ballot
+            .filter(|old_ballot| self.epochs.are_rounds(base.ballot.era()) && old_ballot.round != base.ballot.round);
         match different {
             Some(old_ballot) if new_last > through => violated!(
                 "installation",

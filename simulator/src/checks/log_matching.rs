@@ -8,15 +8,19 @@ use std::collections::BTreeMap;
 
 use consensus_api::{Ballot, LogId, LogIndex, NodeId, SharedEntry, Write, WriteId};
 
-use super::{Violation, epoch, same_value, violated};
+use super::{Epochs, Violation, same_value, violated};
 use crate::protocol::CarriedEntries;
 
 /// The index of an entry, and its epoch.
 type EntryKey = (LogIndex, Ballot);
 
+fn term(ballot: Ballot) -> Ballot {
+    Ballot::new(ballot.round, NodeId::NONE)
+}
+
 #[derive(Debug)]
 pub(super) struct LogMatching {
-    round_is_epoch: bool,
+    epochs: Epochs,
     values: BTreeMap<EntryKey, SharedEntry>,
     /// The epoch of the entry below, in Raft.
     below: BTreeMap<EntryKey, Ballot>,
@@ -35,9 +39,9 @@ struct Boundary {
 }
 
 impl LogMatching {
-    pub(super) fn new(round_is_epoch: bool) -> LogMatching {
+    pub(super) fn new(epochs: Epochs) -> LogMatching {
         let (values, below, logs) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        LogMatching { round_is_epoch, values, below, logs, installed: BTreeMap::new() }
+        LogMatching { epochs, values, below, logs, installed: BTreeMap::new() }
     }
 
     pub(super) fn wiped(&mut self, node: NodeId) {
@@ -72,7 +76,7 @@ impl LogMatching {
 
     fn set_base(&mut self, node: NodeId, base: LogId) {
         if base.index > LogIndex::ZERO {
-            self.logs.entry(node).or_default().insert(base.index, epoch(true, base.ballot));
+            self.logs.entry(node).or_default().insert(base.index, term(base.ballot));
         }
     }
 
@@ -80,7 +84,7 @@ impl LogMatching {
         for entry in &write.entries {
             self.check_value(node, entry)?;
         }
-        if self.round_is_epoch { self.replay(node, write) } else { Ok(()) }
+        if self.epochs.are_ever_rounds() { self.replay(node, write) } else { Ok(()) }
     }
 
     /// Entries in a message may not be durable anywhere.
@@ -88,11 +92,13 @@ impl LogMatching {
         for entry in carried.entries {
             self.check_value(node, entry)?;
         }
-        let Some(mut below) = carried.prev.filter(|_| self.round_is_epoch).map(|prev| prev.ballot) else {
+        let Some(mut below) =
+            carried.prev.filter(|prev| self.epochs.are_rounds(prev.ballot.era())).map(|prev| prev.ballot)
+        else {
             return Ok(());
         };
         for entry in carried.entries {
-            self.check_entry_below(node, (entry.index, epoch(true, entry.ballot)), Some(epoch(true, below)))?;
+            self.check_entry_below(node, (entry.index, term(entry.ballot)), Some(term(below)))?;
             below = entry.ballot;
         }
         Ok(())
@@ -100,7 +106,7 @@ impl LogMatching {
 
     fn check_value(&mut self, node: NodeId, entry: &SharedEntry) -> Result<(), Violation> {
         let (index, ballot) = (entry.index, entry.ballot);
-        let key = (index, epoch(self.round_is_epoch, ballot));
+        let key = (index, self.epochs.of(ballot));
         let expected = self.values.entry(key).or_insert_with(|| entry.clone());
         if same_value(expected, entry) {
             return Ok(());
@@ -121,7 +127,7 @@ impl LogMatching {
             // The engine may have issued it for an earlier snapshot: it removes nothing below the base.
             log.split_off(&base.map_or(index, |base| index.max(base.index.next())));
         }
-        log.extend(write.entries.iter().map(|entry| (entry.index, epoch(true, entry.ballot))));
+        log.extend(write.entries.iter().map(|entry| (entry.index, term(entry.ballot))));
         if boundary.is_some() && !is_first {
             return Ok(());
         }
@@ -139,6 +145,11 @@ impl LogMatching {
 
     fn check_entry_below(&mut self, node: NodeId, key: EntryKey, below: Option<Ballot>) -> Result<(), Violation> {
         let (index, ballot) = key;
+        if !self.epochs.are_rounds(ballot.era()) {
+            return Ok(());
+        }
+        // An era's first entry follows the StopSign, under whichever ballot a node holds that.
+        let below = below.map(|below| below.max(ballot.era().first_ballot()));
         // A missing entry below is as wrong as another one.
         let expected = *self.below.entry(key).or_insert(below.unwrap_or_default());
         if below == Some(expected) {

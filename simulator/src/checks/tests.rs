@@ -70,7 +70,7 @@ fn founders() -> Membership {
 }
 
 fn checks(round_is_epoch: bool) -> Checks {
-    Checks::new(round_is_epoch, founders(), 64)
+    Checks::new(Epochs::always(round_is_epoch), founders(), 64)
 }
 
 struct Scene {

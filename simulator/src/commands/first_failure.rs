@@ -9,7 +9,7 @@ use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 
 use super::seeds::seeds;
-use crate::protocol::Protocol;
+use crate::protocol::{Protocol, Switching};
 use crate::schedule::{Case, check_clients_only, run_case};
 
 #[derive(Clone, Debug, clap::Args)]
@@ -29,6 +29,8 @@ pub struct Args {
 enum Engine {
     Raft,
     Paxos,
+    /// Multi-Paxos and Raft in turn, switched at random
+    Switch,
 }
 
 /// Prints `SEED: failure` and returns a failure code, if a seed fails.
@@ -40,6 +42,8 @@ pub fn run(args: Args) -> ExitCode {
         (Engine::Raft, true) => check_clients_only::<Raft>,
         (Engine::Paxos, false) => failure_of::<MultiPaxos>,
         (Engine::Paxos, true) => check_clients_only::<MultiPaxos>,
+        (Engine::Switch, false) => failure_of::<Switching>,
+        (Engine::Switch, true) => check_clients_only::<Switching>,
     };
     let mut seeds = args.seeds;
     match seeds.find_map(|seed| Some((seed, failure_in(&Case::of_seed(seed))?))) {

@@ -14,10 +14,10 @@ use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::Engine;
 use super::totals::Totals;
 use crate::linearizability::{self, Limits, Model, page, write_history};
 use crate::profile::Profile;
+use crate::protocol::Switching;
 use crate::schedule::{Case, Failure, Report, replay, run_case};
 
 /// Failures that are printed in full. The others are counted.
@@ -54,6 +54,17 @@ pub struct Args {
     threads: Option<u16>,
 }
 
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Engine {
+    Raft,
+    Paxos,
+    /// Multi-Paxos and Raft in turn, switched at random
+    Switch,
+    /// Raft and Multi-Paxos, each by itself
+    Both,
+    All,
+}
+
 pub(super) fn seeds(text: &str) -> Result<Range<u64>, String> {
     let usage = || format!("\"{text}\" is not a range of seeds; write it as 1..1001");
     let (first, end) = text.split_once("..").ok_or_else(usage)?;
@@ -72,10 +83,13 @@ impl Args {
     fn engines(&self) -> Vec<EngineRuns> {
         let raft = EngineRuns { run: run_case::<Raft>, replay: replay::<Raft> };
         let paxos = EngineRuns { run: run_case::<MultiPaxos>, replay: replay::<MultiPaxos> };
+        let switch = EngineRuns { run: run_case::<Switching>, replay: replay::<Switching> };
         match self.engine {
             Engine::Raft => vec![raft],
             Engine::Paxos => vec![paxos],
+            Engine::Switch => vec![switch],
             Engine::Both => vec![raft, paxos],
+            Engine::All => vec![raft, paxos, switch],
         }
     }
 }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use consensus_api::engine::decode_ballot;
-use consensus_api::{Ballot, LogId, LogIndex, Payload, RecoveredLog, SharedEntry, Write};
+use consensus_api::{Ballot, LogId, LogIndex, RecoveredLog, SharedEntry, Write};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct DurableState {
@@ -56,11 +56,8 @@ impl DurableState {
     pub(crate) fn recover(&self, tail_bytes_max: usize) -> RecoveredLog {
         let mut recovered =
             RecoveredLog { hard_state: self.hard_state.clone(), commit: self.commit, ..RecoveredLog::default() };
-        for (index, entry) in &self.entries {
-            recovered.ballots.set(*index, entry.ballot);
-            if let Payload::Membership { membership, .. } | Payload::StopSign { membership, .. } = &entry.payload {
-                recovered.memberships.push((*index, membership.clone()));
-            }
+        for entry in self.entries.values() {
+            recovered.add(entry);
         }
         let newest_first = self.entries.values().rev();
         recovered.tail = within(newest_first, tail_bytes_max);

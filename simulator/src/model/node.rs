@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use consensus_api::membership::Member;
 use consensus_api::{
-    AppliedMembership, Ballot, Data, EngineConfig, EngineError, Era, Input, Limits, LogId, LogIndex, LogTime,
-    Membership, MonoTime, NodeId, Outgoing, Recovered, RequestId, Role, StoreId, Timing, Write,
+    AppliedMembership, Ballot, Data, EngineConfig, EngineError, Input, Limits, LogId, LogIndex, LogTime, Membership,
+    MonoTime, NodeId, Outgoing, Recovered, RequestId, Role, StoreId, Timing, Write,
 };
 use replica::core::Core;
 
@@ -91,7 +91,6 @@ impl<P: Checkable> Node<P> {
         self.boot += 1;
         self.core = None;
         let recovered = Recovered {
-            era: Era(0),
             base: LogId::default(),
             applied: LogId::default(),
             log_time: LogTime::default(),

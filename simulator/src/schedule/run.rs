@@ -68,6 +68,7 @@ pub(super) enum ScheduledAction {
     Maintain,
     AllowOperations,
     CheckAvailability,
+    SwitchEngine,
 }
 
 pub(super) struct Run<P: Protocol> {
@@ -137,7 +138,7 @@ impl<P: Protocol> Run<P> {
             }
         }
         Report {
-            engine: P::NAME,
+            engine: P::label(),
             case: case.clone(),
             counts: self.world.counts(),
             operations,
@@ -173,6 +174,9 @@ impl<P: Protocol> Run<P> {
         // In the other profiles packets may be lost for seconds, so no bound would be both safe and useful.
         if self.plan.profile == Profile::Stall {
             self.schedule(Duration::ZERO, ScheduledAction::CheckAvailability);
+        }
+        if P::can_switch() {
+            self.schedule(Duration::ZERO, ScheduledAction::SwitchEngine);
         }
         self.run_until(began + self.plan.duration)?;
         self.repeat_missing()
@@ -360,6 +364,7 @@ impl<P: Protocol> Run<P> {
                 Ok(())
             }
             ScheduledAction::RemoveFault(planned) => Ok(self.world.remove_fault(&planned)?),
+            ScheduledAction::SwitchEngine => self.switch_engine(),
             ScheduledAction::Maintain => self.maintain(),
             ScheduledAction::CheckAvailability => self.check_availability(),
             ScheduledAction::AllowOperations => {
@@ -368,6 +373,19 @@ impl<P: Protocol> Run<P> {
                 Ok(())
             }
         }
+    }
+
+    /// Asks any node for the next engine, and sometimes for the present one. Half of the requests follow within
+    /// milliseconds, and so meet the switch before them.
+    fn switch_engine(&mut self) -> Result<(), RunError> {
+        let (ids, era) = (self.world.ids(), self.world.era());
+        let node = ids[self.random.below(ids.len() as u64) as usize];
+        let to = P::name_in(if self.random.below(8) == 0 { era } else { era.next() });
+        self.world.switch_engine(node, to)?;
+        let pause_max_ms = if self.random.below(2) == 0 { 20 } else { 6 * self.knobs.election_timeout_ms };
+        let pause_us = self.random.below(1000 * pause_max_ms);
+        self.schedule(Duration::from_micros(pause_us), ScheduledAction::SwitchEngine);
+        Ok(())
     }
 
     fn maintain(&mut self) -> Result<(), RunError> {

@@ -174,8 +174,9 @@ impl<P: Protocol> World<P> {
         let Some(process) = self.process(id) else { return Ok(()) };
         let old_entry = process.entry_at(base.index, old_entry);
         // A Raft engine may have replaced that entry by a write that was not dispatched yet.
-        let is_known = !process.has_pending_effects || !P::ROUND_IS_EPOCH;
-        let old_last = process.core.engine().status().last_index;
+        let is_known = !process.has_pending_effects || !P::EPOCHS.are_ever_rounds();
+        let before = process.core.engine().status();
+        let (old_last, era) = (before.last_index, before.ballot.era());
         let next = process.next_write();
         if let Input::SnapshotInstalled { base, log_time, membership } = &input {
             let (position, log_time, membership) = (*base, *log_time, Some(membership.clone()));
@@ -183,7 +184,9 @@ impl<P: Protocol> World<P> {
             self.checks.install_reported(id, next, &state);
         }
         self.input(id, cause, input)?;
-        if is_known && let Some(new_last) = self.status(id).map(|status| status.last_index) {
+        // The end of an era removes its void entries.
+        let after = self.status(id).filter(|status| status.ballot.era() == era);
+        if is_known && let Some(new_last) = after.map(|status| status.last_index) {
             self.checks.log_after_install(
                 id,
                 &LogAfterInstall { base, old_ballot: old_entry.map(|entry| entry.ballot), old_last, new_last },

@@ -10,7 +10,7 @@ use engine_raft::Raft;
 use simulator::plan::{FaultKind, FaultPlan};
 use simulator::schedule::{Knobs, replay};
 use simulator::trace::Counts;
-use simulator::{Case, Profile, Protocol, Report, run_case};
+use simulator::{Case, Profile, Protocol, Report, Switching, run_case};
 
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("QUORATE_SEEDS") else { return 1..501 };
@@ -99,6 +99,21 @@ fn raft_passes_all_seeds() {
 #[test]
 fn multi_paxos_passes_all_seeds() {
     check_all_seeds::<MultiPaxos>();
+}
+
+#[test]
+fn switches_of_the_engine_pass_all_seeds() {
+    let reports = run_all::<Switching>();
+    for profile in Profile::value_variants() {
+        let runs = reports.iter().filter(|report| report.case.profile == *profile);
+        let (with, without): (Vec<_>, Vec<_>) = runs.partition(|report| report.counts.stop_signs > 0);
+        assert!(
+            with.len() > 4 * without.len(),
+            "{profile}: {} runs with a switch, {} without",
+            with.len(),
+            without.len()
+        );
+    }
 }
 
 /// Runs a seed of every profile twice, and compares all events.

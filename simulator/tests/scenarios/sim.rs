@@ -23,7 +23,7 @@ use simulator::faults::{PacketFilter, Survivors};
 use simulator::plan::{Fault, PlannedFault};
 use simulator::trace::{Event, Packet};
 use simulator::world::{LinkFaults, SpanUs};
-use simulator::{Protocol, Violation, World, WorldConfig};
+use simulator::{Protocol, Switching, Violation, World, WorldConfig};
 
 pub(crate) const ONE: NodeId = NodeId(1);
 pub(crate) const TWO: NodeId = NodeId(2);
@@ -62,6 +62,15 @@ impl MessageNames for MultiPaxos {
     const VOTE: &str = "Promise";
     const APPEND: &str = "Accept";
     const APPEND_REPLY: &str = "Accepted";
+}
+
+/// In the first era.
+impl MessageNames for Switching {
+    const PRE_VOTE_REPLY: &str = MultiPaxos::PRE_VOTE_REPLY;
+    const VOTE_REQUEST: &str = MultiPaxos::VOTE_REQUEST;
+    const VOTE: &str = MultiPaxos::VOTE;
+    const APPEND: &str = MultiPaxos::APPEND;
+    const APPEND_REPLY: &str = MultiPaxos::APPEND_REPLY;
 }
 
 pub(crate) type Sent<P> = Packet<<P as consensus_api::Engine>::Message>;
