@@ -85,7 +85,9 @@ impl DurableBeforeSend {
             // The follower's commit index may be above everything that this leader has sent.
             ClaimedBallot::LeaderOf(ballot) => {
                 let leader_round = self.leader_logs.get(&ballot.round).and_then(|log| log.get(&claim.index));
-                leader_round.is_none_or(|round| entry.ballot.round == *round)
+                // A leader names the StopSign before its era by the era's first ballot.
+                let held = entry.ballot.max(ballot.era().first_ballot());
+                leader_round.is_none_or(|round| held.round == *round)
             }
         }
     }
