@@ -185,7 +185,8 @@ impl<E: Engine, T: Transport> Driver<E, T> {
             // answers anything.
             let now = clock::now();
             self.step(now, batch).await?;
-            let began = if iteration == Iteration::EngineTimer { now.min(since + wait) } else { now };
+            // After a pause of the process, a request may come before the timer that is overdue.
+            let began = now.min(since + wait);
             self.shared.watchdog.end(iteration, began);
         }
     }

@@ -16,10 +16,10 @@ const SLOW_ITERATION: Duration = Duration::from_millis(50);
 /// At most one slow iteration is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// One iteration of a thread's loop, by thread and cause.
+/// One iteration of a thread's loop, by thread and cause. The engine's count from when its timer was due, if that is
+/// earlier, so a task that could not run in time is slow, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Iteration {
-    /// The engine's timer. Counted from when it was due, so a task that could not run in time is slow, too.
     EngineTimer,
     EngineMessage,
     EngineRequest,
