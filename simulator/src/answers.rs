@@ -1,7 +1,7 @@
 //! Reads, and the answers to clients.
 
 use bytes::Bytes;
-use consensus_api::{Input, LogIndex, MonoTime, NodeId, ReadMode, Rejection, RequestId};
+use consensus_api::{Input, LogIndex, NodeId, ReadMode, Rejection, RequestId};
 use kv_machine::Item;
 
 use crate::checks::Violation;
@@ -14,7 +14,6 @@ pub(crate) struct PendingRead {
     /// `None`: the client asks for the read index alone.
     key: Option<Vec<u8>>,
     pub(crate) mode: ReadMode,
-    pub(crate) requested_at: MonoTime,
     messages_received: u64,
 }
 
@@ -76,7 +75,7 @@ impl<P: Protocol> World<P> {
         let Some(id) = self.next_request(node) else { return Ok(None) };
         let messages_received = self.process(node).map_or(0, |process| process.messages_received);
         self.checks.read_requested(id);
-        self.pending_reads.insert(id, PendingRead { key, mode, requested_at: self.now, messages_received });
+        self.pending_reads.insert(id, PendingRead { key, mode, messages_received });
         self.input(node, Event::ReadRequested(id, mode), Input::Read { id, mode })?;
         Ok(Some(id))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consensus_api::{MonoTime, NodeId, ReadMode, RequestId};
+use consensus_api::{NodeId, ReadMode, RequestId};
 
 use crate::protocol::Protocol;
 use crate::world::World;
@@ -47,12 +47,29 @@ impl<P: Protocol> World<P> {
         (nodes.contains(&id) && self.atlas.is_quorum(&nodes)).then_some(nodes)
     }
 
-    /// The reads of running processes that wait for a quorum and need no leader, with the time of each request.
-    pub(crate) fn waiting_quorum_reads(&self) -> impl Iterator<Item = (RequestId, MonoTime)> {
+    /// The leader, if it waits for a hung disk and reaches a healthy quorum, which could go on without it.
+    pub(crate) fn replaceable_hung_leader(&self) -> Option<NodeId> {
+        let waits = |id: &NodeId| self.status(*id).is_some_and(|status| self.applied(*id) < Some(status.commit_index));
+        let leader = self.leader().filter(|id| self.is_up(*id) && self.faults.is_disk_hung(*id) && waits(id))?;
+        let mut quorums = self.ids().into_iter().filter_map(|id| self.healthy_quorum_with(id));
+        quorums.any(|nodes| nodes.iter().all(|node| self.are_linked(leader, *node))).then_some(leader)
+    }
+
+    /// Whether the leader's disk hangs and it is cut off from a node as well. If it commits nothing then, it cannot tell
+    /// whether another node could, and stays.
+    pub(crate) fn is_hung_leader_cut_off(&self) -> bool {
+        let is_cut_off = |leader| {
+            self.ids().into_iter().any(|id| self.network.is_cut(leader, id) || self.network.is_cut(id, leader))
+        };
+        self.leader().is_some_and(|leader| self.faults.is_disk_hung(leader) && is_cut_off(leader))
+    }
+
+    /// The reads of running processes that wait for a quorum and need no leader.
+    pub(crate) fn waiting_quorum_reads(&self) -> impl Iterator<Item = RequestId> {
         let runs = |id: &RequestId| self.nodes.get(&id.origin).is_some_and(|node| node.boot == id.boot);
         let is_quorum_read = |mode| mode == ReadMode::Quorum && P::READS.contains(&mode);
         let waiting = self.pending_reads.iter().filter(move |(id, read)| is_quorum_read(read.mode) && runs(id));
-        waiting.map(|(id, read)| (*id, read.requested_at))
+        waiting.map(|(id, _)| *id)
     }
 
     /// The least duration of a sync at every node.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{MonoTime, NodeId, ReadMode};
+use consensus_api::{MonoTime, NodeId, ReadMode, RequestId};
 
 use super::run::{RECOVERY_PER_ENTRY, Run, RunError, ScheduledAction};
 use crate::protocol::Protocol;
@@ -25,8 +25,11 @@ pub(super) struct Availability {
     acknowledged: u64,
     /// A healthy quorum, and since when it has served no write.
     idle: Option<(BTreeSet<NodeId>, MonoTime)>,
-    /// Since when each node has been in a healthy quorum.
-    reachable: BTreeMap<NodeId, MonoTime>,
+    /// Since when each quorum read has waited in a healthy quorum, and how many entries its node lacked then. Later entries
+    /// do not count, or the time limit of a node that stands still would grow for ever.
+    reads: BTreeMap<RequestId, (MonoTime, u32)>,
+    /// A leader that should hand over because of its disk, and since when.
+    hung_leader: Option<(NodeId, MonoTime)>,
 }
 
 impl<P: Protocol> Run<P> {
@@ -34,7 +37,11 @@ impl<P: Protocol> Run<P> {
     pub(super) fn check_availability(&mut self) -> Result<(), RunError> {
         if self.world.tolerates_disruptive_nodes() {
             self.world.update_atlas();
+            if self.world.is_hung_leader_cut_off() {
+                self.availability = Availability::default();
+            }
             self.check_writes()?;
+            self.check_hung_leader()?;
             self.check_quorum_reads()?;
         }
         self.schedule(self.election_timeout(), ScheduledAction::CheckAvailability);
@@ -47,7 +54,7 @@ impl<P: Protocol> Run<P> {
         let idle = self.availability.idle.take().filter(|(nodes, _)| is_idle && self.world.is_healthy_quorum(nodes));
         let new = || self.world.ids().into_iter().find_map(|id| self.world.healthy_quorum_with(id));
         let Some((nodes, since)) = idle.or_else(|| Some((new()?, now))) else { return Ok(()) };
-        if now.since(since) >= self.patience(&nodes) {
+        if now.since(since) >= self.patience(self.backlog(&Vec::from_iter(nodes.iter().copied()))) {
             let idle_for = now.since(since);
             return Err(RunError::NotLive(format!(
                 "nodes {nodes:?} are healthy and a quorum, but have served no write for {idle_for:?}"
@@ -70,27 +77,48 @@ impl<P: Protocol> Run<P> {
         let (now, ids) = (self.world.now(), self.world.ids());
         let reachable: BTreeSet<NodeId> =
             ids.into_iter().filter(|id| self.world.healthy_quorum_with(*id).is_some()).collect();
-        self.availability.reachable.retain(|id, _| reachable.contains(id));
-        for id in reachable {
-            self.availability.reachable.entry(id).or_insert(now);
+        if !self.world.sync_min().is_zero() {
+            // A node whose cache is full of unsynced entries learns nothing, so on slow disks its reads have no bound.
+            self.availability.reads.clear();
         }
-        for (read, requested_at) in self.world.waiting_quorum_reads() {
-            let Some(since) = self.availability.reachable.get(&read.origin) else { continue };
-            let waits = now.since(requested_at.max(*since));
-            if waits >= self.patience(&BTreeSet::from([read.origin])) {
+        let mut waiting = BTreeMap::new();
+        for read in self.world.waiting_quorum_reads().filter(|read| reachable.contains(&read.origin)) {
+            let new = || (now, self.backlog(&[read.origin]));
+            let (since, backlog) = self.availability.reads.get(&read).copied().unwrap_or_else(new);
+            let waits = now.since(since);
+            if waits >= self.patience(backlog) {
                 return Err(RunError::NotLive(format!(
                     "node {} reaches a quorum, but its quorum read {read} has waited for {waits:?}",
                     read.origin
                 )));
             }
+            waiting.insert(read, (since, backlog));
         }
+        // Clients may use other modes or other nodes.
+        for id in reachable.into_iter().filter(|id| !waiting.keys().any(|read| read.origin == *id)) {
+            self.world.read(id, ReadMode::Quorum)?;
+        }
+        self.availability.reads = waiting;
         Ok(())
     }
 
-    fn patience(&self, nodes: &BTreeSet<NodeId>) -> Duration {
-        let nodes: Vec<NodeId> = nodes.iter().copied().collect();
-        self.election_timeout() * TIMEOUTS_MAX
-            + self.world.sync_min() * SYNCS_MAX
-            + RECOVERY_PER_ENTRY * self.backlog(&nodes)
+    /// Writes at other nodes succeed under a leader whose disk hangs, but its own clients get no answers.
+    fn check_hung_leader(&mut self) -> Result<(), RunError> {
+        let (now, before) = (self.world.now(), self.availability.hung_leader.take());
+        let Some(leader) = self.world.replaceable_hung_leader() else { return Ok(()) };
+        let since = before.filter(|(node, _)| *node == leader).map_or(now, |(_, since)| since);
+        let hangs = now.since(since);
+        if hangs >= self.patience(0) {
+            return Err(RunError::NotLive(format!(
+                "node {leader} reaches a healthy quorum, but has led with a hung disk for {hangs:?}"
+            )));
+        }
+        self.availability.hung_leader = Some((leader, since));
+        Ok(())
+    }
+
+    /// The time limit for nodes that lack `backlog` entries.
+    fn patience(&self, backlog: u32) -> Duration {
+        self.election_timeout() * TIMEOUTS_MAX + self.world.sync_min() * SYNCS_MAX + RECOVERY_PER_ENTRY * backlog
     }
 }
