@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use consensus_api::{
     Data, Engine, EngineConfig, EngineError, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId, Payload,
-    Recovered, RequestId, Role, SharedEntry, StoreId, Timing,
+    Recovered, RequestId, Role, SharedEntry, StoreId, Timing, WriteQuorum,
 };
 use replica::core::Core;
 
@@ -38,7 +38,15 @@ pub fn founders(voters: u64) -> Membership {
 }
 
 pub fn config(node: NodeId, limits: Limits) -> EngineConfig {
-    EngineConfig { node, store: None, boot: 1, seed: node.0, timing: Timing::default(), limits }
+    EngineConfig {
+        node,
+        store: None,
+        boot: 1,
+        seed: node.0,
+        timing: Timing::default(),
+        limits,
+        write_quorum: WriteQuorum::Majority,
+    }
 }
 
 impl<E: Engine> Cluster<E> {

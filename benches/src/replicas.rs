@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use consensus_api::{
     EngineConfig, EngineName, Era, GroupId, InitialCluster, Limits, Member, Membership, NodeId, ReplicatedLog, Role,
-    StateMachine, Store, StoreId, StoreOwner, Timing, Transport,
+    StateMachine, Store, StoreId, StoreOwner, Timing, Transport, WriteQuorum,
 };
 use kv_machine::{KvMachine, KvReader, read_applied, schema};
 use replica::{Parts, Replica, ReplicaConfig, SnapshotSettings};
@@ -82,6 +82,7 @@ impl Replicas {
             TransportConfig {
                 boots: ident.boots,
                 restored_from: ident.initial.restored_from,
+                write_quorum: ident.initial.write_quorum,
                 cluster: ident.cluster,
                 group: ident.owner.group,
                 era: ident.owner.era,
@@ -101,6 +102,7 @@ impl Replicas {
             seed: node.0,
             timing: self.settings.timing.clone(),
             limits: Limits::default(),
+            write_quorum: WriteQuorum::Majority,
         };
         let config = ReplicaConfig {
             engine,
@@ -176,6 +178,7 @@ fn transport_config(node: NodeId, members: &Membership, engine: EngineName) -> R
         boots: 1,
         peer_starts: BTreeMap::new(),
         restored_from: None,
+        write_quorum: Default::default(),
         cluster: None,
         group: GroupId(0),
         era: Era(0),

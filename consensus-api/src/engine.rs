@@ -35,6 +35,7 @@ use crate::reads::ReadMode;
 use crate::store::REPLACE_NODE;
 use crate::time::{LogTime, MonoTime};
 use crate::transport::Lane;
+use crate::write_quorum::WriteQuorum;
 
 /// A consensus engine: a replicated log without I/O.
 ///
@@ -53,6 +54,9 @@ pub trait Engine: Debug + Send + Sized + 'static {
 
     /// The supported read modes. The engine rejects others.
     const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Log];
+
+    /// Whether quorums follow [`EngineConfig::write_quorum`]. If not, a node starts only with majorities.
+    const FLEXIBLE_QUORUMS: bool = false;
 
     /// Restores the engine's state after a start.
     ///
@@ -87,6 +91,8 @@ pub struct EngineConfig {
     pub seed: u64,
     pub timing: Timing,
     pub limits: Limits,
+    /// **Must be the same at every node and never change**: otherwise quorums may not intersect.
+    pub write_quorum: WriteQuorum,
 }
 
 impl EngineConfig {
@@ -387,10 +393,10 @@ pub struct Rejected {
 /// Why a request was not applied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode, thiserror::Error)]
 pub enum Rejection {
-    #[error("no leader is known; check that a majority of the nodes runs, then retry")]
+    #[error("no leader is known; check that a quorum of the nodes runs, then retry")]
     NoLeader,
     /// A leader is known, but no quorum has confirmed it in time.
-    #[error("no quorum answered within {waited_ms} ms; check that a majority of the nodes runs")]
+    #[error("no quorum answered within {waited_ms} ms; check that a quorum of the nodes runs")]
     NoQuorum { waited_ms: u64 },
     /// Another node leads, or an election is in progress.
     #[error("the leader has changed{}; retry", .leader.map_or(String::new(), |node| format!(" to node {node}")))]
@@ -424,7 +430,7 @@ pub enum Rejection {
     /// A learner lags too far behind to become a voter.
     #[error("node {node} is {behind} entries behind; retry when it has caught up")]
     LearnerLags { node: NodeId, behind: u64 },
-    /// After the change, no majority would be alive, not even to undo it.
+    /// After the change, no quorum would be alive, not even to undo it.
     #[error("only {answering} of the {voters} new voters responded; start the others, or remove dead nodes first")]
     NoLiveMajority {
         /// The number of new voters.
@@ -448,6 +454,9 @@ pub enum Rejection {
     },
     #[error("{what} is not supported by this engine")]
     Unsupported { what: String },
+    /// The leader can commit, but no successor could be elected.
+    #[error("only {answering} voters responded, and an election needs {needed}; start the others, then retry")]
+    NoElectionQuorum { answering: usize, needed: usize },
 }
 
 /// A range of entries that the engine needs and no longer caches.
@@ -519,4 +528,7 @@ pub enum EngineError {
     /// The log does not fit the hard state or itself.
     #[error("the log is damaged: {reason}; {}", REPLACE_NODE)]
     Log { reason: String },
+    /// See [`Engine::FLEXIBLE_QUORUMS`].
+    #[error("engine {engine} supports only majorities, but the write quorum is {found}; choose another engine")]
+    WriteQuorum { engine: EngineName, found: WriteQuorum },
 }

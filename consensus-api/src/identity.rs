@@ -9,6 +9,7 @@ use sha2::{Digest, Sha256};
 use crate::ids::{ClusterId, EngineName, Era, GroupId, NodeId, StoreId};
 use crate::membership::Member;
 use crate::snapshot::SnapshotId;
+use crate::write_quorum::WriteQuorum;
 
 /// The node, engine and log that a store belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -33,16 +34,19 @@ pub struct InitialCluster {
     pub founders: Vec<(NodeId, Member)>,
     /// The snapshot that the founders started from, if any.
     pub restored_from: Option<SnapshotId>,
+    /// It holds for the whole life of the cluster.
+    pub write_quorum: WriteQuorum,
 }
 
 impl InitialCluster {
+    /// A cluster whose quorums are majorities.
     pub fn new(
         founders: impl IntoIterator<Item = (NodeId, Member)>,
         restored_from: Option<SnapshotId>,
     ) -> InitialCluster {
         let mut founders: Vec<_> = founders.into_iter().collect();
         founders.sort_unstable();
-        InitialCluster { founders, restored_from }
+        InitialCluster { founders, restored_from, write_quorum: WriteQuorum::Majority }
     }
 
     /// The first half of the SHA-256 of all fields. It is unique because store ids are. It covers addresses and the
@@ -58,6 +62,10 @@ impl InitialCluster {
         if let Some(snapshot) = self.restored_from {
             // A founder has more bytes, so no other cluster has this hash.
             hash.update(snapshot.0.to_be_bytes());
+        }
+        if let Some(size) = self.write_quorum.fixed_size() {
+            // Nodes that disagree on it must not connect.
+            hash.update([size]);
         }
         ClusterId(first_half(&hash.finalize().into()))
     }
@@ -152,6 +160,13 @@ mod tests {
         assert_ne!(cluster, id(&[(1, 10), (2, 21)], None));
         assert_ne!(cluster, id(&[(1, 10), (2, 20)], Some(0)), "starting without a snapshot differs from any snapshot");
         assert_ne!(id(&[(1, 10), (2, 20)], Some(0)), id(&[(1, 10), (2, 20)], Some(1)));
+    }
+
+    #[test]
+    fn the_cluster_id_depends_on_the_write_quorum() {
+        let initial = InitialCluster::new([founder(1, 10), founder(2, 20)], None);
+        let id = |size| InitialCluster { write_quorum: WriteQuorum::from_size(size), ..initial.clone() }.cluster_id();
+        assert!(id(None) != id(Some(2)) && id(Some(1)) != id(Some(2)));
     }
 
     #[test]

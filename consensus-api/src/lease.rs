@@ -17,8 +17,8 @@
 //!
 //! **Duration of a lease.** Every clock runs at 1−ρ to 1+ρ times the true rate. The leader reads `s` *before* it sends
 //! the heartbeats of round r, so every voter's `h` is later in true time. A grant of E lasts for at least E/(1+ρ) of
-//! true time. Until then, counted from `s`, no quorum can elect another leader, since each quorum shares a voter with
-//! the one that answered. In that time the leader's own clock advances by at least E·(1−ρ)/(1+ρ), so the lease is valid
+//! true time. Until then, counted from `s`, no quorum can elect another leader, since each election quorum shares a voter
+//! with the write quorum that answered. In that time the leader's own clock advances by at least E·(1−ρ)/(1+ρ), so the lease is valid
 //! up to `s + E·(1−ρ)/(1+ρ)`. Clocks are read in whole microseconds: a voter that counts E of them may have waited for
 //! almost one less, so one is subtracted from E, and the result is rounded down.
 //!

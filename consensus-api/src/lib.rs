@@ -70,6 +70,7 @@ pub mod tables;
 pub mod testkit;
 pub mod time;
 pub mod transport;
+pub mod write_quorum;
 
 pub use engine::{
     Effects, Engine, EngineConfig, EngineError, EngineStatus, Input, LeaseTiming, Limits, LogId, LogRead, Outgoing,
@@ -92,3 +93,4 @@ pub use store::{LogCounter, LogCounts, ReadApplied, Store, StoreCounts};
 pub use tables::{Table, TableBatch, TableRead, Tables};
 pub use time::{LogTime, MonoTime};
 pub use transport::{Incoming, Lane, Transport};
+pub use write_quorum::WriteQuorum;

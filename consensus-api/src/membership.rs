@@ -38,6 +38,7 @@ impl Membership {
         Membership { voters: members.keys().copied().collect(), members, ..Membership::default() }
     }
 
+    /// The majorities of the voters. With flexible quorums, add [`Quorums::for_writes`] or [`Quorums::for_elections`].
     pub fn quorums(&self) -> Quorums<'_> {
         Quorums::new(&self.voters, &self.outgoing)
     }

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use crate::engine::Rejection;
 use crate::ids::NodeId;
 use crate::membership::Membership;
-use crate::quorum::majority;
+use crate::write_quorum::WriteQuorum;
 
 /// The maximum number of members, learners included.
 pub const MEMBERS_MAX: usize = 32;
@@ -126,19 +126,27 @@ pub fn check_learner(
     if is_active && behind <= LEARNER_LAG_MAX { Ok(()) } else { Err(Rejection::LearnerLags { node, behind }) }
 }
 
-/// If the voters change, checks that a majority of the new ones is active. Otherwise the cluster could not even undo
-/// the change. Take voters 1 to 4, where 4 is dead. After 3 is removed, 1 and 2 are still a majority of 1, 2 and 4.
+/// If the voters change, checks that enough of the new ones are active to elect and to commit. Otherwise the cluster could
+/// not even undo the change.
+///
+/// Take voters 1 to 4, where 4 is dead. After 3 is removed, 1 and 2 are still a majority of 1, 2 and 4.
 /// After 2 is removed too, 1 alone is not a majority of 1 and 4.
 ///
 /// # Errors
-/// [`Rejection::NoLiveMajority`].
+/// [`Rejection::NoLiveMajority`], and [`Rejection::InvalidMembership`] for fewer voters than the write quorum.
 pub fn check_live(
     present: &Membership,
     target: &Membership,
+    write_quorum: WriteQuorum,
     is_active: impl Fn(NodeId) -> bool,
 ) -> Result<(), Rejection> {
     let (voters, answering) = (target.voters.len(), target.voters.iter().filter(|node| is_active(**node)).count());
-    if present.voters == target.voters || answering >= majority(voters) {
+    if voters < write_quorum.write_size(voters) {
+        let reason =
+            format!("a write needs {write_quorum} voters, but only {voters} would remain; add another one first");
+        return Err(Rejection::InvalidMembership { reason });
+    }
+    if present.voters == target.voters || answering >= write_quorum.progress_size(voters) {
         return Ok(());
     }
     Err(Rejection::NoLiveMajority { voters, answering })
@@ -254,10 +262,14 @@ mod tests {
     #[test]
     fn a_change_needs_a_live_majority_of_the_new_voters() {
         let (present, answers) = (of(&[1, 2, 3], &[]), |node: NodeId| node != NodeId(3));
-        assert_eq!(check_live(&present, &of(&[1, 2], &[]), answers), Ok(()));
-        assert_eq!(check_live(&present, &present, |_| false), Ok(()), "the voters stay the same");
+        assert_eq!(check_live(&present, &of(&[1, 2], &[]), WriteQuorum::Majority, answers), Ok(()));
+        assert_eq!(
+            check_live(&present, &present, WriteQuorum::Majority, |_| false),
+            Ok(()),
+            "the voters stay the same"
+        );
         let rejection = Rejection::NoLiveMajority { voters: 2, answering: 1 };
-        assert_eq!(check_live(&present, &of(&[1, 3], &[]), answers), Err(rejection));
+        assert_eq!(check_live(&present, &of(&[1, 3], &[]), WriteQuorum::Majority, answers), Err(rejection));
     }
 
     #[test]

@@ -45,6 +45,9 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// [`lease`](crate::lease).
     const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Log];
 
+    /// Whether quorums follow [`EngineConfig::write_quorum`]. If not, a node starts only with majorities.
+    const FLEXIBLE_QUORUMS: bool = false;
+
     /// Restores the protocol's state after a start.
     ///
     /// # Errors

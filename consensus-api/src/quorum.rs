@@ -1,17 +1,29 @@
 //! Quorums: the sets of voters that may decide.
 //!
-//! Any two quorums of a configuration share a voter. In a joint configuration both halves must decide (Raft thesis
-//! §4.3), so its quorums also share a voter with every quorum of either half.
+//! Any two majorities of a configuration share a voter. In a joint configuration both halves must decide (Raft thesis
+//! §4.3), so its quorums also share a voter with every quorum of either half. For other sizes see
+//! [`write_quorum`](crate::write_quorum).
 
 use std::collections::BTreeSet;
 
 use crate::ids::NodeId;
+use crate::write_quorum::WriteQuorum;
 
-/// The quorums of a configuration: majorities of one set of voters, or of two during a change.
+/// The quorums of a configuration: of one set of voters, or of two during a change. They are majorities unless
+/// [`for_writes`](Self::for_writes) or a similar method sets another size.
 #[derive(Clone, Copy, Debug)]
 pub struct Quorums<'a> {
     incoming: &'a BTreeSet<NodeId>,
     outgoing: &'a BTreeSet<NodeId>,
+    write_quorum: WriteQuorum,
+    purpose: Purpose,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    Write,
+    Election,
+    Progress,
 }
 
 /// The state of an election or another vote.
@@ -25,9 +37,32 @@ pub enum VoteResult {
 }
 
 impl<'a> Quorums<'a> {
-    /// The quorums of `incoming`, joint with `outgoing` unless that is empty.
+    /// The majorities of `incoming`, joint with `outgoing` unless that is empty.
     pub fn new(incoming: &'a BTreeSet<NodeId>, outgoing: &'a BTreeSet<NodeId>) -> Quorums<'a> {
-        Quorums { incoming, outgoing }
+        Quorums { incoming, outgoing, write_quorum: WriteQuorum::Majority, purpose: Purpose::Write }
+    }
+
+    /// The write quorums of the same voters. Each intersects every election quorum.
+    pub fn for_writes(self, write_quorum: WriteQuorum) -> Quorums<'a> {
+        Quorums { write_quorum, purpose: Purpose::Write, ..self }
+    }
+
+    /// The election quorums of the same voters. Each intersects every write quorum and every election quorum.
+    pub fn for_elections(self, write_quorum: WriteQuorum) -> Quorums<'a> {
+        Quorums { write_quorum, purpose: Purpose::Election, ..self }
+    }
+
+    /// The sets of the same voters that can both elect a leader and commit.
+    pub fn for_progress(self, write_quorum: WriteQuorum) -> Quorums<'a> {
+        Quorums { write_quorum, purpose: Purpose::Progress, ..self }
+    }
+
+    fn size(&self, voters: usize) -> usize {
+        match self.purpose {
+            Purpose::Write => self.write_quorum.write_size(voters),
+            Purpose::Election => self.write_quorum.election_size(voters),
+            Purpose::Progress => self.write_quorum.progress_size(voters),
+        }
     }
 
     fn halves(&self) -> impl Iterator<Item = &'a BTreeSet<NodeId>> {
@@ -39,7 +74,7 @@ impl<'a> Quorums<'a> {
     pub fn reached(&self, has: impl Fn(NodeId) -> bool) -> bool {
         self.halves().all(|voters| {
             let yes = voters.iter().filter(|node| has(**node)).count();
-            yes >= majority(voters.len())
+            yes >= self.size(voters.len())
         })
     }
 
@@ -57,7 +92,7 @@ impl<'a> Quorums<'a> {
             };
             values.iter_mut().zip(voters).for_each(|(value, node)| *value = of(*node));
             values.sort_unstable_by(|a, b| b.cmp(a));
-            values.get(majority(voters.len()) - 1).copied().unwrap_or_default()
+            values.get(self.size(voters.len()) - 1).copied().unwrap_or_default()
         };
         self.halves().map(of_half).min().unwrap_or_default()
     }

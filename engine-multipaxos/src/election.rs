@@ -41,7 +41,8 @@ impl MultiPaxosProtocol {
 
     fn has_lost_quorum(&self, leader: &Leader) -> bool {
         let current = self.log.current_config();
-        leader.activity.is_lost(self.now, self.config.timing.election_timeout, self.config.node, current.quorums())
+        let quorums = current.quorums().for_writes(self.config.write_quorum);
+        leader.activity.is_lost(self.now, self.config.timing.election_timeout, self.config.node, quorums)
     }
 
     /// Starts a pre-vote or a campaign once the election timeout has passed.
@@ -102,7 +103,7 @@ impl MultiPaxosProtocol {
     /// Whether this node is a quorum by itself. Then it campaigns at once, without a pre-vote, unless it follows a
     /// removed leader that has yet to transfer its leadership.
     pub(crate) fn is_single_voter(&self) -> bool {
-        self.is_voter() && self.active_configs().has_quorum(|node| node == self.config.node)
+        self.is_voter() && self.active_configs().has_election_quorum(|node| node == self.config.node)
     }
 
     /// A ballot of this node's own, above every known round.
@@ -185,7 +186,7 @@ impl MultiPaxosProtocol {
             return self.send_pre_votes();
         }
         votes.record(from, reply.granted);
-        match votes.result(configs.quorums()) {
+        match votes.result(configs.election_quorums()) {
             VoteResult::Won => self.campaign(false, None),
             VoteResult::Lost => self.become_follower(None),
             VoteResult::Pending => {}

@@ -154,6 +154,7 @@ impl Protocol for MultiPaxosProtocol {
     const NAME: EngineName = EngineName::new("paxos");
 
     const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum];
+    const FLEXIBLE_QUORUMS: bool = true;
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<MultiPaxosProtocol, EngineError> {
         MultiPaxosProtocol::from_recovered(config, recovered, now)

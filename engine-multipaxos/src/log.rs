@@ -26,6 +26,7 @@ use consensus_api::log_writer::LogWriter;
 use consensus_api::membership_log::MembershipLog;
 use consensus_api::{
     AppliedMembership, Ballot, Entries, Entry, LogId, LogIndex, Membership, NodeId, SharedEntry, Write, WriteId,
+    WriteQuorum,
 };
 
 /// Inclusive ranges.
@@ -40,6 +41,7 @@ pub(crate) struct Log {
     configs: MembershipLog,
     // α: a configuration takes effect this many slots after its entry.
     reconfiguration_window: u64,
+    pub(crate) write_quorum: WriteQuorum,
     pub(crate) writer: LogWriter,
 }
 
@@ -50,11 +52,12 @@ impl Log {
         ballots: BallotIndex,
         tail: Vec<SharedEntry>,
         chosen_through: LogIndex,
-        (mut configs, reconfiguration_window): (MembershipLog, u64),
+        (mut configs, reconfiguration_window, write_quorum): (MembershipLog, u64, WriteQuorum),
     ) -> Log {
         configs.commit_through(chosen_through);
         let (cache, writer) = (EntryCache::default(), LogWriter::default());
-        let mut log = Log { base, ballots, cache, chosen_through, configs, reconfiguration_window, writer };
+        let mut log =
+            Log { base, ballots, cache, chosen_through, configs, reconfiguration_window, write_quorum, writer };
         tail.into_iter().for_each(|entry| log.cache.insert(entry));
         log
     }
@@ -91,7 +94,7 @@ impl Log {
 
     /// Whether these nodes can choose a value in `slot` by accepting it.
     pub(crate) fn is_quorum(&self, slot: LogIndex, nodes: &[NodeId]) -> bool {
-        self.config_at(slot).quorums().reached(|node| nodes.contains(&node))
+        self.config_at(slot).quorums().for_writes(self.write_quorum).reached(|node| nodes.contains(&node))
     }
 
     /// The first slot that the latest chosen configuration decides.

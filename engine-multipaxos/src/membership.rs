@@ -15,7 +15,7 @@
 //!
 //! **The rule.** A configuration whose entry is chosen in slot t decides the slots from t+α on. A leader proposes in
 //! slot s only once it knows everything up to s−α to be chosen. So every proposer knows the configuration of s, and all
-//! agree on it, because it is a function of chosen values alone. There are no joint configurations: one majority
+//! agree on it, because it is a function of chosen values alone. There are no joint configurations: one quorum
 //! decides each slot. A change that was proposed to another configuration than the one it follows is void
 //! ([`consensus_api::AppliedMembership::apply`]), by the same function.
 //!
@@ -48,8 +48,8 @@
 //! **What it costs.** At most α slots are chosen per round trip, and a change takes up to α no-ops if clients write
 //! nothing. They leave room for clients.
 //!
-//! Removed members must run until a majority of the new ones knows all slots up to t+α−1 to be chosen, because only the
-//! old majority may know it: until then the leader reports that a change is pending. That knowledge must survive a
+//! Removed members must run until a write quorum of the new ones knows all slots up to t+α−1 to be chosen, because only the
+//! old members may know it: until then the leader reports that a change is pending. That knowledge must survive a
 //! crash of all of them. The commit index is stored only along with other writes, and there may be none; so each node
 //! writes to disk when a configuration takes effect, and reports how far it knows the log to be chosen once that write
 //! is durable.
@@ -64,7 +64,7 @@ use std::sync::Arc;
 
 use consensus_api::detector::QuorumActivity;
 use consensus_api::membership::Member;
-use consensus_api::{LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Quorums, Rejection};
+use consensus_api::{LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Quorums, Rejection, WriteQuorum};
 
 use crate::MultiPaxosProtocol;
 use crate::log::Log;
@@ -80,6 +80,7 @@ pub(crate) struct ActiveConfigs {
     pub(crate) current: Arc<Membership>,
     /// The latest chosen one, which decides the slot α above the chosen ones. Usually the same.
     pub(crate) latest: Arc<Membership>,
+    write_quorum: WriteQuorum,
 }
 
 /// A peer that is no longer a member.
@@ -93,18 +94,23 @@ pub(crate) struct RemovedPeer {
 
 impl ActiveConfigs {
     pub(crate) fn of(log: &Log) -> ActiveConfigs {
-        ActiveConfigs { current: log.current_config().clone(), latest: log.configs().committed().latest.clone() }
+        ActiveConfigs {
+            current: log.current_config().clone(),
+            latest: log.configs().committed().latest.clone(),
+            write_quorum: log.write_quorum,
+        }
     }
 
-    /// A majority of each.
-    pub(crate) fn quorums(&self) -> Quorums<'_> {
+    /// An election quorum of each.
+    pub(crate) fn election_quorums(&self) -> Quorums<'_> {
         static NONE: BTreeSet<NodeId> = BTreeSet::new();
         let is_one = self.current.voters == self.latest.voters;
         Quorums::new(&self.current.voters, if is_one { &NONE } else { &self.latest.voters })
+            .for_elections(self.write_quorum)
     }
 
-    pub(crate) fn has_quorum(&self, has: impl Fn(NodeId) -> bool) -> bool {
-        self.quorums().reached(has)
+    pub(crate) fn has_election_quorum(&self, has: impl Fn(NodeId) -> bool) -> bool {
+        self.election_quorums().reached(has)
     }
 
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
@@ -150,7 +156,7 @@ impl MultiPaxosProtocol {
         self.config.is_voter_in(self.current()) || self.config.is_voter_in(self.latest())
     }
 
-    /// Whether a change is proposed, or chosen and not in force; at the leader also until a majority of the new voters
+    /// Whether a change is proposed, or chosen and not in force; at the leader also until a write quorum of the new voters
     /// durably knows that it is in force. Until then removed members must run: the others may have to learn it from
     /// them.
     pub(crate) fn is_changing(&self) -> bool {
@@ -160,7 +166,7 @@ impl MultiPaxosProtocol {
                 let knows = |node| leader.peers.get(&node).is_some_and(|progress| progress.chosen_through >= through);
                 let is_recorded = self.persisted >= self.recorded_config.1;
                 let own = |node| node == self.config.node && is_recorded;
-                self.latest().quorums().reached(|node| own(node) || knows(node))
+                self.latest().quorums().for_writes(self.config.write_quorum).reached(|node| own(node) || knows(node))
             }
             _ => true,
         };
@@ -231,7 +237,7 @@ impl MultiPaxosProtocol {
         let (me, current, is_voter) = (self.config.node, self.active.current.clone(), self.is_voter());
         match &mut self.role {
             RoleState::Leader(leader) => {
-                leader.lease.update_quorums(me, current.quorums());
+                leader.lease.update_quorums(me, current.quorums().for_writes(self.config.write_quorum));
                 if before.current.version != current.version {
                     // A new voter gets an election timeout to answer.
                     leader.activity = QuorumActivity::new(now);
@@ -293,7 +299,7 @@ impl MultiPaxosProtocol {
 
     /// Reports the peers to be connected to, if they have changed.
     pub(crate) fn refresh_connected_peers(&mut self) {
-        let ActiveConfigs { current, latest } = &self.active;
+        let ActiveConfigs { current, latest, .. } = &self.active;
         let peers = if self.removed_peers.is_empty() && current.version == latest.version {
             latest.clone()
         } else {

@@ -80,8 +80,10 @@ impl MultiPaxosProtocol {
         let (current, latest) = (self.current().clone(), self.latest().clone());
         let RoleState::Leader(leader) = &self.role else { return };
         let has_promised = |node: NodeId| leader.promises.has_promised(node);
-        let is_prepared =
-            |members: &Membership| members.version <= leader.prepared_config || members.quorums().reached(has_promised);
+        let is_prepared = |members: &Membership| {
+            members.version <= leader.prepared_config
+                || members.quorums().for_elections(self.config.write_quorum).reached(has_promised)
+        };
         if !self.is_preparing_config() || !is_prepared(&current) || !is_prepared(&latest) {
             return;
         }

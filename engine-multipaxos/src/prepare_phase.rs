@@ -212,7 +212,7 @@ impl MultiPaxosProtocol {
         let configs = self.active_configs();
         let RoleState::Candidate(candidate) = &self.role else { return };
         // They may also have removed this node.
-        if !self.is_voter() || !configs.has_quorum(|node| candidate.promises.has_promised(node)) {
+        if !self.is_voter() || !configs.has_election_quorum(|node| candidate.promises.has_promised(node)) {
             return;
         }
         match candidate.promises.catch_up_source(self.log.chosen_through()) {
@@ -238,7 +238,11 @@ impl MultiPaxosProtocol {
             activity: QuorumActivity::new(self.now),
             reads: ReadQueue::default(),
             deferred_reads: Vec::new(),
-            lease: Lease::new(&self.config.timing, self.config.node, current.quorums()),
+            lease: Lease::new(
+                &self.config.timing,
+                self.config.node,
+                current.quorums().for_writes(self.config.write_quorum),
+            ),
             inherited_through: promises.last_reported().unwrap_or(chosen_through),
             heartbeat_at: self.now,
             heartbeat_due: false,

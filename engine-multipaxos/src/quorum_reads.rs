@@ -13,7 +13,7 @@
 //! **Why it is linearizable.** Say a write was acknowledged before the read arrived, or another read has seen it: it
 //! was chosen in some slot s, and so was everything below. Suppose that s > v. Then v+1 was chosen, so a quorum of its
 //! configuration had accepted something there, durably, before this round began. The acceptors that report v or less
-//! are a quorum too; the two share an acceptor, and that one has reported v+1 or more. So s ≤ v, and a node that has
+//! are an election quorum; the two share an acceptor, and that one has reported v+1 or more. So s ≤ v, and a node that has
 //! applied v has applied the write. An acceptor reports at least the slots that it knows to be chosen, because it may
 //! have learnt s, or received it in a snapshot, instead of accepting it. A report waits for no disk: it promises
 //! nothing, and to report more than is durable only makes the read wait.
@@ -51,7 +51,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::{LogIndex, Membership, MonoTime, NodeId, ReadState};
+use consensus_api::{LogIndex, Membership, MonoTime, NodeId, ReadState, WriteQuorum};
 
 use crate::MultiPaxosProtocol;
 use crate::log::Log;
@@ -83,6 +83,7 @@ struct View<'a> {
     current: &'a Membership,
     // With the first slot that it decides.
     latest: (LogIndex, &'a Membership),
+    write_quorum: WriteQuorum,
 }
 
 impl<'a> View<'a> {
@@ -92,6 +93,7 @@ impl<'a> View<'a> {
             config_known_through: log.config_known_through(),
             current: log.config_at(log.chosen_through().next()),
             latest: (log.effective_from(), &log.configs().committed().latest),
+            write_quorum: log.write_quorum,
         }
     }
 
@@ -180,7 +182,9 @@ impl QuorumReads {
         let within = |node: NodeId, limit: LogIndex| self.reports.get(&node).is_some_and(|report| *report <= limit);
         candidates.into_iter().find(|limit| {
             let members = view.config_at(limit.next());
-            members.is_some_and(|members| members.quorums().reached(|node| within(node, *limit)))
+            members.is_some_and(|members| {
+                members.quorums().for_elections(view.write_quorum).reached(|node| within(node, *limit))
+            })
         })
     }
 
@@ -281,6 +285,7 @@ mod tests {
             config_known_through,
             current: members,
             latest: (LogIndex::ZERO, members),
+            write_quorum: WriteQuorum::Majority,
         }
     }
 
@@ -380,6 +385,7 @@ mod tests {
             config_known_through: LogIndex(17),
             current: &old,
             latest: (LogIndex(12), &new),
+            write_quorum: WriteQuorum::Majority,
         };
         assert_eq!(reads.read_index(aware), None, "4, 5 and 6 decide 12, and have not answered");
         assert_eq!(answers(&[(1, 11), (3, 4), (4, 14), (5, 13)]).read_index(aware), Some(LogIndex(14)));

@@ -35,10 +35,10 @@ impl MultiPaxosProtocol {
         recovered.log.ballots.trim(recovered.base.index);
         validate(&recovered, ballot, chosen_through).map_err(|reason| EngineError::Log { reason })?;
         let configs = MembershipLog::recovered(recovered.membership, applied, &recovered.log);
-        let configs = (configs, config.limits.reconfiguration_window);
+        let configs = (configs, config.limits.reconfiguration_window, config.write_quorum);
         let log = Log::recovered(recovered.base, recovered.log.ballots, recovered.log.tail, chosen_through, configs);
         let active = ActiveConfigs::of(&log);
-        let is_single_voter = active.has_quorum(|node| node == config.node);
+        let is_single_voter = active.has_election_quorum(|node| node == config.node);
         let mut protocol = MultiPaxosProtocol {
             now,
             connected_peers: active.current.clone(),

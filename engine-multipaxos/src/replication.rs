@@ -126,7 +126,7 @@ impl MultiPaxosProtocol {
     /// a round. An inactive peer gets only the heartbeats that are due; its first answer resumes replication.
     pub(crate) fn replicate(&mut self, write: Option<&Write>) {
         let Some((leader, mut sender)) = self.as_leader() else { return };
-        let (me, quorums) = (sender.config.node, sender.membership.quorums());
+        let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
         let fits = |entries: &&Entries| size_bytes(entries) <= sender.config.limits.message_bytes_max;
         sender.recent = write.map(|write| &write.entries).filter(fits).cloned();
         let reads_wait = leader.reads.wants_round(me, quorums);
@@ -193,7 +193,8 @@ impl MultiPaxosProtocol {
             return;
         }
         if let Some((leader, sender)) = self.as_leader() {
-            let (me, quorums) = (sender.config.node, sender.membership.quorums());
+            let (me, quorums) =
+                (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
             leader.reads.acknowledge(from, reply.round);
             leader.lease.record_grant((from, reply.round), reply.lease_grant, me, quorums);
         }

@@ -45,7 +45,7 @@ impl RaftProtocol {
     }
 
     fn has_lost_quorum(&self, leader: &Leader) -> bool {
-        let quorums = self.membership.quorums();
+        let quorums = self.membership.quorums().for_writes(self.config.write_quorum);
         leader.activity.is_lost(self.now, self.config.timing.election_timeout, self.config.node, quorums)
     }
 
@@ -88,10 +88,15 @@ impl RaftProtocol {
         }
     }
 
-    /// Whether this node is a quorum by itself. Then it campaigns at once, without a pre-vote, unless it follows a
+    /// Whether this node is an election quorum by itself. Then it campaigns at once, without a pre-vote, unless it follows a
     /// removed leader that has yet to transfer its leadership.
     pub(crate) fn is_single_voter(&self) -> bool {
-        self.is_voter() && self.membership.quorums().reached(|node| node == self.config.node)
+        self.is_voter()
+            && self
+                .membership
+                .quorums()
+                .for_elections(self.config.write_quorum)
+                .reached(|node| node == self.config.node)
     }
 
     fn start_pre_vote(&mut self) {
@@ -180,7 +185,7 @@ impl RaftProtocol {
             return self.send_pre_votes();
         }
         votes.record(from, reply.granted);
-        match votes.result(self.membership.quorums()) {
+        match votes.result(self.membership.quorums().for_elections(self.config.write_quorum)) {
             VoteResult::Won => self.campaign(false, None),
             VoteResult::Lost => self.become_follower(None),
             VoteResult::Pending => {}
@@ -236,7 +241,7 @@ impl RaftProtocol {
     fn count_vote(&mut self, from: NodeId, granted: bool) {
         let RoleState::Candidate { votes, .. } = &mut self.role else { return };
         votes.record(from, granted);
-        match votes.result(self.membership.quorums()) {
+        match votes.result(self.membership.quorums().for_elections(self.config.write_quorum)) {
             VoteResult::Won => self.become_leader(),
             VoteResult::Lost => self.become_follower(None),
             VoteResult::Pending => {}
@@ -275,7 +280,11 @@ impl RaftProtocol {
             peers,
             activity: QuorumActivity::new(self.now),
             reads: ReadQueue::default(),
-            lease: Lease::new(&self.config.timing, self.config.node, self.membership.quorums()),
+            lease: Lease::new(
+                &self.config.timing,
+                self.config.node,
+                self.membership.quorums().for_writes(self.config.write_quorum),
+            ),
             term_start: next_index,
             heartbeat_at: self.now,
             heartbeat_due: false,

@@ -122,6 +122,7 @@ impl Protocol for RaftProtocol {
     const NAME: EngineName = EngineName::new("raft");
 
     const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Lease, ReadMode::Log];
+    const FLEXIBLE_QUORUMS: bool = true;
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<RaftProtocol, EngineError> {
         RaftProtocol::from_recovered(config, recovered, now)

@@ -17,6 +17,10 @@
 //! share a voter. So of two leaders, one with the entry and one without it, only one can be elected in a term, and only
 //! one can commit. For two voters at once that does not hold, and both majorities must agree for a while (§4.3).
 //!
+//! **With a fixed write quorum one entry is not enough.** Let two voters commit. S1 leads S1 to S3, adds S4, and commits
+//! with S4 alone. S2 and S3 lack the entry, so they are still an election quorum, and overwrite it. So every change of voters
+//! is joint.
+//!
 //! **Why a leader first commits an entry of its own term.** Each change shares a voter with the configuration that it
 //! follows, but not with another change that follows the same one, and two such changes may be in two logs (Ongaro's
 //! mail to raft-dev, July 2015). Take S1 to S4:
@@ -45,7 +49,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consensus_api::detector::QuorumActivity;
-use consensus_api::{LogIndex, LogTime, Member, Membership, MonoTime, NodeId, Payload, Rejection, RequestId};
+use consensus_api::{
+    LogIndex, LogTime, Member, Membership, MonoTime, NodeId, Payload, Rejection, RequestId, WriteQuorum,
+};
 
 use crate::RaftProtocol;
 use crate::role::{Leader, Progress, RoleState};
@@ -103,9 +109,9 @@ impl RaftProtocol {
         }
     }
 
-    /// Appends the first configuration of a change to `target`: a joint one if more than one voter changes.
+    /// Appends the first configuration of a change to `target`.
     pub(crate) fn append_membership(&mut self, id: RequestId, target: &Membership, log_time: LogTime) {
-        let next = next_config(&self.membership, target);
+        let next = next_config(&self.membership, target, self.config.write_quorum);
         self.append_config(id, next, log_time);
     }
 
@@ -137,7 +143,7 @@ impl RaftProtocol {
         let (me, next, now) = (self.config.node, self.log.last_index().next(), self.now);
         let RoleState::Leader(leader) = &mut self.role else { return };
         leader.update_peers((&before, &self.membership), since, (me, next, now));
-        leader.lease.update_quorums(me, self.membership.quorums());
+        leader.lease.update_quorums(me, self.membership.quorums().for_writes(self.config.write_quorum));
         // A new voter gets an election timeout to answer.
         leader.activity = QuorumActivity::new(now);
     }
@@ -231,10 +237,11 @@ impl RaftProtocol {
 }
 
 /// The first configuration on the way from `current` to `target`: the target itself if at most one voter changes, else
-/// a joint one.
-fn next_config(current: &Membership, target: &Membership) -> Membership {
+/// a joint one. With a fixed write quorum, every change of voters is joint.
+fn next_config(current: &Membership, target: &Membership, write_quorum: WriteQuorum) -> Membership {
+    let single_step_max = usize::from(write_quorum == WriteQuorum::Majority);
     let mut next = Membership { version: current.version + 1, ..target.clone() };
-    if current.voters.symmetric_difference(&target.voters).count() > 1 {
+    if current.voters.symmetric_difference(&target.voters).count() > single_step_max {
         next.outgoing = current.voters.clone();
         for (node, member) in current.members.iter().filter(|(node, _)| current.voters.contains(node)) {
             next.members.entry(*node).or_insert_with(|| member.clone());

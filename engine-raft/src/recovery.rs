@@ -89,7 +89,7 @@ impl RaftProtocol {
 /// lease.
 fn has_been_single_voter(me: NodeId, log: &Log) -> bool {
     let previous = log.configs().committed().previous.iter();
-    log.configs().iter().chain(previous).all(|membership| membership.quorums().reached(|node| node == me))
+    log.configs().iter().chain(previous).all(|membership| membership.all_voters().eq([me]))
 }
 
 /// Whether the node stopped after it had installed a snapshot and before it had removed entries that conflict with it.

@@ -92,8 +92,8 @@ impl RaftProtocol {
         }
         let (me, persisted) = (self.config.node, leader.persisted_index);
         let match_index = |node| leader.peers.get(&node).map_or(LogIndex::ZERO, |progress| progress.match_index);
-        let replicated =
-            self.membership.quorums().highest(|node| if node == me { persisted } else { match_index(node) });
+        let quorums = self.membership.quorums().for_writes(self.config.write_quorum);
+        let replicated = quorums.highest(|node| if node == me { persisted } else { match_index(node) });
         if replicated <= self.log.commit() || self.log.ballot_at(replicated) != Some(self.ballot) {
             return;
         }
@@ -130,7 +130,7 @@ impl RaftProtocol {
     /// a round. An inactive peer gets only the heartbeats that are due; its first answer resumes replication.
     pub(crate) fn replicate(&mut self, write: Option<&Write>) {
         let Some((leader, mut sender)) = self.as_leader() else { return };
-        let (me, quorums) = (sender.config.node, sender.membership.quorums());
+        let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
         let fits = |entries: &&Entries| size_bytes(entries) <= sender.config.limits.message_bytes_max;
         sender.recent = write.map(|write| &write.entries).filter(fits).cloned();
         let reads_wait = leader.reads.wants_round(me, quorums);
@@ -196,7 +196,7 @@ impl RaftProtocol {
             removed.record_answer(reply.round);
         }
         leader.reads.acknowledge(from, reply.round);
-        let (me, quorums) = (sender.config.node, sender.membership.quorums());
+        let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
         leader.lease.record_grant((from, reply.round), reply.lease_grant, me, quorums);
     }
 

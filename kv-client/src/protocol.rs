@@ -284,6 +284,9 @@ pub struct MemberRequest {
     /// The node's engine. If it differs from the cluster's, the request is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<String>,
+    /// The write quorum that the node expects. If it differs from the cluster's, the request is rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_quorum: Option<u8>,
     /// A member that the same change removes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
@@ -303,7 +306,7 @@ pub struct FounderReply {
 }
 
 /// The answer to `POST /v1/members`: the members, and what a joining node needs to store. The cluster id is a hash over
-/// the founders and `restored_from`.
+/// the founders, `restored_from` and `write_quorum`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberAddedReply {
     #[serde(flatten)]
@@ -312,6 +315,9 @@ pub struct MemberAddedReply {
     pub founders: Vec<FounderReply>,
     /// The snapshot that the cluster was restored from, 32 hexadecimal digits; null if it started empty.
     pub restored_from: Option<String>,
+    /// How many voters must hold a write; missing if that is a majority.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_quorum: Option<u8>,
 }
 
 /// The answer to `POST /v1/leader/transfer`.
@@ -341,6 +347,25 @@ pub struct StatusReply {
     pub members_version: u64,
     pub members_changing: bool,
     pub members: Vec<MemberReply>,
+    pub quorums: QuorumsReply,
+}
+
+/// The quorums of the voters; during a membership change, those of the new ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumsReply {
+    /// Commits a write while the leader runs.
+    pub write: QuorumReply,
+    /// Elects a leader.
+    pub election: QuorumReply,
+}
+
+/// One kind of quorum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumReply {
+    /// How many voters must answer.
+    pub size: usize,
+    /// How many voters may fail.
+    pub failures_tolerated: usize,
 }
 
 /// The answer to `GET /v1/digest`. Two nodes with the same index have the same digest.
@@ -379,7 +404,7 @@ pub enum ErrorCode {
     LearnerLags,
     /// 409: the node id belongs to another data directory, or has voted with one. Nothing changed.
     IdInUse,
-    /// 409: no majority of the new voters answers, so the cluster could not commit. Not applied, or only in part; start
+    /// 409: no quorum of the new voters answers, so the cluster could not commit. Not applied, or only in part; start
     /// the missing voters.
     NoLiveMajority,
     /// 409: the session has ended or never existed. This copy was not applied; an earlier copy may have been.

@@ -27,6 +27,26 @@ pub fn waiting_for(config: &NodeConfig) -> String {
     }
 }
 
+/// Checks `--write-quorum` against the node's cluster, or against the founders of a new one. The cluster itself checks a node
+/// that joins.
+///
+/// # Errors
+/// [`ServiceError::Usage`].
+pub fn check_write_quorum(config: &NodeConfig, ident: &StoreIdent) -> Result<(), ServiceError> {
+    let Some(size) = config.write_quorum.fixed_size() else { return Ok(()) };
+    let (stored, founders) = (ident.initial.write_quorum, config.peers.len() + 1);
+    match ident.cluster {
+        Some(_) if stored != config.write_quorum => Err(ServiceError::Usage(format!(
+            "--write-quorum is {size}, but this cluster was founded with {stored}, and quorums of both may not intersect; \
+             leave it out, or restore a backup into a new cluster"
+        ))),
+        None if config.join.is_none() && usize::from(size) > founders => Err(ServiceError::Usage(format!(
+            "--write-quorum is {size}, but the number of founders is {founders}; lower it, or add founders with --peer"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Waits without a limit until every peer has sent its store id; returns the cluster that they form.
 ///
 /// # Errors
@@ -56,6 +76,7 @@ pub async fn wait_for_founders(
             let all = peers.chain([(config.node, transport.address(), ident.store)]);
             let all = all.map(|(node, address, store)| (node, Member { address, store }));
             let initial = InitialCluster::new(all, ident.initial.restored_from);
+            let initial = InitialCluster { write_quorum: config.write_quorum, ..initial };
             check_cluster(initial.cluster_id(), founders.values().filter_map(|founder| founder.cluster))?;
             return Ok(initial);
         }
@@ -77,8 +98,8 @@ fn check_cluster(ours: ClusterId, theirs: impl Iterator<Item = ClusterId>) -> Re
         if cluster != ours {
             let reason = format!(
                 "a peer belongs to cluster {cluster}, whose founders are not the nodes named here (they would be {ours}); \
-                 give every node the same --peer list, restore all of them from the same snapshot file or none, let no node \
-                 change its --listen while the cluster is founded, and never reuse a data directory"
+                 give every node the same --peer list and --write-quorum, restore all of them from the same snapshot file or \
+                 none, let no node change its --listen while the cluster is founded, and never reuse a data directory"
             );
             return Err(ServiceError::Founding { reason });
         }

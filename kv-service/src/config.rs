@@ -7,7 +7,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use consensus_api::{EngineName, LeaseTiming, NodeId, ReadMode, Timing};
+use consensus_api::membership_change::MEMBERS_MAX;
+use consensus_api::{EngineName, LeaseTiming, NodeId, ReadMode, Timing, WriteQuorum};
 use kv_client::HttpClient;
 use kv_machine::KvLimits;
 use replica::SnapshotSettings;
@@ -48,6 +49,8 @@ pub struct NodeConfig {
     /// `None`: development certificates.
     pub tls_dir: Option<PathBuf>,
     pub reads: ReadMode,
+    /// As given by the flag. Without it, a node that restarts or joins uses that of its cluster.
+    pub write_quorum: WriteQuorum,
     /// Whether a write waits for the disk.
     pub sync: bool,
     /// For experiments: a delay of each write to the log.
@@ -109,6 +112,7 @@ impl NodeConfig {
             peers: peers(&named, node, listen)?,
             tls_dir: settings.tls_dir,
             reads,
+            write_quorum: write_quorum(settings.write_quorum, engine)?,
             sync: !settings.no_sync.unwrap_or(false),
             // With a longer delay no cluster keeps a leader.
             log_delay: Duration::from_millis(in_range("log-delay-ms", settings.log_delay_ms.unwrap_or(0), 0, 10_000)?),
@@ -203,6 +207,14 @@ fn snapshots(settings: &Settings) -> Result<SnapshotSettings, ServiceError> {
         tail_entries: settings.log_tail_entries.unwrap_or(defaults.tail_entries),
         transfer: TransferSettings { bytes_per_second: rate, ..defaults.transfer },
     })
+}
+
+fn write_quorum(given: Option<u64>, engine: EngineName) -> Result<WriteQuorum, ServiceError> {
+    let Some(size) = given else { return Ok(WriteQuorum::Majority) };
+    if !engines::has_flexible_quorums(engine) {
+        return usage(format!("engine {engine} supports only majorities; leave out --write-quorum"));
+    }
+    Ok(WriteQuorum::from_size(u8::try_from(in_range("write-quorum", size, 1, MEMBERS_MAX as u64)?).ok()))
 }
 
 fn read_mode(word: &str, engine: EngineName) -> Result<ReadMode, ServiceError> {

@@ -23,6 +23,14 @@ macro_rules! engines {
             external(name).map_or(&[], |external| external.reads)
         }
 
+        /// Whether the engine supports other quorums than majorities.
+        pub fn has_flexible_quorums(name: EngineName) -> bool {
+            $(if name == <$engine as Engine>::NAME {
+                return <$engine as Engine>::FLEXIBLE_QUORUMS;
+            })*
+            external(name).is_some_and(|external| external.has_flexible_quorums)
+        }
+
         /// Starts a replica with a built-in engine, one of [`NAMES`].
         pub fn start<L, T, S, N>(
             name: EngineName,
@@ -58,6 +66,7 @@ macro_rules! engines {
 struct ExternalEngine {
     name: EngineName,
     reads: &'static [ReadMode],
+    has_flexible_quorums: bool,
     start: fn(NodeParts, ReplicaConfig) -> Result<Replica, ReplicaError>,
 }
 
@@ -69,7 +78,12 @@ static EXTERNAL: OnceLock<ExternalEngine> = OnceLock::new();
 /// If a built-in engine has the same name.
 pub fn add<E: Engine>() {
     assert!(!NAMES.contains(&E::NAME.as_str()), "engine {} is built in; use another name", E::NAME);
-    EXTERNAL.get_or_init(|| ExternalEngine { name: E::NAME, reads: E::READS, start: NodeParts::start::<E> });
+    EXTERNAL.get_or_init(|| ExternalEngine {
+        name: E::NAME,
+        reads: E::READS,
+        has_flexible_quorums: E::FLEXIBLE_QUORUMS,
+        start: NodeParts::start::<E>,
+    });
 }
 
 fn external(name: EngineName) -> Option<&'static ExternalEngine> {

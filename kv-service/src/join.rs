@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{ClusterId, InitialCluster, Member, NodeId, SnapshotId, StoreId, StoreIdent};
+use consensus_api::{ClusterId, InitialCluster, Member, NodeId, SnapshotId, StoreId, StoreIdent, WriteQuorum};
 use hyper::Method;
 use kv_client::protocol::{ErrorCode, FounderReply, MemberAddedReply, MemberRequest};
 use kv_client::{HttpClient, HttpError};
@@ -29,18 +29,20 @@ const PAUSE: Duration = Duration::from_millis(500);
 const PATH: &str = "/v1/members?timeout_ms=4500";
 
 /// Asks the cluster to add this node at `address`, without a time limit; returns the founders. `waiting_for` receives the
-/// reason of the wait.
+/// reason of the wait. A fixed `write_quorum` must be that of the cluster.
 ///
 /// # Errors
 /// [`ServiceError::Joining`] if the cluster rejects the node permanently.
 pub async fn join(
     join: &Join,
     ident: &StoreIdent,
+    write_quorum: WriteQuorum,
     address: String,
     waiting_for: &watch::Sender<String>,
 ) -> Result<InitialCluster, ServiceError> {
     refuse_restored(ident)?;
-    let (endpoint, reply) = ask(join, &request(ident, address), waiting_for).await?;
+    let request = MemberRequest { write_quorum: write_quorum.fixed_size(), ..request(ident, address) };
+    let (endpoint, reply) = ask(join, &request, waiting_for).await?;
     let initial = initial_cluster(&reply).map_err(|reason| refused(&endpoint, &reason))?;
     tracing::info!(members = reply.members.members.len(), version = reply.members.version, "joined");
     Ok(initial)
@@ -138,7 +140,8 @@ fn initial_cluster(reply: &MemberAddedReply) -> Result<InitialCluster, String> {
     };
     let founders = reply.founders.iter().map(founder).collect::<Result<Vec<_>, _>>()?;
     let restored_from = reply.restored_from.as_deref().map(number).transpose()?.map(SnapshotId);
-    let initial = InitialCluster::new(founders, restored_from);
+    let write_quorum = WriteQuorum::from_size(reply.write_quorum);
+    let initial = InitialCluster { write_quorum, ..InitialCluster::new(founders, restored_from) };
     let (said, found) = (ClusterId(number(&reply.members.cluster_id)?), initial.cluster_id());
     if said != found || initial.founders.is_empty() {
         return Err(format!(

@@ -52,6 +52,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let server = Arc::new(bound.map_err(panicked)??.with_names(&config.http_names));
     let tls = certificates(&config)?;
     let store = Arc::new(S::open(&config)?);
+    bootstrap::check_write_quorum(&config, &store.ident())?;
     let transport = Arc::new(open_transport(&config, &*store, tls, server.local_addr()).await?);
 
     let mut stop = Stop::listen(config.exit_with_parent)?;
@@ -136,7 +137,7 @@ async fn find_cluster(
 ) -> Result<(ClusterId, Membership), ServiceError> {
     let ident = store.ident();
     let initial = match (&config.join, ident.cluster) {
-        (Some(join), None) => join::join(join, &ident, transport.address(), waiting_for).await?,
+        (Some(join), None) => join::join(join, &ident, config.write_quorum, transport.address(), waiting_for).await?,
         (None, None) => {
             let founded = bootstrap::wait_for_founders(config, &ident, transport).await;
             outdated_store::mark_if_rejected(store, transport)?;
@@ -206,6 +207,7 @@ async fn open_transport(
         boots: ident.boots,
         peer_starts: store.peer_starts()?,
         restored_from: ident.initial.restored_from,
+        write_quorum: config.write_quorum,
         cluster: ident.cluster,
         group: ident.owner.group,
         era: ident.owner.era,
@@ -259,6 +261,7 @@ fn start_replica<S: NodeStore>(
         seed: config.seed.unwrap_or_else(rand::random),
         timing: config.timing.clone(),
         limits: Limits { cache_bytes_max: config.memory.entry_cache_bytes(), ..Limits::default() },
+        write_quorum: ident.initial.write_quorum,
     };
     let parts = Parts { log: store.log(), transport, machine, snapshots: store.snapshots() };
     let replica = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots: config.snapshots.clone() };

@@ -71,6 +71,10 @@ pub(crate) struct Settings {
     /// With --reads lease: the largest clock drift, in parts per million [default: 10000]
     #[arg(long, env = "QUORATE_CLOCK_DRIFT_PPM", value_name = "PPM")]
     pub(crate) clock_drift_ppm: Option<u64>,
+    /// How many voters must hold a write. With fewer than a majority, elections need more. The same at all founders; a
+    /// cluster keeps it for ever [default: a majority]
+    #[arg(long, env = "QUORATE_WRITE_QUORUM", value_name = "VOTERS")]
+    pub(crate) write_quorum: Option<u64>,
     /// Do not wait for the disk. Faster, but a power failure loses acknowledged writes
     #[arg(
         long,

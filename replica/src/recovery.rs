@@ -9,7 +9,8 @@
 use std::sync::Arc;
 
 use consensus_api::{
-    AppliedMembership, Engine, EngineConfig, Era, LogId, LogStore, Membership, MonoTime, Recovered, StateMachine,
+    AppliedMembership, Engine, EngineConfig, EngineError, Era, LogId, LogStore, Membership, MonoTime, Recovered,
+    StateMachine, WriteQuorum,
 };
 
 use crate::core::Core;
@@ -31,6 +32,9 @@ pub fn recover<E: Engine, L: LogStore, S: StateMachine>(
     installed: Option<LogId>,
     now: MonoTime,
 ) -> Result<Core<E>, ReplicaError> {
+    if config.write_quorum != WriteQuorum::Majority && !E::FLEXIBLE_QUORUMS {
+        return Err(EngineError::WriteQuorum { engine: E::NAME, found: config.write_quorum }.into());
+    }
     let applied = machine.applied().map_err(|error| ReplicaError::Machine(error.into()))?;
     let log_error = |error: L::Error| ReplicaError::Log(error.into());
     let tail_bytes_max = config.limits.cache_bytes_max;

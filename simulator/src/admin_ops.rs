@@ -62,7 +62,7 @@ impl<P: Protocol> World<P> {
         let chain = configurations.chosen();
         let is_safe = |(since, members): &&(LogIndex, Arc<Membership>)| {
             let through = configurations.last_before(*since);
-            members.quorums().reached(|node| {
+            members.quorums().for_writes(self.config.write_quorum).reached(|node| {
                 let member = members.members.get(&node).map(|member| (node, member.store));
                 member.is_some_and(|identity| self.keeps(identity, through))
             })

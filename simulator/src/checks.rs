@@ -24,7 +24,7 @@ mod watches;
 use bytes::Bytes;
 use consensus_api::{
     AppliedState, Ballot, EngineStatus, Entry, LogId, LogIndex, LogStore, Membership, NodeId, Rejection, RequestId,
-    SharedEntry, SnapshotManifest, StoreId, Write, WriteId,
+    SharedEntry, SnapshotManifest, StoreId, Write, WriteId, WriteQuorum,
 };
 
 use crate::disk::Disk;
@@ -170,6 +170,11 @@ impl Checks {
             copies: Copies::default(),
             watches: Watches::default(),
         }
+    }
+
+    /// Call this before the first event. The default is a majority.
+    pub(crate) fn set_write_quorum(&mut self, write_quorum: WriteQuorum) {
+        self.configurations.write_quorum = write_quorum;
     }
 
     /// Reports no more violations, so that only the clients' history can fail a run.

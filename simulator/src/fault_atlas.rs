@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use consensus_api::random::SeededRandom;
-use consensus_api::{Membership, NodeId};
+use consensus_api::{Membership, NodeId, WriteQuorum};
 
 /// Why a disk is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,11 +23,12 @@ pub struct FaultAtlas {
     configurations: Vec<Arc<Membership>>,
     lost: BTreeMap<NodeId, Loss>,
     down: BTreeSet<NodeId>,
+    write_quorum: WriteQuorum,
 }
 
 impl FaultAtlas {
-    pub fn new(founders: Membership) -> FaultAtlas {
-        FaultAtlas { configurations: vec![Arc::new(founders)], ..FaultAtlas::default() }
+    pub fn new(founders: Membership, write_quorum: WriteQuorum) -> FaultAtlas {
+        FaultAtlas { configurations: vec![Arc::new(founders)], write_quorum, ..FaultAtlas::default() }
     }
 
     /// Sets the active configurations. Wiped nodes that are `intact` count again.
@@ -36,9 +37,11 @@ impl FaultAtlas {
         self.lost.retain(|node, loss| *loss != Loss::Wiped || !intact.contains(node));
     }
 
-    /// Whether every configuration has a quorum without these nodes.
+    /// Whether every configuration can elect a leader and commit without these nodes.
     fn has_quorum_without(&self, is_excluded: impl Fn(NodeId) -> bool) -> bool {
-        self.configurations.iter().all(|members| members.quorums().reached(|node| !is_excluded(node)))
+        self.configurations
+            .iter()
+            .all(|members| members.quorums().for_progress(self.write_quorum).reached(|node| !is_excluded(node)))
     }
 
     /// Whether these nodes are a quorum of every configuration.
@@ -138,9 +141,12 @@ mod tests {
     use super::*;
 
     fn atlas(nodes: u64) -> FaultAtlas {
-        FaultAtlas::new(Membership::of_voters(
-            (1..=nodes).map(|node| (NodeId(node), Member { address: String::new(), store: StoreId(1) })),
-        ))
+        FaultAtlas::new(
+            Membership::of_voters(
+                (1..=nodes).map(|node| (NodeId(node), Member { address: String::new(), store: StoreId(1) })),
+            ),
+            WriteQuorum::Majority,
+        )
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Model checking: explores every order of events of a three-node cluster within a small scope, with the engines that
+//! Model checking: explores every order of events of three or four nodes within a small scope, with the engines that
 //! ship.
 //!
 //! An action is an election, a command, the delivery of a message, a completed write or a power failure. A result holds
@@ -41,6 +41,12 @@ impl<P: Protocol<Message: Eq + Hash + Sync> + Clone + Eq + Hash + Sync> Checkabl
 /// The bounds of a search.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub struct Scope {
+    /// The number of voters
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=4))]
+    pub nodes: u8,
+    /// How many voters commit an entry [default: a majority]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=4))]
+    pub write_quorum: Option<u8>,
     /// Elections that nodes 1 and 2 start, in total
     #[arg(long, default_value_t = 2)]
     pub campaigns: u8,
@@ -76,6 +82,8 @@ pub struct Scope {
 impl Default for Scope {
     fn default() -> Scope {
         Scope {
+            nodes: 3,
+            write_quorum: None,
             campaigns: 2,
             commands: 1,
             crashes: 1,
@@ -97,4 +105,6 @@ pub enum Bug {
     SendsBeforeDurable,
     /// A power failure loses the hard state
     ForgetsHardState,
+    /// Node 2 ignores --write-quorum and is elected by a majority, which need not intersect a write quorum
+    DisjointQuorums,
 }

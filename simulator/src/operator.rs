@@ -197,7 +197,7 @@ impl Operator {
 
 /// Whether a quorum of this configuration has intact disks.
 fn has_intact_quorum<P: Protocol>(world: &World<P>, members: &Membership) -> bool {
-    members.quorums().reached(|node| {
+    members.quorums().for_progress(world.config.write_quorum).reached(|node| {
         let store = members.members.get(&node).map(|member| member.store);
         world.store(node) == store && !world.atlas().is_lost(node)
     })

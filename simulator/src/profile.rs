@@ -21,6 +21,8 @@ pub enum Profile {
     Members,
     /// Faults that last for seconds: hung and slow disks, slow links, pauses, partitions, blocked log output
     Stall,
+    /// Write quorums of every size, with the faults of `members`; half of the runs change members
+    Quorum,
 }
 
 display_by_name!(Profile);

@@ -55,7 +55,9 @@ impl Case {
             Profile::Members,
             Profile::Calm,
         ];
-        Case { seed, profile: TURNS[(seed % 8) as usize], nodes: None, unguarded: false }
+        // `Quorum` takes every second turn of `Calm`.
+        let profile = if seed % 16 == 15 { Profile::Quorum } else { TURNS[(seed % 8) as usize] };
+        Case { seed, profile, nodes: None, unguarded: false }
     }
 
     pub fn flags(&self) -> String {

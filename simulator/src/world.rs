@@ -17,7 +17,7 @@ use bytes::Bytes;
 use consensus_api::random::SeededRandom;
 use consensus_api::{
     Data, EngineConfig, EngineStatus, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId, RequestId, Role,
-    StateMachine, StoreId, Timing,
+    StateMachine, StoreId, Timing, WriteQuorum,
 };
 
 use replica::SnapshotSettings;
@@ -46,6 +46,7 @@ pub struct WorldConfig {
     pub seed: u64,
     pub timing: Timing,
     pub limits: Limits,
+    pub write_quorum: WriteQuorum,
     pub links: LinkFaults,
     pub sync: SpanUs,
     /// The duration of internal work: applying entries, reading the log, gathering a batch.
@@ -77,6 +78,7 @@ impl Default for WorldConfig {
             seed: 1,
             timing: Timing::default(),
             limits: Limits::default(),
+            write_quorum: WriteQuorum::Majority,
             links: LinkFaults::default(),
             sync: SpanUs::default(),
             local: SpanUs::default(),
@@ -164,7 +166,7 @@ impl<P: Protocol> World<P> {
             queue: EventQueue::new(),
             checks: Checks::new(P::ROUND_IS_EPOCH, config.founders(), config.limits.reconfiguration_window),
             trace: Trace::new(config.trace_max),
-            atlas: FaultAtlas::new(config.founders()),
+            atlas: FaultAtlas::new(config.founders(), config.write_quorum),
             requested_memberships: Vec::new(),
             memberships_traced: 0,
             faults: ActiveFaults::default(),
@@ -174,6 +176,7 @@ impl<P: Protocol> World<P> {
             random,
             config,
         };
+        world.checks.set_write_quorum(world.config.write_quorum);
         for id in ids {
             world.start(id)?;
         }
@@ -190,6 +193,7 @@ impl<P: Protocol> World<P> {
             seed: self.random.next_u64(),
             timing: self.config.timing.clone(),
             limits: self.config.limits.clone(),
+            write_quorum: self.config.write_quorum,
         };
         let now = self.now;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };

@@ -14,7 +14,7 @@ use crate::record::{LogNamespace, decode};
 /// The data format that this build reads and writes. It covers everything in the directory, including the state
 /// machine's encoding. Format 2 had commands outside of batches and no table of recent changes; format 3 had members
 /// without a version; format 4 had sessions with ids that clients chose; format 5 had items in the order of their keys.
-pub const FORMAT: u32 = 7;
+pub const FORMAT: u32 = 8;
 
 /// Checks that the directory belongs to this node, engine, group and era.
 pub(crate) fn check_owner(ident: &StoreIdent, path: &Path, expected: StoreOwner) -> Result<(), StorageError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::identity::StoreStart;
-use consensus_api::{ClusterId, EngineName, Era, GroupId, Lane, NodeId, SnapshotId, StoreId};
+use consensus_api::{ClusterId, EngineName, Era, GroupId, Lane, NodeId, SnapshotId, StoreId, WriteQuorum};
 
 use crate::tls::NodeTls;
 
@@ -21,6 +21,8 @@ pub struct TransportConfig {
     pub peer_starts: BTreeMap<NodeId, StoreStart>,
     /// The snapshot that the data directory was restored from, if any. Founders of a cluster must agree on it.
     pub restored_from: Option<SnapshotId>,
+    /// The write quorum that this node wants for a new cluster. Founders must agree on it.
+    pub write_quorum: WriteQuorum,
     /// This node's cluster; `None` until it was bootstrapped or joined.
     pub cluster: Option<ClusterId>,
     pub group: GroupId,

@@ -15,7 +15,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{ClusterId, EngineName, Era, GroupId, Lane};
 
 /// The version of frames and of the handshake.
-pub(crate) const PROTOCOL_VERSION: u8 = 6;
+pub(crate) const PROTOCOL_VERSION: u8 = 7;
 pub(crate) const HEADER_BYTES: usize = 40;
 /// The first bytes of every frame and hello.
 pub(crate) const MAGIC: [u8; 2] = *b"Qr";

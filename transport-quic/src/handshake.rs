@@ -17,7 +17,7 @@ use bincode::{Decode, Encode};
 use bytes::{BufMut, BytesMut};
 use consensus_api::identity::StoreStart;
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{ClusterId, EngineName, Era, GroupId, NodeId, SnapshotId, StoreId, codec};
+use consensus_api::{ClusterId, EngineName, Era, GroupId, NodeId, SnapshotId, StoreId, WriteQuorum, codec};
 use quinn::{Connection, RecvStream, SendStream};
 use tracing::debug;
 
@@ -51,6 +51,8 @@ pub(crate) struct Hello {
     pub(crate) service_address: Option<String>,
     /// The snapshot that its data directory was restored from, if any.
     pub(crate) restored_from: Option<SnapshotId>,
+    /// Counts only among founders. Later the cluster id covers it.
+    pub(crate) write_quorum: WriteQuorum,
     /// `None` until the node belongs to a cluster.
     pub(crate) cluster: Option<ClusterId>,
     /// The latest membership version that it knows. The node with the higher version is right about members, their
@@ -91,6 +93,8 @@ pub enum HandshakeRejection {
         initial_tables(.expected)
     )]
     OtherSnapshot { expected: Option<SnapshotId>, found: Option<SnapshotId> },
+    #[error("its write quorum is {found}, but {expected} is required; start all founders with the same write quorum")]
+    OtherWriteQuorum { expected: WriteQuorum, found: WriteQuorum },
     #[error(
         "it claims to be node {claimed}, but its certificate is for {}; use the certificate of node {claimed}",
         certified(.certificate)

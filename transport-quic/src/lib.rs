@@ -11,6 +11,7 @@
 //!     boots: 1,
 //!     peer_starts: [].into(),
 //!     restored_from: None,
+//!     write_quorum: Default::default(),
 //!     cluster: Some(ClusterId(7)),
 //!     group: GroupId(0),
 //!     era: Era(0),

@@ -150,6 +150,10 @@ impl PeerPolicy {
             let (expected, found) = (local.restored_from, remote.restored_from);
             return Err(HandshakeRejection::OtherSnapshot { expected, found });
         }
+        if neither_has_cluster && local.write_quorum != remote.write_quorum {
+            let (expected, found) = (local.write_quorum, remote.write_quorum);
+            return Err(HandshakeRejection::OtherWriteQuorum { expected, found });
+        }
         if local.node == node {
             return Err(HandshakeRejection::SameNode { node });
         }
@@ -193,6 +197,7 @@ mod tests {
             address: "127.0.0.1:1".to_owned(),
             service_address: None,
             restored_from: None,
+            write_quorum: Default::default(),
             cluster: cluster.map(ClusterId),
             members_version: 0,
         }

@@ -54,7 +54,7 @@ impl Plan {
 impl Network {
     /// Whether it matters which node leads.
     pub fn is_uneven(&self) -> bool {
-        !self.links.is_empty() || self.log_delay_at.is_some()
+        !self.links.is_empty() || !self.positions_ms.is_empty() || self.log_delay_at.is_some()
     }
 
     /// More flags for nodes with a slow disk.
@@ -76,10 +76,9 @@ impl Network {
 
     /// The fault on these links.
     pub fn change(&self) -> Result<Change, BoxError> {
-        let microseconds = |ms: f64| Some((ms * 1000.0).round() as u64);
         Ok(Change {
-            delay_us: microseconds(self.round_trip_ms / 2.0),
-            jitter_us: microseconds(self.jitter_ms),
+            delay_us: Some(microseconds(self.round_trip_ms / 2.0)),
+            jitter_us: Some(microseconds(self.jitter_ms)),
             loss: Some(self.loss.as_deref().unwrap_or("0%").parse()?),
             ..Change::default()
         })
@@ -88,8 +87,25 @@ impl Network {
     /// Configures the links of a relay.
     pub fn apply(&self, links: &Links) -> Result<(), BoxError> {
         links.change(&self.patterns()?, &self.change()?)?;
+        for (link, delay_us) in self.delays_by_position_us() {
+            links.change(&[link], &Change { delay_us: Some(delay_us), ..Change::default() })?;
+        }
         Ok(())
     }
+
+    fn delays_by_position_us(&self) -> Vec<(LinkPattern, u64)> {
+        let mut delays = Vec::new();
+        for (from, here) in (1..).zip(&self.positions_ms) {
+            for (to, there) in (1..).zip(&self.positions_ms).filter(|(to, _)| *to != from) {
+                delays.push((LinkPattern { from: Some(from), to: Some(to) }, microseconds((here - there).abs() / 2.0)));
+            }
+        }
+        delays
+    }
+}
+
+fn microseconds(ms: f64) -> u64 {
+    (ms * 1000.0).round() as u64
 }
 
 #[cfg(test)]
@@ -109,6 +125,13 @@ mod tests {
         let wan = network("wan80").change().unwrap();
         assert_eq!((wan.delay_us, wan.jitter_us), (Some(40_000), Some(4_000)));
         assert_eq!(network("loss0.1").change().unwrap().loss.unwrap().permille(), 1);
+    }
+
+    #[test]
+    fn the_distance_of_two_nodes_is_their_round_trip() {
+        let line = Network { positions_ms: vec![0.0, 1.0, 20.0], ..Network::default() };
+        let delays = line.delays_by_position_us();
+        assert!(line.is_uneven() && delays.len() == 6 && delays.contains(&("3:2".parse().unwrap(), 9_500)));
     }
 
     #[test]

@@ -72,6 +72,9 @@ pub struct Network {
     pub loss: Option<String>,
     /// The affected links, in the relay's notation [default: all]. Node 1 leads.
     pub links: Vec<String>,
+    /// Places nodes 1, 2, … on a line: the distance of two is their round-trip time. Node 1 leads.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub positions_ms: Vec<f64>,
     /// The extra time of each log write.
     pub log_delay_ms: u64,
     /// The node with the slow disk [default: all].
@@ -162,6 +165,7 @@ impl Default for Network {
             jitter_ms: 0.0,
             loss: None,
             links: Vec::new(),
+            positions_ms: Vec::new(),
             log_delay_ms: 0,
             log_delay_at: None,
         }

@@ -180,11 +180,11 @@ fn check_fields(place: &str, part: &impl Serialize) -> Result<(), PlanError> {
 fn check_network(network: &Network) -> Result<(), PlanError> {
     let place = format!("network \"{}\"", network.name);
     let times = [network.round_trip_ms, network.jitter_ms, network.log_delay_ms as f64];
-    if times.iter().any(|ms| !(0.0..=60_000.0).contains(ms)) {
+    if times.iter().chain(&network.positions_ms).any(|ms| !(0.0..=60_000.0).contains(ms)) {
         return invalid(&place, "a time is out of bounds", "give milliseconds from 0 to 60000");
     }
     let is_faulty = times[..2].iter().any(|ms| *ms > 0.0) || network.loss.is_some() || !network.links.is_empty();
-    if is_faulty && !network.relay {
+    if (is_faulty || !network.positions_ms.is_empty()) && !network.relay {
         return invalid(&place, "links are slow or lossy without a relay", "write relay = true");
     }
     match network.patterns().and_then(|_| network.change()) {
@@ -197,7 +197,7 @@ fn check_network(network: &Network) -> Result<(), PlanError> {
 fn check_nodes(place: &str, network: &Network, nodes: u64) -> Result<(), PlanError> {
     let patterns = network.patterns().unwrap_or_default();
     let named = patterns.iter().flat_map(|pattern| [pattern.from, pattern.to]).flatten().chain(network.log_delay_at);
-    if let Some(id) = named.max().filter(|id| *id > nodes) {
+    if let Some(id) = named.chain([network.positions_ms.len() as u64]).max().filter(|id| *id > nodes) {
         let problem = format!("network \"{}\" names node {id}, and there are {nodes}", network.name);
         return invalid(place, problem, "give it more nodes, or another network");
     }

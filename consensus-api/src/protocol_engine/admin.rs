@@ -72,7 +72,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             let behind = status.commit_index.0.saturating_sub(match_index.0);
             check_learner(node, &present, target, behind, is_active(node))?;
         }
-        check_live(&present, target, is_active)?;
+        check_live(&present, target, self.config.write_quorum, is_active)?;
         let membership = Arc::new(Membership { version: present.version + 1, ..target.clone() });
         self.append(Payload::Membership { id, membership })
     }
@@ -89,8 +89,23 @@ impl<P: Protocol> ProtocolEngine<P> {
             None => self.successor().ok_or(Rejection::TransferFailed { to: None })?,
         };
         if to != self.config.node {
+            self.check_election_quorum()?;
             self.protocol.transfer_leadership(to)?;
             self.transfers.pending = Some((reason, Transfer::new(to, &self.config.timing, self.now)));
+        }
+        Ok(())
+    }
+
+    /// With a small write quorum, a leader may work while too few voters are active to elect another one. An election would
+    /// then depose it and leave the cluster without a leader.
+    pub(super) fn check_election_quorum(&self) -> Result<(), Rejection> {
+        let (members, quorum) = (self.protocol.status().membership, self.config.write_quorum);
+        let is_active = |node: &&NodeId| **node == self.config.node || self.protocol.is_active(**node);
+        for voters in [&members.voters, &members.outgoing] {
+            let (answering, needed) = (voters.iter().filter(is_active).count(), quorum.election_size(voters.len()));
+            if needed > quorum.write_size(voters.len()) && answering < needed {
+                return Err(Rejection::NoElectionQuorum { answering, needed });
+            }
         }
         Ok(())
     }
@@ -146,7 +161,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn leave_stalled_disk(&mut self) {
         self.transfers.paused_until = self.now + stall_timeout(&self.config.timing);
         if self.apply_queue.waits_for_disk() {
-            // It fails without an active voter.
+            // It fails if too few voters are active.
             let _ = self.begin_transfer(TransferReason::DiskStalled, None);
         }
     }

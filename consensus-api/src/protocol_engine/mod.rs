@@ -71,6 +71,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     const NAME: EngineName = P::NAME;
 
     const READS: &'static [ReadMode] = P::READS;
+    const FLEXIBLE_QUORUMS: bool = P::FLEXIBLE_QUORUMS;
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let (applied, compacted, log) = (recovered.applied.index, recovered.base.index, &recovered.log);

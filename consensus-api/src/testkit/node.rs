@@ -26,6 +26,7 @@ use crate::membership::{AppliedMembership, Member, Membership};
 use crate::protocol::Protocol;
 use crate::protocol_engine::{EngineMessage, ProtocolEngine};
 use crate::time::{LogTime, MonoTime};
+use crate::write_quorum::WriteQuorum;
 
 /// The durable state of a node.
 #[derive(Clone, Debug, Default)]
@@ -377,7 +378,15 @@ pub fn timing() -> Timing {
 }
 
 pub fn config(id: u64) -> EngineConfig {
-    EngineConfig { node: NodeId(id), store: None, boot: 1, seed: id, timing: timing(), limits: Limits::default() }
+    EngineConfig {
+        node: NodeId(id),
+        store: None,
+        boot: 1,
+        seed: id,
+        timing: timing(),
+        limits: Limits::default(),
+        write_quorum: WriteQuorum::Majority,
+    }
 }
 
 pub fn voters(ids: &[u64]) -> Membership {

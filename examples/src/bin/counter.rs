@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{
     AppliedState, Engine, EngineConfig, InitialCluster, Limits, Member, Membership, NodeId, ReplicatedLog, Store,
-    StoreId, StoreOwner, Timing,
+    StoreId, StoreOwner, Timing, WriteQuorum,
 };
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
@@ -38,6 +38,7 @@ fn start<E: Engine>(store: &impl Store) -> Result<Replica, Box<dyn Error>> {
         seed: 1,
         timing: Timing::default(),
         limits: Limits::default(),
+        write_quorum: WriteQuorum::Majority,
     };
     let config =
         ReplicaConfig { engine, founders: members, requests_max: 1024, snapshots: SnapshotSettings::on_demand() };

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{EngineConfig, Limits, Member, Membership, NodeId, ReadMode, ReplicatedLog, StoreId, Timing};
+use consensus_api::{
+    EngineConfig, Limits, Member, Membership, NodeId, ReadMode, ReplicatedLog, StoreId, Timing, WriteQuorum,
+};
 use engine_raft::Raft;
 use replica::{NoSnapshots, Parts, Replica, ReplicaConfig, SnapshotSettings};
 use storage_memory::{MemoryLog, MemoryMachine};
@@ -35,7 +37,15 @@ fn start(node: NodeId, members: &Membership, network: &MemoryNetwork) -> Result<
         snapshots: Arc::new(NoSnapshots),
     };
     let timing = Timing::default();
-    let engine = EngineConfig { node, store: None, boot: 1, seed: node.0, timing, limits: Limits::default() };
+    let engine = EngineConfig {
+        node,
+        store: None,
+        boot: 1,
+        seed: node.0,
+        timing,
+        limits: Limits::default(),
+        write_quorum: WriteQuorum::Majority,
+    };
     let config = ReplicaConfig {
         engine,
         founders: members.clone(),

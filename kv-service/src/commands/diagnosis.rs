@@ -3,7 +3,7 @@
 //! ```text
 //!   no endpoint can be reached ──▶ does one speak QUIC?  ──▶ it is the wrong port of a node
 //!   no leader, no answer       ──▶ GET /v1/status at each ─┬▶ the node is no member: it was removed
-//!                                                          └▶ fewer voters than a majority are connected
+//!                                                          └▶ fewer voters than a quorum are connected
 //! ```
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
 use crate::error::ServiceError;
-use crate::http::missing_majority;
+use crate::http::missing_quorum;
 
 /// How long each node may take to show its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,7 +83,7 @@ async fn cause_in_cluster(endpoints: &[String]) -> Option<String> {
         Some((endpoint, status)) if asked.iter().all(|(_, status)| !is_listed(status.node_id)) => {
             Some(removed(endpoint, status.node_id, newest))
         }
-        _ => missing_majority(&newest.members, |id| all().any(|status| status.node_id == id)),
+        _ => missing_quorum(&newest.members, newest.quorums, |id| all().any(|status| status.node_id == id)),
     }
 }
 
@@ -140,6 +140,7 @@ mod tests {
             members_version: 0,
             members_changing: false,
             members: (1..=5).map(member).collect(),
+            quorums: Default::default(),
         }
     }
 

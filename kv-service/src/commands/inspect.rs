@@ -115,6 +115,7 @@ fn identity(ident: &StoreIdent, lines: &mut Vec<(&'static str, String)>) {
         ("founder", format!("node {node}, {}, store {}", member.address, member.store))
     };
     lines.extend(ident.initial.founders.iter().map(founder));
+    lines.extend(ident.initial.write_quorum.fixed_size().map(|size| ("write quorum", size.to_string())));
 }
 
 /// The members in the tables, and those before them, which may still be in force.
@@ -197,6 +198,7 @@ fn object(found: &Inspection) -> Value {
             "group": ident.owner.group.0,
             "era": ident.owner.era.0,
             "boots": ident.boots,
+            "write_quorum": ident.initial.write_quorum.fixed_size(),
             "founders": ident.initial.founders.iter().map(founder).collect::<Vec<_>>(),
         })
     });

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures_util::future::join_all;
 use hyper::Method;
-use kv_client::protocol::{RoleReply, StatusReply};
+use kv_client::protocol::{QuorumReply, RoleReply, StatusReply};
 use kv_client::{HttpClient, HttpError};
 use serde_json::{Value, json};
 
@@ -39,6 +39,9 @@ pub(crate) async fn status(context: &CommandContext) -> Result<(), ServiceError>
     if let Some(StatusReply { engine, cluster_id, members, .. }) = first {
         output::line(&format!("{engine} cluster {cluster_id} of {} members", members.len()))?;
     }
+    if let Some(StatusReply { quorums, .. }) = first {
+        output::line(&format!("a write {}, an election {}", describe(quorums.write), describe(quorums.election)))?;
+    }
     show(context, head, answers, |node, _| {
         [
             node.node_id.to_string(),
@@ -52,6 +55,10 @@ pub(crate) async fn status(context: &CommandContext) -> Result<(), ServiceError>
         ]
         .join("\t")
     })
+}
+
+fn describe(QuorumReply { size, failures_tolerated }: QuorumReply) -> String {
+    format!("needs {size} of {} voters ({failures_tolerated} may fail)", size + failures_tolerated)
 }
 
 pub(crate) async fn log(context: &CommandContext) -> Result<(), ServiceError> {

@@ -9,6 +9,7 @@ use super::context::{ApiResult, SharedContext, read_answer, write_answer};
 use super::errors::ApiError;
 use super::members::{member_id, members_of};
 use super::query::Query;
+use super::quorum::quorums_of;
 use super::redirect;
 
 /// `GET /v1/status`.
@@ -30,6 +31,7 @@ pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request:
         members_version: engine.membership.version,
         members_changing: engine.is_changing,
         members: members_of(&context.service, &engine),
+        quorums: quorums_of(context.service.initial.write_quorum, engine.membership.voters.len()),
     })
 }
 

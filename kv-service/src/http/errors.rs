@@ -11,7 +11,7 @@
 //! | 409 | `change_pending` | another membership change is in progress (\*) |
 //! | 409 | `learner_lags` | a learner has not caught up yet, so it cannot vote; it keeps catching up (\*) |
 //! | 409 | `id_in_use` | the node id belongs to another data directory, or has voted with one |
-//! | 409 | `no_live_majority` | no majority of the new voters answers (\*) |
+//! | 409 | `no_live_majority` | no quorum of the new voters answers (\*) |
 //! | 410 | `compacted` | a watch from a revision whose changes are gone; `first_revision` is the first available one |
 //! | 410 | `other_cluster` | the position of a watch is one of another cluster |
 //! | 412 | `version_mismatch` | the condition does not hold |
@@ -184,7 +184,7 @@ impl ApiError {
         let (code, named) = match rejection {
             Rejection::NotLeader { leader } => (ErrorCode::NoLeader, *leader),
             Rejection::NoLeader | Rejection::NotReady => (ErrorCode::NoLeader, None),
-            Rejection::TransferFailed { .. } => (ErrorCode::TransferFailed, None),
+            Rejection::TransferFailed { .. } | Rejection::NoElectionQuorum { .. } => (ErrorCode::TransferFailed, None),
             Rejection::InvalidMembership { .. } | Rejection::NotAVoter { .. } => (ErrorCode::BadInput, None),
             Rejection::MembershipChanged { .. } => (ErrorCode::MembersChanged, None),
             Rejection::ChangePending => (ErrorCode::ChangePending, None),

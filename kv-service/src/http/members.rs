@@ -21,6 +21,7 @@ use super::context::{ApiResult, Context, SharedContext, read_answer, write_answe
 use super::errors::ApiError;
 use super::member_request::MemberChange;
 use super::query::Query;
+use super::quorum::check_write_quorum;
 use super::redirect;
 use crate::service::{Identity, Service};
 
@@ -47,6 +48,7 @@ pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Re
     let request: MemberRequest =
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_input(format!("invalid member: {error}")))?;
     check_engine(&context.service.identity, request.engine.as_deref())?;
+    check_write_quorum(context.service.initial.write_quorum, request.write_quorum)?;
     let (expect_version, wanted) = (request.expect_version, MemberChange::of(request)?);
     change(&context, expect_version, deadline, |present, applied| wanted.target(present, applied)).await?;
     let initial = &context.service.initial;
@@ -59,6 +61,7 @@ pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Re
         members: reply(&context),
         founders: initial.founders.iter().map(founder).collect(),
         restored_from: initial.restored_from.map(|id| id.to_string()),
+        write_quorum: initial.write_quorum.fixed_size(),
     })
 }
 

@@ -53,7 +53,7 @@ use crate::service::Service;
 use context::Context;
 
 pub(crate) use errors::ApiError;
-pub(crate) use quorum::missing_majority;
+pub(crate) use quorum::missing_quorum;
 pub use server::HttpServer;
 pub(crate) use sessions::log_rejected_session;
 pub use threads::HttpThreads;

@@ -23,7 +23,7 @@ pub(super) fn unless_leader<T: Tables>(context: &Context<T>, uri: &Uri, query: &
     let Some(leader) = status.leader else {
         return Err(ApiError::new(
             ErrorCode::NoLeader,
-            "no leader is known; check that a majority of the nodes runs, then retry",
+            "no leader is known; check that a quorum of the nodes runs, then retry",
         ));
     };
     // The address comes from a peer. It must be a host and a port and nothing else.

@@ -28,6 +28,7 @@ fn answer(founders: &[FounderReply], restored_from: Option<u128>) -> MemberAdded
         },
         founders: founders.to_vec(),
         restored_from: restored_from.map(|id| format!("{id:032x}")),
+        write_quorum: None,
     }
 }
 
@@ -58,6 +59,7 @@ fn founders_that_do_not_match_the_cluster_id_are_rejected() {
     assert!(change(|answer| answer.founders[1].store = StoreId(23).to_string()).contains("founders"));
     assert!(change(|answer| answer.founders[1].address = "127.0.0.1:9".into()).contains("founders"));
     assert!(change(|answer| drop(answer.founders.pop())).contains("founders"));
+    assert!(change(|answer| answer.write_quorum = Some(1)).contains("founders"));
     assert!(change(|answer| answer.restored_from = None).contains("founders"));
     assert!(change(|answer| answer.members.cluster_id = "none".into()).contains("'none' is not an id"));
     assert!(initial_cluster(&answer(&[], None)).is_err(), "a cluster has founders");

@@ -62,7 +62,7 @@ async fn five_nodes_serve_with_three_and_reject_requests_with_two(engine: &'stat
         assert!(since.elapsed() < Duration::from_millis(1500), "rejected after {:?}", since.elapsed());
         let Err(HttpError::Api { status: 503, message, .. }) = &rejected else { panic!("node {id}: {rejected:?}") };
         // A node names the missing voters once their connections have timed out.
-        assert!(message.contains("majority of the nodes") || message.contains("3 are needed"), "{message}");
+        assert!(message.contains("quorum of the nodes") || message.contains("3 are needed"), "{message}");
         let rejected = client.get("k").await;
         assert!(matches!(&rejected, Err(HttpError::Api { status: 503, .. })), "node {id}: {rejected:?}");
     }

@@ -29,7 +29,7 @@ async fn a_node_is_ready_exactly_while_writes_succeed(engine: &'static str) {
     cluster.kill(followers[0]);
     let left = followers[1];
     let reason = wait_for("one of three is not ready", async || readiness(&cluster, left).err()).await;
-    assert!(reason.contains("voters") || reason.contains("majority"), "{reason}");
+    assert!(reason.contains("voters") || reason.contains("a quorum"), "{reason}");
     assert!(cluster.try_get::<Value>(left, "/health/live").await.is_some(), "its engine runs");
 
     cluster.run(leader);

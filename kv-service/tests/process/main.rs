@@ -44,6 +44,7 @@ mod old_copies;
 mod rolling_restart;
 mod sessions;
 mod watch_cut_off;
+mod write_quorum;
 
 #[cfg(target_os = "linux")]
 mod bench;

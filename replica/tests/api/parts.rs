@@ -339,7 +339,15 @@ impl Transport for NoNetwork {
 }
 
 pub fn engine_config(node: NodeId) -> EngineConfig {
-    EngineConfig { node, store: None, boot: 1, seed: 1, timing: Timing::default(), limits: Limits::default() }
+    EngineConfig {
+        node,
+        store: None,
+        boot: 1,
+        seed: 1,
+        timing: Timing::default(),
+        limits: Limits::default(),
+        write_quorum: WriteQuorum::Majority,
+    }
 }
 
 /// The configuration of a node that is the only member.

@@ -102,3 +102,11 @@ fn a_log_without_the_applied_entry_is_rejected_unless_a_snapshot_was_installed()
         assert!(matches!(recover(&log(), applied, None), Err(ReplicaError::LogBehindTables { .. })));
     }
 }
+
+#[test]
+fn an_engine_without_flexible_quorums_starts_only_with_majorities() {
+    let config = EngineConfig { write_quorum: WriteQuorum::from_size(Some(1)), ..engine_config(NodeId(1)) };
+    let (founders, machine, now) = (Membership::default(), Counter::default(), MonoTime::default());
+    let error = replica::recover::<RecordingEngine, _, _>(config, founders, &log(), &machine, None, now).unwrap_err();
+    assert!(error.to_string().contains("supports only majorities"), "{error}");
+}

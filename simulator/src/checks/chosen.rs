@@ -88,7 +88,9 @@ impl Chosen {
             members.members.get(&node).is_some_and(|member| acceptors.contains(&(node, member.store)))
         };
         let counting = configurations.counted_by(index, ballot);
-        counting.iter().any(|(_, members)| members.quorums().reached(|node| accepted(members, node)))
+        counting.iter().any(|(_, members)| {
+            members.quorums().for_writes(configurations.write_quorum).reached(|node| accepted(members, node))
+        })
     }
 
     fn choose_with_all_below(

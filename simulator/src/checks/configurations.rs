@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, EngineStatus, Entry, LogIndex, Membership, NodeId, Payload, Role,
-    SharedEntry, Write,
+    SharedEntry, Write, WriteQuorum,
 };
 
 use super::{Identity, Violation, violated};
@@ -35,6 +35,7 @@ pub(crate) struct Configurations {
     /// The members of any configuration. Learners count: others may already know of their promotion.
     members: BTreeSet<Identity>,
     last_led: BTreeMap<NodeId, Ballot>,
+    pub(super) write_quorum: WriteQuorum,
 }
 
 pub(super) fn config_of(entry: &Entry) -> Option<&Arc<Membership>> {
@@ -61,6 +62,7 @@ impl Configurations {
             leader_logs: BTreeMap::new(),
             members: BTreeSet::new(),
             last_led: BTreeMap::new(),
+            write_quorum: WriteQuorum::Majority,
         };
         configurations.add_members(&founders);
         configurations
@@ -134,10 +136,12 @@ impl Configurations {
                 continue;
             };
             let moved = before.voters.symmetric_difference(&members.voters).count();
+            // Only majorities are sure to intersect those of one voter more.
+            let moved_max = usize::from(self.write_quorum == WriteQuorum::Majority);
             let is_one_step = match (self.round_is_epoch, before.is_joint()) {
                 (false, _) => since == LogIndex::ZERO || since.0 + self.window <= entry.index.0,
                 (true, true) => moved == 0 && !members.is_joint(),
-                (true, false) => moved <= 1 || (members.is_joint() && members.outgoing == before.voters),
+                (true, false) => moved <= moved_max || (members.is_joint() && members.outgoing == before.voters),
             };
             self.chosen.push((entry.index, members.clone()));
             self.add_members(members);

@@ -27,8 +27,9 @@ pub(super) fn on_a_quorum(
     let has = |members: &Membership, node: NodeId| {
         members.members.get(&node).is_some_and(|member| holders.contains(&(node, member.store)))
     };
+    let write_quorum = configurations.write_quorum;
     let mut configurations = configurations.held_by(entry.index);
-    if configurations.any(|members| members.quorums().reached(|node| has(members, node))) {
+    if configurations.any(|members| members.quorums().for_writes(write_quorum).reached(|node| has(members, node))) {
         return Ok(());
     }
     let holders: Vec<NodeId> = holders.into_iter().map(|(node, _)| node).collect();

@@ -1,24 +1,25 @@
-//! The state space: three nodes, all messages ever sent, and the possible actions.
+//! The state space: the nodes, all messages ever sent, and the possible actions.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use consensus_api::{EngineError, NodeId};
+use consensus_api::{EngineError, NodeId, WriteQuorum};
 use stateright::{Model, Property};
 
 use crate::model::history::{History, HistoryUpdate, Invariant, InvariantSet};
 use crate::model::interner::{Interner, Memo};
-use crate::model::node::{Envelope, Event, NODES, Node};
+use crate::model::node::{Envelope, Event, NODES_MAX, Node};
 use crate::model::{Checkable, Scope};
 
 type Number = u32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State {
-    nodes: [Number; NODES],
+    // Nodes beyond the scope stay blank.
+    nodes: [Number; NODES_MAX],
     // All messages ever sent to each node, in order of number.
-    inboxes: [Vec<Number>; NODES],
+    inboxes: [Vec<Number>; NODES_MAX],
     history: Number,
     violations: InvariantSet,
     campaigns: u8,
@@ -68,9 +69,9 @@ pub(crate) struct Cluster<P: Checkable> {
 impl<P: Checkable> Cluster<P> {
     pub(crate) fn new(scope: Scope) -> Result<Cluster<P>, EngineError> {
         let (nodes, histories) = (Interner::new(), Interner::new());
-        let mut numbers = [0; NODES];
+        let mut numbers = [0; NODES_MAX];
         for (id, number) in (1..).zip(&mut numbers) {
-            *number = nodes.number(Node::blank(NodeId(id))?);
+            *number = nodes.number(Node::blank(NodeId(id), &scope)?);
         }
         let initial = State {
             nodes: numbers,
@@ -166,12 +167,13 @@ impl<P: Checkable> Cluster<P> {
         }
     }
 
-    /// Whether an entry that any node has applied is not on a majority of disks.
+    /// Whether an entry that any node has applied is not on a write quorum of disks.
     fn is_missing(&self, state: &State, history: &History) -> bool {
+        let needed = WriteQuorum::from_size(self.scope.write_quorum).write_size(self.scope.nodes.into());
         let nodes = state.nodes.map(|node| self.nodes.value(node));
         history.applied().any(|(index, payload)| {
             let holds = |node: &&Arc<Node<P>>| node.disk().entries.get(&index).is_some_and(|it| it.payload == *payload);
-            nodes.iter().filter(holds).count() <= NODES / 2
+            nodes.iter().filter(holds).count() < needed
         })
     }
 
@@ -193,7 +195,7 @@ impl<P: Checkable> Model for Cluster<P> {
         if self.is_stopped.load(Ordering::Relaxed) {
             return;
         }
-        for (node, inbox) in (0..).zip(&state.inboxes) {
+        for (node, inbox) in (0..self.scope.nodes).zip(&state.inboxes) {
             let mut offer = |kind| actions.push(NodeAction { node, kind });
             if node < CANDIDATES && state.campaigns < self.scope.campaigns {
                 offer(ActionKind::Campaign);

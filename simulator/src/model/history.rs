@@ -16,7 +16,7 @@ pub enum Invariant {
     ElectionSafety,
     /// One value is written for each index and ballot.
     OneValuePerBallot,
-    /// An applied entry, which a client may know of, is on a majority of disks.
+    /// An applied entry, which a client may know of, is on a write quorum of disks.
     Durability,
     /// The ballot on a disk never decreases, and its vote never changes.
     DurableBallots,
@@ -30,7 +30,7 @@ impl Invariant {
             Invariant::Agreement => "one applied value per index",
             Invariant::ElectionSafety => "one leader per term",
             Invariant::OneValuePerBallot => "one value per index and ballot",
-            Invariant::Durability => "applied entries are on a majority of disks",
+            Invariant::Durability => "applied entries are on a write quorum of disks",
             Invariant::DurableBallots => "durable promises and votes are kept",
             Invariant::NoFailure => "no engine fails",
         }

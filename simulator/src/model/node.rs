@@ -10,7 +10,7 @@ use std::time::Duration;
 use consensus_api::membership::Member;
 use consensus_api::{
     AppliedMembership, Ballot, Data, EngineConfig, EngineError, Era, Input, Limits, LogId, LogIndex, LogTime,
-    Membership, MonoTime, NodeId, Outgoing, Recovered, RequestId, Role, StoreId, Timing, Write,
+    Membership, MonoTime, NodeId, Outgoing, Recovered, RequestId, Role, StoreId, Timing, Write, WriteQuorum,
 };
 use replica::core::Core;
 
@@ -18,7 +18,7 @@ use crate::disk::durable_state::DurableState;
 use crate::model::history::{HistoryUpdate, Invariant};
 use crate::model::{Bug, Checkable, Scope};
 
-pub(crate) const NODES: usize = 3;
+pub(crate) const NODES_MAX: usize = 4;
 
 const NOW: MonoTime = MonoTime::from_micros(0);
 
@@ -56,9 +56,9 @@ pub(crate) struct Reaction<P: Checkable> {
 }
 
 impl<P: Checkable> Node<P> {
-    pub(crate) fn blank(id: NodeId) -> Result<Node<P>, EngineError> {
+    pub(crate) fn blank(id: NodeId, scope: &Scope) -> Result<Node<P>, EngineError> {
         let mut node = Node { id, boot: 0, core: None, disk: DurableState::default(), pending: VecDeque::new() };
-        node.start()?;
+        node.start(scope)?;
         Ok(node)
     }
 
@@ -87,7 +87,7 @@ impl<P: Checkable> Node<P> {
     }
 
     /// Starts a process from the disk. The state machine is empty and rebuilt from the log.
-    fn start(&mut self) -> Result<(), EngineError> {
+    fn start(&mut self, scope: &Scope) -> Result<(), EngineError> {
         self.boot += 1;
         self.core = None;
         let recovered = Recovered {
@@ -95,10 +95,10 @@ impl<P: Checkable> Node<P> {
             base: LogId::default(),
             applied: LogId::default(),
             log_time: LogTime::default(),
-            membership: AppliedMembership::initial(Arc::new(founders())),
+            membership: AppliedMembership::initial(Arc::new(founders(scope))),
             log: self.disk.recover(usize::MAX),
         };
-        let engine = P::recover(config(self.id, self.boot), recovered, NOW)?;
+        let engine = P::recover(config(self.id, self.boot, scope), recovered, NOW)?;
         self.core = Some(Core::new(engine, LogIndex::ZERO));
         Ok(())
     }
@@ -116,13 +116,13 @@ fn is_lowered<P: Checkable>(before: Ballot, after: Ballot) -> bool {
     after < before || (voted && after.round == before.round && after.node != before.node)
 }
 
-fn founders() -> Membership {
-    let ids = (1..=NODES as u64).map(NodeId);
+fn founders(scope: &Scope) -> Membership {
+    let ids = (1..=u64::from(scope.nodes)).map(NodeId);
     Membership::of_voters(ids.map(|id| (id, Member { address: String::new(), store: StoreId(u128::from(id.0)) })))
 }
 
 /// Timeouts never expire: elections are actions.
-fn config(node: NodeId, boot: u64) -> EngineConfig {
+fn config(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig {
     let timing = Timing {
         heartbeat_interval: Duration::from_secs(1),
         election_timeout: Duration::MAX,
@@ -130,7 +130,9 @@ fn config(node: NodeId, boot: u64) -> EngineConfig {
         check_quorum: false,
         lease: None,
     };
-    EngineConfig { node, store: None, boot, seed: 0, timing, limits: Limits::default() }
+    let uses_majority = scope.bug == Some(Bug::DisjointQuorums) && node == NodeId(2);
+    let write_quorum = WriteQuorum::from_size(scope.write_quorum.filter(|_| !uses_majority));
+    EngineConfig { node, store: None, boot, seed: 0, timing, limits: Limits::default(), write_quorum }
 }
 
 struct Step<'a, P: Checkable> {
@@ -190,7 +192,7 @@ impl<'a, P: Checkable> Step<'a, P> {
         if self.scope.bug == Some(Bug::ForgetsHardState) {
             node.disk.hard_state = None;
         }
-        if node.start().is_err() {
+        if node.start(self.scope).is_err() {
             self.reaction.update.violations.insert(Invariant::NoFailure);
         }
     }
@@ -246,7 +248,7 @@ impl<'a, P: Checkable> Step<'a, P> {
     }
 
     fn is_slow(&self) -> bool {
-        const ORDER: [u64; NODES] = [3, 1, 2];
+        const ORDER: [u64; 3] = [3, 1, 2];
         ORDER.iter().take(usize::from(self.scope.slow_disks)).any(|id| *id == self.reaction.node.id.0)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use consensus_api::EngineError;
+use consensus_api::{EngineError, WriteQuorum};
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 use crate::model::cluster::Cluster;
@@ -120,12 +120,14 @@ fn report<P: Checkable>(search: &impl Checker<Cluster<P>>, is_stopped: bool, ela
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Scope { campaigns, commands, crashes, slow_disks, .. } = self.scope;
+        let Scope { nodes, campaigns, commands, crashes, slow_disks, .. } = self.scope;
+        let write_size = WriteQuorum::from_size(self.scope.write_quorum).write_size(nodes.into());
         let seconds = self.elapsed.as_secs_f64();
         let extent = if self.is_complete { "complete" } else { "not complete" };
         writeln!(
             f,
-            "{}: {campaigns} campaigns, {commands} commands, {crashes} crashes, {slow_disks} slow disks: {extent}",
+            "{}: {write_size} of {nodes} nodes commit, {campaigns} campaigns, {commands} commands, {crashes} crashes, \
+             {slow_disks} slow disks: {extent}",
             self.engine
         )?;
         writeln!(

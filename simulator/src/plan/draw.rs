@@ -120,6 +120,9 @@ const STALL: [FaultOdds; 7] = [
     (FaultKind::Pause, 150, 1),
 ];
 
+/// The required fault of the stall profile outlasts the time within which healthy nodes must serve.
+const STALL_MIN: Duration = Duration::from_secs(5);
+
 fn optional_faults(profile: Profile) -> &'static [FaultOdds] {
     match profile {
         Profile::Calm => &[],
@@ -128,7 +131,7 @@ fn optional_faults(profile: Profile) -> &'static [FaultOdds] {
         Profile::Partition => &PARTITION,
         Profile::Clock => &CLOCK,
         Profile::Lease => &LEASE,
-        Profile::Members => &MEMBERS,
+        Profile::Members | Profile::Quorum => &MEMBERS,
         Profile::Stall => &STALL,
     }
 }
@@ -164,6 +167,7 @@ pub(super) fn required_faults(profile: Profile, nodes: u64) -> Vec<RequiredFault
         Profile::Clock => &[&[FaultKind::ClockDrift], &[FaultKind::Pause], &[FaultKind::SlowNode]],
         Profile::Lease => &[&[FaultKind::ClockDrift], &[FaultKind::Pause], &[FaultKind::Campaign], &[FaultKind::Crash]],
         Profile::Members => &[&[FaultKind::Crash], &[FaultKind::CrashAll]],
+        Profile::Quorum => &[&[FaultKind::Crash], &[FaultKind::Partition]],
         Profile::Stall if nodes == 1 => &[&[FaultKind::Pause, FaultKind::HungDisk]],
         Profile::Stall => &[&[
             FaultKind::HungDisk,
@@ -216,13 +220,14 @@ impl PlanBuilder<'_> {
         let slot = FAULTS / u32::try_from(required_faults.len().max(1)).unwrap_or(1);
         // A single one follows no other, and may last longer.
         let duration_max = if required_faults.len() > 1 { slot / 2 } else { Duration::MAX };
+        let duration_min = if self.profile == Profile::Stall { STALL_MIN } else { slot / 8 };
         let mut slot_begins = Duration::ZERO;
         while !required_faults.is_empty() {
             let RequiredFault(any) =
                 required_faults.swap_remove(self.random.below(required_faults.len() as u64) as usize);
             let kind = one_of(self.random, any);
             let at = slot_begins + self.up_to(slot / 4);
-            let duration = self.duration(kind).clamp(slot / 8, duration_max);
+            let duration = self.duration(kind).clamp(duration_min, duration_max);
             self.add(at, duration, kind, true);
             slot_begins += slot;
         }
@@ -295,6 +300,10 @@ impl PlanBuilder<'_> {
             FaultKind::MisplacedRecord => Fault::Damage(target, Damage::Misplaced),
             FaultKind::LostRecord => Fault::Damage(target, Damage::Lost),
             FaultKind::Wipe => Fault::Wipe(target),
+            // One follower reaches a quorum but not the leader, and no election ends that.
+            FaultKind::Partition if self.profile == Profile::Stall && random.below(2) == 0 => {
+                Fault::Partition(Target::Leader, Shape::Pair)
+            }
             FaultKind::Partition => Fault::Partition(target, one_of(random, &TWO_WAY)),
             FaultKind::OneWayCut => Fault::Partition(target, one_of(random, &ONE_WAY)),
             FaultKind::Clog => Fault::Clog(target, one_of(random, Shape::value_variants())),

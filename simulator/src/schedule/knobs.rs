@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::engine::RECONFIGURATION_WINDOW;
 use consensus_api::random::SeededRandom;
-use consensus_api::{LeaseTiming, Limits, ReadMode, Timing};
+use consensus_api::{LeaseTiming, Limits, ReadMode, Timing, WriteQuorum};
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
 
@@ -26,6 +26,7 @@ pub struct Knobs {
     pub pre_vote: bool,
     pub check_quorum: bool,
     pub limits: Limits,
+    pub write_quorum: WriteQuorum,
     pub links: LinkFaults,
     pub sync: SpanUs,
     pub local: SpanUs,
@@ -69,6 +70,7 @@ impl Knobs {
             pre_vote: random.below(5) > 0,
             check_quorum: random.below(5) > 0,
             limits: limits(random),
+            write_quorum: WriteQuorum::Majority,
             links: links(random),
             sync: one_of(random, [SpanUs::new(0, 0), SpanUs::new(100, 1000), SpanUs::new(100, 20_000)]),
             local: one_of(random, [SpanUs::new(0, 0), SpanUs::new(0, 500), SpanUs::new(0, 5_000)]),
@@ -95,6 +97,11 @@ impl Knobs {
             knobs.draw_fast_cluster(random);
         }
         knobs.nodes = case.nodes.unwrap_or(knobs.nodes);
+        if case.profile == Profile::Quorum {
+            knobs.nodes = case.nodes.unwrap_or(one_of(random, [3, 4, 5, 5]));
+            let size = one_of(random, [1, 2, 2, 2, 3, 4]).min(knobs.nodes);
+            knobs.write_quorum = WriteQuorum::from_size(u8::try_from(size).ok());
+        }
         knobs.snapshots = snapshots(random, knobs.takes_snapshots, election_timeout_ms);
         knobs.corrupt_chunks_permille = one_of(random, [0, 0, 20, 100]);
         knobs.snapshot_requests_permille = one_of(random, [0, 0, 20, 100]);
@@ -112,6 +119,12 @@ impl Knobs {
         self.sync = SpanUs::new(100, 1000);
         // A node that is cut off soon lacks more slots than this.
         self.limits.reconfiguration_window = one_of(random, [4, 16, RECONFIGURATION_WINDOW]);
+        if random.below(2) == 0 {
+            // It then needs many messages to catch up, and no snapshot helps it.
+            (self.limits.reconfiguration_window, self.limits.message_bytes_max) = (4, ONE_ENTRY_BYTES);
+            self.limits.uncommitted_entries_max = self.limits.uncommitted_entries_max.min(64);
+            self.takes_snapshots = false;
+        }
     }
 
     /// Some runs have an operator and spare nodes. Runs that lose disks do not, since a shrunken cluster could not
@@ -119,6 +132,7 @@ impl Knobs {
     fn draw_operator(&mut self, random: &mut SeededRandom, case: &Case) {
         let has_one = match case.profile {
             Profile::Members => true,
+            Profile::Quorum => random.below(2) == 0,
             Profile::Disk | Profile::Stall => false,
             _ => random.below(3) == 0,
         };
@@ -209,6 +223,7 @@ impl Knobs {
                 lease: self.lease,
             },
             limits: self.limits.clone(),
+            write_quorum: self.write_quorum,
             links: self.links,
             sync: self.sync,
             local: self.local,

@@ -41,3 +41,4 @@ mod sessions;
 mod sim;
 mod snapshots;
 mod stalls;
+mod write_quorum;

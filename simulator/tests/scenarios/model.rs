@@ -88,3 +88,24 @@ fn the_report_check_finds_that_a_search_reached_its_limit() {
     let report = search::<Raft>(Scope { max_states: 5_000, ..Scope::default() });
     assert!(!report.is_complete && report.states >= 5_000 && report.violations().next().is_none(), "{report}");
 }
+
+fn with_write_quorum(size: u8, nodes: u8) -> Scope {
+    Scope { nodes, write_quorum: Some(size), crashes: 0, slow_disks: 0, ..Scope::default() }
+}
+
+#[test]
+fn both_engines_are_safe_with_other_write_quorums() {
+    for scope in [with_write_quorum(1, 3), with_write_quorum(3, 3), with_write_quorum(2, 4)] {
+        check_complete::<Raft>(scope.clone());
+        check_complete::<MultiPaxos>(scope);
+    }
+}
+
+#[test]
+fn an_election_that_misses_a_write_quorum_allows_two_chosen_values() {
+    let (bug, seek) = (Some(Bug::DisjointQuorums), Some(Invariant::Agreement));
+    let scope = Scope { bug, seek, commands: 2, ..with_write_quorum(1, 3) };
+    for report in [search::<Raft>(scope.clone()), search::<MultiPaxos>(scope)] {
+        assert!(report.found(Invariant::Agreement).is_some(), "{report}");
+    }
+}

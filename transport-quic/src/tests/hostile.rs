@@ -26,6 +26,7 @@ pub(super) fn hello_of(node: u64) -> Hello {
         address: String::new(),
         service_address: None,
         restored_from: None,
+        write_quorum: Default::default(),
         cluster: Some(CLUSTER),
         members_version: 0,
     }

@@ -69,6 +69,7 @@ impl TestCluster {
             boots: self.boots.fetch_add(1, Ordering::Relaxed),
             peer_starts: BTreeMap::new(),
             restored_from: None,
+            write_quorum: Default::default(),
             cluster: Some(CLUSTER),
             group: GroupId(0),
             era: Era(0),

@@ -21,6 +21,7 @@ use crate::membership::{Member, Membership};
 use crate::random::SeededRandom;
 use crate::reads::ReadMode;
 use crate::time::MonoTime;
+use crate::write_quorum::WriteQuorum;
 
 use super::node::Node;
 
@@ -105,7 +106,15 @@ impl<E: Engine> Cluster<E> {
         let heartbeat_interval = ELECTION_TIMEOUT / 10;
         let timing = Timing { heartbeat_interval, election_timeout: ELECTION_TIMEOUT, ..Timing::default() };
         let seed = self.random.next_u64();
-        let config = EngineConfig { node, store: Some(StoreId(node.0.into())), boot: 1, seed, timing, limits };
+        let config = EngineConfig {
+            node,
+            store: Some(StoreId(node.0.into())),
+            boot: 1,
+            seed,
+            timing,
+            limits,
+            write_quorum: WriteQuorum::Majority,
+        };
         self.nodes.insert(node, Node::blank(config, &self.founders));
         self.start(node);
     }

@@ -38,6 +38,7 @@ impl Served {
             boots: 1,
             peer_starts: Default::default(),
             restored_from: None,
+            write_quorum: Default::default(),
             cluster: Some(ClusterId(0xc1)),
             group: GroupId(0),
             era: Era(0),

@@ -22,6 +22,7 @@ async fn the_status_has_every_field() {
         "snapshot_index": 0,
         "members_version": 0,
         "members_changing": false,
+        "quorums": {"write": {"size": 1, "failures_tolerated": 0}, "election": {"size": 1, "failures_tolerated": 0}},
         "members": [{
             "id": 1,
             "address": "127.0.0.1:7001",
@@ -53,7 +54,7 @@ async fn a_node_is_ready_only_if_a_write_succeeds() {
     assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
     let answer = answer.json();
     assert_eq!((&answer["ready"], &answer["leader_known"]), (&json!(false), &json!(true)));
-    assert!(answer["message"].as_str().unwrap().contains("majority"), "{answer}");
+    assert!(answer["message"].as_str().unwrap().contains("a quorum"), "{answer}");
     assert_eq!(*node.log.modes.lock().unwrap(), [ReadMode::Log]);
 }
 

@@ -1,0 +1,114 @@
+//! Write quorums that are not majorities.
+
+use consensus_api::{ReadMode, Rejection, WriteQuorum};
+use engine_multipaxos::MultiPaxos;
+use engine_raft::Raft;
+use simulator::WorldConfig;
+
+use super::sim::members::with_spare_nodes;
+use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO, no_violation};
+
+scenarios! {
+    both {
+        two_of_five_serve_while_the_other_three_elect_no_leader,
+        a_majority_does_not_commit_below_a_larger_write_quorum,
+        a_leader_does_not_hand_over_without_an_election_quorum,
+        new_voters_must_be_able_to_elect_and_to_commit,
+    }
+    raft { a_leader_does_not_commit_with_a_new_voter_alone }
+    multi_paxos { a_quorum_read_needs_an_election_quorum }
+}
+
+/// A running cluster with one spare node, led by node 1.
+fn cluster<P: MessageNames>(size: u8, nodes: u64) -> Sim<P> {
+    let write_quorum = WriteQuorum::from_size(Some(size));
+    let mut sim = Sim::<P>::running_with(WorldConfig { write_quorum, ..with_spare_nodes(nodes, 1, 4) });
+    sim.campaign(ONE);
+    sim.run(1);
+    assert!(sim.leads(ONE));
+    sim
+}
+
+/// Nodes 1 and 2 are cut off from the other three, and have committed "x" to the key "k" since.
+fn split_after_two<P: MessageNames>() -> Sim<P> {
+    let mut sim = cluster::<P>(2, 5);
+    for other in [THREE, FOUR, FIVE] {
+        sim.disconnect(ONE, other);
+        sim.disconnect(TWO, other);
+    }
+    let x = sim.append(ONE, "k", "x");
+    sim.keeps_leader_for(10);
+    assert!(sim.acknowledged(x));
+    sim
+}
+
+fn two_of_five_serve_while_the_other_three_elect_no_leader<P: MessageNames>() {
+    let mut sim = split_after_two::<P>();
+    let read = sim.read(TWO, "k");
+    sim.campaign(THREE);
+    sim.run(1);
+    assert_eq!(sim.read_value(read).as_deref(), Some("x"));
+    assert!(sim.leads(ONE) && !sim.leads(THREE));
+
+    sim.crash(ONE);
+    sim.world.restore_links();
+    let leader = sim.elects_leader_within(10);
+    assert_eq!(sim.value(leader, "k").as_deref(), Some("x"));
+}
+
+fn a_majority_does_not_commit_below_a_larger_write_quorum<P: MessageNames>() {
+    let mut sim = cluster::<P>(4, 5);
+    sim.crash(FIVE);
+    sim.commits_write(ONE);
+    sim.crash(FOUR);
+    let x = sim.append(ONE, "k", "x");
+    sim.run(10);
+    assert!(sim.on_disk(TWO, x) && sim.on_disk(THREE, x) && !sim.acknowledged(x));
+}
+
+fn a_leader_does_not_hand_over_without_an_election_quorum<P: MessageNames>() {
+    let mut sim = split_after_two::<P>();
+    let id = no_violation(sim.world.transfer_leadership(ONE, Some(TWO))).unwrap();
+    sim.commits_write(ONE);
+    assert_eq!(sim.rejections(), [(id, Rejection::NoElectionQuorum { answering: 2, needed: 4 })]);
+}
+
+fn new_voters_must_be_able_to_elect_and_to_commit<P: MessageNames>() {
+    let mut sim = split_after_two::<P>();
+    sim.request_members(ONE, &[ONE, TWO, THREE, FOUR], &[]);
+    sim.request_members(ONE, &[ONE], &[]);
+    sim.run(1);
+    let reasons: Vec<Rejection> = sim.rejections().into_iter().map(|(_, reason)| reason).collect();
+    assert!(
+        matches!(reasons[..], [Rejection::NoLiveMajority { .. }, Rejection::InvalidMembership { .. }]),
+        "{reasons:?}"
+    );
+    sim.change_members(&[ONE, TWO], &[]);
+    sim.commits_write(TWO);
+}
+
+/// Nodes 1 and 4 are a write quorum of the new voters, and 2 and 3 an election quorum of the old ones.
+fn a_leader_does_not_commit_with_a_new_voter_alone() {
+    let mut sim = cluster::<Raft>(2, 3);
+    sim.change_members(&[ONE, TWO, THREE], &[FOUR]);
+    sim.run(1);
+    for other in [TWO, THREE] {
+        sim.disconnect(ONE, other);
+        sim.disconnect(FOUR, other);
+    }
+    sim.request_members(ONE, &[ONE, TWO, THREE, FOUR], &[]);
+    let x = sim.append(ONE, "k", "x");
+    sim.run(10);
+    assert!(sim.leads(TWO) || sim.leads(THREE));
+    assert!(sim.membership(FOUR).is_voter(FOUR) && sim.on_disk(FOUR, x) && !sim.acknowledged(x));
+}
+
+fn a_quorum_read_needs_an_election_quorum() {
+    let mut sim = split_after_two::<MultiPaxos>();
+    let read = sim.read_by(THREE, "k", ReadMode::Quorum);
+    sim.run(2);
+    assert!(sim.answers(read).is_empty(), "a majority lacks the write");
+    sim.world.restore_links();
+    sim.run(2);
+    assert_eq!(sim.read_value(read).as_deref(), Some("x"));
+}
