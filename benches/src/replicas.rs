@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    EngineConfig, EngineName, Era, GroupId, InitialCluster, Limits, Member, Membership, NodeId, ReplicatedLog, Role,
-    StateMachine, Store, StoreId, StoreOwner, Timing, Transport,
+    EngineConfig, EngineName, InitialCluster, Limits, Member, Membership, NodeId, ReplicatedLog, Role, StateMachine,
+    Store, StoreId, StoreOwner, Timing, Transport,
 };
 use kv_machine::{KvMachine, KvReader, read_applied, schema};
 use replica::{Parts, Replica, ReplicaConfig, SnapshotSettings};
@@ -83,8 +83,6 @@ impl Replicas {
                 boots: ident.boots,
                 restored_from: ident.initial.restored_from,
                 cluster: ident.cluster,
-                group: ident.owner.group,
-                era: ident.owner.era,
                 ..transport_config(node, &self.members, self.settings.engine)?
             },
         );
@@ -177,8 +175,6 @@ fn transport_config(node: NodeId, members: &Membership, engine: EngineName) -> R
         peer_starts: BTreeMap::new(),
         restored_from: None,
         cluster: None,
-        group: GroupId(0),
-        era: Era(0),
         engine,
         bootstrap_addresses: BTreeMap::new(),
         listen: address,

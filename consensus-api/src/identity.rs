@@ -6,23 +6,21 @@
 use bincode::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-use crate::ids::{ClusterId, EngineName, Era, GroupId, NodeId, StoreId};
+use crate::ids::{ClusterId, EngineName, NodeId, StoreId};
 use crate::membership::Member;
 use crate::snapshot::SnapshotId;
 
-/// The node, engine and log that a store belongs to.
+/// The node and engine that a store belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct StoreOwner {
     pub node: NodeId,
+    /// The cluster's first engine. A switch of engines does not change it.
     pub engine: EngineName,
-    pub group: GroupId,
-    pub era: Era,
 }
 
 impl StoreOwner {
-    /// The first era of a node's only log.
     pub const fn new(node: NodeId, engine: EngineName) -> StoreOwner {
-        StoreOwner { node, engine, group: GroupId(0), era: Era(0) }
+        StoreOwner { node, engine }
     }
 }
 

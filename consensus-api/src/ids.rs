@@ -35,10 +35,6 @@ number!(
     WriteId(u64), "w"
 );
 number!(
-    /// One of several independent logs on a node. Always zero for now.
-    GroupId(u32), "g"
-);
-number!(
     /// A part of the log that one engine writes, ended by a StopSign. Always zero for now.
     Era(u32), "e"
 );

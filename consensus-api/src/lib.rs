@@ -78,7 +78,7 @@ pub use engine::{
 pub use entry::{Data, Entries, Entry, Payload, SharedEntry};
 pub use hard_state::HardState;
 pub use identity::{InitialCluster, StoreIdent, StoreOwner};
-pub use ids::{Ballot, ClusterId, EngineName, Era, GroupId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
+pub use ids::{Ballot, ClusterId, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use log_store::{LogStore, RecoveredLog, Write};
 pub use membership::{AppliedMembership, Member, Membership};
 pub use protocol::{Protocol, ProtocolInput, ProtocolOutput, ReadState};

@@ -207,8 +207,6 @@ async fn open_transport(
         peer_starts: store.peer_starts()?,
         restored_from: ident.initial.restored_from,
         cluster: ident.cluster,
-        group: ident.owner.group,
-        era: ident.owner.era,
         engine: ident.owner.engine,
         bootstrap_addresses: config.peers.clone(),
         listen: config.listen.to_string(),

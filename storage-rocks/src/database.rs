@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bincode::Encode;
-use consensus_api::{Entry, LogCounter, LogIndex};
+use consensus_api::{Entry, LogCounter, LogIndex, StoreId};
 use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions, properties};
 
 use crate::error::StorageError;
 use crate::last_run::LastRun;
 use crate::preflight;
-use crate::record::{BATCH_KEY, BatchMark, LogNamespace, encode};
+use crate::record::{BATCH_KEY, BatchMark, encode, entry_key, key_after};
 use crate::settings::{self, ENTRIES};
 
 /// The size of a batch without its entries.
@@ -180,20 +180,19 @@ impl Batch<'_> {
         Ok(())
     }
 
-    pub(crate) fn put_entry(&mut self, namespace: LogNamespace, entry: &Entry) -> Result<(), StorageError> {
-        encode(|| format!("entry {}", entry.index), &(namespace, entry), self.buffer)?;
-        self.batch.put_cf(self.entries, namespace.entry_key(entry.index), &self.buffer);
+    pub(crate) fn put_entry(&mut self, store: StoreId, entry: &Entry) -> Result<(), StorageError> {
+        encode(|| format!("entry {}", entry.index), &(store, entry), self.buffer)?;
+        self.batch.put_cf(self.entries, entry_key(entry.index), &self.buffer);
         Ok(())
     }
 
-    pub(crate) fn delete_entry(&mut self, namespace: LogNamespace, index: LogIndex) {
-        self.batch.delete_cf(self.entries, namespace.entry_key(index));
+    pub(crate) fn delete_entry(&mut self, index: LogIndex) {
+        self.batch.delete_cf(self.entries, entry_key(index));
     }
 
     /// Deletes the entries from `first` to `last`, both included.
-    pub(crate) fn delete_entries(&mut self, namespace: LogNamespace, first: LogIndex, last: LogIndex) {
-        let after = [&namespace.entry_key(last)[..], &[0]].concat();
-        self.batch.delete_range_cf(self.entries, namespace.entry_key(first).to_vec(), after);
+    pub(crate) fn delete_entries(&mut self, first: LogIndex, last: LogIndex) {
+        self.batch.delete_range_cf(self.entries, entry_key(first).to_vec(), key_after(last));
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use consensus_api::codec::CodecError;
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{ClusterId, EngineName, Era, GroupId, LogIndex, NodeId, SnapshotId};
+use consensus_api::{ClusterId, EngineName, LogIndex, NodeId, SnapshotId};
 
 /// Why a store cannot be opened, read or written.
 ///
@@ -47,11 +47,6 @@ pub enum StorageError {
     )]
     OtherEngine { path: PathBuf, found: EngineName, expected: EngineName },
     #[error(
-        "{path} holds group {}, era {}, not group {}, era {}; name another data directory",
-        .found.0.0, .found.1.0, .expected.0.0, .expected.1.0
-    )]
-    OtherLog { path: PathBuf, found: (GroupId, Era), expected: (GroupId, Era) },
-    #[error(
         "{path} belongs to cluster {found}, not {expected}; check the peers' addresses, or name another data directory"
     )]
     OtherCluster { path: PathBuf, found: ClusterId, expected: ClusterId },
@@ -63,7 +58,7 @@ pub enum StorageError {
     DamagedManifest { path: PathBuf },
     #[error("{what} is damaged ({source}); {}", REPLACE_NODE)]
     DamagedRecord { what: String, source: CodecError },
-    /// A record is intact, but belongs to another key, log or store.
+    /// A record is intact, but belongs to another key or store.
     #[error(
         "{found} was found in place of {what}: a block was written to the wrong place, or files were copied; {}",
         REPLACE_NODE

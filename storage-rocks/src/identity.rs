@@ -1,4 +1,4 @@
-//! The identity of a data directory: its node, engine, group, era and cluster.
+//! The identity of a data directory: its node, first engine and cluster.
 //!
 //! It is stored in the log's database, so both change atomically and cannot be separated.
 
@@ -9,14 +9,13 @@ use std::path::Path;
 use consensus_api::{Data, StoreId, StoreIdent, StoreOwner, codec};
 
 use crate::error::StorageError;
-use crate::record::{LogNamespace, decode};
+use crate::record::decode;
 
 /// The data format that this build reads and writes. It covers everything in the directory, including the state
-/// machine's encoding. Format 2 had commands outside of batches and no table of recent changes; format 3 had members
-/// without a version; format 4 had sessions with ids that clients chose; format 5 had items in the order of their keys.
-pub const FORMAT: u32 = 7;
+/// machine's encoding.
+pub const FORMAT: u32 = 8;
 
-/// Checks that the directory belongs to this node, engine, group and era.
+/// Checks that the directory belongs to this node and engine.
 pub(crate) fn check_owner(ident: &StoreIdent, path: &Path, expected: StoreOwner) -> Result<(), StorageError> {
     let (path, found) = (path.to_owned(), ident.owner);
     if found.node != expected.node {
@@ -25,15 +24,7 @@ pub(crate) fn check_owner(ident: &StoreIdent, path: &Path, expected: StoreOwner)
     if found.engine != expected.engine {
         return Err(StorageError::OtherEngine { path, found: found.engine, expected: expected.engine });
     }
-    let (found, expected) = ((found.group, found.era), (expected.group, expected.era));
-    if found != expected {
-        return Err(StorageError::OtherLog { path, found, expected });
-    }
     Ok(())
-}
-
-pub(crate) fn namespace(ident: &StoreIdent) -> LogNamespace {
-    LogNamespace { store: ident.store, group: ident.owner.group, era: ident.owner.era }
 }
 
 /// The format number stands outside of the encoded identity, so that a build which cannot read the identity can still

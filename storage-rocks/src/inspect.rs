@@ -110,7 +110,7 @@ pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied<StorageError>)
     if let Some(ident) = &inspection.ident
         && let Some(entries) = log.db.cf_handle(ENTRIES)
     {
-        let reader = LogReader { db: &log.db, entries, namespace: identity::namespace(ident) };
+        let reader = LogReader { db: &log.db, entries, store: ident.store };
         inspect_log(&mut inspection, &reader);
     }
     Ok(inspection)
@@ -136,7 +136,7 @@ pub fn inspect_members(
     if let Some(ident) = &inspection.ident
         && let Some(entries) = log.db.cf_handle(ENTRIES)
     {
-        let reader = LogReader { db: &log.db, entries, namespace: identity::namespace(ident) };
+        let reader = LogReader { db: &log.db, entries, store: ident.store };
         let mut recovery = Recovery::default();
         let scanned = reader.scan(inspection.applied.next()..=LogIndex(u64::MAX), |entry| {
             entry.map(|entry| recovery.add(entry))?;

@@ -4,7 +4,7 @@
 //! DIR/lock           locked while a node runs
 //! DIR/log/           one RocksDB, with a write-ahead log: one sync per group of writes
 //!   default            batch mark · identity · base · hard state
-//!   entries            group, era, index ──▶ record
+//!   entries            index ──▶ record
 //! DIR/log.manifest   note: how many bytes of that database's MANIFEST were synced when it was opened
 //! DIR/last-run       note: whether the store was closed, and which files it had
 //! DIR/peer-starts    note: the latest starts of the peers' stores

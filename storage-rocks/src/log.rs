@@ -15,13 +15,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Data, Entry, LogCounts, LogId, LogIndex, LogStore, Payload, RecoveredLog, SharedEntry, Write};
+use consensus_api::{
+    Data, Entry, LogCounts, LogId, LogIndex, LogStore, Payload, RecoveredLog, SharedEntry, StoreId, Write,
+};
 use rocksdb::{ColumnFamily, DB, ReadOptions};
 
 use crate::database::{Batch, Database, Durability};
 use crate::error::StorageError;
 use crate::preflight;
-use crate::record::LogNamespace;
+use crate::record::{BASE_KEY, HARD_STATE_KEY, decode_entry, decode_value, entry_key, key_after};
 
 /// Up to this many entries are deleted one by one. A range tombstone would slow down every later read; single
 /// tombstones disappear with the next compaction.
@@ -30,7 +32,7 @@ const SINGLE_DELETES_MAX: u64 = 1024;
 /// A [`LogStore`] on RocksDB. Opened by [`RocksStore::open`](crate::RocksStore::open).
 pub struct RocksLog {
     database: Database,
-    namespace: LogNamespace,
+    store: StoreId,
     base: Mutex<LogId>,
     /// No entry has a higher index. Changed only while a batch is built, so by one thread at a time.
     highest: AtomicU64,
@@ -38,13 +40,13 @@ pub struct RocksLog {
 }
 
 impl RocksLog {
-    pub(crate) fn open(database: Database, namespace: LogNamespace) -> Result<RocksLog, StorageError> {
-        let reader = LogReader { db: &database.db, entries: database.entries(), namespace };
+    pub(crate) fn open(database: Database, store: StoreId) -> Result<RocksLog, StorageError> {
+        let reader = LogReader { db: &database.db, entries: database.entries(), store };
         let base = reader.base()?;
         let highest = reader.last_index()?.unwrap_or_default().max(base.index);
         Ok(RocksLog {
             database,
-            namespace,
+            store,
             base: Mutex::new(base),
             highest: AtomicU64::new(highest.0),
             delay_us: AtomicU64::new(0),
@@ -66,7 +68,7 @@ impl RocksLog {
     }
 
     fn reader(&self) -> LogReader<'_> {
-        LogReader { db: &self.database.db, entries: self.database.entries(), namespace: self.namespace }
+        LogReader { db: &self.database.db, entries: self.database.entries(), store: self.store }
     }
 
     fn set_base(&self, base: LogId) {
@@ -82,14 +84,14 @@ impl RocksLog {
         let mut highest = highest;
         if let Some(from) = write.remove_from.filter(|from| *from <= highest) {
             if highest.0 - from.0 < SINGLE_DELETES_MAX {
-                (from.0..=highest.0).for_each(|index| batch.delete_entry(self.namespace, LogIndex(index)));
+                (from.0..=highest.0).for_each(|index| batch.delete_entry(LogIndex(index)));
             } else {
-                batch.delete_entries(self.namespace, from, highest);
+                batch.delete_entries(from, highest);
             }
             highest = from.previous();
         }
         for entry in &write.entries {
-            batch.put_entry(self.namespace, entry)?;
+            batch.put_entry(self.store, entry)?;
             highest = highest.max(entry.index);
         }
         Ok(highest)
@@ -134,7 +136,7 @@ impl LogStore for RocksLog {
             }
             self.highest.store(highest.0, Ordering::Release);
             match writes.iter().rev().find_map(|write| write.hard_state.clone()) {
-                Some(hard_state) => batch.put(&self.namespace.hard_state_key(), &(self.namespace, Data(hard_state))),
+                Some(hard_state) => batch.put(HARD_STATE_KEY, &(self.store, Data(hard_state))),
                 None => Ok(()),
             }
         })?;
@@ -169,13 +171,13 @@ impl LogStore for RocksLog {
         }
         // Always synced: the files are deleted next, and the old base must not come back without them.
         self.database.commit(0, None, Durability::Synced, |batch| {
-            batch.delete_entries(self.namespace, old.index.next(), base.index);
+            batch.delete_entries(old.index.next(), base.index);
             self.highest.fetch_max(base.index.0, Ordering::AcqRel);
-            batch.put(&self.namespace.base_key(), &(self.namespace, base))
+            batch.put(BASE_KEY, &(self.store, base))
         })?;
         self.set_base(base);
         self.database.counter.trim(base.index);
-        let (from, to) = (self.namespace.entry_key(LogIndex::ZERO), self.namespace.entry_key(base.index));
+        let (from, to) = (entry_key(LogIndex::ZERO), entry_key(base.index));
         if let Err(error) = self.database.db.delete_file_in_range_cf(self.database.entries(), from, to) {
             // Costs disk space only, until the next compaction.
             tracing::warn!(%error, "cannot delete the files of trimmed entries");
@@ -185,9 +187,9 @@ impl LogStore for RocksLog {
 
     fn reset_to(&self, base: LogId) -> Result<(), StorageError> {
         self.database.commit(0, None, Durability::Synced, |batch| {
-            batch.delete_entries(self.namespace, LogIndex::ZERO, self.highest());
+            batch.delete_entries(LogIndex::ZERO, self.highest());
             self.highest.store(base.index.0, Ordering::Release);
-            batch.put(&self.namespace.base_key(), &(self.namespace, base))
+            batch.put(BASE_KEY, &(self.store, base))
         })?;
         self.set_base(base);
         self.database.counter.opened_with(&Default::default());
@@ -225,25 +227,22 @@ impl Recovery {
 pub(crate) struct LogReader<'a> {
     pub(crate) db: &'a DB,
     pub(crate) entries: &'a ColumnFamily,
-    pub(crate) namespace: LogNamespace,
+    pub(crate) store: StoreId,
 }
 
 impl LogReader<'_> {
     pub(crate) fn base(&self) -> Result<LogId, StorageError> {
-        let read = |bytes: &[u8]| self.namespace.decode_value("the log's base", bytes);
-        Ok(preflight::get(self.db, &self.namespace.base_key(), read)?.unwrap_or_default())
+        let read = |bytes: &[u8]| decode_value(self.store, "the log's base", bytes);
+        Ok(preflight::get(self.db, BASE_KEY, read)?.unwrap_or_default())
     }
 
     pub(crate) fn hard_state(&self) -> Result<Option<Bytes>, StorageError> {
-        let read = |bytes: &[u8]| self.namespace.decode_value::<Data>("the hard state", bytes);
-        Ok(preflight::get(self.db, &self.namespace.hard_state_key(), read)?.map(|hard_state| hard_state.0))
+        let read = |bytes: &[u8]| decode_value::<Data>(self.store, "the hard state", bytes);
+        Ok(preflight::get(self.db, HARD_STATE_KEY, read)?.map(|hard_state| hard_state.0))
     }
 
     fn last_index(&self) -> Result<Option<LogIndex>, StorageError> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(self.namespace.entry_key(LogIndex::ZERO));
-        options.set_iterate_upper_bound(self.namespace.end_key());
-        let mut iterator = self.db.raw_iterator_cf_opt(self.entries, options);
+        let mut iterator = self.db.raw_iterator_cf(self.entries);
         iterator.seek_to_last();
         let index = iterator.key().and_then(|key| key.last_chunk()).map(|index| LogIndex(u64::from_be_bytes(*index)));
         iterator.status().map_err(StorageError::rocks("read the log"))?;
@@ -260,11 +259,11 @@ impl LogReader<'_> {
             return Ok(());
         }
         let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound([&self.namespace.entry_key(*range.end())[..], &[0]].concat());
+        options.set_iterate_upper_bound(key_after(*range.end()));
         let mut iterator = self.db.raw_iterator_cf_opt(self.entries, options);
-        iterator.seek(self.namespace.entry_key(*range.start()));
+        iterator.seek(entry_key(*range.start()));
         while let Some((key, value)) = iterator.item() {
-            if visit(self.namespace.decode_entry(key, value))?.is_break() {
+            if visit(decode_entry(self.store, key, value))?.is_break() {
                 break;
             }
             iterator.next();

@@ -80,7 +80,7 @@ impl RocksStore {
         ident.boots += 1;
         write_ident(&database, &ident)?;
         database.last_run = Some(LastRun::begin(path, &lock)?);
-        let log = Arc::new(RocksLog::open(database, identity::namespace(&ident))?);
+        let log = Arc::new(RocksLog::open(database, ident.store)?);
         let tables = Arc::new(RocksTables::new(tables));
         generations.remove_orphans()?;
         let damaged = DamagedFiles::load(&path.join(SNAPSHOTS), tables.live().path())?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::identity::StoreStart;
-use consensus_api::{ClusterId, EngineName, Era, GroupId, Lane, NodeId, SnapshotId, StoreId};
+use consensus_api::{ClusterId, EngineName, Lane, NodeId, SnapshotId, StoreId};
 
 use crate::tls::NodeTls;
 
@@ -23,8 +23,6 @@ pub struct TransportConfig {
     pub restored_from: Option<SnapshotId>,
     /// This node's cluster; `None` until it was bootstrapped or joined.
     pub cluster: Option<ClusterId>,
-    pub group: GroupId,
-    pub era: Era,
     pub engine: EngineName,
     /// The addresses of other nodes, as `host:port`, which are dialed until there is a membership. Afterwards an
     /// address here overrides that of a member, because this node may have to use another route than the others. It

@@ -58,8 +58,8 @@ impl Context {
     /// The scope of this node's frames; `None` until it belongs to a cluster.
     pub(crate) fn scope(&self) -> Option<Scope> {
         let peers = read(&self.peers);
-        let Hello { group, era, engine, cluster, .. } = *peers.policy.hello();
-        cluster.map(|cluster| Scope { group, era, engine, cluster })
+        let Hello { engine, cluster, .. } = *peers.policy.hello();
+        cluster.map(|cluster| Scope { engine, cluster })
     }
 
     /// Adds a dialed peer. Only here both sides have accepted each other's hello, so only here the peer's data are

@@ -1,10 +1,10 @@
 //! The format of messages in a stream: a fixed header, then the payload.
 //!
 //! ```text
-//!   ┌──────┬─────────┬──────┬───────┬──────┬────────┬─────────┬────────┬─────────┐
-//!   │ "Qr" │ version │ lane │ group │ era  │ engine │ cluster │ length │ payload │
-//!   │ 2 B  │ 1 B     │ 1 B  │ u32   │ u32  │ 8 B    │ 16 B    │ u32    │         │
-//!   └──────┴─────────┴──────┴───────┴──────┴────────┴─────────┴────────┴─────────┘   numbers little-endian
+//!   ┌──────┬─────────┬──────┬────────┬─────────┬────────┬─────────┐
+//!   │ "Qr" │ version │ lane │ engine │ cluster │ length │ payload │
+//!   │ 2 B  │ 1 B     │ 1 B  │ 8 B    │ 16 B    │ u32    │         │
+//!   └──────┴─────────┴──────┴────────┴─────────┴────────┴─────────┘   numbers little-endian
 //! ```
 //!
 //! Every frame contains its scope, because a connection may be older than its nodes' membership in a cluster. There is
@@ -12,11 +12,11 @@
 
 use bincode::{Decode, Encode};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{ClusterId, EngineName, Era, GroupId, Lane};
+use consensus_api::{ClusterId, EngineName, Lane};
 
 /// The version of frames and of the handshake.
-pub(crate) const PROTOCOL_VERSION: u8 = 6;
-pub(crate) const HEADER_BYTES: usize = 40;
+pub(crate) const PROTOCOL_VERSION: u8 = 7;
+pub(crate) const HEADER_BYTES: usize = 32;
 /// The first bytes of every frame and hello.
 pub(crate) const MAGIC: [u8; 2] = *b"Qr";
 /// The buffer grows by at least this much, so that small frames share an allocation.
@@ -25,8 +25,6 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// The log that a frame belongs to. Both ends must agree on all fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Scope {
-    pub(crate) group: GroupId,
-    pub(crate) era: Era,
     pub(crate) engine: EngineName,
     pub(crate) cluster: ClusterId,
 }
@@ -58,8 +56,6 @@ pub(crate) fn encode(scope: &Scope, lane: Lane, payload: &[u8], out: &mut BytesM
     out.put_slice(&MAGIC);
     out.put_u8(PROTOCOL_VERSION);
     out.put_u8(lane_number(lane));
-    out.put_u32_le(scope.group.0);
-    out.put_u32_le(scope.era.0);
     out.put_slice(&scope.engine.0);
     out.put_u128_le(scope.cluster.0);
     out.put_u32_le(payload.len() as u32);
@@ -85,12 +81,11 @@ impl Header {
         }
         let number = rest.get_u8();
         let lane = *Lane::ALL.get(usize::from(number)).ok_or(FrameError::Lane { found: number })?;
-        let (group, era) = (GroupId(rest.get_u32_le()), Era(rest.get_u32_le()));
         let mut engine = EngineName::default();
         rest.copy_to_slice(&mut engine.0);
         let cluster = ClusterId(rest.get_u128_le());
         let length = rest.get_u32_le() as usize;
-        Ok(Header { lane, scope: Scope { group, era, engine, cluster }, length })
+        Ok(Header { lane, scope: Scope { engine, cluster }, length })
     }
 }
 
@@ -157,12 +152,8 @@ impl FrameReader {
 fn difference(expected: &Scope, found: &Scope) -> String {
     let (expected, found) = if expected.cluster != found.cluster {
         (format!("cluster {}", expected.cluster), format!("cluster {}", found.cluster))
-    } else if expected.engine != found.engine {
-        (format!("engine {}", expected.engine), format!("engine {}", found.engine))
-    } else if expected.group != found.group {
-        (format!("group {}", expected.group), format!("group {}", found.group))
     } else {
-        (format!("era {}", expected.era), format!("era {}", found.era))
+        (format!("engine {}", expected.engine), format!("engine {}", found.engine))
     };
     format!("{found}, but {expected} is expected")
 }
@@ -172,8 +163,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
     use super::*;
 
-    const SCOPE: Scope =
-        Scope { group: GroupId(0), era: Era(0), engine: EngineName::new("any"), cluster: ClusterId(7) };
+    const SCOPE: Scope = Scope { engine: EngineName::new("any"), cluster: ClusterId(7) };
 
     fn stream(payloads: &[&[u8]]) -> BytesMut {
         let mut out = BytesMut::new();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   dialer                                          acceptor
-//!     │ Hello{engine, group, era, node, store, …} ──▶ │ checks certificate and policy
+//!     │ Hello{engine, cluster, node, store, …} ─────▶ │ checks certificate and policy
 //!     │ ◀───────────── Hello, or a HandshakeRejection │
 //!     │ checks it, or sends a HandshakeRejection ───▶ │
 //!     │ ═══ one stream per lane ════════════════════▶ │
@@ -17,7 +17,7 @@ use bincode::{Decode, Encode};
 use bytes::{BufMut, BytesMut};
 use consensus_api::identity::StoreStart;
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{ClusterId, EngineName, Era, GroupId, NodeId, SnapshotId, StoreId, codec};
+use consensus_api::{ClusterId, EngineName, NodeId, SnapshotId, StoreId, codec};
 use quinn::{Connection, RecvStream, SendStream};
 use tracing::debug;
 
@@ -36,8 +36,6 @@ const PREFIX_BYTES: usize = 6;
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Hello {
     pub(crate) engine: EngineName,
-    pub(crate) group: GroupId,
-    pub(crate) era: Era,
     pub(crate) node: NodeId,
     pub(crate) store: StoreId,
     /// The number of this start of the store.
@@ -78,10 +76,6 @@ pub enum HandshakeRejection {
     OtherProtocol { expected: u8, found: u8 },
     #[error("engine {found}, but {expected} is required; start every node with the same engine")]
     OtherEngine { expected: EngineName, found: EngineName },
-    #[error("group {found}, but {expected} is required; start every node with the same group")]
-    OtherGroup { expected: GroupId, found: GroupId },
-    #[error("era {found}, but {expected} is required; wait until the node that is behind has caught up")]
-    OtherEra { expected: Era, found: Era },
     #[error("cluster {found}, but {expected} is required; check the peers' addresses and the data directory")]
     OtherCluster { expected: ClusterId, found: ClusterId },
     #[error(

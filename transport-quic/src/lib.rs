@@ -1,7 +1,7 @@
 //! A [`Transport`](consensus_api::Transport) over QUIC with mutual TLS.
 //!
 //! ```no_run
-//! use consensus_api::{ClusterId, EngineName, Era, GroupId, Lane, NodeId, StoreId, Transport};
+//! use consensus_api::{ClusterId, EngineName, Lane, NodeId, StoreId, Transport};
 //! use transport_quic::{LinkTiming, QuicTransport, TransportConfig, TransportLimits, dev_certs};
 //!
 //! # async fn example() -> Result<(), transport_quic::TransportError> {
@@ -12,8 +12,6 @@
 //!     peer_starts: [].into(),
 //!     restored_from: None,
 //!     cluster: Some(ClusterId(7)),
-//!     group: GroupId(0),
-//!     era: Era(0),
 //!     engine: EngineName::new("fixed"),
 //!     bootstrap_addresses: [(NodeId(2), "127.0.0.1:7002".to_owned())].into(),
 //!     listen: "127.0.0.1:7001".to_owned(),

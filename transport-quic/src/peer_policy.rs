@@ -2,7 +2,7 @@
 //!
 //! | the peer                                              | result                                            |
 //! | ----------------------------------------------------- | ------------------------------------------------- |
-//! | has another engine, group, era or cluster             | rejected                                          |
+//! | has another engine or cluster                         | rejected                                          |
 //! | has no cluster, like this node, but another snapshot  | rejected                                          |
 //! | knows a later membership, and is not as listed here   | unlisted                                          |
 //! | is listed, with the same store                        | member, even if one of the nodes has no cluster   |
@@ -134,12 +134,6 @@ impl PeerPolicy {
         if local.engine != remote.engine {
             return Err(HandshakeRejection::OtherEngine { expected: local.engine, found: remote.engine });
         }
-        if local.group != remote.group {
-            return Err(HandshakeRejection::OtherGroup { expected: local.group, found: remote.group });
-        }
-        if local.era != remote.era {
-            return Err(HandshakeRejection::OtherEra { expected: local.era, found: remote.era });
-        }
         if let (Some(expected), Some(found)) = (local.cluster, remote.cluster)
             && expected != found
         {
@@ -178,14 +172,12 @@ impl KnownPeer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use consensus_api::{EngineName, Era, GroupId, SnapshotId, StoreId};
+    use consensus_api::{EngineName, SnapshotId, StoreId};
 
     /// The hello of a node with store 11 × `node`.
     fn hello(node: u64, cluster: Option<u128>) -> Hello {
         Hello {
             engine: EngineName::new("any"),
-            group: GroupId(0),
-            era: Era(0),
             node: NodeId(node),
             store: StoreId(u128::from(node) * 11),
             boots: 1,
@@ -333,14 +325,6 @@ mod tests {
         let (expected, found) = (EngineName::new("any"), EngineName::new("other"));
         for (remote, expected) in [
             (Hello { engine: found, ..hello(2, Some(7)) }, HandshakeRejection::OtherEngine { expected, found }),
-            (
-                Hello { group: GroupId(1), ..hello(2, Some(7)) },
-                HandshakeRejection::OtherGroup { expected: GroupId(0), found: GroupId(1) },
-            ),
-            (
-                Hello { era: Era(1), ..hello(2, Some(7)) },
-                HandshakeRejection::OtherEra { expected: Era(0), found: Era(1) },
-            ),
             (hello(2, Some(8)), HandshakeRejection::OtherCluster { expected: ClusterId(7), found: ClusterId(8) }),
             (hello(1, Some(7)), HandshakeRejection::SameNode { node: NodeId(1) }),
         ] {

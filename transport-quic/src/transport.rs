@@ -57,9 +57,7 @@ impl QuicTransport {
     /// # Errors
     /// If the address is not available, or the certificate belongs to another node.
     pub async fn bind(config: TransportConfig) -> Result<QuicTransport, TransportError> {
-        let TransportConfig {
-            node, store, boots, group, era, engine, cluster, restored_from, tls, limits, timing, ..
-        } = config;
+        let TransportConfig { node, store, boots, engine, cluster, restored_from, tls, limits, timing, .. } = config;
         if *tls.name().role() != CertificateRole::Node(node) {
             return Err(TransportError::WrongCertificate { found: tls.name().to_string(), node });
         }
@@ -74,7 +72,7 @@ impl QuicTransport {
         let (incarnation, members_version) = (random_incarnation()?, 0);
         #[rustfmt::skip]
         let hello = Hello {
-            engine, group, era, node, store, boots, incarnation, address, service_address, restored_from, cluster,
+            engine, node, store, boots, incarnation, address, service_address, restored_from, cluster,
             members_version,
         };
         let context = Arc::new(Context {

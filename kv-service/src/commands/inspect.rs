@@ -109,7 +109,6 @@ fn identity(ident: &StoreIdent, lines: &mut Vec<(&'static str, String)>) {
     lines.push(("engine", ident.owner.engine.to_string()));
     lines.push(("cluster", ident.cluster.map_or_else(|| "none yet".into(), |cluster| cluster.to_string())));
     lines.push(("store", ident.store.to_string()));
-    lines.push(("group, era", format!("{}, {}", ident.owner.group, ident.owner.era)));
     lines.push(("starts", ident.boots.to_string()));
     let founder = |(node, member): &(NodeId, Member)| {
         ("founder", format!("node {node}, {}, store {}", member.address, member.store))
@@ -194,8 +193,6 @@ fn object(found: &Inspection) -> Value {
             "engine": ident.owner.engine.to_string(),
             "cluster": ident.cluster.map(|cluster| cluster.to_string()),
             "store": ident.store.to_string(),
-            "group": ident.owner.group.0,
-            "era": ident.owner.era.0,
             "boots": ident.boots,
             "founders": ident.initial.founders.iter().map(founder).collect::<Vec<_>>(),
         })

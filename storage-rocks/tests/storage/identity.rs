@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use consensus_api::testkit::store;
-use consensus_api::{EngineName, Era, NodeId, Store, StoreOwner};
+use consensus_api::{EngineName, NodeId, Store, StoreOwner};
 use storage_rocks::{RocksStore, StorageError, StoreOptions};
 use tempfile::TempDir;
 
@@ -34,7 +34,7 @@ fn a_crash_does_not_undo_a_counted_boot() {
 }
 
 #[test]
-fn another_node_engine_or_era_is_rejected_without_a_change() {
+fn another_node_or_engine_is_rejected_without_a_change() {
     let disk = Disk::default();
     let boots = disk.open_store().unwrap().ident().boots;
     let path = disk.path();
@@ -43,8 +43,6 @@ fn another_node_engine_or_era_is_rejected_without_a_change() {
     let error = open_error(&path, StoreOwner { engine: EngineName::new("two"), ..OWNER });
     assert!(matches!(error, StorageError::OtherEngine { .. }), "{error}");
     assert!(error.to_string().contains("engine one, not two"), "{error}");
-    let error = open_error(&path, StoreOwner { era: Era(1), ..OWNER });
-    assert!(matches!(error, StorageError::OtherLog { .. }), "{error}");
     assert_eq!(disk.open_store().unwrap().ident().boots, boots + 1);
 }
 

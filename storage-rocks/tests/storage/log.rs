@@ -21,7 +21,7 @@ fn open_raw(disk: &Disk) -> DB {
 }
 
 fn key(index: u64) -> Vec<u8> {
-    [&[0; 8][..], &index.to_be_bytes()].concat()
+    index.to_be_bytes().to_vec()
 }
 
 /// Writes one entry at a time; returns the length of the write-ahead log after each.

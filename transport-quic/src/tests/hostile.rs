@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use bytes::BytesMut;
-use consensus_api::{ClusterId, EngineName, Era, GroupId, Lane, NodeId, codec};
+use consensus_api::{ClusterId, EngineName, Lane, NodeId, codec};
 use quinn::{ApplicationClose, ConnectionClose, ConnectionError, TransportErrorCode};
 
 use super::{CLUSTER, TestCluster, closed, reach, store_of, within};
@@ -17,8 +17,6 @@ use crate::tls::PEER_ALPN;
 pub(super) fn hello_of(node: u64) -> Hello {
     Hello {
         engine: EngineName::new("any"),
-        group: GroupId(0),
-        era: Era(0),
         node: NodeId(node),
         store: store_of(NodeId(node)),
         boots: 1,
@@ -58,7 +56,7 @@ fn frame_of(scope: Scope, payload: &[u8]) -> Vec<u8> {
 }
 
 fn scope() -> Scope {
-    Scope { group: GroupId(0), era: Era(0), engine: EngineName::new("any"), cluster: CLUSTER }
+    Scope { engine: EngineName::new("any"), cluster: CLUSTER }
 }
 
 #[tokio::test]

@@ -19,9 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
-    ClusterId, EngineName, Era, GroupId, Incoming, Lane, Member, Membership, NodeId, StoreId, Transport,
-};
+use consensus_api::{ClusterId, EngineName, Incoming, Lane, Member, Membership, NodeId, StoreId, Transport};
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, VarInt};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -70,8 +68,6 @@ impl TestCluster {
             peer_starts: BTreeMap::new(),
             restored_from: None,
             cluster: Some(CLUSTER),
-            group: GroupId(0),
-            era: Era(0),
             engine: EngineName::new("any"),
             bootstrap_addresses: self.addresses.clone(),
             listen: self.addresses[&NodeId(node)].clone(),

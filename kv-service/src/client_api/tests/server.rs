@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{
-    ClusterId, EngineName, Era, GroupId, Member, Membership, NodeId, Rejection, RequestError, StoreId,
-};
+use consensus_api::{ClusterId, EngineName, Member, Membership, NodeId, Rejection, RequestError, StoreId};
 use kv_client::wire::ALPN;
 use kv_client::{Client, ClientError, KeyRange, Operation, TlsFiles, Txn};
 use kv_machine::KvLimits;
@@ -39,8 +37,6 @@ impl Served {
             peer_starts: Default::default(),
             restored_from: None,
             cluster: Some(ClusterId(0xc1)),
-            group: GroupId(0),
-            era: Era(0),
             engine: EngineName::new("raft"),
             bootstrap_addresses: Default::default(),
             listen: "127.0.0.1:0".into(),
