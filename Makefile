@@ -30,7 +30,7 @@ TEST = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(CARGO) nextest run
 # The crates that do without RocksDB: the protocols, the driver, the state machine and the simulator.
 PURE = consensus-api engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine simulator
 
-.PHONY: help cluster test check build lint mutants bench compare compare-etcd sim soak deps
+.PHONY: help cluster test check build lint mutants bench compare compare-etcd sim soak switch deps
 
 help:
 	@echo "make cluster [ENGINE=raft|paxos] [NODES=3]   build and run a local cluster in the foreground"
@@ -41,6 +41,7 @@ help:
 	@echo "make build     release build of every program"
 	@echo "make sim [SEEDS=5000]   both engines through random faults"
 	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos]   clusters of real nodes with random faults"
+	@echo "make switch    puts per second and latency while a cluster switches its engine, and back"
 	@echo "make bench     criterion benches"
 	@echo "make compare [PLAN=benches/experiments/quick.toml]   the engines side by side, with a report"
 	@echo "make compare-etcd [ROUNDS=5] [BASE=/path/to/older/kv-service] [INSTALL=1]   this project beside etcd"
@@ -92,6 +93,10 @@ compare-etcd:
 	@$(MAKE) --no-print-directory deps
 	$(BUILD) --bin kv-service --bin compare-etcd
 	target/release/compare-etcd --rounds $(ROUNDS) $(BASE:%=--base %)
+
+switch: deps
+	$(BUILD) --bin kv-service --bin measure
+	target/release/measure switch --engine $(ENGINE)
 
 sim:
 	$(CARGO) run --release --package simulator -- --engine both --seeds 1..$$(( $(SEEDS) + 1 ))

@@ -4,10 +4,14 @@
 //! A single value travels as the raw body, with its version and revision in headers. In JSON, keys and values are
 //! base64 ([`Data`]), because they are arbitrary bytes.
 
+mod engine;
+
 use bincode::{Decode, Encode};
 use consensus_api::Data;
 use kv_api::{Change, Item, SessionId};
 use serde::{Deserialize, Serialize};
+
+pub use engine::{EngineReply, MemberReadiness, SwitchReply, SwitchRequest};
 
 /// Answer header: the key's version.
 pub const VERSION_HEADER: &str = "quorate-version";
@@ -216,7 +220,7 @@ impl WatchEvent {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BallotReply {
-    /// Raft's term; the round of a Paxos ballot.
+    /// Raft's term; the round of a Paxos ballot. It begins anew in each era.
     pub round: u64,
     /// In Raft, the node that this node voted for or follows; in Paxos, the ballot's owner. Zero: none.
     pub node: u64,
@@ -281,7 +285,7 @@ pub struct MemberRequest {
     /// stays one.
     #[serde(default)]
     pub learner: bool,
-    /// The node's engine. If it differs from the cluster's, the request is rejected.
+    /// The engine in the node's store. If it is not the cluster's first engine, the request is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<String>,
     /// A member that the same change removes.
@@ -324,8 +328,11 @@ pub struct TransferReply {
 /// The answer to `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusReply {
-    /// `raft` or `paxos`.
+    /// The engine that runs now, such as `raft` or `paxos`.
     pub engine: String,
+    /// How often the cluster has switched its engine.
+    #[serde(default)]
+    pub era: u32,
     pub node_id: u64,
     pub cluster_id: String,
     pub role: RoleReply,
@@ -414,6 +421,8 @@ pub enum ErrorCode {
     TransferFailed,
     /// 504: the write may have been applied, or may still be.
     UnknownOutcome,
+    /// 409: a member is not ready for a switch of engines. Nothing changed.
+    MemberNotReady,
     /// A code that this build does not know.
     #[serde(other)]
     Other,
@@ -421,7 +430,7 @@ pub enum ErrorCode {
 
 impl ErrorCode {
     /// Every code that a node sends.
-    pub const ALL: [ErrorCode; 23] = [
+    pub const ALL: [ErrorCode; 24] = [
         ErrorCode::NotLeader,
         ErrorCode::BadInput,
         ErrorCode::Forbidden,
@@ -445,6 +454,7 @@ impl ErrorCode {
         ErrorCode::Stopping,
         ErrorCode::TransferFailed,
         ErrorCode::UnknownOutcome,
+        ErrorCode::MemberNotReady,
     ];
 
     /// Whether the same request may succeed later. Except after [`ErrorCode::UnknownOutcome`], this copy was not
@@ -474,6 +484,7 @@ impl ErrorCode {
             ErrorCode::NotFound => 404,
             ErrorCode::ChangePending
             | ErrorCode::LearnerLags
+            | ErrorCode::MemberNotReady
             | ErrorCode::IdInUse
             | ErrorCode::NoLiveMajority
             | ErrorCode::SessionExpired

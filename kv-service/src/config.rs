@@ -30,7 +30,8 @@ const DEFAULT_PORT_IDS: u64 = 999;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
-    pub engine: EngineName,
+    /// The value of `--engine`, which a node that joins may leave out. After a switch another engine may run.
+    pub engine: Option<EngineName>,
     pub node: NodeId,
     /// The address for peers.
     pub listen: SocketAddr,
@@ -77,10 +78,10 @@ pub struct Join {
 
 impl NodeConfig {
     pub(crate) fn check(settings: Settings) -> Result<NodeConfig, ServiceError> {
-        let engine = match settings.engine.as_deref() {
-            Some(name) => engines::parse(name)?,
-            None => return usage(format!("no engine is chosen; add --engine with one of: {}", engines::known())),
-        };
+        let engine = settings.engine.as_deref().map(engines::parse).transpose()?;
+        if engine.is_none() && settings.join.as_ref().is_none_or(Vec::is_empty) {
+            return Err(engines::none_chosen());
+        }
         let store = settings.store.as_deref().map(StoreKind::parse).transpose()?.unwrap_or_default();
         if store.is_volatile() && settings.data_dir.is_some() {
             return usage(format!("data in memory has no --data-dir; leave it out, or use {}", store::DISK));
@@ -205,7 +206,7 @@ fn snapshots(settings: &Settings) -> Result<SnapshotSettings, ServiceError> {
     })
 }
 
-fn read_mode(word: &str, engine: EngineName) -> Result<ReadMode, ServiceError> {
+fn read_mode(word: &str, engine: Option<EngineName>) -> Result<ReadMode, ServiceError> {
     let mode = match word {
         "index" => ReadMode::Index,
         "lease" => ReadMode::Lease,
@@ -213,10 +214,18 @@ fn read_mode(word: &str, engine: EngineName) -> Result<ReadMode, ServiceError> {
         "quorum" => ReadMode::Quorum,
         _ => return usage(format!("--reads is '{word}'; it must be index, lease, log or quorum")),
     };
+    engine.map_or(Ok(()), |engine| check_read_mode(mode, engine))?;
+    Ok(mode)
+}
+
+pub(crate) fn check_read_mode(mode: ReadMode, engine: EngineName) -> Result<(), ServiceError> {
     if engines::reads(engine).contains(&mode) {
-        return Ok(mode);
+        return Ok(());
     }
-    usage(format!("--reads {word} is not supported by --engine {engine}; use --reads index"))
+    let word = format!("{mode:?}").to_lowercase();
+    usage(format!(
+        "--reads {word} is not supported by --engine {engine}; use --reads index, or after a switch name the other engine"
+    ))
 }
 
 /// The given address, or loopback at the node's default port.

@@ -4,7 +4,9 @@
 
 use std::sync::OnceLock;
 
-use consensus_api::{Engine, EngineName, LogStore, ReadMode, SnapshotStore, StateMachine, Transport};
+use consensus_api::{
+    Engine, EngineName, Era, LogStore, ProtocolEngine, ReadMode, SnapshotStore, StateMachine, Switchable, Transport,
+};
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
 
 use crate::error::ServiceError;
@@ -94,7 +96,26 @@ pub fn parse(name: &str) -> Result<EngineName, ServiceError> {
         .ok_or_else(|| ServiceError::UnknownEngine { found: name.to_owned(), known: known() })
 }
 
+/// The error of a node that needs `--engine`.
+pub(crate) fn none_chosen() -> ServiceError {
+    ServiceError::Usage(format!("no engine is chosen; add --engine with one of: {}", known()))
+}
+
+/// The engine that a running cluster can switch to from this one, if any.
+pub fn switches_to(name: EngineName) -> Option<EngineName> {
+    let pair = [RaftFirst::NAME, PaxosFirst::NAME];
+    pair.iter().position(|engine| *engine == name).map(|place| pair[1 - place])
+}
+
+/// The engine of an era, in a cluster that was founded with `first`.
+pub fn in_era(first: EngineName, era: Era) -> EngineName {
+    switches_to(first).filter(|_| !era.is_even()).unwrap_or(first)
+}
+
+type RaftFirst = ProtocolEngine<Switchable<engine_raft::RaftProtocol, engine_multipaxos::MultiPaxosProtocol>>;
+type PaxosFirst = ProtocolEngine<Switchable<engine_multipaxos::MultiPaxosProtocol, engine_raft::RaftProtocol>>;
+
 engines! {
-    engine_raft::Raft,
-    engine_multipaxos::MultiPaxos,
+    RaftFirst,
+    PaxosFirst,
 }

@@ -7,6 +7,8 @@
 //!       store the founders, whose hash is the cluster id ─▶ the leader sends the log or a snapshot
 //! ```
 //!
+//! Before that, the node asks for the cluster's [`engine`], which it needs to create its store.
+//!
 //! The node begins with the founders as its members and learns the current ones, itself included, from the log. After a crash
 //! it repeats the request, until it has stored the founders.
 
@@ -14,8 +16,9 @@ use std::time::Duration;
 
 use consensus_api::{ClusterId, InitialCluster, Member, NodeId, SnapshotId, StoreId, StoreIdent};
 use hyper::Method;
-use kv_client::protocol::{ErrorCode, FounderReply, MemberAddedReply, MemberRequest};
+use kv_client::protocol::{EngineReply, ErrorCode, FounderReply, MemberAddedReply, MemberRequest};
 use kv_client::{HttpClient, HttpError};
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::config::Join;
@@ -46,6 +49,11 @@ pub async fn join(
     Ok(initial)
 }
 
+/// Asks the cluster for its engine. Waits and fails like [`join`].
+pub async fn engine(join: &Join, waiting_for: &watch::Sender<String>) -> Result<EngineReply, ServiceError> {
+    Ok(call(join, Method::GET, "/v1/engine", None, waiting_for).await?.1)
+}
+
 /// A node joins as a learner, because no quorum depends on a learner.
 fn request(ident: &StoreIdent, address: String) -> MemberRequest {
     MemberRequest {
@@ -72,12 +80,23 @@ fn refuse_restored(ident: &StoreIdent) -> Result<(), ServiceError> {
     }
 }
 
-/// Asks one member after the other, round after round.
+/// Returns the member that has added this node, and its reply.
 async fn ask(
     join: &Join,
     request: &MemberRequest,
     waiting_for: &watch::Sender<String>,
 ) -> Result<(String, MemberAddedReply), ServiceError> {
+    call(join, Method::POST, PATH, Some(request), waiting_for).await
+}
+
+/// Asks one member after the other, round after round.
+async fn call<R: DeserializeOwned>(
+    join: &Join,
+    method: Method,
+    path: &str,
+    body: Option<&MemberRequest>,
+    waiting_for: &watch::Sender<String>,
+) -> Result<(String, R), ServiceError> {
     // With the last error of each.
     let mut members = Vec::new();
     for endpoint in &join.endpoints {
@@ -85,7 +104,7 @@ async fn ask(
     }
     loop {
         for (endpoint, client, said) in &mut members {
-            let error = match client.call(Method::POST, PATH, Some(request), ATTEMPT).await {
+            let error = match client.call(method.clone(), path, body, ATTEMPT).await {
                 Ok(reply) => return Ok(((*endpoint).clone(), reply)),
                 Err(error) => error,
             };

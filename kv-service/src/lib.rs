@@ -21,6 +21,7 @@ mod config;
 pub mod engines;
 mod error;
 mod file_limit;
+mod first_engine;
 pub mod http;
 pub mod join;
 pub mod membership_monitor;

@@ -150,8 +150,12 @@ mod tests {
 
     use super::*;
 
-    const ME: Identity =
-        Identity { cluster_id: ClusterId(0xc1), engine: EngineName::new("raft"), node: NodeId(4), store: StoreId(44) };
+    const ME: Identity = Identity {
+        cluster_id: ClusterId(0xc1),
+        first_engine: EngineName::new("raft"),
+        node: NodeId(4),
+        store: StoreId(44),
+    };
 
     fn member(node: u64, store: u128) -> (NodeId, Member) {
         (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(store) })

@@ -4,13 +4,14 @@
 
 use std::fmt;
 
-use consensus_api::{Lane, StoreCounts};
+use consensus_api::{EngineName, Era, Lane, StoreCounts};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use replica::{ITERATIONS, ReplicaCounts};
 use transport_quic::{LaneCounts, TransportCounts};
@@ -31,9 +32,11 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// The metrics as text.
-    pub fn to_text(self) -> Result<String, fmt::Error> {
+    /// The metrics as text, with the engine that runs now.
+    pub fn to_text(self, engine: EngineName, era: Era) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
+        registry.register("quorate_engine", "The engine that runs", Info::new([("engine", engine.to_string())]));
+        registry.register("quorate_era", "How often the engine was switched", ConstGauge::new(i64::from(era.0)));
         registry.register_collector(Box::new(self));
         let mut text = String::new();
         text::encode(&mut text, &registry)?;
@@ -152,7 +155,7 @@ mod tests {
         counts.index_bytes = 8;
         counts.transport.wire.lost_packets = 5;
         counts.transport.lanes[Lane::Replication as usize].sent_bytes = 9;
-        let text = counts.to_text().unwrap();
+        let text = counts.to_text(EngineName::new("any"), Era(0)).unwrap();
         for line in [
             "quorate_log_rewritten_bytes_total 7",
             "quorate_tables_writes_total 4",
@@ -170,7 +173,7 @@ mod tests {
         let numbers = text.lines().filter(|line| !line.starts_with('#')).count();
         assert_eq!(
             numbers,
-            3 + counts.scalar_metrics().len() + LANE_METRICS.len() * Lane::ALL.len() + ITERATIONS.len()
+            5 + counts.scalar_metrics().len() + LANE_METRICS.len() * Lane::ALL.len() + ITERATIONS.len()
         );
     }
 }

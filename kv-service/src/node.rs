@@ -31,6 +31,7 @@ use crate::client_api;
 use crate::config::NodeConfig;
 use crate::engines;
 use crate::error::ServiceError;
+use crate::first_engine;
 use crate::http::{self, HttpServer, HttpThreads};
 use crate::join;
 use crate::membership_monitor;
@@ -51,30 +52,16 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let bound = http_threads.handle().spawn(HttpServer::bind(config.http)).await;
     let server = Arc::new(bound.map_err(panicked)??.with_names(&config.http_names));
     let tls = certificates(&config)?;
-    let store = Arc::new(S::open(&config)?);
-    let transport = Arc::new(open_transport(&config, &*store, tls, server.local_addr()).await?);
-
     let mut stop = Stop::listen(config.exit_with_parent)?;
-    let (progress, waiting_for) = watch::channel(bootstrap::waiting_for(&config));
-    let mut temporary_server = JoinSet::new();
-    let found_cluster = tokio::select! {
-        // `enter` comes first. If the cluster already exists, no connection may reach the temporary server: it would be
-        // closed under the client's first write, whose outcome would then be unknown.
-        biased;
-        found_cluster = find_cluster(&config, &*store, &transport, &progress) => found_cluster,
-        _ = async {
-            let server = server.clone();
-            let serving = async move { server.serve(http::waiting_router(waiting_for), std::future::pending()).await };
-            temporary_server.spawn_on(serving, http_threads.handle());
-            temporary_server.join_next().await
-        } => return Ok(()),
-        reason = stop.requested() => {
-            tracing::info!(?reason, "stopped before the node joined a cluster");
-            transport.close().await;
-            return Ok(());
-        }
+    let progress = watch::Sender::new(bootstrap::waiting_for(&config));
+    let mut startup = Startup { server: &server, threads: &http_threads, progress: &progress, stop: &mut stop };
+    let Some(store) = startup.wait_for(first_engine::open_store::<S>(&config, &progress)).await else { return Ok(()) };
+    let store = Arc::new(store?);
+    let transport = Arc::new(open_transport(&config, &*store, tls, server.local_addr()).await?);
+    let Some(found_cluster) = startup.wait_for(find_cluster(&config, &*store, &transport, &progress)).await else {
+        transport.close().await;
+        return Ok(());
     };
-    temporary_server.shutdown().await;
     let (cluster, founders) = found_cluster?;
     transport.set_cluster(cluster, &founders);
 
@@ -106,7 +93,9 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         service.watches.stop();
         stopping.send_replace(true);
     };
-    tracing::info!(node = config.node.0, engine = %config.engine, %cluster, http = %address, "serving");
+    let status = replica.status();
+    let (engine, era) = (status.engine_name, status.engine.ballot.era().0);
+    tracing::info!(node = config.node.0, %engine, era, %cluster, http = %address, "serving");
     let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);
     tokio::select! {
         _ = async { tokio::join!(stopping, serving, serving_clients) } => {}
@@ -116,6 +105,40 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     replica.shutdown().await;
     ended.await.unwrap_or(Ok(()))?;
     replica.stopped().await.map_err(|reason| ServiceError::Stopped { reason })
+}
+
+/// A node that has no cluster yet.
+struct Startup<'a> {
+    server: &'a Arc<HttpServer>,
+    threads: &'a HttpThreads,
+    /// What the node waits for.
+    progress: &'a watch::Sender<String>,
+    stop: &'a mut Stop,
+}
+
+impl Startup<'_> {
+    /// Answers HTTP requests with 503 until `step` ends. Returns `None` if the node is stopped first.
+    async fn wait_for<R>(&mut self, step: impl Future<Output = R>) -> Option<R> {
+        let mut temporary_server = JoinSet::new();
+        let outcome = tokio::select! {
+            // The step comes first. If the cluster already exists, no connection may reach the temporary server: it would
+            // be closed under the client's first write, whose outcome would then be unknown.
+            biased;
+            outcome = step => Some(outcome),
+            _ = async {
+                let (server, router) = (self.server.clone(), http::waiting_router(self.progress.subscribe()));
+                let serving = async move { server.serve(router, std::future::pending()).await };
+                temporary_server.spawn_on(serving, self.threads.handle());
+                temporary_server.join_next().await
+            } => None,
+            reason = self.stop.requested() => {
+                tracing::info!(?reason, "stopped before the node joined a cluster");
+                None
+            }
+        };
+        temporary_server.shutdown().await;
+        outcome
+    }
 }
 
 /// Completes once the value is true, or its sender is gone.
@@ -260,7 +283,7 @@ fn start_replica<S: NodeStore>(
     };
     let parts = Parts { log: store.log(), transport, machine, snapshots: store.snapshots() };
     let replica = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots: config.snapshots.clone() };
-    Ok((engines::start_node(config.engine, replica, S::into_parts(parts))?, kv))
+    Ok((engines::start_node(ident.owner.engine, replica, S::into_parts(parts))?, kv))
 }
 
 fn build_service<S: NodeStore>(
@@ -280,7 +303,7 @@ fn build_service<S: NodeStore>(
         log: replica.clone(),
         kv,
         snapshots: store.backups(),
-        identity: Identity { cluster_id, engine: config.engine, node: config.node, store: ident.store },
+        identity: Identity { cluster_id, first_engine: ident.owner.engine, node: config.node, store: ident.store },
         initial: ident.initial,
         limits: config.limits,
         index_bytes_max: config.memory.index_bytes_max(),

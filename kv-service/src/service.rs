@@ -21,7 +21,8 @@ use crate::watch::Watches;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub cluster_id: ClusterId,
-    pub engine: EngineName,
+    /// The engine that the cluster was founded with. The log's status names the present one.
+    pub first_engine: EngineName,
     pub node: NodeId,
     /// The id of the data directory. A member with the same node id and another store id is a different node.
     pub store: StoreId,

@@ -22,7 +22,7 @@ use crate::telemetry::LogFormat;
 #[serde(deny_unknown_fields, default)]
 #[command(next_help_heading = "Node")]
 pub(crate) struct Settings {
-    /// The consensus engine: raft or paxos
+    /// The consensus engine: raft or paxos. Not needed with --join. 'engine switch' changes it in a running cluster
     #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE")]
     pub(crate) engine: Option<String>,
     /// The id of this node, unique in its cluster [default: 1]

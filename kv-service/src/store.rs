@@ -11,7 +11,7 @@ use std::io::Write;
 use std::sync::Arc;
 
 use consensus_api::identity::StoreStart;
-use consensus_api::{Engine, NodeId, SnapshotId, SnapshotManifest, Store, StoreId, StoreOwner};
+use consensus_api::{Engine, EngineName, Era, NodeId, SnapshotId, SnapshotManifest, Store, StoreId, StoreOwner};
 use kv_machine::{KvMachine, read_applied};
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
 use rustix::fs::Mode;
@@ -88,8 +88,11 @@ pub fn keep_files_private() {
 
 /// A store that a node can run on.
 pub trait NodeStore: Store + Sized {
-    /// Opens the node's store. Fails if the data belongs to another node or is damaged.
-    fn open(config: &NodeConfig) -> Result<Self, ServiceError>;
+    /// Opens the node's store. Fails if the data belongs to another node or first engine, or is damaged.
+    fn open(config: &NodeConfig, first_engine: EngineName) -> Result<Self, ServiceError>;
+
+    /// The first engine and the era in the node's closed store; `None` if it is blank or cannot be read.
+    fn stored_engine(config: &NodeConfig) -> Option<(EngineName, Era)>;
 
     /// Snapshots that can be downloaded as files, if the store has them.
     fn backups(&self) -> Option<Arc<dyn Backups>>;
@@ -138,12 +141,16 @@ impl NodeParts {
 }
 
 impl NodeStore for MemoryStore {
-    fn open(config: &NodeConfig) -> Result<MemoryStore, ServiceError> {
+    fn open(config: &NodeConfig, first_engine: EngineName) -> Result<MemoryStore, ServiceError> {
         if !config.log_delay.is_zero() {
             return Err(ServiceError::Usage(format!("--log-delay-ms needs a disk; remove it, or use {DISK}")));
         }
         tracing::warn!("data is kept in memory only and is lost when this node stops");
-        Ok(MemoryStore::new(StoreId(rand::random()), StoreOwner::new(config.node, config.engine), read_applied))
+        Ok(MemoryStore::new(StoreId(rand::random()), StoreOwner::new(config.node, first_engine), read_applied))
+    }
+
+    fn stored_engine(_: &NodeConfig) -> Option<(EngineName, Era)> {
+        None
     }
 
     fn backups(&self) -> Option<Arc<dyn Backups>> {
@@ -176,14 +183,14 @@ mod rocks {
     use super::*;
 
     impl NodeStore for RocksStore {
-        fn open(config: &NodeConfig) -> Result<RocksStore, ServiceError> {
+        fn open(config: &NodeConfig, first_engine: EngineName) -> Result<RocksStore, ServiceError> {
             if !config.sync {
                 tracing::warn!("writes do not wait for the disk: a power failure loses acknowledged writes");
             }
             let memory_bytes = config.memory.store_bytes();
             let options =
                 StoreOptions { sync: config.sync, tables: &schema::TABLES, applied: read_applied, memory_bytes };
-            let owner = StoreOwner::new(config.node, config.engine);
+            let owner = StoreOwner::new(config.node, first_engine);
             let store = RocksStore::open(&config.data_dir, owner, options).map_err(ServiceError::storage)?;
             if !config.log_delay.is_zero() {
                 let delay_ms = config.log_delay.as_millis();
@@ -191,6 +198,11 @@ mod rocks {
                 store.log().delay_writes(config.log_delay);
             }
             Ok(store)
+        }
+
+        fn stored_engine(config: &NodeConfig) -> Option<(EngineName, Era)> {
+            let found = disk::inspect_members(&config.data_dir, &schema::TABLES, read_applied).ok()?;
+            Some((found.ident.as_ref()?.owner.engine, found.era()))
         }
 
         fn backups(&self) -> Option<Arc<dyn Backups>> {

@@ -10,9 +10,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::membership::VOID_REPLY;
 use consensus_api::{
-    Applied, Ballot, ClusterId, Data, EngineName, EngineStatus, Entry, EventStream, InitialCluster, LogIndex, LogTime,
-    Member, Membership, NodeId, Payload, ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId,
-    Role, Stalls, StateMachine, StoreId,
+    Applied, Ballot, ClusterId, Data, EngineName, EngineStatus, Entry, Era, EventStream, InitialCluster, LogIndex,
+    LogTime, Member, Membership, NodeId, Payload, ReadMode, Rejection, ReplicaStatus, ReplicatedLog, RequestError,
+    RequestId, Role, Stalls, StateMachine, StoreId,
 };
 use kv_machine::{Batch, KvLimits, KvMachine};
 use storage_memory::MemoryTables;
@@ -34,7 +34,7 @@ pub(crate) struct FakeLog {
     pub(crate) status: Mutex<ReplicaStatus>,
     /// The outcomes of the next requests. Further ones succeed.
     pub(crate) outcomes: Mutex<VecDeque<Outcome>>,
-    /// The error of the next membership change.
+    /// The error of the next membership change or switch.
     pub(crate) change_failure: Mutex<Option<RequestError>>,
     /// Replaces the reply to the next command.
     pub(crate) reply: Mutex<Option<Bytes>>,
@@ -102,7 +102,12 @@ pub(crate) fn service(limits: KvLimits, members: Membership) -> (Arc<FakeLog>, S
         log: log.clone(),
         kv,
         snapshots: None,
-        identity: Identity { cluster_id: ClusterId(0xc1), engine: engine_name, node: NodeId(1), store: StoreId(7) },
+        identity: Identity {
+            cluster_id: ClusterId(0xc1),
+            first_engine: engine_name,
+            node: NodeId(1),
+            store: StoreId(7),
+        },
         initial: InitialCluster::new([(NodeId(1), founder)], None),
         limits,
         index_bytes_max: 1 << 30,
@@ -190,6 +195,16 @@ impl ReplicatedLog for FakeLog {
         let to = to.or_else(|| status.engine.membership.voters.iter().copied().find(|voter| *voter != me));
         status.engine.leader = Some(to.ok_or(Rejection::TransferFailed { to: None })?);
         Ok(())
+    }
+
+    async fn switch_engine(&self, to: EngineName, _: Duration) -> Result<Era, RequestError> {
+        if let Some(error) = self.change_failure.lock().unwrap().take() {
+            return Err(error);
+        }
+        let mut status = self.status.lock().unwrap();
+        status.engine_name = to;
+        status.engine.ballot.round += 1 << 32;
+        Ok(status.engine.ballot.era())
     }
 
     async fn campaign(&self) -> Result<(), RequestError> {

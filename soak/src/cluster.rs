@@ -14,7 +14,7 @@ use benches::BoxError;
 use benches::process_cluster::{ClusterConfig, NodeSettings, ProcessCluster};
 use bytes::Bytes;
 use hyper::Method;
-use kv_client::protocol::{DigestReply, MemberRequest, MembersReply};
+use kv_client::protocol::{DigestReply, MemberRequest, MembersReply, SwitchRequest};
 use kv_client::{HttpClient, WriteOptions};
 use power_loss::{Disk, UnsyncedData, library_beside};
 use serde_json::Value;
@@ -200,6 +200,14 @@ impl Cluster {
         let client = self.client(&PERMANENT)?;
         let removed = within(limit, async || client.remove_member(id, REQUEST_TIMEOUT).await.ok()).await;
         if removed.is_none() { Ok(None) } else { self.discard(id).map(Some) }
+    }
+
+    /// Switches to the other engine through this node, even if slow links or disks make members lag.
+    pub(crate) async fn switch_engine(&self, at: u64, limit: Duration) -> Result<Option<()>, BoxError> {
+        let client = self.client(&[at])?;
+        let engine = client.engine(limit).await?.can_switch_to.ok_or("the engine cannot switch")?;
+        let request = SwitchRequest { engine, force: true, dry_run: false };
+        Ok(within(limit, async || client.switch_engine(&request, limit).await.ok().map(drop)).await)
     }
 
     async fn wait_for_members(

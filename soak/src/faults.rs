@@ -109,6 +109,12 @@ async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Find
             let _ = cluster.client(&all)?.transfer(Some(target), SERVICE_LIMIT).await;
             return Ok(all);
         }
+        Fault::SwitchEngine => {
+            if cluster.switch_engine(target, RECOVERY_LIMIT).await?.is_none() {
+                findings.add(format!("node {target}: {step}: not done within {RECOVERY_LIMIT:?}"));
+            }
+            return Ok(all);
+        }
         Fault::AddMember | Fault::RemoveMember | Fault::ReplaceMember => {
             if change_members(cluster, step.fault, target).await?.is_none() {
                 findings.add(format!("node {target}: {step}: not done within {RECOVERY_LIMIT:?}"));

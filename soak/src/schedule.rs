@@ -33,6 +33,8 @@ pub(crate) enum Fault {
     RemoveMember,
     /// A new node takes the node's place.
     ReplaceMember,
+    /// The node is asked to switch the cluster to the other engine.
+    SwitchEngine,
 }
 
 /// Fewer voters are not enough for a fault, more need too many processes.
@@ -40,7 +42,7 @@ const VOTERS_MIN: usize = 3;
 const VOTERS_MAX: usize = 5;
 
 impl Fault {
-    const ALL: [Fault; 11] = [
+    const ALL: [Fault; 12] = [
         Fault::Kill,
         Fault::PowerLoss,
         Fault::PowerLossEverywhere,
@@ -52,6 +54,7 @@ impl Fault {
         Fault::AddMember,
         Fault::RemoveMember,
         Fault::ReplaceMember,
+        Fault::SwitchEngine,
     ];
 }
 
@@ -69,6 +72,7 @@ impl fmt::Display for Fault {
             Fault::AddMember => "add member",
             Fault::RemoveMember => "remove member",
             Fault::ReplaceMember => "replace member",
+            Fault::SwitchEngine => "switch engine",
         })
     }
 }

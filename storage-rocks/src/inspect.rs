@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consensus_api::ballot_index::{BallotIndex, BallotRange};
 use consensus_api::engine::decode_ballot;
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, EngineError, LogId, LogIndex, Membership, ReadApplied, SnapshotId,
+    AppliedMembership, AppliedState, Ballot, EngineError, Era, LogId, LogIndex, Membership, ReadApplied, SnapshotId,
     StoreIdent,
 };
 
@@ -74,6 +74,12 @@ impl Inspection {
         decode_ballot(self.hard_state.as_deref())
     }
 
+    /// The latest era that the node has reached.
+    pub fn era(&self) -> Era {
+        let promised = self.promised().map_or(Era(0), |ballot| ballot.era());
+        self.members.as_ref().map_or(promised, |members| members.era.max(promised))
+    }
+
     /// The ranges of consecutive entries with the same ballot.
     pub fn ballot_ranges(&self) -> impl Iterator<Item = BallotRange> + '_ {
         self.ballots.iter_from(LogIndex::ZERO)
@@ -116,7 +122,7 @@ pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied<StorageError>)
     Ok(inspection)
 }
 
-/// As [`inspect`], but reads only whose directory it is and which members it knows: no snapshots, and no entries that the
+/// As [`inspect`], but reads only whose directory it is, its era and its members: no snapshots, and no entries that the
 /// tables cover.
 ///
 /// # Errors
@@ -137,6 +143,7 @@ pub fn inspect_members(
         && let Some(entries) = log.db.cf_handle(ENTRIES)
     {
         let reader = LogReader { db: &log.db, entries, store: ident.store };
+        inspection.hard_state = inspection.record_error(reader.hard_state());
         let mut recovery = Recovery::default();
         let scanned = reader.scan(inspection.applied.next()..=LogIndex(u64::MAX), |entry| {
             entry.map(|entry| recovery.add(entry))?;

@@ -76,7 +76,9 @@ fn run(commands: &[&str], directory: &Path) -> String {
 fn the_readmes_commands_work_in_order() {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     let blocks = console_blocks(&readme);
-    let [start, use_it, quickstart, compare] = &blocks[..] else { panic!("test the new commands, too: {blocks:?}") };
+    let [start, use_it, quickstart, compare, switch] = &blocks[..] else {
+        panic!("test the new commands, too: {blocks:?}")
+    };
 
     let directory = checkout();
     let _cluster = start_cluster(start[0], directory.path());
@@ -87,9 +89,10 @@ fn the_readmes_commands_work_in_order() {
     assert!(greeting.status.success(), "{}", String::from_utf8_lossy(&greeting.stderr));
     assert!(String::from_utf8_lossy(&greeting.stdout).contains("hello, world"));
 
-    // Tests of their own run these two.
+    // Tests of their own run these three.
     assert_eq!(*quickstart, ["cargo run --release -p examples --bin quickstart"]);
     assert_eq!(*compare, ["make compare"]);
+    assert_eq!(*switch, ["make switch"]);
 }
 
 #[test]

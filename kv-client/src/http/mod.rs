@@ -8,6 +8,7 @@
 
 mod client;
 mod endpoints;
+mod engine;
 mod failures;
 mod members;
 mod scan;

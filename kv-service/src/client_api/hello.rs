@@ -68,7 +68,7 @@ fn welcome<T: Tables>(service: &Service<T>) -> Welcome {
     Welcome {
         node: identity.node,
         cluster: identity.cluster_id,
-        engine: identity.engine,
+        engine: service.log.status().engine_name,
         leader: leader(service),
         members: members.take(WELCOME_MEMBERS_MAX).collect(),
         // The cast is exact: a small constant.

@@ -7,6 +7,8 @@
 
 use std::path::{Path, PathBuf};
 
+use consensus_api::{EngineName, Era};
+
 use super::{ClusterArgs, HTTP_OFFSET, relay};
 
 /// How one node is started.
@@ -27,6 +29,8 @@ pub(super) struct Nodes {
     pub(super) nodes: Vec<Node>,
     /// Whether the directory has the data of a cluster.
     pub(super) has_data: bool,
+    /// The era and the engine of that cluster, if it has ever switched.
+    pub(super) switched: Option<(Era, EngineName)>,
     /// Members that cannot be started, each with the reason.
     pub(super) missing: Vec<String>,
     /// The highest id that a node has had. An id is never used again.
@@ -112,8 +116,10 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
 
     let mut stores: BTreeMap<NodeId, (PathBuf, StoreIdent)> = BTreeMap::new();
     let mut memberships: Vec<Membership> = Vec::new();
+    let mut era = Era(0);
     for entry in std::fs::read_dir(directory).ok()?.flatten() {
         let Ok(found) = inspect_members(&entry.path(), &schema::TABLES, read_applied) else { continue };
+        era = era.max(found.era());
         memberships.extend(found.members.map(|members| Membership::clone(&members.latest)));
         // A change that this node does not know to be committed may be in force all the same.
         memberships.extend(found.membership_entries.iter().map(|(_, members)| Membership::clone(members)));
@@ -122,7 +128,9 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
         }
     }
     let has_cluster = |ident: &&StoreIdent| ident.cluster.is_some();
-    let founders = stores.values().map(|(_, ident)| ident).find(has_cluster)?.initial.founders.clone();
+    let any = stores.values().map(|(_, ident)| ident).find(has_cluster)?;
+    let founders = any.initial.founders.clone();
+    let switched = (era > Era(0)).then(|| (era, crate::engines::in_era(any.owner.engine, era)));
     let is_founder = |id: NodeId| founders.iter().any(|(founder, _)| *founder == id);
     memberships.push(Membership::of_voters(founders.clone()));
     let ids = memberships.iter().flat_map(|members| members.members.keys()).chain(stores.keys());
@@ -134,7 +142,7 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
     };
     let founders_left = current.members.iter().filter(|(id, _)| is_founder(**id));
     let founders_left: Vec<(u16, u16)> = founders_left.filter_map(|(id, member)| place(*id, member)).collect();
-    let mut nodes = Nodes { has_data: true, last_id, ..Nodes::default() };
+    let mut nodes = Nodes { has_data: true, switched, last_id, ..Nodes::default() };
     for (id, member) in &current.members {
         let reason = match (place(*id, member), stores.get(id)) {
             (None, _) => "it does not run on 127.0.0.1".to_owned(),

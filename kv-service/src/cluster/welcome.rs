@@ -9,7 +9,10 @@ use crate::commands::context::DEFAULT_ENDPOINTS;
 /// `pids`: the process ids, in the order of the nodes.
 pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> String {
     let program = program();
-    let engine = &arguments.engine;
+    let engine = match nodes.switched {
+        Some((era, engine)) => format!("{engine} (era {}, after 'engine switch')", era.0),
+        None => arguments.engine.clone(),
+    };
     let place = match arguments.directory() {
         None => "data in memory: it is gone when the cluster stops".to_owned(),
         Some(dir) if nodes.has_data => format!("continues with the data found in {}", dir.display()),

@@ -4,6 +4,7 @@ use clap::Subcommand;
 use kv_client::HttpError;
 
 use super::context::CommandContext;
+use super::engine::{self, EngineArgs};
 use super::keys::{self, CasArgs, DeleteArgs, GetArgs, PutArgs, ScanArgs, WriteArgs};
 use super::members::{self, MembersArgs};
 use super::nodes::{self, NodeArgs};
@@ -40,6 +41,8 @@ pub(crate) enum ClientCommand {
     Log,
     /// List the members of the cluster; add, promote, demote, remove, replace one
     Members(MembersArgs),
+    /// Show the consensus engine, or switch to another
+    Engine(EngineArgs),
     /// Measure the round trip to every endpoint
     Ping,
     /// Make a node start an election
@@ -70,6 +73,7 @@ impl ClientCommand {
             ClientCommand::Status => nodes::status(context).await,
             ClientCommand::Log => nodes::log(context).await,
             ClientCommand::Members(arguments) => members::run(arguments, context).await,
+            ClientCommand::Engine(arguments) => engine::run(arguments, context).await,
             ClientCommand::Ping => nodes::ping(context).await,
             ClientCommand::Prepare(arguments) => nodes::prepare(arguments, context).await,
             ClientCommand::Transfer(arguments) => nodes::transfer(arguments, context).await,
@@ -78,11 +82,14 @@ impl ClientCommand {
 
     /// The outcome of the command if Ctrl-C interrupts it: an error if it may have changed something.
     pub(crate) fn interrupted(&self) -> Result<(), ServiceError> {
-        use ClientCommand::{Append, Cas, Delete, Members, Prepare, Put, Transfer, Txn};
+        use ClientCommand::{Append, Cas, Delete, Engine, Members, Prepare, Put, Transfer, Txn};
         match self {
             Members(arguments) if arguments.changes() => Err(ServiceError::Failed(
                 "interrupted; finished steps remain, and the same command continues from there".to_owned(),
             )),
+            Engine(arguments) if arguments.changes() => {
+                Err(ServiceError::Failed("interrupted; 'engine' shows whether the switch has happened".to_owned()))
+            }
             Put(_) | Append(_) | Delete(_) | Cas(_) | Txn(_) | Prepare(_) | Transfer(_) => {
                 Err(HttpError::Unknown { reason: "interrupted".to_owned() }.into())
             }

@@ -128,6 +128,7 @@ mod tests {
         };
         StatusReply {
             engine: "raft".into(),
+            era: 0,
             node_id: 1,
             cluster_id: "c".into(),
             role: RoleReply::Follower,

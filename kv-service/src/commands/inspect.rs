@@ -8,12 +8,13 @@ use std::sync::Arc;
 use clap::Args;
 use consensus_api::ballot_index::BallotRange;
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{AppliedMembership, Ballot, LogIndex, Member, Membership, NodeId, StoreIdent};
+use consensus_api::{AppliedMembership, Ballot, Era, LogIndex, Member, Membership, NodeId, StoreIdent};
 use kv_machine::{read_applied, schema};
 use serde_json::{Value, json};
 
 use super::display::hex;
 use super::output;
+use crate::engines;
 use crate::error::ServiceError;
 use crate::store::disk::{self, InspectedSnapshot, Inspection};
 
@@ -75,7 +76,7 @@ pub(crate) fn stores_in(dir: &Path) -> Vec<PathBuf> {
 fn text(found: &Inspection) -> String {
     let mut lines: Vec<(&str, String)> = Vec::new();
     match &found.ident {
-        Some(ident) => identity(ident, &mut lines),
+        Some(ident) => identity(ident, found.era(), &mut lines),
         None => lines.push(("identity", "none: the node stopped before it wrote one".into())),
     }
     lines.push(("hard state", hard_state(found)));
@@ -104,9 +105,10 @@ fn text(found: &Inspection) -> String {
     lines.into_iter().map(|(name, text)| format!("{name:<12}{text}\n")).collect()
 }
 
-fn identity(ident: &StoreIdent, lines: &mut Vec<(&'static str, String)>) {
+fn identity(ident: &StoreIdent, era: Era, lines: &mut Vec<(&'static str, String)>) {
     lines.push(("node", ident.owner.node.to_string()));
-    lines.push(("engine", ident.owner.engine.to_string()));
+    lines.push(("engine", engines::in_era(ident.owner.engine, era).to_string()));
+    lines.push(("era", format!("{}, founded with {}", era.0, ident.owner.engine)));
     lines.push(("cluster", ident.cluster.map_or_else(|| "none yet".into(), |cluster| cluster.to_string())));
     lines.push(("store", ident.store.to_string()));
     lines.push(("starts", ident.boots.to_string()));
@@ -190,7 +192,9 @@ fn object(found: &Inspection) -> Value {
         };
         json!({
             "node": ident.owner.node.0,
-            "engine": ident.owner.engine.to_string(),
+            "engine": engines::in_era(ident.owner.engine, found.era()).to_string(),
+            "era": found.era().0,
+            "first_engine": ident.owner.engine.to_string(),
             "cluster": ident.cluster.map(|cluster| cluster.to_string()),
             "store": ident.store.to_string(),
             "boots": ident.boots,
@@ -217,7 +221,7 @@ fn object(found: &Inspection) -> Value {
     });
     let named =
         |(index, members): &(LogIndex, Arc<Membership>)| json!({"index": index.0, "members": membership(members)});
-    let ballot = |ballot: Ballot| json!({"round": ballot.round, "node": ballot.node.0});
+    let ballot = |ballot: Ballot| json!({"era": ballot.era().0, "round": ballot.round_in_era(), "node": ballot.node.0});
     let run = |run: &BallotRange| json!({"first": run.first.0, "last": run.last.0, "ballot": ballot(run.ballot)});
     let snapshot = |snapshot: &InspectedSnapshot| {
         json!({

@@ -5,6 +5,7 @@ pub(crate) mod client;
 pub(crate) mod context;
 pub(crate) mod diagnosis;
 pub(crate) mod display;
+mod engine;
 pub(crate) mod flags;
 #[cfg(feature = "rocksdb")]
 pub(crate) mod inspect;

@@ -1,5 +1,6 @@
 //! The commands for nodes: status, log, ping, prepare and transfer.
 
+use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -35,16 +36,21 @@ impl Answer<'_> {
 pub(crate) async fn status(context: &CommandContext) -> Result<(), ServiceError> {
     let head = "endpoint\tnode\trole\tleader\tballot\tcommitted\tapplied\tlast\tsnapshot";
     let answers = ask_all(context).await?;
-    let first = answers.iter().find_map(|answer| answer.status.as_ref().ok()).filter(|_| !context.connection.json);
-    if let Some(StatusReply { engine, cluster_id, members, .. }) = first {
-        output::line(&format!("{engine} cluster {cluster_id} of {} members", members.len()))?;
+    // A node that is cut off may have missed a switch.
+    let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
+    let first = statuses.min_by_key(|status| Reverse(status.era)).filter(|_| !context.connection.json);
+    if let Some(StatusReply { engine, era, cluster_id, members, .. }) = first {
+        output::line(&format!("{engine} cluster {cluster_id} of {} members, era {era}", members.len()))?;
     }
     show(context, head, answers, |node, _| {
         [
             node.node_id.to_string(),
             if is_member(node) { paint_role(node.role) } else { paint(BAD, "removed") },
             node.leader_id.map_or_else(|| "-".to_owned(), |leader| leader.to_string()),
-            format!("{}.{}", node.ballot.round, node.ballot.node),
+            match node.era {
+                0 => format!("{}.{}", node.ballot.round, node.ballot.node),
+                era => format!("e{era}:{}.{}", node.ballot.round, node.ballot.node),
+            },
             node.commit_index.to_string(),
             node.applied_index.to_string(),
             node.last_index.to_string(),

@@ -15,14 +15,15 @@ use super::redirect;
 pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let identity = context.service.identity;
-    let ReplicaStatus { engine, applied_index, snapshot_index, .. } = context.service.log.status();
+    let ReplicaStatus { engine_name, engine, applied_index, snapshot_index, .. } = context.service.log.status();
     read_answer(&StatusReply {
-        engine: identity.engine.to_string(),
+        engine: engine_name.to_string(),
+        era: engine.ballot.era().0,
         node_id: identity.node.0,
         cluster_id: identity.cluster_id.to_string(),
         role: role(engine.role),
         leader_id: engine.leader.map(|node| node.0),
-        ballot: BallotReply { round: engine.ballot.round, node: engine.ballot.node.0 },
+        ballot: BallotReply { round: engine.ballot.round_in_era(), node: engine.ballot.node.0 },
         commit_index: engine.commit_index.0,
         applied_index: applied_index.0,
         last_index: engine.last_index.0,

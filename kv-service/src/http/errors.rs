@@ -12,6 +12,7 @@
 //! | 409 | `learner_lags` | a learner has not caught up yet, so it cannot vote; it keeps catching up (\*) |
 //! | 409 | `id_in_use` | the node id belongs to another data directory, or has voted with one |
 //! | 409 | `no_live_majority` | no majority of the new voters answers (\*) |
+//! | 409 | `member_not_ready` | a member is not ready for a switch of engines |
 //! | 410 | `compacted` | a watch from a revision whose changes are gone; `first_revision` is the first available one |
 //! | 410 | `other_cluster` | the position of a watch is one of another cluster |
 //! | 412 | `version_mismatch` | the condition does not hold |

@@ -193,13 +193,13 @@ pub(super) fn drop_member(membership: &mut Membership, node: NodeId) -> bool {
 
 fn check_engine(identity: &Identity, engine: Option<&str>) -> Result<(), ApiError> {
     match engine {
-        Some(other) if other != identity.engine.as_str() => {
+        Some(other) if other != identity.first_engine.as_str() => {
             let message = format!(
-                "this cluster runs the engine {}, but the node runs {}; start the node with --engine {} and an empty data \
+                "this cluster was founded with {}, but the node has {}; start the node with --engine {} and an empty data \
                  directory",
-                identity.engine,
+                identity.first_engine,
                 other.escape_debug(),
-                identity.engine
+                identity.first_engine
             );
             Err(ApiError::bad_input(message))
         }

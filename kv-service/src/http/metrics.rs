@@ -12,7 +12,8 @@ use crate::metrics;
 
 pub(super) async fn metrics<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
-    let text = (context.service.counts)().to_text();
+    let status = context.service.log.status();
+    let text = (context.service.counts)().to_text(status.engine_name, status.engine.ballot.era());
     let text = text.map_err(|error| ApiError::internal(format!("the counters cannot be written: {error}")))?;
     let mut response = Response::new(text.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(metrics::CONTENT_TYPE));

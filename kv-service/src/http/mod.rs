@@ -16,6 +16,7 @@ mod admin;
 mod conditions;
 mod context;
 mod deadline;
+mod engine;
 mod errors;
 mod headers;
 mod health;
@@ -52,6 +53,7 @@ use kv_client::protocol::ErrorCode;
 use crate::service::Service;
 use context::Context;
 
+pub(crate) use engine::not_ready;
 pub(crate) use errors::ApiError;
 pub(crate) use quorum::missing_majority;
 pub use server::HttpServer;

@@ -30,7 +30,7 @@ pub fn restore(file: &Path, data_dir: &Path, engine: &str, id: u64) -> Ended {
 }
 
 /// Starts a new cluster from the file.
-async fn start_restored(file: &Path, engine: &'static str, count: u64) -> Cluster {
+pub async fn start_restored(file: &Path, engine: &'static str, count: u64) -> Cluster {
     let mut cluster = Cluster::new(engine, count, &[]);
     for id in 1..=count {
         let output = restore(file, &cluster.data_dir(id), engine, id).ok();

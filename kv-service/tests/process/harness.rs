@@ -57,13 +57,23 @@ pub struct Node {
     pub environment: Vec<(&'static str, OsString)>,
     /// The flags to join a running cluster; `None` for a founder, which gets the other founders as peers.
     pub joins: Option<Vec<String>>,
+    /// Flags in place of `--engine` with the cluster's first engine.
+    pub engine_flags: Option<Vec<&'static str>>,
     process: Option<Child>,
 }
 
 impl Node {
     fn new(id: u64, directory: &Path) -> Node {
         let data_dir = directory.join(format!("node{id}"));
-        Node { listen: free_port(), http: free_port(), data_dir, environment: Vec::new(), joins: None, process: None }
+        Node {
+            listen: free_port(),
+            http: free_port(),
+            data_dir,
+            environment: Vec::new(),
+            joins: None,
+            engine_flags: None,
+            process: None,
+        }
     }
 }
 
@@ -143,7 +153,8 @@ impl Cluster {
     pub fn command(&self, id: u64, data_dir: &Path) -> Command {
         let node = &self.nodes[&id];
         let mut command = program(self.directory.path());
-        command.args(["--engine", self.engine, "--id", &id.to_string()]).arg("--data-dir").arg(data_dir);
+        command.args(node.engine_flags.as_deref().unwrap_or(&["--engine", self.engine]));
+        command.args(["--id", &id.to_string()]).arg("--data-dir").arg(data_dir);
         command.args(["--listen", &format!("127.0.0.1:{}", node.listen), "--http", &self.http(id)]);
         let founders = self.nodes.iter().filter(|(peer, other)| **peer != id && other.joins.is_none());
         match &node.joins {

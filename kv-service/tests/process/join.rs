@@ -85,13 +85,12 @@ async fn a_node_that_cannot_join_names_the_remedy(cluster: &Cluster) {
     let (other, right_one) = (if ours == "raft" { "paxos" } else { "raft" }, format!("--engine {ours}"));
     for (id, engine, words) in [
         ("2", ours, ["node 2 has voted", "DELETE /v1/members/2"]),
-        ("4", other, [right_one.as_str(), "empty data directory"]),
+        ("4", other, [right_one.as_str(), "without --engine"]),
     ] {
         let mut stranger = program(cluster.directory.path());
         stranger.args(["--engine", engine, "--id", id, "--join", &cluster.http(1)]);
         stranger.args(["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir"]);
-        run(stranger.arg(cluster.directory.path().join("stranger"))).fails(1, &words);
-        fs::remove_dir_all(cluster.directory.path().join("stranger")).unwrap();
+        run(stranger.arg(cluster.directory.path().join(format!("stranger{id}")))).fails(1, &words);
     }
     assert_eq!(cluster.http_client(&[1]).members().await.unwrap().version, 0);
 }

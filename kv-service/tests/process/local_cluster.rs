@@ -134,11 +134,14 @@ async fn printed_commands_work_and_a_restart_has_the_current_members() {
     assert!(["  node 2 ", "  node 3 "].iter().all(|node| !greeting.contains(node)), "{greeting}");
     assert!(greeting.contains("--id=6"), "{greeting}");
     assert_eq!(cluster.kv("get kept").ok(), "yes");
+    cluster.kv("engine switch paxos --force").ok();
+    cluster.kv("put kept again").ok();
     cluster.stop().await;
 
     fs::rename(cluster.directory.path().join("data/node-4"), cluster.directory.path().join("moved")).unwrap();
     let greeting = cluster.start(&[]).await;
     assert!(greeting.contains("not started: node 4 ("), "{greeting}");
+    assert!(greeting.contains("2 nodes of paxos (era 1"), "{greeting}");
 
     let directory = cluster.directory.path().join("data");
     let inspected = run(program(cluster.directory.path()).arg("inspect").arg(&directory));

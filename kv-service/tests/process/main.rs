@@ -43,6 +43,7 @@ mod members;
 mod old_copies;
 mod rolling_restart;
 mod sessions;
+mod switch;
 mod watch_cut_off;
 
 #[cfg(target_os = "linux")]
@@ -67,3 +68,5 @@ mod snapshot_test;
 mod snapshots;
 #[cfg(target_os = "linux")]
 mod stalled_disk;
+#[cfg(target_os = "linux")]
+mod switch_faults;

@@ -1,10 +1,12 @@
-//! Measurements of whole replicas on real disks that take too long for criterion: reads by mode, and the cost of snapshots.
+//! Measurements of whole replicas on real disks that take too long for criterion: reads by mode, the cost of snapshots,
+//! and a switch of engines.
 //!
-//! `cargo run --release -p benches --bin measure -- reads|disk|restart|pause|transfer`. Each prints its conditions and a
+//! `cargo run --release -p benches --bin measure -- reads|disk|restart|pause|transfer|switch`. Each prints its conditions and a
 //! table, and measures with and without, or both engines, in turn in the same run.
 
 mod reads;
 mod snapshots;
+mod switch;
 
 use std::path::PathBuf;
 
@@ -12,7 +14,7 @@ use benches::BoxError;
 use clap::{Parser, Subcommand};
 use tempfile::TempDir;
 
-/// Measures whole replicas in this process.
+/// Measures whole replicas.
 #[derive(Parser)]
 struct Arguments {
     #[command(subcommand)]
@@ -37,6 +39,8 @@ enum Figure {
     Pause(snapshots::Pause),
     /// Speed of a snapshot transfer, and puts during it
     Transfer(snapshots::Transfer),
+    /// Puts while a cluster of processes switches its engine, and switches back
+    Switch(switch::Switch),
 }
 
 #[tokio::main]
@@ -52,6 +56,7 @@ async fn main() -> Result<(), BoxError> {
         Figure::Disk(figure) => figure.run(&engine, directory).await,
         Figure::Restart(figure) => figure.run(&engine, directory).await,
         Figure::Pause(figure) => figure.run(&engine, directory).await,
+        Figure::Switch(figure) => figure.run(&engine, directory).await,
         Figure::Transfer(figure) => figure.run(&engine, directory).await,
     }
 }

@@ -298,6 +298,8 @@ async fn real_answers_fit_their_schemas() {
     check("DeleteReply", node.delete("/v1/kv/k2").await.ok());
     check("StatusReply", node.get("/v1/status").await.ok());
     check("MembersReply", node.get("/v1/members").await.ok());
+    check("EngineReply", node.get("/v1/engine").await.ok());
+    check("SwitchReply", node.post("/v1/engine", r#"{"engine":"paxos","dry_run":true}"#).await.ok());
     let member = json!({"id": 2, "address": "127.0.0.1:7002", "store": "2a", "learner": true, "expect_version": 0});
     document.check(document.schema("MemberRequest"), &member);
     check("MemberAddedReply", node.post("/v1/members", member.to_string()).await.ok());

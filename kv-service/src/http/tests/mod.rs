@@ -4,6 +4,7 @@
 
 mod conditions;
 mod document;
+mod engine;
 mod failures;
 mod keys;
 mod members;
@@ -102,7 +103,7 @@ impl Node {
         self.log.outcomes.lock().unwrap().push_back(Outcome::Error(error.into()));
     }
 
-    /// Makes the next membership change fail, but not the reads before it.
+    /// Makes the next membership change or switch fail, but not the reads before it.
     fn next_fails_at_the_change(&self, error: impl Into<RequestError>) {
         *self.log.change_failure.lock().unwrap() = Some(error.into());
     }

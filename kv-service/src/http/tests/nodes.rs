@@ -11,6 +11,7 @@ async fn the_status_has_every_field() {
     let status = node.get("/v1/status").await.ok().json();
     let expected = json!({
         "engine": "raft",
+        "era": 0,
         "node_id": 1,
         "cluster_id": "000000000000000000000000000000c1",
         "role": "leader",

@@ -1,0 +1,71 @@
+//! Finds the engine that a node's cluster was founded with. Stores and handshakes keep its name after a switch.
+//!
+//! | the node | learns it from | `--engine` |
+//! | --- | --- | --- |
+//! | founds a cluster | `--engine` | |
+//! | restarts | its store | the first engine; either one if the store has seen a switch |
+//! | joins | a member | none or the first engine; either one if the cluster has switched |
+//!
+//! The flag never causes a switch. Before the first switch the other name is an error, so that no experiment measures the
+//! wrong engine.
+
+use consensus_api::{EngineName, Era};
+use tokio::sync::watch;
+
+use crate::config::{Join, NodeConfig, check_read_mode};
+use crate::engines;
+use crate::error::ServiceError;
+use crate::join;
+use crate::store::NodeStore;
+
+/// Opens the node's store under its cluster's first engine. A blank node that joins waits for a member without a time
+/// limit; `waiting_for` receives the reason.
+pub(crate) async fn open_store<S: NodeStore>(
+    config: &NodeConfig,
+    waiting_for: &watch::Sender<String>,
+) -> Result<S, ServiceError> {
+    let Some(join) = &config.join else {
+        let named = config.engine.ok_or_else(engines::none_chosen)?;
+        return S::open(config, named).or_else(|error| match S::stored_engine(config) {
+            Some((first, era)) if is_second(first, era, named) => S::open(config, first),
+            _ => Err(error),
+        });
+    };
+    let first = match S::stored_engine(config) {
+        // The node may have stopped before it learned the era in which it joined, so either name is accepted.
+        Some((first, _)) => config.engine.filter(|named| engines::switches_to(first) != Some(*named)).unwrap_or(first),
+        None => ask_cluster(config, join, waiting_for).await?,
+    };
+    S::open(config, first)
+}
+
+/// Whether a cluster that began with `first` and has reached `era` has ever switched to `named`.
+fn is_second(first: EngineName, era: Era, named: EngineName) -> bool {
+    era > Era(0) && engines::switches_to(first) == Some(named)
+}
+
+async fn ask_cluster(
+    config: &NodeConfig,
+    join: &Join,
+    waiting_for: &watch::Sender<String>,
+) -> Result<EngineName, ServiceError> {
+    let reply = join::engine(join, waiting_for).await?;
+    let first = engines::parse(&reply.first_engine).map_err(|_| {
+        let name = reply.first_engine.escape_debug();
+        ServiceError::Joining {
+            reason: format!("this program lacks its engine {name}; run the same build on every node"),
+        }
+    })?;
+    let era = Era(reply.era);
+    if let Some(named) = config.engine.filter(|named| *named != first && !is_second(first, era, *named)) {
+        let present = engines::in_era(first, era);
+        let reason =
+            format!("it runs {present}, not {named}; start this node with --engine {present}, or without --engine");
+        return Err(ServiceError::Joining { reason });
+    }
+    // After a switch, `index` stands in for a mode that the engine lacks.
+    if era == Era(0) {
+        check_read_mode(config.reads, first)?;
+    }
+    Ok(first)
+}
