@@ -168,13 +168,18 @@ impl Ballot {
     pub fn era(self) -> Era {
         Era((self.round >> Era::ROUND_BITS) as u32)
     }
+
+    /// The lower half of the round, which begins anew in each era.
+    pub fn round_in_era(self) -> u64 {
+        self.round - self.era().first_ballot().round
+    }
 }
 
 impl fmt::Display for Ballot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.era() {
             Era(0) => write!(f, "{}.{}", self.round, self.node),
-            era => write!(f, "{era}:{}.{}", self.round - era.first_ballot().round, self.node),
+            era => write!(f, "{era}:{}.{}", self.round_in_era(), self.node),
         }
     }
 }
