@@ -27,7 +27,7 @@ use super::redirect;
 use crate::engines;
 
 const BODY_BYTES_MAX: usize = 4 << 10;
-/// How often the members' progress and this node's status are read.
+/// How often the members' progress is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long the leader may take to report that progress.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,10 +65,6 @@ pub(super) async fn switch<T: Tables>(State(context): SharedContext<T>, request:
         }
         let outcome = log.switch_engine(to, left()).await;
         era = outcome.map_err(|error| context.explain(ApiError::for_write(error, context.leader())))?;
-    }
-    // The status is a moment behind the tables, and the client may read it next.
-    while log.status().engine.ballot.era() < era && !left().is_zero() {
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
     write_answer(&SwitchReply { engine: engines::in_era(first, era).to_string(), era: era.0, switched, members })
 }

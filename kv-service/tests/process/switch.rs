@@ -12,22 +12,19 @@ use crate::cli::{program, run};
 use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT, wait_for};
 use crate::raw_http::ask;
 
-pub fn engine_of_era(first: &str, era: u32) -> &'static str {
+fn engine_of_era(first: &str, era: u32) -> &'static str {
     if (first == "raft") == era.is_multiple_of(2) { "raft" } else { "paxos" }
 }
 
-pub fn forced(engine: &str) -> SwitchRequest {
-    SwitchRequest { engine: engine.into(), force: true, dry_run: false }
-}
-
 impl Cluster {
-    /// Forces the switch to this era through these nodes. Repeats the request while they have no leader.
+    /// Forces the switch to this era through these nodes. Repeats the request during an election or another change.
     pub async fn switch_to_era(&self, era: u32, nodes: &[u64]) {
         let client = HttpClient::new(nodes.iter().map(|id| self.http(*id))).unwrap();
-        let request = forced(engine_of_era(self.engine, era));
+        let request = SwitchRequest { engine: engine_of_era(self.engine, era).into(), force: true, dry_run: false };
+        let passes = |code: ErrorCode| code.is_transient() || code == ErrorCode::ChangePending;
         let reply = wait_for("the engine is switched", async || {
             let outcome = client.switch_engine(&request, TIMEOUT / 4).await;
-            outcome.inspect_err(|error| assert!(error.code().is_none_or(ErrorCode::is_transient), "{error}")).ok()
+            outcome.inspect_err(|error| assert!(error.code().is_none_or(passes), "{error}")).ok()
         })
         .await;
         assert_eq!((reply.engine, reply.era), (request.engine, era));

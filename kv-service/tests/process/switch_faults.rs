@@ -3,17 +3,16 @@
 use std::time::Duration;
 
 use consensus_api::random::SeededRandom;
-use kv_client::HttpClient;
+use kv_client::protocol::StatusReply;
 use power_loss::UnsyncedData;
 use simulator::linearizability::Outcome;
 use udp_fault_proxy::{Change, LinkPattern};
 
-use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
+use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::history_clients::{HistoryClients, check_history, choose_victim, count};
 use crate::links::{change_links, start_behind_relay};
 use crate::power_cluster::PowerCluster;
-use crate::switch::{engine_of_era, forced};
-use crate::writers::{Journal, Writers, check};
+use crate::writers::{Writers, check};
 
 const ALL: [u64; 3] = [1, 2, 3];
 
@@ -55,33 +54,45 @@ async fn the_history_of_twenty_switches_with_faults_is_linearizable(engine: &'st
     cluster.assert_same_tables().await;
 }
 
-/// Slow syncs spread the steps of a switch over time, and in each round power fails later. In the last one it fails as soon
-/// as a node is in the new era.
-async fn a_power_failure_during_a_switch_loses_nothing(engine: &'static str) {
-    const SYNC_DELAY: Duration = Duration::from_millis(30);
-    const ROUNDS: u32 = 6;
-    let mut cluster = PowerCluster::start(engine, 3, &QUICK_ELECTIONS).await;
-    let mut journals = Journal::new_all();
-    for era in 1..=ROUNDS {
-        let writers = Writers::resume(&cluster, journals);
-        writers.progress(60).await;
-        cluster.disks.values().for_each(|disk| disk.delay_syncs(SYNC_DELAY).unwrap());
-        let leader = cluster.leader().await;
-        let (client, request) = (HttpClient::new([cluster.http(leader)]).unwrap(), forced(engine_of_era(engine, era)));
-        let mut switch = Box::pin(client.switch_engine(&request, TIMEOUT));
-        let patience = if era < ROUNDS { SYNC_DELAY * (era + 1) } else { TIMEOUT };
-        let is_acknowledged = matches!(tokio::time::timeout(patience, &mut switch).await, Ok(Ok(_)));
-        cluster.lose_power_everywhere(|id| if id == 2 { UnsyncedData::Torn(era.into()) } else { UnsyncedData::Lost });
-        drop(switch);
-        println!("era {era}, acknowledged: {is_acknowledged}");
-        cluster.run_all();
-        if !is_acknowledged {
-            cluster.switch_to_era(era, &ALL).await;
-        }
-        cluster.wait_for_era(era).await;
-        journals = writers.finish().await;
+/// Requests a switch, and cuts the power of all nodes as soon as `watched` reports a step of it. Slow syncs keep the steps
+/// apart.
+async fn lose_power_at(cluster: &mut PowerCluster, era: u32, watched: u64, is_step: impl Fn(&StatusReply) -> bool) {
+    cluster.disks.values().for_each(|disk| disk.delay_syncs(Duration::from_millis(30)).unwrap());
+    let switch = async {
+        cluster.switch_to_era(era, &ALL).await;
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        () = switch => {}
+        _ = cluster.wait_for_status(watched, "a step of the switch", is_step) => {}
     }
-    check(&cluster, &journals).await;
+    cluster.lose_power_everywhere(|id| if id == 2 { UnsyncedData::Torn(era.into()) } else { UnsyncedData::Lost });
+    cluster.run_all();
+}
+
+async fn a_power_failure_during_a_switch_loses_nothing(engine: &'static str) {
+    let mut cluster = PowerCluster::start(engine, 3, &QUICK_ELECTIONS).await;
+    // Without load the StopSign has a known index, after the request's empty entry. It may survive or not.
+    let follower = cluster.others(cluster.leader().await)[0];
+    cluster.http_client(&[follower]).put_until_ok("k", "kept").await;
+    let stop_sign = cluster.wait_until_up(follower).await.last_index + 2;
+    lose_power_at(&mut cluster, 1, follower, |status| status.last_index >= stop_sign).await;
+    cluster.switch_to_era(1, &ALL).await;
+    cluster.wait_for_era(1).await;
+
+    // Once a node is in the new era, the switch must complete without another request.
+    let writers = Writers::start(&cluster);
+    for (era, at_leader, is_elected) in [(2, true, false), (3, false, false), (4, true, true)] {
+        writers.progress(100).await;
+        let leader = cluster.leader().await;
+        let watched = if at_leader { leader } else { cluster.others(leader)[0] };
+        let is_step = |status: &StatusReply| status.era == era && (!is_elected || status.leader_id.is_some());
+        lose_power_at(&mut cluster, era, watched, is_step).await;
+        cluster.wait_for_era(era).await;
+    }
+    writers.progress(100).await;
+    check(&cluster, &writers.finish().await).await;
+    assert_eq!(cluster.http_client(&ALL).get("k").await.unwrap().as_deref(), Some("kept"));
 }
 
 /// It misses three eras that are still in the log, and then two that only a snapshot covers.
