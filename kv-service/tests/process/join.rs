@@ -136,7 +136,7 @@ async fn a_removed_member_says_so_once_and_can_be_added_again(cluster: &Cluster,
     let known = MemberRequest { id: leader, ..MemberRequest::default() };
     let founders = cluster.http_client(&[leader]).add_member(&known).await.unwrap().founders;
     cluster.http_client(&[leader]).remove_member_until_ok(gone).await;
-    cluster.logged(gone, "not a member of the cluster").await;
+    cluster.logged(gone, "this node is not a member").await;
     let node = cluster.http(gone);
     let answer = ask(&node, "GET", "/health/ready", &[], "");
     let (status, ready) = (answer.status, answer.json());
@@ -150,7 +150,7 @@ async fn a_removed_member_says_so_once_and_can_be_added_again(cluster: &Cluster,
     add(cluster, leader, MemberRequest { id: gone, address, store, ..MemberRequest::default() }).await;
     cluster.wait_for_members(gone, "it votes again", votes(gone)).await;
     assert_eq!(cluster.http_client(&[gone]).get("k").await.unwrap().as_deref(), Some("w"));
-    assert_eq!(cluster.log_of(gone).matches("not a member of the cluster").count(), 1);
+    assert_eq!(cluster.log_of(gone).matches("this node is not a member").count(), 1);
 }
 
 async fn a_cluster_outlives_its_only_founder(engine: &'static str) {
