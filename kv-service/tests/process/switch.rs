@@ -141,7 +141,7 @@ async fn a_switched_node_restarts_under_either_name_and_its_backup_is_restored(e
 }
 
 async fn nodes_join_a_switched_cluster_under_either_name_or_none(engine: &'static str) {
-    let mut cluster = Cluster::start_with(engine, 1, &QUICK_ELECTIONS).await;
+    let mut cluster = Cluster::start_with(engine, 1, &["--election-timeout-ms", "2000"]).await;
     cluster.http_client(&[1]).put("k", "v").await.unwrap();
     for (era, flags) in [(1, vec!["--engine", engine_of_era(engine, 1)]), (2, vec![]), (3, vec!["--engine", engine])] {
         cluster.switch_to_era(era, &[1]).await;
