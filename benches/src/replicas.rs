@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    EngineConfig, EngineName, Era, GroupId, InitialCluster, Limits, Member, Membership, NodeId, ReplicatedLog, Role,
-    StateMachine, Store, StoreId, StoreOwner, Timing, Transport, WriteQuorum,
+    EngineConfig, EngineName, InitialCluster, Limits, Member, Membership, NodeId, ReplicatedLog, Role, StateMachine,
+    Store, StoreId, StoreOwner, Timing, Transport, WriteQuorum,
 };
 use kv_machine::{KvMachine, KvReader, read_applied, schema};
 use replica::{Parts, Replica, ReplicaConfig, SnapshotSettings};
@@ -84,8 +84,6 @@ impl Replicas {
                 restored_from: ident.initial.restored_from,
                 write_quorum: ident.initial.write_quorum,
                 cluster: ident.cluster,
-                group: ident.owner.group,
-                era: ident.owner.era,
                 ..transport_config(node, &self.members, self.settings.engine)?
             },
         );
@@ -180,8 +178,6 @@ fn transport_config(node: NodeId, members: &Membership, engine: EngineName) -> R
         restored_from: None,
         write_quorum: Default::default(),
         cluster: None,
-        group: GroupId(0),
-        era: Era(0),
         engine,
         bootstrap_addresses: BTreeMap::new(),
         listen: address,

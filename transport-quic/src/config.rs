@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::identity::StoreStart;
-use consensus_api::{ClusterId, EngineName, Era, GroupId, Lane, NodeId, SnapshotId, StoreId, WriteQuorum};
+use consensus_api::{ClusterId, EngineName, Lane, NodeId, SnapshotId, StoreId, WriteQuorum};
 
 use crate::tls::NodeTls;
 
@@ -25,8 +25,6 @@ pub struct TransportConfig {
     pub write_quorum: WriteQuorum,
     /// This node's cluster; `None` until it was bootstrapped or joined.
     pub cluster: Option<ClusterId>,
-    pub group: GroupId,
-    pub era: Era,
     pub engine: EngineName,
     /// The addresses of other nodes, as `host:port`, which are dialed until there is a membership. Afterwards an
     /// address here overrides that of a member, because this node may have to use another route than the others. It

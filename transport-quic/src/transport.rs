@@ -61,8 +61,6 @@ impl QuicTransport {
             node,
             store,
             boots,
-            group,
-            era,
             engine,
             cluster,
             restored_from,
@@ -86,7 +84,7 @@ impl QuicTransport {
         let (incarnation, members_version) = (random_incarnation()?, 0);
         #[rustfmt::skip]
         let hello = Hello {
-            engine, group, era, node, store, boots, incarnation, address, service_address, restored_from, write_quorum, cluster,
+            engine, node, store, boots, incarnation, address, service_address, restored_from, write_quorum, cluster,
             members_version,
         };
         let context = Arc::new(Context {
