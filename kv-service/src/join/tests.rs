@@ -96,6 +96,7 @@ fn a_node_joins_as_a_learner_with_its_store_and_address() {
         store: Some(StoreId(44).to_string()),
         learner: true,
         engine: Some("paxos".into()),
+        write_quorum: None,
         replaces: None,
         expect_version: None,
     };
