@@ -71,6 +71,7 @@ pub mod tables;
 pub mod testkit;
 pub mod time;
 pub mod transport;
+pub mod write_quorum;
 
 pub use engine::{
     Effects, Engine, EngineConfig, EngineError, EngineStatus, Input, LeaseTiming, Limits, LogId, LogRead, Outgoing,
@@ -79,7 +80,7 @@ pub use engine::{
 pub use entry::{Data, Entries, Entry, Payload, SharedEntry};
 pub use hard_state::HardState;
 pub use identity::{InitialCluster, StoreIdent, StoreOwner};
-pub use ids::{Ballot, ClusterId, EngineName, Era, GroupId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
+pub use ids::{Ballot, ClusterId, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use log_store::{LogStore, RecoveredLog, Write};
 pub use membership::{AppliedMembership, Member, Membership};
 pub use protocol::{Protocol, ProtocolInput, ProtocolOutput, ReadState};
@@ -94,3 +95,4 @@ pub use switchable::Switchable;
 pub use tables::{Table, TableBatch, TableRead, Tables};
 pub use time::{LogTime, MonoTime};
 pub use transport::{Incoming, Lane, Transport};
+pub use write_quorum::WriteQuorum;

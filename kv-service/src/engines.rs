@@ -4,7 +4,9 @@
 
 use std::sync::OnceLock;
 
-use consensus_api::{Engine, EngineName, LogStore, ReadMode, SnapshotStore, StateMachine, Transport};
+use consensus_api::{
+    Engine, EngineName, Era, LogStore, ProtocolEngine, ReadMode, SnapshotStore, StateMachine, Switchable, Transport,
+};
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
 
 use crate::error::ServiceError;
@@ -21,6 +23,14 @@ macro_rules! engines {
                 return <$engine as Engine>::READS;
             })*
             external(name).map_or(&[], |external| external.reads)
+        }
+
+        /// Whether the engine supports other quorums than majorities.
+        pub fn has_flexible_quorums(name: EngineName) -> bool {
+            $(if name == <$engine as Engine>::NAME {
+                return <$engine as Engine>::FLEXIBLE_QUORUMS;
+            })*
+            external(name).is_some_and(|external| external.has_flexible_quorums)
         }
 
         /// Starts a replica with a built-in engine, one of [`NAMES`].
@@ -58,6 +68,7 @@ macro_rules! engines {
 struct ExternalEngine {
     name: EngineName,
     reads: &'static [ReadMode],
+    has_flexible_quorums: bool,
     start: fn(NodeParts, ReplicaConfig) -> Result<Replica, ReplicaError>,
 }
 
@@ -69,7 +80,12 @@ static EXTERNAL: OnceLock<ExternalEngine> = OnceLock::new();
 /// If a built-in engine has the same name.
 pub fn add<E: Engine>() {
     assert!(!NAMES.contains(&E::NAME.as_str()), "engine {} is built in; use another name", E::NAME);
-    EXTERNAL.get_or_init(|| ExternalEngine { name: E::NAME, reads: E::READS, start: NodeParts::start::<E> });
+    EXTERNAL.get_or_init(|| ExternalEngine {
+        name: E::NAME,
+        reads: E::READS,
+        has_flexible_quorums: E::FLEXIBLE_QUORUMS,
+        start: NodeParts::start::<E>,
+    });
 }
 
 fn external(name: EngineName) -> Option<&'static ExternalEngine> {
@@ -94,7 +110,26 @@ pub fn parse(name: &str) -> Result<EngineName, ServiceError> {
         .ok_or_else(|| ServiceError::UnknownEngine { found: name.to_owned(), known: known() })
 }
 
+/// The error of a node that needs `--engine`.
+pub(crate) fn none_chosen() -> ServiceError {
+    ServiceError::Usage(format!("no engine is chosen; add --engine with one of: {}", known()))
+}
+
+/// The engine that a running cluster can switch to from this one, if any.
+pub fn switches_to(name: EngineName) -> Option<EngineName> {
+    let pair = [RaftFirst::NAME, PaxosFirst::NAME];
+    pair.iter().position(|engine| *engine == name).map(|place| pair[1 - place])
+}
+
+/// The engine of an era, in a cluster that was founded with `first`.
+pub fn in_era(first: EngineName, era: Era) -> EngineName {
+    switches_to(first).filter(|_| !era.is_even()).unwrap_or(first)
+}
+
+type RaftFirst = ProtocolEngine<Switchable<engine_raft::RaftProtocol, engine_multipaxos::MultiPaxosProtocol>>;
+type PaxosFirst = ProtocolEngine<Switchable<engine_multipaxos::MultiPaxosProtocol, engine_raft::RaftProtocol>>;
+
 engines! {
-    engine_raft::Raft,
-    engine_multipaxos::MultiPaxos,
+    RaftFirst,
+    PaxosFirst,
 }

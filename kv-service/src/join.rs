@@ -7,15 +7,18 @@
 //!       store the founders, whose hash is the cluster id ─▶ the leader sends the log or a snapshot
 //! ```
 //!
+//! Before that, the node asks for the cluster's [`engine`], which it needs to create its store.
+//!
 //! The node begins with the founders as its members and learns the current ones, itself included, from the log. After a crash
 //! it repeats the request, until it has stored the founders.
 
 use std::time::Duration;
 
-use consensus_api::{ClusterId, InitialCluster, Member, NodeId, SnapshotId, StoreId, StoreIdent};
+use consensus_api::{ClusterId, InitialCluster, Member, NodeId, SnapshotId, StoreId, StoreIdent, WriteQuorum};
 use hyper::Method;
-use kv_client::protocol::{ErrorCode, FounderReply, MemberAddedReply, MemberRequest};
+use kv_client::protocol::{EngineReply, ErrorCode, FounderReply, MemberAddedReply, MemberRequest};
 use kv_client::{HttpClient, HttpError};
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::config::Join;
@@ -29,21 +32,28 @@ const PAUSE: Duration = Duration::from_millis(500);
 const PATH: &str = "/v1/members?timeout_ms=4500";
 
 /// Asks the cluster to add this node at `address`, without a time limit; returns the founders. `waiting_for` receives the
-/// reason of the wait.
+/// reason of the wait. A fixed `write_quorum` must be that of the cluster.
 ///
 /// # Errors
 /// [`ServiceError::Joining`] if the cluster rejects the node permanently.
 pub async fn join(
     join: &Join,
     ident: &StoreIdent,
+    write_quorum: WriteQuorum,
     address: String,
     waiting_for: &watch::Sender<String>,
 ) -> Result<InitialCluster, ServiceError> {
     refuse_restored(ident)?;
-    let (endpoint, reply) = ask(join, &request(ident, address), waiting_for).await?;
+    let request = MemberRequest { write_quorum: write_quorum.fixed_size(), ..request(ident, address) };
+    let (endpoint, reply) = ask(join, &request, waiting_for).await?;
     let initial = initial_cluster(&reply).map_err(|reason| refused(&endpoint, &reason))?;
     tracing::info!(members = reply.members.members.len(), version = reply.members.version, "joined");
     Ok(initial)
+}
+
+/// Asks the cluster for its engine. Waits and fails like [`join`].
+pub async fn engine(join: &Join, waiting_for: &watch::Sender<String>) -> Result<EngineReply, ServiceError> {
+    Ok(call(join, Method::GET, "/v1/engine", None, waiting_for).await?.1)
 }
 
 /// A node joins as a learner, because no quorum depends on a learner.
@@ -72,12 +82,23 @@ fn refuse_restored(ident: &StoreIdent) -> Result<(), ServiceError> {
     }
 }
 
-/// Asks one member after the other, round after round.
+/// Returns the member that has added this node, and its reply.
 async fn ask(
     join: &Join,
     request: &MemberRequest,
     waiting_for: &watch::Sender<String>,
 ) -> Result<(String, MemberAddedReply), ServiceError> {
+    call(join, Method::POST, PATH, Some(request), waiting_for).await
+}
+
+/// Asks one member after the other, round after round.
+async fn call<R: DeserializeOwned>(
+    join: &Join,
+    method: Method,
+    path: &str,
+    body: Option<&MemberRequest>,
+    waiting_for: &watch::Sender<String>,
+) -> Result<(String, R), ServiceError> {
     // With the last error of each.
     let mut members = Vec::new();
     for endpoint in &join.endpoints {
@@ -85,7 +106,7 @@ async fn ask(
     }
     loop {
         for (endpoint, client, said) in &mut members {
-            let error = match client.call(Method::POST, PATH, Some(request), ATTEMPT).await {
+            let error = match client.call(method.clone(), path, body, ATTEMPT).await {
                 Ok(reply) => return Ok(((*endpoint).clone(), reply)),
                 Err(error) => error,
             };
@@ -138,7 +159,8 @@ fn initial_cluster(reply: &MemberAddedReply) -> Result<InitialCluster, String> {
     };
     let founders = reply.founders.iter().map(founder).collect::<Result<Vec<_>, _>>()?;
     let restored_from = reply.restored_from.as_deref().map(number).transpose()?.map(SnapshotId);
-    let initial = InitialCluster::new(founders, restored_from);
+    let write_quorum = WriteQuorum::from_size(reply.write_quorum);
+    let initial = InitialCluster { write_quorum, ..InitialCluster::new(founders, restored_from) };
     let (said, found) = (ClusterId(number(&reply.members.cluster_id)?), initial.cluster_id());
     if said != found || initial.founders.is_empty() {
         return Err(format!(

@@ -22,7 +22,7 @@ use crate::telemetry::LogFormat;
 #[serde(deny_unknown_fields, default)]
 #[command(next_help_heading = "Node")]
 pub(crate) struct Settings {
-    /// The consensus engine: raft or paxos
+    /// The consensus engine: raft or paxos. Not needed with --join. 'engine switch' changes it in a running cluster
     #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE")]
     pub(crate) engine: Option<String>,
     /// The id of this node, unique in its cluster [default: 1]
@@ -71,6 +71,10 @@ pub(crate) struct Settings {
     /// With --reads lease: the largest clock drift, in parts per million [default: 10000]
     #[arg(long, env = "QUORATE_CLOCK_DRIFT_PPM", value_name = "PPM")]
     pub(crate) clock_drift_ppm: Option<u64>,
+    /// How many voters must hold a write. With fewer than a majority, elections need more. The same at all founders; a
+    /// cluster keeps it for ever [default: a majority]
+    #[arg(long, env = "QUORATE_WRITE_QUORUM", value_name = "VOTERS")]
+    pub(crate) write_quorum: Option<u64>,
     /// Do not wait for the disk. Faster, but a power failure loses acknowledged writes
     #[arg(
         long,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   dialer                                          acceptor
-//!     │ Hello{engine, group, era, node, store, …} ──▶ │ checks certificate and policy
+//!     │ Hello{engine, cluster, node, store, …} ─────▶ │ checks certificate and policy
 //!     │ ◀───────────── Hello, or a HandshakeRejection │
 //!     │ checks it, or sends a HandshakeRejection ───▶ │
 //!     │ ═══ one stream per lane ════════════════════▶ │
@@ -17,7 +17,7 @@ use bincode::{Decode, Encode};
 use bytes::{BufMut, BytesMut};
 use consensus_api::identity::StoreStart;
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{ClusterId, EngineName, Era, GroupId, NodeId, SnapshotId, StoreId, codec};
+use consensus_api::{ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum, codec};
 use quinn::{Connection, RecvStream, SendStream};
 use tracing::debug;
 
@@ -36,8 +36,6 @@ const PREFIX_BYTES: usize = 6;
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Hello {
     pub(crate) engine: EngineName,
-    pub(crate) group: GroupId,
-    pub(crate) era: Era,
     pub(crate) node: NodeId,
     pub(crate) store: StoreId,
     /// The number of this start of the store.
@@ -51,6 +49,8 @@ pub(crate) struct Hello {
     pub(crate) service_address: Option<String>,
     /// The snapshot that its data directory was restored from, if any.
     pub(crate) restored_from: Option<SnapshotId>,
+    /// Counts only among founders. Later the cluster id covers it.
+    pub(crate) write_quorum: WriteQuorum,
     /// `None` until the node belongs to a cluster.
     pub(crate) cluster: Option<ClusterId>,
     /// The latest membership version that it knows. The node with the higher version is right about members, their
@@ -78,10 +78,6 @@ pub enum HandshakeRejection {
     OtherProtocol { expected: u8, found: u8 },
     #[error("engine {found}, but {expected} is required; start every node with the same engine")]
     OtherEngine { expected: EngineName, found: EngineName },
-    #[error("group {found}, but {expected} is required; start every node with the same group")]
-    OtherGroup { expected: GroupId, found: GroupId },
-    #[error("era {found}, but {expected} is required; wait until the node that is behind has caught up")]
-    OtherEra { expected: Era, found: Era },
     #[error("cluster {found}, but {expected} is required; check the peers' addresses and the data directory")]
     OtherCluster { expected: ClusterId, found: ClusterId },
     #[error(
@@ -91,6 +87,8 @@ pub enum HandshakeRejection {
         initial_tables(.expected)
     )]
     OtherSnapshot { expected: Option<SnapshotId>, found: Option<SnapshotId> },
+    #[error("its write quorum is {found}, but {expected} is required; start all founders with the same write quorum")]
+    OtherWriteQuorum { expected: WriteQuorum, found: WriteQuorum },
     #[error(
         "it claims to be node {claimed}, but its certificate is for {}; use the certificate of node {claimed}",
         certified(.certificate)

@@ -71,6 +71,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     const NAME: EngineName = P::NAME;
 
     const READS: &'static [ReadMode] = P::READS;
+    const FLEXIBLE_QUORUMS: bool = P::FLEXIBLE_QUORUMS;
 
     fn name_in(era: Era) -> EngineName {
         P::name_in(era)

@@ -66,6 +66,7 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
     const NAME: EngineName = A::NAME;
 
     const READS: &'static [ReadMode] = A::READS;
+    const FLEXIBLE_QUORUMS: bool = A::FLEXIBLE_QUORUMS && B::FLEXIBLE_QUORUMS;
 
     fn name_in(era: Era) -> EngineName {
         if era.is_even() { A::NAME } else { B::NAME }

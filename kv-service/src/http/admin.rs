@@ -9,20 +9,22 @@ use super::context::{ApiResult, SharedContext, read_answer, write_answer};
 use super::errors::ApiError;
 use super::members::{member_id, members_of};
 use super::query::Query;
+use super::quorum::quorums_of;
 use super::redirect;
 
 /// `GET /v1/status`.
 pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let identity = context.service.identity;
-    let ReplicaStatus { engine, applied_index, snapshot_index, .. } = context.service.log.status();
+    let ReplicaStatus { engine_name, engine, applied_index, snapshot_index, .. } = context.service.log.status();
     read_answer(&StatusReply {
-        engine: identity.engine.to_string(),
+        engine: engine_name.to_string(),
+        era: engine.ballot.era().0,
         node_id: identity.node.0,
         cluster_id: identity.cluster_id.to_string(),
         role: role(engine.role),
         leader_id: engine.leader.map(|node| node.0),
-        ballot: BallotReply { round: engine.ballot.round, node: engine.ballot.node.0 },
+        ballot: BallotReply { round: engine.ballot.round_in_era(), node: engine.ballot.node.0 },
         commit_index: engine.commit_index.0,
         applied_index: applied_index.0,
         last_index: engine.last_index.0,
@@ -30,6 +32,7 @@ pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request:
         members_version: engine.membership.version,
         members_changing: engine.is_changing,
         members: members_of(&context.service, &engine),
+        quorums: quorums_of(context.service.initial.write_quorum, engine.membership.voters.len()),
     })
 }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, EngineStatus, Entry, Era, LogIndex, Membership, NodeId, Payload, Role,
-    SharedEntry, Write,
+    SharedEntry, Write, WriteQuorum,
 };
 
 use super::{Epochs, Identity, Violation, violated};
@@ -38,6 +38,7 @@ pub(crate) struct Configurations {
     /// The members of any configuration. Learners count: others may already know of their promotion.
     members: BTreeSet<Identity>,
     last_led: BTreeMap<NodeId, Ballot>,
+    pub(super) write_quorum: WriteQuorum,
 }
 
 pub(super) fn config_of(entry: &Entry) -> Option<&Arc<Membership>> {
@@ -64,6 +65,7 @@ impl Configurations {
             leader_logs: BTreeMap::new(),
             members: BTreeSet::new(),
             last_led: BTreeMap::new(),
+            write_quorum: WriteQuorum::Majority,
         };
         configurations.add_members(&founders);
         configurations
@@ -160,10 +162,12 @@ impl Configurations {
                 continue;
             };
             let moved = before.voters.symmetric_difference(&members.voters).count();
+            // Only majorities are sure to intersect those of one voter more.
+            let moved_max = usize::from(self.write_quorum == WriteQuorum::Majority);
             let is_one_step = match (self.epochs.are_rounds(entry.ballot.era()), before.is_joint()) {
                 (false, _) => is_in_force,
                 (true, true) => moved == 0 && !members.is_joint(),
-                (true, false) => moved <= 1 || (members.is_joint() && members.outgoing == before.voters),
+                (true, false) => moved <= moved_max || (members.is_joint() && members.outgoing == before.voters),
             };
             self.chosen.push((entry.index, members.clone()));
             self.add_members(members);

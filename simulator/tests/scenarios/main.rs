@@ -42,3 +42,4 @@ mod sim;
 mod snapshots;
 mod stalls;
 mod switch;
+mod write_quorum;
