@@ -10,6 +10,7 @@
 //! Decoding limits its allocations, so that a corrupt length cannot exhaust memory, and rejects trailing bytes.
 
 use bincode::config::{self, Config};
+use bincode::enc::write::SizeWriter;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 
@@ -62,9 +63,18 @@ pub fn encode_into<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecE
     Ok(())
 }
 
+/// The size of the frame that [`encode_into`] appends. A buffer of this size never grows, which would copy it and leave up to
+/// half of it unused.
+pub fn encoded_bytes<T: Encode>(value: &T) -> Result<usize, CodecError> {
+    let mut size = SizeWriter::default();
+    bincode::encode_into_writer(value, &mut size, configuration())
+        .map_err(|error| CodecError::Invalid(error.to_string()))?;
+    Ok(HEADER_BYTES + size.bytes_written)
+}
+
 /// Encodes `value` in a frame.
 pub fn encode<T: Encode>(value: &T) -> Result<Bytes, CodecError> {
-    let mut out = Vec::with_capacity(256);
+    let mut out = Vec::with_capacity(encoded_bytes(value)?);
     encode_into(value, &mut out)?;
     Ok(out.into())
 }
@@ -104,6 +114,7 @@ mod tests {
     fn a_value_survives_the_round_trip() {
         let value = (7_u64, String::from("seven"), vec![1_u8, 2, 3]);
         let bytes = encode(&value).expect("encodes");
+        assert_eq!(encoded_bytes(&value), Ok(bytes.len()));
         assert_eq!(decode::<(u64, String, Vec<u8>)>(&bytes), Ok(value));
     }
 

@@ -172,6 +172,11 @@ impl<C> Decode<C> for Data {
         let length = usize::try_from(length).map_err(|_| DecodeError::OutsideUsizeRange(length))?;
         // Checks the limit before it allocates.
         decoder.claim_container_read::<u8>(length)?;
+        if let Some(bytes) = decoder.reader().peek_read(length).map(Bytes::copy_from_slice) {
+            decoder.reader().consume(length);
+            return Ok(Data(bytes));
+        }
+        // A reader that is no slice needs a buffer, which is written twice.
         let mut bytes = vec![0; length];
         decoder.reader().read(&mut bytes)?;
         Ok(Data(bytes.into()))

@@ -232,7 +232,7 @@ impl Driver {
                 // The window is full, or all ready requests wait for the session.
                 break;
             }
-            let mut frame = Vec::with_capacity(4096);
+            let mut frame = Vec::new();
             if let Err(error) = append_frame(&requests, &mut frame) {
                 // Sizes are checked on submission. A request that still fails must not be retried forever.
                 tracing::error!(%error, "requests cannot be encoded");

@@ -23,6 +23,7 @@ pub enum FrameError {
 /// Appends one message to `out`. On an error `out` is unchanged.
 pub fn append_frame<T: Encode>(message: &T, out: &mut Vec<u8>) -> Result<(), FrameError> {
     let start = out.len();
+    out.reserve(PREFIX_BYTES + codec::encoded_bytes(message)?);
     out.extend_from_slice(&[0; PREFIX_BYTES]);
     let encoded = codec::encode_into(message, out).map_err(FrameError::from);
     let length = out.len() - start - PREFIX_BYTES;
