@@ -26,6 +26,8 @@ const CHANGE_BYTES: usize = 64;
 
 /// The most bytes of a record and its number besides key and value.
 const RECORD_BYTES: usize = 64;
+/// What a record has in place of a long value: length and hash.
+const LONG_VALUE_BYTES: usize = 12;
 
 const DELETED: u8 = 2;
 const PERMANENT: u8 = 3;
@@ -96,22 +98,32 @@ pub(crate) fn item_hash(key: &[u8], item: &Item, value_hash: u64) -> u64 {
     XxHash3_64::oneshot(&parts)
 }
 
-/// Adds changes to a batch.
+/// The most bytes of a change's record and its number.
+fn record_bytes_max(change: &Change) -> usize {
+    let value_bytes = change.item.as_ref().map_or(0, |item| item.value.len());
+    RECORD_BYTES + change.key.len() + if is_long(value_bytes) { LONG_VALUE_BYTES } else { value_bytes }
+}
+
+/// Adds changes to a batch. By default each has its own allocation: a store in memory keeps the record, and must not keep
+/// others with it.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeWriter {
     buffer: BytesMut,
 }
 
 impl ChangeWriter {
+    /// A writer with one allocation for all these changes. Only for the table `changes`, whose records are removed in order.
+    pub(crate) fn for_changes<'a>(changes: impl Iterator<Item = &'a Change>) -> ChangeWriter {
+        ChangeWriter { buffer: BytesMut::with_capacity(changes.map(record_bytes_max).sum()) }
+    }
+
     /// Puts a change into the table `changes` or `items`, and its long value into `values`.
     pub(crate) fn put(&mut self, batch: &mut TableBatch, table: Table, number: u64, change: &Change) {
-        // One allocation for each change: a store in memory keeps the record, and must not keep others with it.
-        let value_bytes = change.item.as_ref().map_or(0, |item| item.value.len());
-        self.buffer.reserve(RECORD_BYTES + change.key.len() + value_bytes.min(INLINE_VALUE_BYTES_MAX));
+        self.buffer.reserve(record_bytes_max(change));
         let long_value = change.item.as_ref().map(|item| &item.value).filter(|value| is_long(value.len()));
         let key = self.number_key(number);
         if let Some(value) = long_value {
-            batch.put(VALUES, key.clone(), value.0.clone());
+            batch.put(VALUES, Bytes::copy_from_slice(&key), value.0.clone());
         }
         let record = self.record(change, long_value.is_some());
         batch.put(table, key, record);

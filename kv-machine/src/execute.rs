@@ -225,19 +225,20 @@ impl<'a, T: Tables> Executor<'a, T> {
 
     fn stage_command(&mut self, command: Command) -> Result<Reply, ExecuteError> {
         command.check(&KvLimits::APPLIED)?;
-        let (operation, key, expect) = match command {
-            Command::Put { key, value, expect } => (Operation::Put { key: key.clone(), value }, key, expect),
+        let (before, operation) = match command {
+            Command::Put { key, value, expect } => (self.expected(&key, expect)?, Operation::Put { key, value }),
             Command::PutEphemeral { key, value, expect } => {
-                (Operation::PutEphemeral { key: key.clone(), value }, key, expect)
+                (self.expected(&key, expect)?, Operation::PutEphemeral { key, value })
             }
-            Command::Append { key, suffix, expect } => (Operation::Append { key: key.clone(), suffix }, key, expect),
-            Command::Delete { key, expect } => (Operation::Delete { key: key.clone() }, key, expect),
+            Command::Append { key, suffix, expect } => {
+                (self.expected(&key, expect)?, Operation::Append { key, suffix })
+            }
+            Command::Delete { key, expect } => (self.expected(&key, expect)?, Operation::Delete { key }),
             Command::Txn(txn) => return self.stage_txn(txn),
             Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession { .. } => {
                 unreachable!("a session command is never staged")
             }
         };
-        let before = self.expected(&key, expect)?;
         let result = self.stage_write(operation, before)?;
         let revision = self.revision_so_far();
         match result {

@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
-use std::sync::Arc;
 
 use kv_api::KeyRange;
 use twox_hash::XxHash3_64;
+
+use crate::index_key::IndexKey;
 
 /// A table that grows moves all its items while entries wait. Split up like this, one of ten million keys stops for
 /// milliseconds, and not for a second.
@@ -16,27 +17,33 @@ const TABLES: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct Index<V> {
-    tables: Vec<HashMap<Arc<[u8]>, V>>,
-    keys: BTreeSet<Arc<[u8]>>,
-    /// The size of all keys.
+    tables: Vec<HashMap<IndexKey, V>>,
+    /// `None` until [`Index::sort`].
+    keys: Option<BTreeSet<IndexKey>>,
+    len: usize,
+    /// The memory that the keys have allocated.
     key_bytes: usize,
 }
 
-impl<V> Default for Index<V> {
-    fn default() -> Index<V> {
-        Index { tables: (0..TABLES).map(|_| HashMap::new()).collect(), keys: BTreeSet::new(), key_bytes: 0 }
-    }
-}
-
 impl<V> Index<V> {
+    /// An empty index, which serves no ranges until [`Index::sort`].
+    pub(crate) fn unsorted() -> Index<V> {
+        Index { tables: (0..TABLES).map(|_| HashMap::new()).collect(), keys: None, len: 0, key_bytes: 0 }
+    }
+
+    /// Sorts the keys, and keeps them in order from now on. At a start this is faster than inserting each in its place.
+    pub(crate) fn sort(&mut self) {
+        self.keys = Some(self.tables.iter().flat_map(HashMap::keys).cloned().collect());
+    }
+
     pub(crate) fn len(&self) -> usize {
-        self.keys.len()
+        self.len
     }
 
     /// About how much memory the index takes.
     pub(crate) fn memory_bytes(&self) -> usize {
         // The table has 8 places for 5 keys on average, the set 3 for 2.
-        let per_key = (size_of::<V>() + 17) * 8 / 5 + 16 * 3 / 2 + 32;
+        let per_key = (size_of::<(IndexKey, V)>() + 1) * 8 / 5 + size_of::<IndexKey>() * 3 / 2;
         self.key_bytes + per_key * self.len()
     }
 
@@ -50,16 +57,22 @@ impl<V> Index<V> {
         if let Some(present) = table.get_mut(key) {
             return Some(std::mem::replace(present, value));
         }
-        let key: Arc<[u8]> = key.into();
-        self.key_bytes += key.len();
-        self.keys.insert(key.clone());
+        self.len += 1;
+        self.key_bytes += IndexKey::heap_bytes(key);
+        let key = IndexKey::new(key);
+        if let Some(keys) = &mut self.keys {
+            keys.insert(key.clone());
+        }
         table.insert(key, value)
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
         let removed = self.tables[table(key)].remove(key)?;
-        self.keys.remove(key);
-        self.key_bytes -= key.len();
+        if let Some(keys) = &mut self.keys {
+            keys.remove(key);
+        }
+        self.len -= 1;
+        self.key_bytes -= IndexKey::heap_bytes(key);
         Some(removed)
     }
 
@@ -67,16 +80,17 @@ impl<V> Index<V> {
     pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a V)> {
         // `BTreeSet::range` panics if the bounds cross.
         let end = range.end.as_deref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(&range.start)));
-        let keys = self.keys.range::<[u8], _>((Bound::Included(&*range.start), end));
-        keys.map(|key| match self.get(key) {
-            Some(value) => (&**key, value),
+        let Some(keys) = &self.keys else { unreachable!("a range is read before the index is sorted") };
+        let keys = keys.range::<[u8], _>((Bound::Included(&*range.start), end));
+        keys.map(IndexKey::as_bytes).map(|key| match self.get(key) {
+            Some(value) => (key, value),
             None => unreachable!("the set has a key that the tables lack"),
         })
     }
 
     /// All keys, in no order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &V)> {
-        self.tables.iter().flatten().map(|(key, value)| (&**key, value))
+        self.tables.iter().flatten().map(|(key, value)| (key.as_bytes(), value))
     }
 }
 
@@ -95,23 +109,34 @@ mod tests {
 
     use super::*;
 
+    /// Few different keys, of lengths around the longest that is stored in place, and around zero.
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        (prop_oneof![Just(0), Just(21)], proptest::collection::vec(0_u8..3, 0..4))
+            .prop_map(|(prefix, rest)| [vec![1; prefix], rest].concat())
+    }
+
     proptest! {
         #[test]
         fn it_behaves_like_an_ordered_map(
-            changes in proptest::collection::vec((proptest::collection::vec(0_u8..3, 0..4), any::<Option<u8>>()), 0..60),
-            start in proptest::collection::vec(0_u8..3, 0..3),
-            end in proptest::option::of(proptest::collection::vec(0_u8..3, 0..3)),
+            changes in proptest::collection::vec((key(), any::<Option<u8>>()), 1..60),
+            sorted_at in 0_usize..60,
+            start in key(),
+            end in proptest::option::of(key()),
         ) {
             let mut expected = BTreeMap::new();
-            let mut index = Index::default();
-            for (key, value) in changes {
+            let mut index = Index::unsorted();
+            let sorted_at = sorted_at % changes.len();
+            for (at, (key, value)) in changes.into_iter().enumerate() {
+                if at == sorted_at {
+                    index.sort();
+                }
                 match value {
                     Some(value) => prop_assert_eq!(index.insert(&key, value), expected.insert(key, value)),
                     None => prop_assert_eq!(index.remove(&key), expected.remove(&key)),
                 }
             }
             prop_assert_eq!(index.len(), expected.len());
-            prop_assert_eq!(index.key_bytes, expected.keys().map(Vec::len).sum::<usize>());
+            prop_assert_eq!(index.key_bytes, expected.keys().map(|key| IndexKey::heap_bytes(key)).sum::<usize>());
             let in_range = |key: &[u8]| *key >= *start && end.as_ref().is_none_or(|end| *key < **end);
             let range = KeyRange { start: start.clone().into(), end: end.clone().map(Into::into) };
             let found: Vec<_> = index.range(&range).map(|(key, value)| (key.to_vec(), *value)).collect();

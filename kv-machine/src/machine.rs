@@ -30,7 +30,7 @@ use crate::reader::KvReader;
 use crate::schema::{CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, POSITION_KEY, PROGRESS_KEY, Progress, VALUES};
 use crate::sessions::Sessions;
 use crate::store::{Store, read_progress};
-use crate::{digest, records, session_store, table_changes};
+use crate::{digest, quick, records, session_store, table_changes};
 
 /// Changes and replies beyond this size end a slice of entries: a short command may write or return megabytes, and
 /// thousands may wait.
@@ -296,6 +296,12 @@ impl<T: Tables> StateMachine for KvMachine<T> {
             (self.on_new_revision)(revision);
         }
         Ok(replies)
+    }
+
+    /// A few small puts and deletes, unless they could make a write to the tables due.
+    fn is_quick(&self, entries: &[SharedEntry]) -> bool {
+        quick::output_bytes_max(entries, &lock(&self.sessions), self.applied.log_time)
+            .is_some_and(|bytes| self.unwritten_bytes + bytes <= self.unwritten_bytes_max)
     }
 
     fn tick_interval(&self) -> Option<Duration> {

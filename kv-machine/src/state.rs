@@ -86,7 +86,8 @@ pub(crate) struct State {
 impl State {
     /// Reads the tables, which are at `progress`.
     pub(crate) fn load(tables: &impl TableRead, progress: &Progress) -> Result<State, KvError> {
-        let state = State::read_changes(tables, progress)?;
+        let mut state = State::read_changes(tables, progress)?;
+        state.items.sort();
         let found = (state.change_log.next_number(), state.items.len() as u64, state.items_hash);
         let expected = (progress.changes + 1, progress.keys, progress.items_hash);
         if found != expected {
@@ -102,7 +103,7 @@ impl State {
             revision: progress.revision,
             log_time: progress.log_time,
             membership: records::read(tables, MEMBERS_KEY)?,
-            items: Index::default(),
+            items: Index::unsorted(),
             items_hash: 0,
             recent: VecDeque::new(),
             recent_bytes: 0,

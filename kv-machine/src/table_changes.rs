@@ -21,9 +21,10 @@ pub(crate) fn add<T: Tables>(store: &Store<T>, batch: &mut TableBatch) -> Result
     let mut writer = ChangeWriter::default();
     let state = store.read();
     let log_start = state.change_log.start().number;
+    let mut log_writer = ChangeWriter::for_changes(state.unwritten().map(|(_, change)| change));
     for (number, change) in state.unwritten() {
         if number >= log_start {
-            writer.put(batch, CHANGES, number, change);
+            log_writer.put(batch, CHANGES, number, change);
         } else if in_memory.binary_search(&number).is_ok() {
             writer.put(batch, ITEMS, number, change);
         }

@@ -1,0 +1,69 @@
+//! A key of the index. A short one is stored in place, so that comparing it follows no pointer: with many keys, each pointer
+//! is a cache miss.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+/// As many as fit beside the length and the variant into the 24 bytes that a long key needs.
+const SHORT_BYTES_MAX: usize = 22;
+/// The reference counts of a long key, and the allocator's overhead.
+const ALLOCATION_BYTES: usize = 32;
+
+/// Compares and hashes as its bytes do. Equal bytes have only one representation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum IndexKey {
+    Short { length: u8, bytes: [u8; SHORT_BYTES_MAX] },
+    Long(Arc<[u8]>),
+}
+
+impl IndexKey {
+    pub(crate) fn new(key: &[u8]) -> IndexKey {
+        let mut bytes = [0; SHORT_BYTES_MAX];
+        let Some(start) = bytes.get_mut(..key.len()) else { return IndexKey::Long(key.into()) };
+        start.copy_from_slice(key);
+        // The cast is exact: at most SHORT_BYTES_MAX.
+        IndexKey::Short { length: key.len() as u8, bytes }
+    }
+
+    /// About how much memory [`IndexKey::new`] allocates. Clones share it.
+    pub(crate) fn heap_bytes(key: &[u8]) -> usize {
+        if key.len() <= SHORT_BYTES_MAX { 0 } else { ALLOCATION_BYTES + key.len() }
+    }
+
+    #[inline]
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        match self {
+            IndexKey::Short { length, bytes } => &bytes[..usize::from(*length)],
+            IndexKey::Long(bytes) => bytes,
+        }
+    }
+}
+
+impl Borrow<[u8]> for IndexKey {
+    #[inline]
+    fn borrow(&self) -> &[u8] {
+        self.as_bytes()
+    }
+}
+
+impl Hash for IndexKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
+    }
+}
+
+impl Ord for IndexKey {
+    #[inline]
+    fn cmp(&self, other: &IndexKey) -> Ordering {
+        self.as_bytes().cmp(other.as_bytes())
+    }
+}
+
+impl PartialOrd for IndexKey {
+    #[inline]
+    fn partial_cmp(&self, other: &IndexKey) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}

@@ -1,0 +1,42 @@
+//! Recognizes entries that take only microseconds to apply: a few small puts and deletes.
+//!
+//! Any other entry may take long however small it is. An append or a transaction may read a value from the disk, a session
+//! that ends deletes its keys, and the reply to a duplicate may have megabytes.
+
+use consensus_api::{LogTime, Payload, SharedEntry};
+use kv_api::{Batch, Command, Request};
+
+use crate::change::change_bytes;
+use crate::sessions::Sessions;
+
+/// Beyond this size, decoding the entries twice costs about as much as waking another thread.
+const ENTRIES_BYTES_MAX: usize = 4 << 10;
+/// More than the encoded reply to a put or a delete, with the overhead of its entry.
+const REPLY_BYTES_MAX: usize = 128;
+
+/// If the entries are quick, returns an upper bound for the size of their changes and replies. `now` is the log time before
+/// them.
+pub(crate) fn output_bytes_max(entries: &[SharedEntry], sessions: &Sessions, now: LogTime) -> Option<usize> {
+    let (mut entries_bytes, mut output_bytes) = (0, 0);
+    for entry in entries {
+        let Payload::Command { data, .. } = &entry.payload else { return None };
+        entries_bytes += entry.size_bytes();
+        if entries_bytes > ENTRIES_BYTES_MAX || sessions.first_expired(now.max(entry.log_time)).is_some() {
+            return None;
+        }
+        let Batch { requests } = Batch::decode(data).ok()?;
+        if requests.is_empty() || !requests.iter().all(|request| is_quick(request, sessions)) {
+            return None;
+        }
+        output_bytes += data.len() + requests.len() * (change_bytes(&[], 0) + REPLY_BYTES_MAX);
+    }
+    Some(output_bytes)
+}
+
+fn is_quick(request: &Request, sessions: &Sessions) -> bool {
+    let is_duplicate = request.session.as_ref().is_some_and(|tag| {
+        sessions.open.get(&tag.session).is_some_and(|session| session.replies.contains_key(&tag.number))
+    });
+    !is_duplicate
+        && matches!(request.command, Command::Put { .. } | Command::PutEphemeral { .. } | Command::Delete { .. })
+}
