@@ -183,7 +183,7 @@ fn limits(settings: &Settings) -> Result<KvLimits, ServiceError> {
 
 fn memory(settings: &Settings) -> Result<MemoryBudget, ServiceError> {
     const MB_MAX: u64 = 1 << 20;
-    let mb = in_range("memory-mb", settings.memory_mb.unwrap_or(128), 16, MB_MAX)?;
+    let mb = in_range("memory-mb", settings.memory_mb.unwrap_or(64), 16, MB_MAX)?;
     let index_mb = in_range("index-memory-mb", settings.index_memory_mb.unwrap_or(4096), 1, MB_MAX)?;
     Ok(MemoryBudget::from_mb(mb, index_mb))
 }

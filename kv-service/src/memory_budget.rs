@@ -3,8 +3,8 @@
 //! ```text
 //!   --memory-mb        1/2  the store: write buffers, blocks that were read
 //!                      1/8  entries of the log, for followers that are slightly behind
-//!                      1/8  recent changes of the keys, for reads and watches
-//!                      1/4  the rest: requests, connections
+//!                      1/4  recent changes of the keys, for reads and watches
+//!                      1/8  the rest: requests, connections
 //!   --index-memory-mb       the index of all keys
 //! ```
 
@@ -29,7 +29,7 @@ impl MemoryBudget {
     }
 
     pub fn recent_changes_bytes(self) -> usize {
-        self.bytes / 8
+        self.bytes / 4
     }
 
     pub fn index_bytes_max(self) -> usize {

@@ -110,10 +110,10 @@ pub(crate) struct Settings {
     /// The longest value, in bytes [default: 1048576]
     #[arg(long, env = "QUORATE_VALUE_BYTES_MAX", value_name = "BYTES")]
     pub(crate) value_bytes_max: Option<u64>,
-    /// The memory for buffers and caches, in MiB [default: 128]
+    /// The memory for buffers and caches, in MiB [default: 64]
     #[arg(long, env = "QUORATE_MEMORY_MB", value_name = "MIB")]
     pub(crate) memory_mb: Option<u64>,
-    /// The most memory for the index of all keys, in MiB: about 170 bytes and the key itself for each [default: 4096]
+    /// The most memory for the index of all keys, in MiB: about 170 bytes for each, plus the key if it is long [default: 4096]
     #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB")]
     pub(crate) index_memory_mb: Option<u64>,
     /// Take a snapshot after this many entries; 0: no limit [default: 100000]
