@@ -41,9 +41,11 @@ impl PutStats {
 }
 
 impl Puts {
-    /// Makes `count` puts to consecutive keys.
+    /// Makes `count` puts to all keys in turn, in a scattered order.
     pub async fn write(&self, log: &Arc<dyn ReplicatedLog>, count: u64) -> Result<PutStats, BoxError> {
-        self.drive(log, move |number| (number < count).then_some(number)).await
+        /// A prime above any number of keys, so that no key is left out.
+        const STRIDE: u64 = 2_654_435_761;
+        self.drive(log, move |number| (number < count).then(|| number * STRIDE)).await
     }
 
     /// Puts to random keys until `task` ends. Returns both results.
@@ -54,7 +56,9 @@ impl Puts {
     ) -> Result<(PutStats, T), BoxError> {
         // The writers stop when the sender is gone.
         let (running, ended) = tokio::sync::watch::channel(());
-        let next = move |number| ended.has_changed().is_ok().then(|| SeededRandom::new(number).below(u64::MAX));
+        // Other keys with each call: those of the last one are in caches.
+        let seed = log.status().applied_index.0;
+        let next = move |number| ended.has_changed().is_ok().then(|| SeededRandom::new(seed + number).below(u64::MAX));
         let (stats, output) = tokio::join!(self.drive(log, next), async {
             let output = task.await;
             drop(running);

@@ -1,12 +1,18 @@
 //! A closed loop on a cluster that does not change: each client starts its next operation when the last one has ended.
 
+use std::path::Path;
+
+use super::history_check::check_file;
 use super::load_generator::{GeneratedLoad, LoadGenerator, command};
-use super::results::Load;
+use super::results::{History, Load};
 use super::sampling::Sampling;
 use crate::BoxError;
 use crate::process_cluster::ProcessCluster;
 
 pub use super::load_generator::preload;
+
+/// The number of keys whose operations are recorded and checked.
+pub const HISTORY_KEYS: u64 = 256;
 
 /// Linearizable gets, or puts, of random keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,14 +34,22 @@ pub struct ClosedLoop {
 }
 
 impl ClosedLoop {
-    /// Runs `kv-service bench`, and returns the load with the nodes' costs.
-    pub async fn run(&self, workload: Workload, cluster: &ProcessCluster) -> Result<Load, BoxError> {
+    /// Runs `kv-service bench`, and returns the load with the nodes' costs, and the number of operations in the file
+    /// `history`. Fails unless these are shown to be linearizable.
+    pub async fn run(
+        &self,
+        workload: Workload,
+        cluster: &ProcessCluster,
+        history: &Path,
+    ) -> Result<(Load, u64), BoxError> {
         let mut command = command(cluster);
+        command.arg("--history").arg(history);
         for (flag, number) in [
             ("--reads", if workload.gets { 100 } else { 0 }),
             ("--clients", workload.clients),
             ("--value-bytes", workload.value_bytes),
             ("--keys", self.keys),
+            ("--history-keys", HISTORY_KEYS),
             ("--warmup", self.warmup_s.into()),
             ("--duration", self.seconds.into()),
         ] {
@@ -47,6 +61,11 @@ impl ClosedLoop {
         let readings = sampling.finish().await?;
         let GeneratedLoad { mut load, from, to } = generated?;
         load.costs = readings.costs(from, to);
-        Ok(load)
+        match check_file(history)? {
+            History::Linearizable { operations, .. } => Ok((load, operations)),
+            History::NotLinearizable { why } => Err(format!("the history is not linearizable: {why}").into()),
+            History::Undecided { why } => Err(format!("the history cannot be checked: {why}").into()),
+            History::NotRecorded => Err("the load generator recorded no history".into()),
+        }
     }
 }

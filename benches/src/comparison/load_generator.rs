@@ -110,7 +110,12 @@ impl LoadConfig {
 pub(super) fn command(cluster: &ProcessCluster) -> Command {
     let mut command = Command::from(cluster.command());
     let endpoints: Vec<String> = cluster.running().map(|id| cluster.http(id)).collect();
-    command.args(["bench", "--json", "--keep-keys", "--endpoints", &endpoints.join(",")]);
+    command.args(["bench", "--json", "--endpoints", &endpoints.join(",")]);
+    // Older builds lack the flag, and always keep their keys.
+    let help = cluster.command().args(["bench", "--help"]).output();
+    if help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--keep-keys")) {
+        command.arg("--keep-keys");
+    }
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
 }

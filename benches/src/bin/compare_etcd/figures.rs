@@ -28,6 +28,8 @@ pub(crate) struct Run {
     pub loads: BTreeMap<Workload, Load>,
     /// The share of all processors that other programs used just before.
     pub busy_before: f64,
+    /// The operations in the histories, which were linearizable. Zero for etcd.
+    pub checked_operations: u64,
 }
 
 /// A bound for a ratio of two figures.

@@ -37,6 +37,9 @@ struct Arguments {
     /// The number of rounds; one takes about three minutes, with --base five
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
+    /// The measured seconds of each workload, after one to warm up
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=600))]
+    seconds: u32,
     /// The kv-service to measure [default: the one next to this program]
     #[arg(long)]
     program: Option<PathBuf>,
@@ -50,7 +53,7 @@ struct Arguments {
     #[arg(long, default_value = "target/comparison")]
     dir: PathBuf,
     /// Only show that everything works: one round with a second per workload and few keys
-    #[arg(long, conflicts_with = "rounds")]
+    #[arg(long, conflicts_with_all = ["rounds", "seconds"])]
     quick: bool,
 }
 
@@ -90,7 +93,7 @@ async fn compare(arguments: Arguments) -> Result<(), BoxError> {
     let machine = Conditions::find(&program, &arguments.dir)?;
     let (rounds, settings) = match arguments.quick {
         true => (1, ClosedLoop { keys: 1_000, warmup_s: 0, seconds: 1 }),
-        false => (arguments.rounds, ClosedLoop { keys: 100_000, warmup_s: 1, seconds: 4 }),
+        false => (arguments.rounds, ClosedLoop { keys: 100_000, warmup_s: 1, seconds: arguments.seconds }),
     };
     let mut systems = vec![(System::Etcd, &arguments.etcd)];
     systems.extend(ENGINES.map(|engine| (System::Current(engine), &program)));
@@ -131,7 +134,11 @@ async fn measure(system: System, program: &Path, settings: &ClosedLoop, director
     for workload in WORKLOADS {
         let load = match &mut cluster {
             Cluster::Etcd(cluster) => etcd_load::run(settings, workload, cluster).await?,
-            Cluster::Ours(cluster) => settings.run(workload, cluster).await?,
+            Cluster::Ours(cluster) => {
+                let (load, checked) = settings.run(workload, cluster, &directory.join("history.jsonl")).await?;
+                run.checked_operations += checked;
+                load
+            }
         };
         let (rate, p99) = (Unit::Rate.show(load.rate_per_s), Unit::Time.show(load.all.p99_us as f64));
         let kind = if workload.gets { "gets" } else { "puts" };

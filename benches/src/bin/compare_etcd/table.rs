@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use benches::comparison::closed_loop::ClosedLoop;
+use benches::comparison::closed_loop::{ClosedLoop, HISTORY_KEYS};
 use benches::comparison::report::stats::Spread;
 use benches::comparison::report::units::{Unit, percent, ratio, whole};
 use benches::comparison::results::Conditions;
@@ -112,9 +112,11 @@ pub(crate) fn conditions(runs: &Runs, settings: &ClosedLoop, machine: &Condition
          load: {} keys, values of {VALUE_BYTES} B unless stated, linearizable gets, and clients with one request in \
          flight each, to the leader, for {} s. Processor time, memory and bytes written to disk are those of the three \
          nodes together. The load generator ran on the same processors and counts for neither side; with 64 clients a put \
-         took it {generator}.\n",
+         took it {generator}. In each load on kv-service the operations on {HISTORY_KEYS} keys were recorded, with a last \
+         read of each: all {} were linearizable.\n",
         whole(settings.keys),
         settings.seconds,
+        whole(runs.values().flatten().map(|run| run.checked_operations).sum()),
     );
     let busy = runs.values().flatten().map(|run| run.busy_before).fold(0.0, f64::max);
     if busy > BUSY_MAX {
@@ -153,7 +155,11 @@ mod tests {
             generator_cpu_s: 0.02,
             ..Load::default()
         };
-        Run { loads: WORKLOADS.iter().map(|workload| (*workload, load.clone())).collect(), busy_before: 0.02 }
+        Run {
+            loads: WORKLOADS.iter().map(|workload| (*workload, load.clone())).collect(),
+            busy_before: 0.02,
+            checked_operations: 700,
+        }
     }
 
     fn runs(speeds: &[(System, &[u64])]) -> Runs {
@@ -206,6 +212,7 @@ mod tests {
             "{}",
             text(&runs)
         );
+        assert!(text(&runs).contains("all 1,400 were linearizable"));
         assert!(!text(&runs).contains("failed") && !text(&runs).contains("quiet"));
         for run in runs.values_mut().flatten() {
             run.busy_before = 0.4;

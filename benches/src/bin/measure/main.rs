@@ -1,8 +1,9 @@
-//! Measurements of whole replicas on real disks that take too long for criterion: reads by mode, and the cost of snapshots.
+//! Measurements of whole replicas on real disks that take too long for criterion: reads by mode, growth, and the cost of snapshots.
 //!
-//! `cargo run --release -p benches --bin measure -- reads|disk|restart|pause|transfer`. Each prints its conditions and a
+//! `cargo run --release -p benches --bin measure -- reads|growth|disk|restart|pause|transfer`. Each prints its conditions and a
 //! table, and measures with and without, or both engines, in turn in the same run.
 
+mod growth;
 mod reads;
 mod snapshots;
 
@@ -29,6 +30,8 @@ struct Arguments {
 enum Figure {
     /// Linearizable and stale reads by mode, at the leader and at a follower
     Reads(reads::Reads),
+    /// Latency of puts and time to start, by the number of keys and the length of the log
+    Growth(growth::Growth),
     /// Disk usage while a few keys are overwritten again and again
     Disk(snapshots::Disk),
     /// Time to start by the length of the log, with and without snapshots
@@ -49,6 +52,7 @@ async fn main() -> Result<(), BoxError> {
     let directory = directory.path();
     match figure {
         Figure::Reads(figure) => figure.run(directory).await,
+        Figure::Growth(figure) => figure.run(&engine, directory).await,
         Figure::Disk(figure) => figure.run(&engine, directory).await,
         Figure::Restart(figure) => figure.run(&engine, directory).await,
         Figure::Pause(figure) => figure.run(&engine, directory).await,

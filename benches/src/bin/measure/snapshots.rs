@@ -82,21 +82,24 @@ pub(crate) struct Restart {
 }
 
 impl Restart {
-    const ONLY: NodeId = NodeId(1);
+    pub(crate) const ONLY: NodeId = NodeId(1);
+
+    /// A single voter would add the default election timeout to each start.
+    pub(crate) fn timing() -> Timing {
+        let election_timeout = Duration::from_millis(2);
+        Timing { election_timeout, heartbeat_interval: election_timeout / 2, ..Timing::default() }
+    }
 
     /// With snapshots, the time to start must not grow with the log.
     pub(crate) async fn run(self, engine: &str, directory: &Path) -> Result<(), BoxError> {
         println!("{engine}, one node, puts of 256 B to 10000 keys, stopped in order; median of {} starts", self.starts);
         println!("{:>10} {:>10} {:>12} {:>10}", "entries", "snapshots", "start ms", "MiB");
-        // A single voter would add its election timeout to the measurement.
-        let election_timeout = Duration::from_millis(2);
-        let timing = Timing { election_timeout, heartbeat_interval: election_timeout / 2, ..Timing::default() };
         for &entries in &self.entries {
             for (name, snapshots) in
                 [("never", SnapshotSettings::on_demand()), ("default", SnapshotSettings::default())]
             {
                 let directory = directory.join(format!("{name}{entries}"));
-                let settings = Settings { snapshots, timing: timing.clone(), ..Settings::of(engine)? };
+                let settings = Settings { snapshots, timing: Restart::timing(), ..Settings::of(engine)? };
                 let mut cluster = Replicas::bootstrap(settings, &directory, 1).await?;
                 let puts = Puts { keys: 10_000, value_bytes: 256, in_flight: 1024 };
                 puts.write(&cluster.leader_log().await?, entries).await?;
@@ -115,7 +118,7 @@ impl Restart {
     }
 
     /// From opening the data directory to the first linearizable read.
-    async fn restart(cluster: &mut Replicas) -> Result<Duration, BoxError> {
+    pub(crate) async fn restart(cluster: &mut Replicas) -> Result<Duration, BoxError> {
         cluster.stop(Restart::ONLY).await?;
         let since = Instant::now();
         cluster.start(Restart::ONLY).await?.replica.read_barrier(ReadMode::Index, WAIT_MAX).await?;
