@@ -37,7 +37,7 @@ struct Arguments {
     /// The number of rounds; one takes about three minutes, with --base five
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// The measured seconds of each workload, after one to warm up
+    /// The measured seconds of each workload; a quarter of them, rounded down, is added to warm up
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: u32,
     /// The kv-service to measure [default: the one next to this program]
@@ -93,7 +93,10 @@ async fn compare(arguments: Arguments) -> Result<(), BoxError> {
     let machine = Conditions::find(&program, &arguments.dir)?;
     let (rounds, settings) = match arguments.quick {
         true => (1, ClosedLoop { keys: 1_000, warmup_s: 0, seconds: 1 }),
-        false => (arguments.rounds, ClosedLoop { keys: 100_000, warmup_s: 1, seconds: arguments.seconds }),
+        false => (
+            arguments.rounds,
+            ClosedLoop { keys: 100_000, warmup_s: arguments.seconds / 4, seconds: arguments.seconds },
+        ),
     };
     let mut systems = vec![(System::Etcd, &arguments.etcd)];
     systems.extend(ENGINES.map(|engine| (System::Current(engine), &program)));
