@@ -82,7 +82,7 @@ bench: deps
 
 # What has been measured already is not measured again; --fresh begins anew.
 compare: deps
-	$(BUILD) --bin kv-service --bin compare
+	$(BUILD) --bin kv-service --bin kv-engines --bin compare
 	target/release/compare --plan $(PLAN)
 
 # Looks for etcd first, because the first build takes minutes.

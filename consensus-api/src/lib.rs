@@ -62,6 +62,7 @@ pub mod quorum;
 pub mod random;
 pub mod reads;
 pub mod replicated_log;
+pub mod sequential_log;
 pub mod snapshot;
 pub mod state_machine;
 pub mod store;

@@ -20,7 +20,6 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args as _, CommandFactory, FromArgMatches, Parser, Subcommand};
-use consensus_api::Engine;
 use tokio::runtime::Builder;
 use udp_fault_proxy::cli::ControlCommand;
 
@@ -37,7 +36,6 @@ use crate::commands::session::{self, SessionCommand};
 #[cfg(feature = "rocksdb")]
 use crate::commands::{inspect, snapshot};
 use crate::config::NodeConfig;
-use crate::engines;
 use crate::error::ServiceError;
 use crate::file_limit;
 use crate::repl;
@@ -108,12 +106,6 @@ pub(crate) enum Command {
     /// Not in this build: data directories need the feature rocksdb
     #[cfg(not(feature = "rocksdb"))]
     Inspect(NeedsDisk),
-}
-
-/// Runs the program with an additional engine.
-pub fn run_with<E: Engine>(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    engines::add::<E>();
-    run(arguments)
 }
 
 /// Runs the program. The first argument is its name.

@@ -1,8 +1,8 @@
 //! The list of engines, at the end of this file. To build in another one, add its crate and a line there.
 //!
-//! A separate program can [add](add) an engine without changing this crate; see `examples/kv/src/bin/kv-fixed.rs`.
+//! A separate program can [add](add) an engine without changing this crate; see `examples/kv-engines`.
 
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consensus_api::{Engine, EngineName, LogStore, ReadMode, SnapshotStore, StateMachine, Transport};
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
@@ -61,24 +61,27 @@ struct ExternalEngine {
     start: fn(NodeParts, ReplicaConfig) -> Result<Replica, ReplicaError>,
 }
 
-static EXTERNAL: OnceLock<ExternalEngine> = OnceLock::new();
+fn externals() -> MutexGuard<'static, Vec<&'static ExternalEngine>> {
+    static EXTERNAL: Mutex<Vec<&ExternalEngine>> = Mutex::new(Vec::new());
+    EXTERNAL.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
-/// Adds an engine to this process. Call it once, first of all; later calls have no effect.
+/// Adds an engine to this process. Call it before [`run`](crate::cli::run).
 ///
 /// # Panics
-/// If a built-in engine has the same name.
+/// If another engine has the same name.
 pub fn add<E: Engine>() {
-    assert!(!NAMES.contains(&E::NAME.as_str()), "engine {} is built in; use another name", E::NAME);
-    EXTERNAL.get_or_init(|| ExternalEngine { name: E::NAME, reads: E::READS, start: NodeParts::start::<E> });
+    assert!(parse(E::NAME.as_str()).is_err(), "engine {} exists already; use another name", E::NAME);
+    externals().push(&ExternalEngine { name: E::NAME, reads: E::READS, start: NodeParts::start::<E> });
 }
 
 fn external(name: EngineName) -> Option<&'static ExternalEngine> {
-    EXTERNAL.get().filter(|external| external.name == name)
+    externals().iter().copied().find(|external| external.name == name)
 }
 
 /// The names of all engines.
 fn names() -> impl Iterator<Item = &'static str> {
-    NAMES.iter().copied().chain(EXTERNAL.get().map(|external| external.name.as_str()))
+    NAMES.iter().copied().chain(externals().clone().into_iter().map(|external| external.name.as_str()))
 }
 
 /// The names of all engines, for error texts.

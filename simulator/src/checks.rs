@@ -122,6 +122,7 @@ pub(crate) struct LogAfterInstall {
 #[derive(Debug)]
 pub(crate) struct Checks {
     muted: bool,
+    pub(crate) skipped: &'static [&'static str],
     agreement: Agreement,
     chosen: Chosen,
     configurations: Configurations,
@@ -152,6 +153,7 @@ impl Checks {
     pub(crate) fn new(round_is_epoch: bool, founders: Membership, window: u64) -> Checks {
         Checks {
             muted: false,
+            skipped: &[],
             agreement: Agreement::default(),
             chosen: Chosen::new(round_is_epoch),
             configurations: Configurations::new(round_is_epoch, founders, window),
@@ -178,7 +180,8 @@ impl Checks {
     }
 
     fn report(&self, found: Result<(), Violation>) -> Result<(), Violation> {
-        if self.muted { Ok(()) } else { found }
+        let is_skipped = matches!(&found, Err(Violation::Property { property, .. }) if self.skipped.contains(property));
+        if self.muted || is_skipped { Ok(()) } else { found }
     }
 
     /// Restarts a node: it keeps what it has written, and nothing else.

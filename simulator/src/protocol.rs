@@ -75,6 +75,9 @@ pub struct CarriedEntries<'a> {
 
 /// An engine that the simulator can run, check and describe.
 pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
+    /// The invariants that do not hold for this engine by design, by the name with which their violations begin.
+    const SKIPPED_CHECKS: &'static [&'static str] = &[];
+
     /// Whether all ballots of a round are one epoch, as in Raft. In Paxos each ballot is an epoch.
     const ROUND_IS_EPOCH: bool;
 
@@ -96,7 +99,8 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
 }
 
 /// The same as [`Protocol`], for the messages of a protocol inside [`ProtocolEngine`].
-trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash> {
+pub trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash> {
+    const SKIPPED_CHECKS: &'static [&'static str] = &[];
     const ROUND_IS_EPOCH: bool;
     fn describe(message: &Self::Message) -> String;
     fn claims(message: &Self::Message) -> DurableClaims;
@@ -105,6 +109,8 @@ trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash> {
 }
 
 impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
+    const SKIPPED_CHECKS: &'static [&'static str] = P::SKIPPED_CHECKS;
+
     const ROUND_IS_EPOCH: bool = P::ROUND_IS_EPOCH;
 
     fn describe(message: &Self::Message) -> String {

@@ -1,7 +1,8 @@
 //! raft-rs, TiKV's Raft: `RawNode` over its own `MemStorage`, driven as its examples drive it.
 //!
 //! Entries that wait for the same follower are put into one message (`batch_append`), as TiKV has it. Such a message has no
-//! bound of its own, and takes a place in flight for each proposal in it: fewer and larger messages than ours.
+//! bound of its own, and takes a place in flight for each proposal in it: fewer and larger messages than ours. The option is
+//! safe only because no message is lost here (`findings/raft-rs-batch-append.sh`).
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};

@@ -19,6 +19,8 @@ use serde::{Deserialize, Serialize};
 pub struct Plan {
     /// The first line of the file, without its `#`.
     pub question: String,
+    /// The program with the subjects' engines, next to `compare` [default: `kv-service`].
+    pub program: Option<String>,
     /// The number of measurements of each subject in each setting.
     pub rounds: u32,
     /// The seed for keys and packet faults.
@@ -55,6 +57,8 @@ pub struct Subject {
     pub flags: Vec<String>,
     /// The subject that this one repeats under another name (A/A control). Differences between the two are noise.
     pub same_as: Option<String>,
+    /// What a reader must know about its figures. The report repeats it in each section that has some.
+    pub note: Option<String>,
 }
 
 /// The links between the nodes, and their disks.
@@ -143,6 +147,7 @@ impl Default for Plan {
             rounds: 5,
             seed: 1,
             watched_keys: 16,
+            program: None,
             subjects: ["raft", "paxos"].map(Subject::of).into(),
             networks: Vec::new(),
             curves: Vec::new(),

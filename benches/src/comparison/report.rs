@@ -71,26 +71,30 @@ fn document(results: &Results, earlier: Option<&Results>) -> Document {
     let of = &results.conditions;
     let subtitle = [of.began.split('T').next().unwrap_or_default(), &of.commit, &of.processor];
     let plan = of.further.get("plan").map_or("PLAN.toml", String::as_str);
-    let sections: [fn(&Data<'_>) -> Option<Section>; 8] = [
+    let sections: [fn(&Data<'_>) -> Option<Section>; 6] = [
         load::latency,
         load::distributions,
         events::leader_losses,
         events::partitions,
         load::changes,
         load::costs,
-        literature::section,
-        conditions::section,
     ];
-    let sections = sections.iter().filter_map(|section| section(&data)).chain(earlier::section(&data, earlier));
+    let notes = findings::notes(&data);
+    let with_notes = |mut section: Section| {
+        notes.iter().for_each(|note| section.intro += &format!(" {note}"));
+        section
+    };
+    let closing = [literature::section(&data), conditions::section(&data), earlier::section(&data, earlier)];
+    let sections = sections.iter().filter_map(|section| section(&data)).map(with_notes);
     Document {
         question: Some(results.plan.question.clone())
             .filter(|text| !text.is_empty())
             .unwrap_or("A comparison".to_owned()),
         subtitle: subtitle.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · "),
         warnings: findings::warnings(&data),
-        findings: findings::findings(&data),
+        findings: [findings::findings(&data), notes.clone()].concat(),
         counts: findings::counts(&data),
-        sections: sections.collect(),
+        sections: sections.chain(closing.into_iter().flatten()).collect(),
         repeat: format!("make compare PLAN={plan}"),
         subjects: data.subjects,
     }

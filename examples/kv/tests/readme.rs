@@ -36,7 +36,9 @@ fn checkout() -> tempfile::TempDir {
         symlink(root().join(name), directory.path().join(name)).unwrap();
     }
     std::fs::create_dir_all(directory.path().join("target/release")).unwrap();
-    symlink(env!("CARGO_BIN_EXE_kv-fixed"), directory.path().join("target/release/kv-service")).unwrap();
+    let program = Path::new(env!("CARGO_BIN_EXE_greeting")).with_file_name("kv-service");
+    assert!(program.exists(), "{} is missing; run `make build` first", program.display());
+    symlink(program, directory.path().join("target/release/kv-service")).unwrap();
     directory
 }
 

@@ -12,6 +12,11 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("engine-raft", &["consensus-api"], &["tokio", "rocksdb", "quinn", "rand"]),
     ("engine-multipaxos", &["consensus-api"], &["tokio", "rocksdb", "quinn", "rand"]),
     ("engine-fixed", &["consensus-api"], &["tokio", "rocksdb", "quinn", "rand"]),
+    // raft-rs links `rand`. The conformance suite checks that the seed alone decides.
+    ("engine-raft-rs", &["consensus-api", "simulator"], &["tokio", "rocksdb", "quinn", "simulator"]),
+    ("engine-omnipaxos", &["consensus-api", "simulator"], &["tokio", "rocksdb", "quinn", "rand", "simulator"]),
+    // `make cluster` builds it.
+    ("kv-examples", &["kv-client"], &["rocksdb", "raft", "omnipaxos"]),
     // Compiles within a minute, because many users compile it first.
     (
         "examples",
@@ -54,11 +59,11 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
             "power-loss",
             "simulator",
         ],
-        &["power-loss", "simulator"],
+        &["power-loss", "simulator", "raft", "omnipaxos"],
     ),
 ];
 /// May depend on every crate.
-const UNRESTRICTED: [&str; 3] = ["benches", "kv-examples", "soak"];
+const UNRESTRICTED: [&str; 3] = ["benches", "kv-engines", "soak"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
@@ -134,6 +139,7 @@ fn engines_use_no_clock_disk_socket_or_randomness() {
     let words =
         ["std::time::Instant", "SystemTime", "std::fs", "std::net", "std::thread", "HashMap", "HashSet", "tokio::"];
     assert_no_words(&["engine-raft", "engine-multipaxos", "examples/engine-fixed"], &words, None);
+    assert_no_words(&["examples/engine-raft-rs", "examples/engine-omnipaxos"], &words, None);
 }
 
 #[test]

@@ -62,7 +62,7 @@ struct Measuring {
     /// The number of rounds [default: the plan's]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
-    /// The kv-service to measure [default: the one next to this program]
+    /// The kv-service to measure [default: the plan's, next to this program]
     #[arg(long)]
     program: Option<PathBuf>,
     /// The results.json of an earlier run, to compare with
@@ -104,14 +104,16 @@ async fn measure(measuring: Measuring) -> Result<(), BoxError> {
     let mut plan = Plan::read(&measuring.plan)?;
     plan.rounds = measuring.rounds.unwrap_or(plan.rounds);
     plan.add_subjects(&measuring.subjects);
-    plan.check(measuring.program.is_none().then_some(kv_service::engines::NAMES))?;
+    let service = process_cluster::program()?;
+    let program = measuring.program.or_else(|| plan.program.as_ref().map(|name| service.with_file_name(name)));
+    plan.check(program.is_none().then_some(kv_service::engines::NAMES))?;
     let earlier = measuring.against.as_deref().map(Results::read).transpose()?;
     let name = measuring.plan.file_stem().unwrap_or_default();
     let out = measuring.out.unwrap_or_else(|| PathBuf::from("target/comparison").join(name));
     let options = runner::Options {
         out,
         fresh: measuring.fresh,
-        program: measuring.program.map_or_else(process_cluster::program, Ok)?,
+        program: program.unwrap_or(service),
         source: measuring.plan,
         subjects: measuring.subjects,
         only: measuring.only,

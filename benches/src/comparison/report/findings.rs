@@ -1,5 +1,7 @@
 //! The answer in a few sentences, and its reliability.
 
+use std::collections::BTreeSet;
+
 use super::data::{Data, Group, Kind, Limit, Subject, label, p50_us, p99_us, served_us};
 use super::stats::{Compared, ComparisonCounts, Spread};
 use super::units::{Unit, percent, several, whole};
@@ -65,8 +67,15 @@ pub(super) fn steady_state(data: &Data<'_>, (first, other): Pair<'_>) -> Setting
     settings
 }
 
-pub(super) fn findings(data: &Data<'_>) -> Vec<String> {
-    let Some(pair) = data.pair() else { return vec!["There are no two subjects to compare.".to_owned()] };
+/// The plan's notes on the subjects that were measured.
+pub(super) fn notes(data: &Data<'_>) -> Vec<String> {
+    let planned = data.results.plan.subjects.iter();
+    let measured = planned.filter(|planned| data.subjects.iter().any(|subject| subject.name == planned.name));
+    measured.filter_map(|subject| Some(format!("Note on {}: {}", subject.name, subject.note.as_ref()?))).collect()
+}
+
+/// The findings on two subjects, and the verdicts behind them.
+fn compare(data: &Data<'_>, pair: Pair<'_>) -> (Vec<String>, ComparisonCounts) {
     let mut findings = Vec::new();
     let steady = steady_state(data, pair);
     if data.groups(Kind::Load).next().is_some() {
@@ -91,6 +100,17 @@ pub(super) fn findings(data: &Data<'_>) -> Vec<String> {
             label(group.setting),
             settings.sentence(pair)
         ));
+    }
+    (findings, figures)
+}
+
+/// Compares the first subject with one subject of each other engine.
+pub(super) fn findings(data: &Data<'_>) -> Vec<String> {
+    let Some(pair) = data.pair() else { return vec!["There are no two subjects to compare.".to_owned()] };
+    let (mut findings, figures) = compare(data, pair);
+    let mut engines = BTreeSet::from([&pair.0.engine, &pair.1.engine]);
+    for other in data.originals().filter(|subject| engines.insert(&subject.engine)) {
+        findings.extend(compare(data, (pair.0, other)).0);
     }
     let control = control(data);
     if control.judged > 0 {

@@ -58,6 +58,18 @@ fn engines_that_tie_are_reported_as_a_tie_with_every_section() {
 }
 
 #[test]
+fn a_third_engine_has_findings_and_its_note_is_beside_its_figures() {
+    let mut results = results();
+    let third = results.plan.subjects.iter_mut().find(|subject| subject.name == "paxos again").unwrap();
+    (third.engine, third.same_as, third.note) = ("omni".to_owned(), None, Some("It waits.".to_owned()));
+    let document = document(&results, None);
+    assert!(document.findings.iter().any(|finding| finding.contains("raft and paxos again tie in")));
+    let noted = document.sections.iter().filter(|section| section.intro.ends_with("Note on paxos again: It waits."));
+    let ids: Vec<&str> = noted.map(|section| section.id).collect();
+    assert_eq!(ids, ["latency", "distributions", "leader-loss", "partitions", "changes", "costs"]);
+}
+
+#[test]
 fn a_slower_engine_differs_by_the_ratio_of_the_medians() {
     let mut results = results();
     change_loads(&mut results, "paxos", |load| load.all.p99_us *= 2);
