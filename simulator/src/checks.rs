@@ -122,7 +122,7 @@ pub(crate) struct LogAfterInstall {
 #[derive(Debug)]
 pub(crate) struct Checks {
     muted: bool,
-    pub(crate) skipped: &'static [&'static str],
+    skipped: &'static [&'static str],
     agreement: Agreement,
     chosen: Chosen,
     configurations: Configurations,
@@ -177,6 +177,12 @@ impl Checks {
     /// Reports no more violations, so that only the clients' history can fail a run.
     pub(crate) fn mute(&mut self) {
         self.muted = true;
+    }
+
+    /// Reports no violations of these invariants. Without "chosen", an entry counts as chosen once a node commits it.
+    pub(crate) fn skip(&mut self, invariants: &'static [&'static str]) {
+        self.skipped = invariants;
+        self.configurations.follows_commits = invariants.contains(&"chosen");
     }
 
     fn report(&self, found: Result<(), Violation>) -> Result<(), Violation> {
@@ -333,6 +339,9 @@ impl Checks {
         let is_new = self.agreement.committed_by(node_disk.0, entry)?;
         durability::applied(node_disk, entry)?;
         if is_new {
+            if self.configurations.follows_commits {
+                self.chosen.assume(entry, &mut self.configurations)?;
+            }
             self.chosen.committed(node_disk.0, entry)?;
             durability::on_a_quorum(entry, (&self.configurations, disks))?;
             self.requests.committed(entry)?;

@@ -16,8 +16,8 @@ consensus_api::engine_conformance!(
 impl DescribedProtocol for OmniPaxosProtocol {
     const ROUND_IS_EPOCH: bool = false;
 
-    /// These expect Multi-Paxos, which accepts each slot by itself, within a window, and never removes one.
-    const SKIPPED_CHECKS: &'static [&'static str] = &["accepted slots", "chosen", "installation", "membership"];
+    /// Sequence Paxos accepts and replaces whole suffixes, not single slots, and sends one again after a reordering.
+    const SKIPPED_CHECKS: &'static [&'static str] = &["accepted slots", "chosen", "installation", "copies"];
 
     fn describe(message: &Message) -> String {
         format!("{message:?}")

@@ -18,8 +18,8 @@ fn term(round: u64) -> Ballot {
 impl DescribedProtocol for RaftRsProtocol {
     const ROUND_IS_EPOCH: bool = true;
 
-    /// These expect a configuration to take effect when it is appended.
-    const SKIPPED_CHECKS: &'static [&'static str] = &["membership", "chosen"];
+    /// A configuration takes effect only when it is applied, and each answered heartbeat repeats a probe's entries.
+    const SKIPPED_CHECKS: &'static [&'static str] = &["membership", "chosen", "copies"];
 
     fn describe(message: &Message) -> String {
         let Message { kind, term, index, log_term, commit, reject, .. } = message;

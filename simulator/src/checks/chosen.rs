@@ -39,6 +39,9 @@ impl Chosen {
         write: &Write,
         (configurations, disks): (&mut Configurations, &[IdentifiedDisk<'_>]),
     ) -> Result<(), Violation> {
+        if configurations.follows_commits {
+            return Ok(());
+        }
         for entry in &write.entries {
             if self.round_is_epoch && entry.ballot.round != promised.round {
                 continue;
@@ -109,6 +112,12 @@ impl Chosen {
 
     pub(super) fn through(&self) -> LogIndex {
         self.through
+    }
+
+    /// Takes a committed entry as chosen, whatever the disks show.
+    pub(super) fn assume(&mut self, entry: &SharedEntry, configurations: &mut Configurations) -> Result<(), Violation> {
+        self.choose(entry)?;
+        self.update_configurations(configurations)
     }
 
     pub(super) fn at(&self, index: LogIndex) -> Option<&SharedEntry> {

@@ -35,6 +35,8 @@ pub(crate) struct Configurations {
     /// The members of any configuration. Learners count: others may already know of their promotion.
     members: BTreeSet<Identity>,
     last_led: BTreeMap<NodeId, Ballot>,
+    /// Commits, not disks, say what is chosen. A configuration may then stay in force until the next one is committed.
+    pub(super) follows_commits: bool,
 }
 
 pub(super) fn config_of(entry: &Entry) -> Option<&Arc<Membership>> {
@@ -61,6 +63,7 @@ impl Configurations {
             leader_logs: BTreeMap::new(),
             members: BTreeSet::new(),
             last_led: BTreeMap::new(),
+            follows_commits: false,
         };
         configurations.add_members(&founders);
         configurations
@@ -115,6 +118,7 @@ impl Configurations {
     /// a later one.
     pub(super) fn held_by(&self, index: LogIndex) -> impl Iterator<Item = &Arc<Membership>> {
         let first = self.config_at(index).0;
+        let first = if self.follows_commits { self.config_at(first.previous()).0 } else { first };
         let later = self.chosen.iter().filter(move |(since, _)| *since >= first).map(|(_, members)| members);
         later.chain(self.open())
     }

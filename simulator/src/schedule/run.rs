@@ -88,7 +88,7 @@ pub(super) struct Run<P: Protocol> {
 impl<P: Protocol> Run<P> {
     pub(super) fn new(case: &Case, knobs: &Knobs, plan: &FaultPlan, events_max: usize) -> Result<Run<P>, Violation> {
         let mut world = World::new(knobs.world(case.seed, events_max))?;
-        world.checks.skipped = P::SKIPPED_CHECKS;
+        world.checks.skip(P::SKIPPED_CHECKS);
         world.record_answers();
         let nodes = knobs.nodes + knobs.spare_nodes;
         let mut clients = Clients::new(knobs.workload.clone(), nodes, case.seed ^ 0xc11e_4715);
