@@ -71,14 +71,8 @@ fn document(results: &Results, earlier: Option<&Results>) -> Document {
     let of = &results.conditions;
     let subtitle = [of.began.split('T').next().unwrap_or_default(), &of.commit, &of.processor];
     let plan = of.further.get("plan").map_or("PLAN.toml", String::as_str);
-    let sections: [fn(&Data<'_>) -> Option<Section>; 6] = [
-        load::latency,
-        load::distributions,
-        events::leader_losses,
-        events::partitions,
-        load::changes,
-        load::costs,
-    ];
+    let sections: [fn(&Data<'_>) -> Option<Section>; 6] =
+        [load::latency, load::distributions, events::leader_losses, events::partitions, load::changes, load::costs];
     let notes = findings::notes(&data);
     let with_notes = |mut section: Section| {
         notes.iter().for_each(|note| section.intro += &format!(" {note}"));

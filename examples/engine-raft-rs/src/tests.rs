@@ -1,61 +1,11 @@
-//! The conformance suite and the simulator. Only this crate may implement the simulator's trait for its protocol.
+//! The conformance suite, and tests of this engine alone.
 
 mod guards;
+#[cfg(feature = "simulation")]
+mod simulation;
 
 use consensus_api::testkit::engine::Capabilities;
-use consensus_api::{Ballot, LogId, LogIndex, NodeId};
-use simulator::protocol::{CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim};
-use simulator::{Case, run_case, transcript};
 
-use crate::{Kind, Message, RaftRs, RaftRsProtocol};
+use crate::RaftRs;
 
 consensus_api::engine_conformance!(RaftRs, Capabilities::ALL);
-
-fn term(round: u64) -> Ballot {
-    Ballot::new(round, NodeId::NONE)
-}
-
-impl DescribedProtocol for RaftRsProtocol {
-    const ROUND_IS_EPOCH: bool = true;
-
-    /// A configuration takes effect only when it is applied, and each answered heartbeat repeats a probe's entries.
-    const SKIPPED_CHECKS: &'static [&'static str] = &["membership", "chosen", "copies"];
-
-    fn describe(message: &Message) -> String {
-        let Message { kind, term, index, log_term, commit, reject, .. } = message;
-        let entries = transcript::entries(&message.entries);
-        format!("{kind:?} {term} at={index}@{log_term} [{entries}] commit={commit} reject={reject}")
-    }
-
-    fn claims(message: &Message) -> DurableClaims {
-        let is_pre_vote = matches!(message.kind, Kind::PreVote | Kind::PreVoteResponse);
-        let ballot = term(message.term);
-        let mut claims = DurableClaims { ballot: (!is_pre_vote).then_some(ballot), ..DurableClaims::default() };
-        if message.kind == Kind::AppendResponse && !message.reject {
-            claims.entries.push(EntryClaim { index: LogIndex(message.index), ballot: ClaimedBallot::LeaderOf(ballot) });
-        }
-        claims
-    }
-
-    fn is_vote(message: &Message) -> bool {
-        message.kind == Kind::VoteResponse && !message.reject
-    }
-
-    fn carried_entries(message: &Message) -> Option<CarriedEntries<'_>> {
-        let prev = Some(LogId { index: LogIndex(message.index), ballot: term(message.log_term) });
-        let carried = CarriedEntries { ballot: Some(term(message.term)), prev, entries: &message.entries };
-        (message.kind == Kind::Append).then_some(carried)
-    }
-}
-
-#[test]
-fn survey() {
-    let seeds = std::env::var("S").unwrap_or("0..0".into());
-    let (a, b) = seeds.split_once("..").unwrap();
-    for seed in a.parse().unwrap()..b.parse().unwrap() {
-        if let Err(f) = run_case::<RaftRs>(&Case::of_seed(seed)) {
-            println!("F {} {:.230}", f.case, f.what);
-            std::fs::write(format!("/tmp/foreign_f/{}-{seed}", f.engine), f.to_string()).unwrap();
-        }
-    }
-}

@@ -39,7 +39,8 @@ fn an_acknowledgement_without_the_no_op_decides_nothing() {
 fn an_entry_after_a_repeated_promise_is_sent_in_the_new_session() {
     let mut node = leader();
     let propose = |sequence| Input::Propose { id: request(1, sequence), data: Data::default() };
-    for input in [propose(1), Input::Message { from: NodeId(2), message: EngineMessage::Protocol(PROMISE) }, propose(2)] {
+    for input in [propose(1), Input::Message { from: NodeId(2), message: EngineMessage::Protocol(PROMISE) }, propose(2)]
+    {
         node.engine.step(node.now, input);
     }
     node.take();

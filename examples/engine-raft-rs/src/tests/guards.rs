@@ -8,7 +8,18 @@ use crate::{Kind, Message, RaftRsProtocol};
 /// A message of term 1.
 fn message(kind: Kind, index: u64, log_term: u64) -> Message {
     let (entries, context) = (Entries::default(), Data::default());
-    Message { kind, term: 1, index, log_term, entries, commit: 0, commit_term: 0, reject: false, reject_hint: 0, context }
+    Message {
+        kind,
+        term: 1,
+        index,
+        log_term,
+        entries,
+        commit: 0,
+        commit_term: 0,
+        reject: false,
+        reject_hint: 0,
+        context,
+    }
 }
 
 /// Node 1 of two, with its no-op on its disk.
