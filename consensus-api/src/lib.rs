@@ -66,11 +66,13 @@ pub mod sequential_log;
 pub mod snapshot;
 pub mod state_machine;
 pub mod store;
+pub mod switchable;
 pub mod tables;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 pub mod time;
 pub mod transport;
+pub mod write_quorum;
 
 pub use engine::{
     Effects, Engine, EngineConfig, EngineError, EngineStatus, Input, LeaseTiming, Limits, LogId, LogRead, Outgoing,
@@ -79,7 +81,7 @@ pub use engine::{
 pub use entry::{Data, Entries, Entry, Payload, SharedEntry};
 pub use hard_state::HardState;
 pub use identity::{InitialCluster, StoreIdent, StoreOwner};
-pub use ids::{Ballot, ClusterId, EngineName, Era, GroupId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
+pub use ids::{Ballot, ClusterId, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use log_store::{LogStore, RecoveredLog, Write};
 pub use membership::{AppliedMembership, Member, Membership};
 pub use protocol::{Protocol, ProtocolInput, ProtocolOutput, ReadState};
@@ -90,6 +92,8 @@ pub use replicated_log::{Applied, Event, EventStream, ReplicaStatus, ReplicatedL
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
 pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine};
 pub use store::{LogCounter, LogCounts, ReadApplied, Store, StoreCounts};
+pub use switchable::Switchable;
 pub use tables::{Table, TableBatch, TableRead, Tables};
 pub use time::{LogTime, MonoTime};
 pub use transport::{Incoming, Lane, Transport};
+pub use write_quorum::WriteQuorum;

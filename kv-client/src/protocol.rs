@@ -4,10 +4,14 @@
 //! A single value travels as the raw body, with its version and revision in headers. In JSON, keys and values are
 //! base64 ([`Data`]), because they are arbitrary bytes.
 
+mod engine;
+
 use bincode::{Decode, Encode};
 use consensus_api::Data;
 use kv_api::{Change, Item, SessionId};
 use serde::{Deserialize, Serialize};
+
+pub use engine::{EngineReply, MemberReadiness, SwitchReply, SwitchRequest};
 
 /// Answer header: the key's version.
 pub const VERSION_HEADER: &str = "quorate-version";
@@ -216,7 +220,7 @@ impl WatchEvent {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BallotReply {
-    /// Raft's term; the round of a Paxos ballot.
+    /// Raft's term; the round of a Paxos ballot. It begins anew in each era.
     pub round: u64,
     /// In Raft, the node that this node voted for or follows; in Paxos, the ballot's owner. Zero: none.
     pub node: u64,
@@ -281,9 +285,12 @@ pub struct MemberRequest {
     /// stays one.
     #[serde(default)]
     pub learner: bool,
-    /// The node's engine. If it differs from the cluster's, the request is rejected.
+    /// The engine in the node's store. If it is not the cluster's first engine, the request is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<String>,
+    /// The write quorum that the node expects. If it differs from the cluster's, the request is rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_quorum: Option<u8>,
     /// A member that the same change removes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
@@ -303,7 +310,7 @@ pub struct FounderReply {
 }
 
 /// The answer to `POST /v1/members`: the members, and what a joining node needs to store. The cluster id is a hash over
-/// the founders and `restored_from`.
+/// the founders, `restored_from` and `write_quorum`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberAddedReply {
     #[serde(flatten)]
@@ -312,6 +319,9 @@ pub struct MemberAddedReply {
     pub founders: Vec<FounderReply>,
     /// The snapshot that the cluster was restored from, 32 hexadecimal digits; null if it started empty.
     pub restored_from: Option<String>,
+    /// How many voters must hold a write; missing if that is a majority.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_quorum: Option<u8>,
 }
 
 /// The answer to `POST /v1/leader/transfer`.
@@ -324,8 +334,11 @@ pub struct TransferReply {
 /// The answer to `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusReply {
-    /// `raft` or `paxos`.
+    /// The engine that runs now, such as `raft` or `paxos`.
     pub engine: String,
+    /// How often the cluster has switched its engine.
+    #[serde(default)]
+    pub era: u32,
     pub node_id: u64,
     pub cluster_id: String,
     pub role: RoleReply,
@@ -341,6 +354,25 @@ pub struct StatusReply {
     pub members_version: u64,
     pub members_changing: bool,
     pub members: Vec<MemberReply>,
+    pub quorums: QuorumsReply,
+}
+
+/// The quorums of the voters; during a membership change, those of the new ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumsReply {
+    /// Commits a write while the leader runs.
+    pub write: QuorumReply,
+    /// Elects a leader.
+    pub election: QuorumReply,
+}
+
+/// One kind of quorum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumReply {
+    /// How many voters must answer.
+    pub size: usize,
+    /// How many voters may fail.
+    pub failures_tolerated: usize,
 }
 
 /// The answer to `GET /v1/digest`. Two nodes with the same index have the same digest.
@@ -379,7 +411,7 @@ pub enum ErrorCode {
     LearnerLags,
     /// 409: the node id belongs to another data directory, or has voted with one. Nothing changed.
     IdInUse,
-    /// 409: no majority of the new voters answers, so the cluster could not commit. Not applied, or only in part; start
+    /// 409: no quorum of the new voters answers, so the cluster could not commit. Not applied, or only in part; start
     /// the missing voters.
     NoLiveMajority,
     /// 409: the session has ended or never existed. This copy was not applied; an earlier copy may have been.
@@ -414,6 +446,8 @@ pub enum ErrorCode {
     TransferFailed,
     /// 504: the write may have been applied, or may still be.
     UnknownOutcome,
+    /// 409: a member is not ready for a switch of engines. Nothing changed.
+    MemberNotReady,
     /// A code that this build does not know.
     #[serde(other)]
     Other,
@@ -421,7 +455,7 @@ pub enum ErrorCode {
 
 impl ErrorCode {
     /// Every code that a node sends.
-    pub const ALL: [ErrorCode; 23] = [
+    pub const ALL: [ErrorCode; 24] = [
         ErrorCode::NotLeader,
         ErrorCode::BadInput,
         ErrorCode::Forbidden,
@@ -445,6 +479,7 @@ impl ErrorCode {
         ErrorCode::Stopping,
         ErrorCode::TransferFailed,
         ErrorCode::UnknownOutcome,
+        ErrorCode::MemberNotReady,
     ];
 
     /// Whether the same request may succeed later. Except after [`ErrorCode::UnknownOutcome`], this copy was not
@@ -474,6 +509,7 @@ impl ErrorCode {
             ErrorCode::NotFound => 404,
             ErrorCode::ChangePending
             | ErrorCode::LearnerLags
+            | ErrorCode::MemberNotReady
             | ErrorCode::IdInUse
             | ErrorCode::NoLiveMajority
             | ErrorCode::SessionExpired

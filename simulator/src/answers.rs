@@ -1,7 +1,7 @@
 //! Reads, and the answers to clients.
 
 use bytes::Bytes;
-use consensus_api::{Input, LogIndex, MonoTime, NodeId, ReadMode, Rejection, RequestId};
+use consensus_api::{Input, LogIndex, NodeId, ReadMode, Rejection, RequestId};
 use kv_machine::Item;
 
 use crate::checks::Violation;
@@ -14,7 +14,6 @@ pub(crate) struct PendingRead {
     /// `None`: the client asks for the read index alone.
     key: Option<Vec<u8>>,
     pub(crate) mode: ReadMode,
-    pub(crate) requested_at: MonoTime,
     messages_received: u64,
 }
 
@@ -76,7 +75,7 @@ impl<P: Protocol> World<P> {
         let Some(id) = self.next_request(node) else { return Ok(None) };
         let messages_received = self.process(node).map_or(0, |process| process.messages_received);
         self.checks.read_requested(id);
-        self.pending_reads.insert(id, PendingRead { key, mode, requested_at: self.now, messages_received });
+        self.pending_reads.insert(id, PendingRead { key, mode, messages_received });
         self.input(node, Event::ReadRequested(id, mode), Input::Read { id, mode })?;
         Ok(Some(id))
     }
@@ -127,13 +126,18 @@ impl<P: Protocol> World<P> {
         Ok(())
     }
 
+    /// Whether the node's present engine reads from a quorum. `READS` describes the engine of even eras.
+    pub(crate) fn has_quorum_reads(&self, node: NodeId) -> bool {
+        P::READS.contains(&ReadMode::Quorum) && self.status(node).is_none_or(|status| status.ballot.era().is_even())
+    }
+
     /// A node in a cluster of several that has received no message since the request must have used a lease.
     fn read_path(&self, node: NodeId, pending_reads: &PendingRead) -> ReadPath {
         let is_alone = self.status(node).is_none_or(|status| status.membership.all_voters().count() == 1);
         let messages_received = self.process(node).map_or(0, |process| process.messages_received);
         match pending_reads.mode {
             ReadMode::Lease if messages_received == pending_reads.messages_received && !is_alone => ReadPath::Lease,
-            ReadMode::Quorum if P::READS.contains(&ReadMode::Quorum) => ReadPath::Quorum,
+            ReadMode::Quorum if self.has_quorum_reads(node) => ReadPath::Quorum,
             ReadMode::Log => ReadPath::Log,
             _ => ReadPath::Round,
         }

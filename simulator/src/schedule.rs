@@ -55,7 +55,9 @@ impl Case {
             Profile::Members,
             Profile::Calm,
         ];
-        Case { seed, profile: TURNS[(seed % 8) as usize], nodes: None, unguarded: false }
+        // `Quorum` takes every second turn of `Calm`.
+        let profile = if seed % 16 == 15 { Profile::Quorum } else { TURNS[(seed % 8) as usize] };
+        Case { seed, profile, nodes: None, unguarded: false }
     }
 
     pub fn flags(&self) -> String {
@@ -103,7 +105,7 @@ pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<St
 fn run_with_trace<P: Protocol>(case: &Case, events_max: usize) -> (Result<Report, Box<Failure>>, Vec<String>) {
     let knobs = Knobs::draw(case);
     let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
-    let engine: EngineName = P::NAME;
+    let engine: EngineName = P::label();
     let failure = |what, events, history| {
         Box::new(Failure {
             engine,

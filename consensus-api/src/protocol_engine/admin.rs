@@ -1,13 +1,13 @@
-//! Membership changes and leadership transfers. The checks are the same for every protocol.
+//! Membership changes, leadership transfers and engine switches. The checks are the same for every protocol.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::detector::stall_timeout;
 use crate::engine::{Rejected, Rejection};
-use crate::entry::Payload;
+use crate::entry::{Data, Payload};
 use crate::forwarding::AdminRequest;
-use crate::ids::{NodeId, RequestId};
+use crate::ids::{EngineName, NodeId, RequestId};
 use crate::leader_transfer::Transfer;
 use crate::membership::Membership;
 use crate::membership_change::{check, check_learner, check_live, new_voters};
@@ -58,7 +58,26 @@ impl<P: Protocol> ProtocolEngine<P> {
         match request {
             AdminRequest::ChangeMembership(target) => self.change_membership(id, &target),
             AdminRequest::TransferLeadership(to) => self.begin_transfer(TransferReason::Request(id), to),
+            AdminRequest::SwitchEngine(to) => self.switch_engine(id, to),
         }
+    }
+
+    fn switch_engine(&mut self, id: RequestId, to: EngineName) -> Result<(), Rejection> {
+        let era = self.ballot.era();
+        if to == P::name_in(era) {
+            // Only a committed entry shows that this era has not ended.
+            return self.append(Payload::Command { id, data: Data::default() });
+        }
+        if to != P::name_in(era.next()) {
+            return Err(Rejection::Unsupported { what: format!("a switch to {to}") });
+        }
+        // Each protocol has its own way through a membership change, and cannot complete the other's.
+        let membership = self.protocol.changeable_members()?;
+        if self.protocol.status().is_changing {
+            return Err(Rejection::ChangePending);
+        }
+        self.check_election_quorum()?;
+        self.append(Payload::StopSign { id, engine: to, membership })
     }
 
     fn change_membership(&mut self, id: RequestId, target: &Membership) -> Result<(), Rejection> {
@@ -72,7 +91,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             let behind = status.commit_index.0.saturating_sub(match_index.0);
             check_learner(node, &present, target, behind, is_active(node))?;
         }
-        check_live(&present, target, is_active)?;
+        check_live(&present, target, self.config.write_quorum, is_active)?;
         let membership = Arc::new(Membership { version: present.version + 1, ..target.clone() });
         self.append(Payload::Membership { id, membership })
     }
@@ -89,8 +108,23 @@ impl<P: Protocol> ProtocolEngine<P> {
             None => self.successor().ok_or(Rejection::TransferFailed { to: None })?,
         };
         if to != self.config.node {
+            self.check_election_quorum()?;
             self.protocol.transfer_leadership(to)?;
             self.transfers.pending = Some((reason, Transfer::new(to, &self.config.timing, self.now)));
+        }
+        Ok(())
+    }
+
+    /// With a small write quorum, a leader may work while too few voters are active to elect another one. An election would
+    /// then depose it and leave the cluster without a leader.
+    fn check_election_quorum(&self) -> Result<(), Rejection> {
+        let (members, quorum) = (self.protocol.status().membership, self.config.write_quorum);
+        let is_active = |node: &&NodeId| **node == self.config.node || self.protocol.is_active(**node);
+        for voters in [&members.voters, &members.outgoing] {
+            let (answering, needed) = (voters.iter().filter(is_active).count(), quorum.election_size(voters.len()));
+            if needed > quorum.write_size(voters.len()) && answering < needed {
+                return Err(Rejection::NoElectionQuorum { answering, needed });
+            }
         }
         Ok(())
     }
@@ -146,7 +180,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn leave_stalled_disk(&mut self) {
         self.transfers.paused_until = self.now + stall_timeout(&self.config.timing);
         if self.apply_queue.waits_for_disk() {
-            // It fails without an active voter.
+            // It fails if too few voters are active.
             let _ = self.begin_transfer(TransferReason::DiskStalled, None);
         }
     }

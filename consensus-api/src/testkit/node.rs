@@ -20,12 +20,13 @@ use crate::engine::{
 use crate::entry::{Data, Entry, Payload, SharedEntry};
 use crate::forwarding::Forwarded;
 use crate::hard_state::encode_ballot;
-use crate::ids::{Ballot, Era, LogIndex, NodeId, RequestId, StoreId, WriteId};
+use crate::ids::{Ballot, LogIndex, NodeId, RequestId, StoreId, WriteId};
 use crate::log_store::{RecoveredLog, Write};
 use crate::membership::{AppliedMembership, Member, Membership};
 use crate::protocol::Protocol;
 use crate::protocol_engine::{EngineMessage, ProtocolEngine};
 use crate::time::{LogTime, MonoTime};
+use crate::write_quorum::WriteQuorum;
 
 /// The durable state of a node.
 #[derive(Clone, Debug, Default)]
@@ -68,7 +69,6 @@ impl Disk {
         let mut ballots = BallotIndex::default();
         self.entries.values().for_each(|entry| ballots.set(entry.index, entry.ballot));
         Recovered {
-            era: Era(0),
             base: self.base,
             applied: LogId { index: self.applied, ballot: ballots.get(self.applied).unwrap_or(self.base.ballot) },
             log_time: LogTime::default(),
@@ -79,6 +79,7 @@ impl Disk {
                 ballots,
                 tail: self.entries.values().rev().take(3).rev().cloned().collect(),
                 memberships: self.configs().collect(),
+                ..RecoveredLog::default()
             },
         }
     }
@@ -377,7 +378,15 @@ pub fn timing() -> Timing {
 }
 
 pub fn config(id: u64) -> EngineConfig {
-    EngineConfig { node: NodeId(id), store: None, boot: 1, seed: id, timing: timing(), limits: Limits::default() }
+    EngineConfig {
+        node: NodeId(id),
+        store: None,
+        boot: 1,
+        seed: id,
+        timing: timing(),
+        limits: Limits::default(),
+        write_quorum: WriteQuorum::Majority,
+    }
 }
 
 pub fn voters(ids: &[u64]) -> Membership {

@@ -21,6 +21,7 @@ use super::context::{ApiResult, Context, SharedContext, read_answer, write_answe
 use super::errors::ApiError;
 use super::member_request::MemberChange;
 use super::query::Query;
+use super::quorum::check_write_quorum;
 use super::redirect;
 use crate::service::{Identity, Service};
 
@@ -47,6 +48,7 @@ pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Re
     let request: MemberRequest =
         serde_json::from_slice(&body).map_err(|error| ApiError::bad_input(format!("invalid member: {error}")))?;
     check_engine(&context.service.identity, request.engine.as_deref())?;
+    check_write_quorum(context.service.initial.write_quorum, request.write_quorum)?;
     let (expect_version, wanted) = (request.expect_version, MemberChange::of(request)?);
     change(&context, expect_version, deadline, |present, applied| wanted.target(present, applied)).await?;
     let initial = &context.service.initial;
@@ -59,6 +61,7 @@ pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Re
         members: reply(&context),
         founders: initial.founders.iter().map(founder).collect(),
         restored_from: initial.restored_from.map(|id| id.to_string()),
+        write_quorum: initial.write_quorum.fixed_size(),
     })
 }
 
@@ -193,13 +196,13 @@ pub(super) fn drop_member(membership: &mut Membership, node: NodeId) -> bool {
 
 fn check_engine(identity: &Identity, engine: Option<&str>) -> Result<(), ApiError> {
     match engine {
-        Some(other) if other != identity.engine.as_str() => {
+        Some(other) if other != identity.first_engine.as_str() => {
             let message = format!(
-                "this cluster runs the engine {}, but the node runs {}; start the node with --engine {} and an empty data \
+                "this cluster was founded with {}, but the node has {}; start the node with --engine {} and an empty data \
                  directory",
-                identity.engine,
+                identity.first_engine,
                 other.escape_debug(),
-                identity.engine
+                identity.first_engine
             );
             Err(ApiError::bad_input(message))
         }

@@ -85,13 +85,12 @@ async fn a_node_that_cannot_join_names_the_remedy(cluster: &Cluster) {
     let (other, right_one) = (if ours == "raft" { "paxos" } else { "raft" }, format!("--engine {ours}"));
     for (id, engine, words) in [
         ("2", ours, ["node 2 has voted", "DELETE /v1/members/2"]),
-        ("4", other, [right_one.as_str(), "empty data directory"]),
+        ("4", other, [right_one.as_str(), "without --engine"]),
     ] {
         let mut stranger = program(cluster.directory.path());
         stranger.args(["--engine", engine, "--id", id, "--join", &cluster.http(1)]);
         stranger.args(["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir"]);
-        run(stranger.arg(cluster.directory.path().join("stranger"))).fails(1, &words);
-        fs::remove_dir_all(cluster.directory.path().join("stranger")).unwrap();
+        run(stranger.arg(cluster.directory.path().join(format!("stranger{id}")))).fails(1, &words);
     }
     assert_eq!(cluster.http_client(&[1]).members().await.unwrap().version, 0);
 }
@@ -137,7 +136,7 @@ async fn a_removed_member_says_so_once_and_can_be_added_again(cluster: &Cluster,
     let known = MemberRequest { id: leader, ..MemberRequest::default() };
     let founders = cluster.http_client(&[leader]).add_member(&known).await.unwrap().founders;
     cluster.http_client(&[leader]).remove_member_until_ok(gone).await;
-    cluster.logged(gone, "not a member of the cluster").await;
+    cluster.logged(gone, "this node is not a member").await;
     let node = cluster.http(gone);
     let answer = ask(&node, "GET", "/health/ready", &[], "");
     let (status, ready) = (answer.status, answer.json());
@@ -151,7 +150,7 @@ async fn a_removed_member_says_so_once_and_can_be_added_again(cluster: &Cluster,
     add(cluster, leader, MemberRequest { id: gone, address, store, ..MemberRequest::default() }).await;
     cluster.wait_for_members(gone, "it votes again", votes(gone)).await;
     assert_eq!(cluster.http_client(&[gone]).get("k").await.unwrap().as_deref(), Some("w"));
-    assert_eq!(cluster.log_of(gone).matches("not a member of the cluster").count(), 1);
+    assert_eq!(cluster.log_of(gone).matches("this node is not a member").count(), 1);
 }
 
 async fn a_cluster_outlives_its_only_founder(engine: &'static str) {

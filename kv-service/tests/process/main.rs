@@ -43,7 +43,9 @@ mod members;
 mod old_copies;
 mod rolling_restart;
 mod sessions;
+mod switch;
 mod watch_cut_off;
+mod write_quorum;
 
 #[cfg(target_os = "linux")]
 mod bench;
@@ -67,3 +69,5 @@ mod snapshot_test;
 mod snapshots;
 #[cfg(target_os = "linux")]
 mod stalled_disk;
+#[cfg(target_os = "linux")]
+mod switch_faults;

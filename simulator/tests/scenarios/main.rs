@@ -41,3 +41,5 @@ mod sessions;
 mod sim;
 mod snapshots;
 mod stalls;
+mod switch;
+mod write_quorum;

@@ -11,6 +11,7 @@ async fn the_status_has_every_field() {
     let status = node.get("/v1/status").await.ok().json();
     let expected = json!({
         "engine": "raft",
+        "era": 0,
         "node_id": 1,
         "cluster_id": "000000000000000000000000000000c1",
         "role": "leader",
@@ -22,6 +23,7 @@ async fn the_status_has_every_field() {
         "snapshot_index": 0,
         "members_version": 0,
         "members_changing": false,
+        "quorums": {"write": {"size": 1, "failures_tolerated": 0}, "election": {"size": 1, "failures_tolerated": 0}},
         "members": [{
             "id": 1,
             "address": "127.0.0.1:7001",
@@ -53,7 +55,7 @@ async fn a_node_is_ready_only_if_a_write_succeeds() {
     assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
     let answer = answer.json();
     assert_eq!((&answer["ready"], &answer["leader_known"]), (&json!(false), &json!(true)));
-    assert!(answer["message"].as_str().unwrap().contains("majority"), "{answer}");
+    assert!(answer["message"].as_str().unwrap().contains("a quorum"), "{answer}");
     assert_eq!(*node.log.modes.lock().unwrap(), [ReadMode::Log]);
 }
 
