@@ -117,6 +117,7 @@ pub(crate) struct LogAfterInstall {
 #[derive(Debug)]
 pub(crate) struct Checks {
     muted: bool,
+    skipped: &'static [&'static str],
     agreement: Agreement,
     chosen: Chosen,
     configurations: Configurations,
@@ -147,6 +148,7 @@ impl Checks {
     pub(crate) fn new(epochs: Epochs, founders: Membership, window: u64) -> Checks {
         Checks {
             muted: false,
+            skipped: &[],
             agreement: Agreement::default(),
             chosen: Chosen::new(epochs),
             configurations: Configurations::new(epochs, founders, window),
@@ -177,8 +179,15 @@ impl Checks {
         self.muted = true;
     }
 
+    /// Reports no violations of these invariants. Without "chosen", an entry counts as chosen once a node commits it.
+    pub(crate) fn skip(&mut self, invariants: &'static [&'static str]) {
+        self.skipped = invariants;
+        self.configurations.follows_commits = invariants.contains(&"chosen");
+    }
+
     fn report(&self, found: Result<(), Violation>) -> Result<(), Violation> {
-        if self.muted { Ok(()) } else { found }
+        let is_skipped = matches!(&found, Err(Violation::Property { property, .. }) if self.skipped.contains(property));
+        if self.muted || is_skipped { Ok(()) } else { found }
     }
 
     /// Restarts a node: it keeps what it has written, and nothing else.
@@ -336,6 +345,9 @@ impl Checks {
         let is_new = self.agreement.committed_by(node_disk.0, entry)?;
         durability::applied(node_disk, entry)?;
         if is_new {
+            if self.configurations.follows_commits {
+                self.chosen.assume(entry, &mut self.configurations)?;
+            }
             self.chosen.committed(node_disk.0, entry)?;
             durability::on_a_quorum(entry, (&self.configurations, disks))?;
             self.requests.committed(entry)?;
