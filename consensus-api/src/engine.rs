@@ -544,6 +544,9 @@ pub enum EngineError {
     /// The log does not fit the hard state or itself.
     #[error("the log is damaged: {reason}; {}", REPLACE_NODE)]
     Log { reason: String },
+    /// A single protocol would take the entries of another one for its own.
+    #[error("this log has switched its engine; start it with the `Switchable` pair of protocols that wrote it")]
+    Switched,
     /// See [`Engine::FLEXIBLE_QUORUMS`].
     #[error("engine {engine} supports only majorities, but the write quorum is {found}; choose another engine")]
     WriteQuorum { engine: EngineName, found: WriteQuorum },

@@ -51,6 +51,8 @@ pub struct ProtocolEngine<P: Protocol> {
     forward_queue: ForwardQueue,
     // The requests that this node has seen as the leader of a ballot. Kept after it has stepped down.
     seen: (Ballot, RequestDedup),
+    // The same from an earlier era. After a switch it may lead again before the requests of a distant follower arrive.
+    seen_before_switch: Option<(Ballot, RequestDedup)>,
     reads: ReadBatches,
     reads_repeated_at: MonoTime,
     transfers: Transfers,
@@ -79,6 +81,9 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let (applied, compacted, log) = (recovered.applied.index, recovered.base.index, &recovered.log);
+        if P::name_in(Era(1)) == P::NAME && (recovered.membership.era > Era(0) || !log.stop_signs.is_empty()) {
+            return Err(EngineError::Switched);
+        }
         let latest = log.tail.iter().map(|entry| entry.log_time).fold(recovered.log_time, LogTime::max);
         let apply_queue = ApplyQueue::recovered(applied, log.ballots.last().unwrap_or_default(), &log.tail);
         let protocol = P::recover(config.clone(), recovered, now)?;
@@ -92,6 +97,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             ballot: reported.ballot,
             forward_queue: ForwardQueue::default(),
             seen: (leads_in, RequestDedup::default()),
+            seen_before_switch: None,
             reads: ReadBatches::default(),
             reads_repeated_at: now,
             transfers: Transfers::default(),
@@ -260,7 +266,8 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.abandon_reads(is_new_era);
         }
         if self.is_leader() {
-            self.seen = (ballot, RequestDedup::default());
+            let seen = std::mem::replace(&mut self.seen, (ballot, RequestDedup::default()));
+            self.seen_before_switch = Some(seen).filter(|(led_in, _)| led_in.era() < ballot.era());
             self.ticker.start_leading();
         }
     }

@@ -78,7 +78,8 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 
     fn first_seen(&mut self, ballot: Ballot, id: RequestId) -> bool {
-        ballot == self.seen.0 && self.seen.1.first_seen(id)
+        let mut leaderships = std::iter::once(&mut self.seen).chain(&mut self.seen_before_switch);
+        leaderships.any(|(led_in, seen)| *led_in == ballot && seen.first_seen(id))
     }
 
     fn check_leads(&self, ballot: Ballot) -> Result<(), Rejection> {

@@ -38,7 +38,8 @@ use self::running::{Running, either};
 /// an era.
 ///
 /// Both must store a [`HardState`](crate::HardState), continue from its round, and treat a StopSign like a command. A new
-/// leader must not read by a lease before it has committed the entries of earlier leaders.
+/// leader must not read by a lease before it has committed the entries of earlier leaders. All nodes must run the same
+/// pair for ever, with a store that takes snapshots: a node that lacks much of an earlier era needs one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Switchable<A: Protocol, B: Protocol> {
     config: EngineConfig,
@@ -74,7 +75,8 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
 
     /// After a switch, clients still ask for the modes of the other protocol. They get reads that are as strong.
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
-        either!(&self.running, it => it.read_mode(mode)).or((self.era() > Era(0)).then_some(ReadMode::Index))
+        let has_switched = self.era() > Era(0) || self.catch_up.is_some();
+        either!(&self.running, it => it.read_mode(mode)).or(has_switched.then_some(ReadMode::Index))
     }
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
@@ -207,7 +209,7 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
             ProtocolInput::Message { from, message } => {
                 self.on_message(from, message).map(|message| ProtocolInput::Message { from, message })
             }
-            // Lease grants end with their era, and this leader may not be the first to learn that it has ended.
+            // Lease grants end with their era, and a protocol may let followers learn of a commit before the leader.
             ProtocolInput::ReadIndex { context, mode: ReadMode::Lease } if self.is_sealed() => {
                 Some(ProtocolInput::ReadIndex { context, mode: ReadMode::Index })
             }

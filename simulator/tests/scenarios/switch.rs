@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, EngineName, Era, LeaseTiming, Limits, NodeId, ReadMode, Rejection, RequestId, Timing};
+use consensus_api::testkit::node::{config, voters};
+use consensus_api::{
+    Engine, EngineError, EngineName, Era, LeaseTiming, Limits, MonoTime, NodeId, ReadMode, Recovered, Rejection,
+    RequestId, Timing,
+};
 use simulator::answers::Answer;
 use simulator::{Switching, WorldConfig};
 
@@ -80,6 +84,29 @@ fn writes_behind_the_stop_sign_are_rejected() {
         assert!(behind.iter().all(|id| matches!(sim.rejection(*id), Some(Rejection::NotLeader { .. }))));
         assert_eq!(sim.value(THREE, "k").as_deref(), Some("xy"));
     }
+}
+
+#[test]
+fn a_forwarded_write_that_arrives_after_the_election_is_rejected() {
+    for era in BOTH {
+        let mut sim = led_in(era, WorldConfig::default());
+        let write = sim.append(THREE, "k", "y");
+        let late = sim.take_packets(THREE, ONE, "Propose");
+        sim.switch(ONE);
+        sim.run(1);
+        assert!(sim.leads(ONE) && sim.era(ONE) > era);
+        sim.deliver_held(late);
+        sim.run(1);
+        assert_eq!(sim.rejection(write), Some(Rejection::NotLeader { leader: Some(ONE) }));
+    }
+}
+
+#[test]
+fn a_single_engine_refuses_a_log_that_has_switched() {
+    let mut recovered = Recovered::blank(voters(&[1]));
+    recovered.membership.era = RAFT;
+    let started = engine_raft::Raft::recover(config(1), recovered, MonoTime::default());
+    assert_eq!(started.err(), Some(EngineError::Switched));
 }
 
 #[test]
