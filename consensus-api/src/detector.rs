@@ -159,6 +159,8 @@ pub struct DiskActivity {
     persisted: WriteId,
     // When the disk last completed a write, or was last idle.
     active_at: MonoTime,
+    // How long it took to complete the last write.
+    latency: Duration,
 }
 
 impl DiskActivity {
@@ -170,7 +172,13 @@ impl DiskActivity {
     }
 
     pub fn record_persisted(&mut self, write: WriteId, now: MonoTime) {
+        self.latency = now.since(self.active_at);
         (self.persisted, self.active_at) = (write, now);
+    }
+
+    /// Whether the disk has been stalled for another [`stall_timeout`], and takes far longer than for its last write.
+    pub fn is_hung(&self, now: MonoTime, timing: &Timing) -> bool {
+        now.since(self.stalls_at(timing)) >= stall_timeout(timing).max(self.latency.saturating_mul(2))
     }
 
     /// When the disk counts as stalled, unless it completes a write before.

@@ -147,10 +147,12 @@ impl MultiPaxosProtocol {
         self.catch_up.is_some_and(|catch_up| !is_late(catch_up))
     }
 
-    /// Sends the next request, unless the cache is full of entries that are not durable yet.
+    /// Sends the next request, unless the cache is full of entries that are not durable yet. One page may always be on its
+    /// way to the disk: otherwise a steady flow of Accepts keeps the cache full, and the hole below them stays.
     pub(crate) fn send_learn_request(&mut self) {
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.requested.is_none()) else { return };
-        if self.log.waits_for_disk(self.config.limits.cache_bytes_max) {
+        let writes_chosen = self.log.writer.first_volatile().is_some_and(|slot| slot <= self.log.chosen_through());
+        if writes_chosen && self.log.waits_for_disk(self.config.limits.cache_bytes_max) {
             return;
         }
         let (source, from, through) = (catch_up.source, self.log.chosen_through().next(), catch_up.through);

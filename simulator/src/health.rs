@@ -55,15 +55,6 @@ impl<P: Protocol> World<P> {
         quorums.any(|nodes| nodes.iter().all(|node| self.are_linked(leader, *node))).then_some(leader)
     }
 
-    /// Whether the leader's disk hangs and it is cut off from a node as well. If it commits nothing then, it cannot tell
-    /// whether another node could, and stays.
-    pub(crate) fn is_hung_leader_cut_off(&self) -> bool {
-        let is_cut_off = |leader| {
-            self.ids().into_iter().any(|id| self.network.is_cut(leader, id) || self.network.is_cut(id, leader))
-        };
-        self.leader().is_some_and(|leader| self.faults.is_disk_hung(leader) && is_cut_off(leader))
-    }
-
     /// The reads of running processes that wait for a quorum and need no leader.
     pub(crate) fn waiting_quorum_reads(&self) -> impl Iterator<Item = RequestId> {
         let runs = |id: &RequestId| self.nodes.get(&id.origin).is_some_and(|node| node.boot == id.boot);

@@ -174,7 +174,7 @@ impl<P: Protocol> ProtocolEngine<P> {
 
     /// This leader's disk hangs. The others may commit entries without it, but this node cannot apply them, and its
     /// clients get no answers. So another node should lead, if that helps: if nothing is committed without this disk,
-    /// other disks hang too, and there might be no leader at all, not even for reads.
+    /// although all voters answer, other disks hang too, and there might be no leader at all, not even for reads.
     ///
     /// Without a successor this node continues. It does not try again at once, since it rejects requests during a transfer.
     fn leave_stalled_disk(&mut self) {
@@ -182,7 +182,18 @@ impl<P: Protocol> ProtocolEngine<P> {
         if self.apply_queue.waits_for_disk() {
             // It fails if too few voters are active.
             let _ = self.begin_transfer(TransferReason::DiskStalled, None);
+        } else if self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others() {
+            self.step_protocol(ProtocolInput::StepDown);
         }
+    }
+
+    /// Whether the others might commit what this leader cannot. Take a leader 1 without its disk and cut off from 3: its
+    /// heartbeats keep 2 from voting for 3. If 3 is down instead, stepping down costs the reads; it cannot tell.
+    fn may_block_others(&self) -> bool {
+        let (me, members) = (self.config.node, self.protocol.status().membership);
+        self.apply_queue.has_uncommitted()
+            && members.all_voters().any(|node| node != me && !self.protocol.is_active(node))
+            && members.quorums().for_elections(self.config.write_quorum).reached(|node| node != me)
     }
 
     /// When the pending transfer times out, or this leader's disk counts as stalled.

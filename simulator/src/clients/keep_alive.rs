@@ -25,8 +25,8 @@ pub(super) struct KeepAlive {
     session: Option<SessionId>,
     /// When each open request was sent.
     requests: BTreeMap<RequestId, MonoTime>,
-    /// Whether an attempt was rejected for lack of room since the last success.
-    is_overloaded: bool,
+    /// When the last attempt was sent that was rejected for lack of room, unless a later one has succeeded.
+    overloaded_at: Option<MonoTime>,
     pub(super) wakes_at: MonoTime,
 }
 
@@ -54,7 +54,9 @@ impl KeepAlive {
         let reply = match answer {
             Answer::Done { reply, .. } => Reply::decode(reply)?,
             Answer::Rejected { reason, .. } => {
-                self.is_overloaded |= *reason == Rejection::Busy;
+                if *reason == Rejection::Busy {
+                    self.overloaded_at = self.overloaded_at.max(Some(sent_at));
+                }
                 return Ok(true);
             }
             Answer::Read { .. } => return Ok(true),
@@ -65,7 +67,7 @@ impl KeepAlive {
                 self.session = Some(session)
             }
             (Reply::KeptAlive { .. }, Some(_)) => {}
-            (Reply::SessionExpired, Some(session)) if !self.is_overloaded => {
+            (Reply::SessionExpired, Some(session)) if self.overloaded_at.is_none() => {
                 return Err(ClientError::ExpiredTooEarly { session, ttl: TTL, interval: INTERVAL });
             }
             (Reply::SessionExpired, Some(_)) => {
@@ -75,7 +77,7 @@ impl KeepAlive {
             _ => return Ok(true),
         }
         // The session lives on from the time of the request: its answer may be late.
-        self.is_overloaded = false;
+        self.overloaded_at.take_if(|at| *at <= sent_at);
         self.wakes_at = self.wakes_at.max(sent_at + INTERVAL);
         Ok(true)
     }

@@ -26,8 +26,8 @@ pub(super) struct Availability {
     /// A healthy quorum, and since when it has served no write.
     idle: Option<(BTreeSet<NodeId>, MonoTime)>,
     /// Since when each quorum read has waited in a healthy quorum, and how many entries its node lacked then. Later entries
-    /// do not count, or the time limit of a node that stands still would grow for ever.
-    reads: BTreeMap<RequestId, (MonoTime, u32)>,
+    /// do not count, or the time limit of a node that stands still would grow for ever. Also the longest limit so far.
+    reads: BTreeMap<RequestId, (MonoTime, u32, Duration)>,
     /// A leader that should hand over because of its disk, and since when.
     hung_leader: Option<(NodeId, MonoTime)>,
 }
@@ -37,9 +37,6 @@ impl<P: Protocol> Run<P> {
     pub(super) fn check_availability(&mut self) -> Result<(), RunError> {
         if self.world.tolerates_disruptive_nodes() {
             self.world.update_atlas();
-            if self.world.is_hung_leader_cut_off() {
-                self.availability = Availability::default();
-            }
             self.check_writes()?;
             self.check_hung_leader()?;
             self.check_quorum_reads()?;
@@ -77,22 +74,20 @@ impl<P: Protocol> Run<P> {
         let (now, ids) = (self.world.now(), self.world.ids());
         let reachable: BTreeSet<NodeId> =
             ids.into_iter().filter(|id| self.world.healthy_quorum_with(*id).is_some()).collect();
-        if !self.world.sync_min().is_zero() {
-            // A node whose cache is full of unsynced entries learns nothing, so on slow disks its reads have no bound.
-            self.availability.reads.clear();
-        }
         let mut waiting = BTreeMap::new();
         for read in self.world.waiting_quorum_reads().filter(|read| reachable.contains(&read.origin)) {
-            let new = || (now, self.backlog(&[read.origin]));
-            let (since, backlog) = self.availability.reads.get(&read).copied().unwrap_or_else(new);
+            let new = || (now, self.backlog(&[read.origin]), Duration::ZERO);
+            let (since, backlog, limit) = self.availability.reads.get(&read).copied().unwrap_or_else(new);
             let waits = now.since(since);
-            if waits >= self.patience(backlog) {
+            // With the smallest cache and messages, each entry waits for the running sync and then for its own.
+            let limit = limit.max(self.patience(backlog) + self.world.sync_min() * 2 * backlog);
+            if waits >= limit {
                 return Err(RunError::NotLive(format!(
                     "node {} reaches a quorum, but its quorum read {read} has waited for {waits:?}",
                     read.origin
                 )));
             }
-            waiting.insert(read, (since, backlog));
+            waiting.insert(read, (since, backlog, limit));
         }
         // Clients may use other modes or other nodes.
         for id in reachable.into_iter().filter(|id| !waiting.keys().any(|read| read.origin == *id)) {
