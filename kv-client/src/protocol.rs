@@ -354,6 +354,8 @@ pub struct StatusReply {
     pub members_version: u64,
     pub members_changing: bool,
     pub members: Vec<MemberReply>,
+    /// All zero from older nodes.
+    #[serde(default)]
     pub quorums: QuorumsReply,
 }
 
