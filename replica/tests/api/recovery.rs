@@ -13,7 +13,7 @@ struct RecordingEngine(Arc<Recovered>);
 
 impl Engine for RecordingEngine {
     type Message = u8;
-    const NAME: EngineName = EngineName::new("recording");
+    const NAME: EngineName = EngineName::new("recorder");
 
     fn recover(_: EngineConfig, recovered: Recovered, _: MonoTime) -> Result<RecordingEngine, EngineError> {
         Ok(RecordingEngine(Arc::new(recovered)))
