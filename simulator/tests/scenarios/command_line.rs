@@ -30,7 +30,7 @@ fn exit_codes_and_messages() {
     let malformed = format!("{GOOD}{{\"client\":1}}\n");
     let cases: [(&str, Vec<&str>, i32, &[&str]); 13] = [
         ("", vec!["--profile", "stormy"], 2, &["stormy", "calm, swarm, disk, partition, clock, lease, members"]),
-        ("", vec!["--engine", "zab"], 2, &["zab", "[possible values: raft, paxos, both]"]),
+        ("", vec!["--engine", "zab"], 2, &["zab", "[possible values: raft, paxos, switch, both, all]"]),
         ("", vec!["--seeds", "7"], 2, &["\"7\" is not a range of seeds; write it as 1..1001"]),
         ("", vec!["--seeds", "9..3"], 2, &["\"9..3\" is not a range of seeds"]),
         ("", vec!["--trace"], 2, &["--seed <SEED>"]),
