@@ -25,7 +25,7 @@ scenarios! {
         a_corrupt_snapshot_is_rejected_and_another_one_fetched,
         a_corrupted_chunk_is_sent_again,
     }
-    raft { entries_above_a_snapshot_with_another_last_entry_are_removed }
+    raft { entries_above_a_snapshot_with_another_last_entry_are_removed, matching_entries_above_a_snapshot_are_kept }
     multi_paxos { accepted_slots_above_a_snapshot_are_kept }
 }
 
@@ -302,6 +302,25 @@ fn entries_above_a_snapshot_with_another_last_entry_are_removed() {
     sim.restart(ONE);
     assert_eq!(sim.last(ONE), base);
     ends_with(&mut sim, "xxx");
+}
+
+/// Node 3 has accepted x and y, and installs a snapshot that ends with x. Its acknowledgement of y may still count.
+fn matching_entries_above_a_snapshot_are_kept() {
+    let mut sim = Sim::<Raft>::with_short_logs(WorldConfig::default());
+    sim.append(ONE, "k", "x");
+    sim.deliver(ONE, TWO);
+    sim.write(TWO);
+    let y = sim.append(ONE, "k", "y");
+    sim.deliver(ONE, THREE);
+    sim.disconnect(ONE, THREE);
+    sim.deliver(TWO, ONE);
+    sim.world.cut(TWO, ONE);
+    sim.run_for(Duration::from_millis(100));
+    assert_eq!((sim.value(TWO, "k").as_deref(), sim.value(THREE, "k")), (Some("x"), None));
+    sim.take_snapshot(TWO);
+    no_violation(sim.world.offer_snapshot(TWO, THREE));
+    sim.run_for(Duration::from_millis(100));
+    assert!(sim.installed(THREE) == 1 && sim.on_disk(THREE, y));
 }
 
 /// In Multi-Paxos a snapshot does not affect the slots above it.
