@@ -49,7 +49,7 @@ help:
 deps:
 	@scripts/install-deps
 	@$(if $(wildcard target/release/build/librocksdb-sys-*/out/librocksdb.a),,\
-		echo "The first build compiles RocksDB and 250 crates: about nine minutes on two cores, once.")
+		echo "The first build compiles RocksDB and 250 crates: 10 to 25 minutes on two cores, once.")
 
 build: deps
 	$(BUILD) --bins
