@@ -15,6 +15,7 @@
 mod auth;
 mod command;
 mod limits;
+pub mod mvcc;
 mod range;
 mod reply;
 mod request;

@@ -15,6 +15,17 @@ impl KeyRange {
         KeyRange { start: start.into(), end: Some(end.into()) }
     }
 
+    /// Only this key.
+    pub fn key(key: impl Into<Data>) -> KeyRange {
+        let start: Data = key.into();
+        KeyRange { end: Some([&start[..], &[0]].concat().into()), start }
+    }
+
+    /// The key, if the range has room for exactly one.
+    pub fn single_key(&self) -> Option<&Data> {
+        (self.end.as_ref()?.strip_suffix(&[0])? == &*self.start).then_some(&self.start)
+    }
+
     /// The keys with this prefix.
     pub fn prefix(prefix: impl Into<Data>) -> KeyRange {
         let start: Data = prefix.into();

@@ -1,0 +1,77 @@
+//! Errors and their gRPC status. Clients recognize etcd's errors by the exact text, so those texts cannot name a remedy.
+
+use kv_api::Quantity;
+use kv_api::mvcc::Rejection;
+use tonic::{Code, Status};
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("{}", rejection_status(.0).1)]
+    Rejected(#[from] Rejection),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("etcdserver: request is too large")]
+    RequestTooLarge,
+    #[error("etcdserver: mvcc: database space exceeded")]
+    NoSpace,
+    #[error("etcdserver: too many requests")]
+    Busy,
+    #[error("etcdserver: no leader")]
+    NoLeader,
+    #[error("etcdserver: server stopped")]
+    Stopping,
+    /// Nothing changed, and another node or a later attempt may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A write may have been applied. Its code is not `Unavailable`, after which clients send it again.
+    #[error("the outcome is unknown: {0}; read the state before you retry")]
+    Unknown(String),
+    /// The name of the call or option, and what to use instead.
+    #[error("{0}")]
+    Unimplemented(String),
+    #[error("etcdserver: user name is empty")]
+    Anonymous,
+    #[error("etcdserver: invalid auth token")]
+    InvalidToken,
+    #[error("etcdserver: permission denied")]
+    PermissionDenied,
+}
+
+impl Error {
+    pub fn code(&self) -> Code {
+        match self {
+            Error::Rejected(rejection) => rejection_status(rejection).0,
+            Error::Invalid(_) | Error::RequestTooLarge | Error::Anonymous => Code::InvalidArgument,
+            Error::NoSpace | Error::Busy => Code::ResourceExhausted,
+            Error::NoLeader | Error::Stopping | Error::Unavailable(_) => Code::Unavailable,
+            Error::Unknown(_) => Code::Unknown,
+            Error::Unimplemented(_) => Code::Unimplemented,
+            Error::InvalidToken => Code::Unauthenticated,
+            Error::PermissionDenied => Code::PermissionDenied,
+        }
+    }
+}
+
+fn rejection_status(rejection: &Rejection) -> (Code, String) {
+    let (code, text) = match rejection {
+        Rejection::EmptyKey => (Code::InvalidArgument, "key is not provided"),
+        Rejection::DuplicateKey => (Code::InvalidArgument, "duplicate key given in txn request"),
+        Rejection::TooLarge { what: Quantity::Operations, .. } => {
+            (Code::InvalidArgument, "too many operations in txn request")
+        }
+        Rejection::TooLarge { what: Quantity::ValueBytes, .. } => (Code::InvalidArgument, "request is too large"),
+        Rejection::TooLarge { .. } => return (Code::InvalidArgument, rejection.to_string()),
+        Rejection::KeyNotFound => (Code::InvalidArgument, "key not found"),
+        Rejection::Compacted { .. } => (Code::OutOfRange, "mvcc: required revision has been compacted"),
+        Rejection::FutureRevision => (Code::OutOfRange, "mvcc: required revision is a future revision"),
+        Rejection::LeaseNotFound => (Code::NotFound, "requested lease not found"),
+        Rejection::LeaseExists => (Code::FailedPrecondition, "lease already exists"),
+    };
+    (code, format!("etcdserver: {text}"))
+}
+
+impl From<Error> for Status {
+    fn from(error: Error) -> Status {
+        Status::new(error.code(), error.to_string())
+    }
+}

@@ -1,0 +1,21 @@
+//! etcd's v3 API on the key-value store. `docs/etcd.md` lists the calls and the differences.
+//!
+//! ```text
+//!   JSON ──▶ gateway ─┐
+//!   gRPC ─────────────┴▶ services ─┬▶ Store     the node: reads, events
+//!                                  └▶ Client    the sender of the request: permissions, writes
+//! ```
+//!
+//! The crate has no sockets and knows no engine. `kv-service` listens, and implements the traits.
+
+mod backend;
+mod convert;
+mod error;
+
+pub use backend::{Client, Need, NodeState, Store};
+pub use error::Error;
+
+/// The version of etcd that the API follows and reports.
+pub const ETCD_VERSION: &str = "3.5.1";
+/// The largest request, as by etcd's default.
+pub const REQUEST_BYTES_MAX: usize = 1536 << 10;
