@@ -54,6 +54,8 @@ pub struct Node {
     pub program: PathBuf,
     pub listen: u16,
     pub http: u16,
+    /// The port for `--etcd`.
+    pub etcd: Option<u16>,
     pub data_dir: PathBuf,
     pub environment: Vec<(&'static str, OsString)>,
     /// The flags to join a running cluster; `None` for a founder, which gets the other founders as peers.
@@ -70,6 +72,7 @@ impl Node {
             program: PROGRAM.into(),
             listen: free_port(),
             http: free_port(),
+            etcd: None,
             data_dir,
             environment: Vec::new(),
             joins: None,
@@ -163,6 +166,7 @@ impl Cluster {
         command.args(node.engine_flags.as_deref().unwrap_or(&["--engine", self.engine]));
         command.args(["--id", &id.to_string()]).arg("--data-dir").arg(data_dir);
         command.args(["--listen", &format!("127.0.0.1:{}", node.listen), "--http", &self.http(id)]);
+        command.args(node.etcd.map(|port| format!("--etcd=127.0.0.1:{port}")));
         let founders = self.nodes.iter().filter(|(peer, other)| **peer != id && other.joins.is_none());
         match &node.joins {
             Some(flags) => command.args(flags),

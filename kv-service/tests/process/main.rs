@@ -37,6 +37,7 @@ mod client;
 mod commands;
 mod connection_limits;
 mod crate_boundaries;
+mod etcd;
 mod failover;
 mod file_limit;
 mod health;

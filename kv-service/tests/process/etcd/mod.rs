@@ -1,0 +1,143 @@
+//! Tests of etcd's v3 API, and the helpers that they share.
+
+use std::process::Command;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use etcd_proto::cluster_client::ClusterClient;
+use etcd_proto::kv_client::KvClient;
+use etcd_proto::{KeyValue, MemberListRequest, PutRequest, RangeRequest};
+use hyper::Uri;
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use serde_json::Value;
+use tonic::Status;
+
+use crate::harness::{Cluster, TIMEOUT, wait_for};
+use crate::ports::free_port;
+use crate::raw_http::{Answer, ask};
+use crate::tools::is_installed;
+
+/// One HTTP/2 connection. It opens with the first call, and again after it broke.
+pub type Channel = Client<HttpConnector, tonic::body::Body>;
+
+impl Cluster {
+    /// Starts `count` nodes with `--etcd`, and waits until they have published their client URLs.
+    pub async fn start_with_etcd(engine: &'static str, count: u64, flags: &[&str]) -> Cluster {
+        let mut cluster = Cluster::new(engine, count, flags);
+        cluster.enable_etcd();
+        cluster.start_all().await;
+        cluster.wait_for_etcd().await;
+        cluster
+    }
+
+    /// Gives every node `--etcd` from its next start on.
+    pub fn enable_etcd(&mut self) {
+        for node in self.nodes.values_mut() {
+            node.etcd.get_or_insert_with(free_port);
+        }
+    }
+
+    /// Waits until every running node lists a client URL for every member.
+    pub async fn wait_for_etcd(&self) {
+        for id in self.running() {
+            self.etcd(id).wait_for_client_urls().await;
+        }
+    }
+
+    pub fn etcd(&self, id: u64) -> Endpoint {
+        Endpoint { port: self.nodes[&id].etcd.expect("the node has --etcd") }
+    }
+}
+
+/// A server of etcd's API on loopback, without TLS.
+#[derive(Clone, Copy, Debug)]
+pub struct Endpoint {
+    pub port: u16,
+}
+
+impl Endpoint {
+    pub fn address(self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    pub fn url(self) -> String {
+        format!("http://{}", self.address())
+    }
+
+    /// A generated client on a new channel, for example `grpc(KvClient::with_origin)`.
+    pub fn grpc<C>(self, with_origin: fn(Channel, Uri) -> C) -> C {
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        let channel = Client::builder(TokioExecutor::new()).http2_only(true).build(connector);
+        with_origin(channel, self.url().parse().unwrap())
+    }
+
+    /// Returns the revision of the write.
+    pub async fn put(self, key: &str, value: &str) -> Result<i64, Status> {
+        let reply = self.grpc(KvClient::with_origin).put(put_request(key, value)).await?;
+        Ok(reply.into_inner().header.unwrap().revision)
+    }
+
+    pub async fn get(self, key: &str) -> Result<Option<KeyValue>, Status> {
+        Ok(self.grpc(KvClient::with_origin).range(range_request(key)).await?.into_inner().kvs.pop())
+    }
+
+    /// Sends a request to the JSON gateway. A stream has one message in each line.
+    pub fn post(self, path: &str, body: &Value) -> Answer {
+        ask(&self.address(), "POST", path, &[], &body.to_string())
+    }
+
+    /// As `post`; asserts success and returns the body.
+    #[track_caller]
+    pub fn call(self, path: &str, body: &Value) -> Value {
+        let answer = self.post(path, body);
+        let (status, reply) = (answer.status, answer.json());
+        assert_eq!(status, 200, "{path} {body}: {reply}");
+        reply
+    }
+
+    pub fn etcdctl_command(self) -> Command {
+        let mut command = Command::new("etcdctl");
+        command.env("ETCDCTL_API", "3").arg(format!("--endpoints={}", self.url()));
+        command.args(["dial", "command"].map(|what| format!("--{what}-timeout={}s", TIMEOUT.as_secs())));
+        command
+    }
+
+    /// Runs etcdctl, asserts success and returns its standard output.
+    #[track_caller]
+    pub fn etcdctl(self, arguments: &[&str]) -> String {
+        let output = self.etcdctl_command().args(arguments).output().unwrap();
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        assert!(output.status.success(), "etcdctl {arguments:?}: {stdout}{stderr}");
+        stdout.into_owned()
+    }
+
+    async fn wait_for_client_urls(self) {
+        let mut client = self.grpc(ClusterClient::with_origin);
+        wait_for("every member has a client URL", async || {
+            let members = client.member_list(MemberListRequest::default()).await.ok()?.into_inner().members;
+            (!members.is_empty() && members.iter().all(|member| !member.client_ur_ls.is_empty())).then_some(())
+        })
+        .await;
+    }
+}
+
+/// If etcdctl is missing, says that the calling test is skipped.
+pub fn has_etcdctl() -> bool {
+    is_installed("etcd-client", &["etcdctl", "--help"])
+}
+
+pub fn put_request(key: &str, value: &str) -> PutRequest {
+    PutRequest { key: Bytes::from(key.to_owned()), value: Bytes::from(value.to_owned()), ..PutRequest::default() }
+}
+
+pub fn range_request(key: &str) -> RangeRequest {
+    RangeRequest { key: Bytes::from(key.to_owned()), ..RangeRequest::default() }
+}
+
+/// A key or value as the JSON gateway encodes it.
+pub fn base64(bytes: impl AsRef<[u8]>) -> String {
+    BASE64_STANDARD.encode(bytes)
+}
