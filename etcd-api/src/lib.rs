@@ -11,6 +11,9 @@
 mod backend;
 mod convert;
 mod error;
+mod kv;
+#[cfg(test)]
+mod test_store;
 
 pub use backend::{Client, Need, NodeState, Store};
 pub use error::Error;

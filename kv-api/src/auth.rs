@@ -44,9 +44,9 @@ impl Grant {
         (self.role == role || self.role == UserRole::Admin) && key.starts_with(&self.prefix)
     }
 
-    /// Whether this allows reading all keys from `start` up to, but without, `end`.
-    pub fn covers_range(&self, start: &[u8], end: Option<&[u8]>) -> bool {
-        self.covers(UserRole::Read, start)
+    /// Whether this gives `role` on all keys from `start` up to, but without, `end`.
+    pub fn covers_range(&self, role: UserRole, start: &[u8], end: Option<&[u8]>) -> bool {
+        self.covers(role, start)
             && KeyRange::prefix(self.prefix.clone()).end.is_none_or(|limit| end.is_some_and(|end| end <= &*limit))
     }
 }
@@ -77,7 +77,7 @@ mod tests {
                     let mut within = keys.iter().filter(|key| *key >= start && end.is_none_or(|end| *key < end));
                     let expected = within.all(|key| key.starts_with(prefix));
                     assert_eq!(
-                        grant.covers_range(start, end.map(|end| &end[..])),
+                        grant.covers_range(UserRole::Read, start, end.map(|end| &end[..])),
                         expected,
                         "{grant} {start:?} {end:?}"
                     );

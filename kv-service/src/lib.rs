@@ -24,6 +24,7 @@ mod commands;
 mod config;
 pub mod engines;
 mod error;
+mod etcd;
 mod file_limit;
 mod first_engine;
 pub mod http;

@@ -218,7 +218,7 @@ impl<T: Tables> Watcher<T> {
             };
             let Some(page) = page else {
                 self.caught_up_at = Some(Instant::now());
-                while !self.wait_for_revision().await? {
+                while !self.service.wait_for_revision(self.position.revision).await? {
                     if self.reported_at.elapsed() >= PROGRESS_INTERVAL {
                         return self.progress();
                     }
@@ -251,17 +251,21 @@ impl<T: Tables> Watcher<T> {
             }
         })
     }
+}
 
-    /// Waits for the next revision. Returns false if there was none for some time, and the node has made sure that there
+impl<T: Tables> Service<T> {
+    /// Waits for the revision `next`. Returns false if there was none for some time, and the node has made sure that there
     /// is none elsewhere.
-    async fn wait_for_revision(&mut self) -> Result<bool, WatchError> {
-        let (watches, next) = (&self.service.watches, self.position.revision);
+    pub(crate) async fn wait_for_revision(&self, next: u64) -> Result<bool, WatchError> {
+        let (watches, mut signal) = (&self.watches, self.watches.signal.subscribe());
+        // The revision that the node has started with was never announced.
+        let is_reached = self.kv.revision() >= next;
         let quiet = async {
             tokio::time::sleep(watches.contact.interval()).await;
-            watches.contact.check(&self.service).await
+            watches.contact.check(self).await
         };
         // Completes at once if a revision was announced since the read.
-        let new_revision = self.signal.wait_for(|signal| signal.stopping || signal.revision >= next);
+        let new_revision = signal.wait_for(|signal| is_reached || signal.stopping || signal.revision >= next);
         tokio::select! {
             signal = new_revision => match signal {
                 Ok(signal) if !signal.stopping => Ok(true),

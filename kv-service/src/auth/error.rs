@@ -18,6 +18,8 @@ pub enum AuthError {
     MissingRole(Grant),
     #[error("permission denied: the range is not within one prefix that the user may read; name such a prefix")]
     RangeNotReadable,
+    #[error("permission denied: the range is not within one prefix that the user may write; name such a prefix")]
+    RangeNotWritable,
     #[error("permission denied: the session belongs to another user; ask an admin to end it")]
     ForeignSession,
     #[error("this node does not know the users yet; retry, or ask another node")]
@@ -58,7 +60,9 @@ impl AuthError {
         use AuthError::*;
         match self {
             Anonymous | CertificateNeeded | WrongCredentials => ErrorCode::Unauthenticated,
-            UnknownCertificate { .. } | MissingRole(_) | RangeNotReadable | ForeignSession => ErrorCode::Forbidden,
+            UnknownCertificate { .. } | MissingRole(_) | RangeNotReadable | RangeNotWritable | ForeignSession => {
+                ErrorCode::Forbidden
+            }
             UsersUnknown | Unconfirmed(_) | Unavailable(_) => ErrorCode::NoLeader,
             Busy | Changing => ErrorCode::TooBusy,
             Invalid { .. } => ErrorCode::BadInput,

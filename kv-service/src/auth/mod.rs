@@ -46,7 +46,7 @@ pub use principal::Principal;
 /// How long a decision waits for the present users.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often an entry is proposed while the users keep changing.
-const ATTEMPTS_MAX: usize = 8;
+pub(crate) const ATTEMPTS_MAX: usize = 8;
 
 /// What a node needs for its decisions besides the replicated users.
 pub struct Auth {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kv_machine::UserRole::{Admin, Read, Write};
+use kv_machine::mvcc::Op;
 use kv_machine::{AuthState, Command, Expect, Grant, KeyRange, Operation, Request, SessionId, User, UserRole};
 
 use super::error::AuthError;
@@ -20,6 +21,8 @@ pub enum Need<'a> {
     /// A scan or a watch.
     Range(&'a KeyRange),
     Write(&'a Request),
+    /// Both branches of a transaction count.
+    Op(&'a Op),
     /// Administration of the keys with this prefix.
     Admin(&'a [u8]),
 }
@@ -40,7 +43,7 @@ pub(super) enum Enforcement {
 /// What a principal may do at one version of the users.
 #[derive(Debug)]
 pub struct Permissions {
-    pub(super) state: Arc<AuthState>,
+    pub(crate) state: Arc<AuthState>,
     subject: Result<Subject, AuthError>,
     is_trusted: bool,
     enforcement: Enforcement,
@@ -114,6 +117,7 @@ fn check_user(user: &User, need: Need<'_>) -> Result<(), AuthError> {
         Need::User => Ok(()),
         Need::Get(key) => check_key(user, Read, key),
         Need::Range(range) => check_range(user, &range.start, range.end.as_deref()),
+        Need::Op(op) => check_op(user, op),
         Need::Admin(prefix) => check_key(user, Admin, prefix),
         Need::Write(Request { session, command }) => {
             check_command(user, command)?;
@@ -152,6 +156,28 @@ fn check_operation(user: &User, operation: &Operation) -> Result<(), AuthError> 
     }
 }
 
+fn check_op(user: &User, op: &Op) -> Result<(), AuthError> {
+    let check_read = |keys: &KeyRange| check_range(user, &keys.start, keys.end.as_deref());
+    match op {
+        Op::Range(range) => check_read(&range.keys),
+        Op::Put(put) => {
+            check_key(user, Write, &put.key)?;
+            if put.returns_previous { check_key(user, Read, &put.key) } else { Ok(()) }
+        }
+        Op::DeleteRange(delete) => {
+            let KeyRange { start, end } = &delete.keys;
+            if !user.grants.iter().any(|grant| grant.covers_range(Write, start, end.as_deref())) {
+                return Err(AuthError::RangeNotWritable);
+            }
+            if delete.returns_previous { check_read(&delete.keys) } else { Ok(()) }
+        }
+        Op::Txn(txn) => {
+            txn.compare.iter().try_for_each(|compare| check_read(&compare.keys))?;
+            txn.then.iter().chain(&txn.otherwise).try_for_each(|op| check_op(user, op))
+        }
+    }
+}
+
 fn check_key(user: &User, role: UserRole, key: &[u8]) -> Result<(), AuthError> {
     if user.grants.iter().any(|grant| grant.covers(role, key)) {
         return Ok(());
@@ -160,7 +186,7 @@ fn check_key(user: &User, role: UserRole, key: &[u8]) -> Result<(), AuthError> {
 }
 
 fn check_range(user: &User, start: &[u8], end: Option<&[u8]>) -> Result<(), AuthError> {
-    let is_covered = user.grants.iter().any(|grant| grant.covers_range(start, end));
+    let is_covered = user.grants.iter().any(|grant| grant.covers_range(Read, start, end));
     if is_covered { Ok(()) } else { Err(AuthError::RangeNotReadable) }
 }
 

@@ -1,0 +1,168 @@
+//! The KV service. A request without writes is read at this node; any other goes through the log.
+
+mod requests;
+mod responses;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use etcd_proto as proto;
+use etcd_proto::response_op::Response as OpResponse;
+use kv_api::mvcc::{Command, Op, Outcome, Range, Rejection, Reply};
+use kv_api::{KvLimits, Quantity, ScanItem, TXN_RESULT_BYTES_MAX};
+use tonic::{Request, Response, Status};
+
+use crate::backend::split;
+use crate::convert::header;
+use crate::{Client, Error, Need, Store};
+
+pub(crate) struct KvService {
+    store: Arc<dyn Store>,
+}
+
+/// Ranges at older revisions, with what they have read.
+type OldRanges = Vec<(Range, Outcome)>;
+
+impl KvService {
+    pub(crate) fn new(store: Arc<dyn Store>) -> KvService {
+        KvService { store }
+    }
+
+    /// Checks an operation, and waits until this node may read for it.
+    async fn prepare_read(&self, client: &dyn Client, op: &Op, is_serializable: bool) -> Result<(), Error> {
+        op.check(&KvLimits::APPLIED)?;
+        client.authorize(Need::Op(op)).await?;
+        self.store.initialize().await?;
+        if is_serializable { Ok(()) } else { self.store.read_barrier().await }
+    }
+
+    async fn read(&self, client: &dyn Client, op: &Op, is_serializable: bool) -> Result<Reply, Error> {
+        self.prepare_read(client, op, is_serializable).await?;
+        let reply = self.store.read(op).await?;
+        // Again, so that no change which follows a revocation is sent.
+        client.authorize(Need::Op(op)).await?;
+        Ok(reply)
+    }
+
+    /// Executes a transaction with writes. History never changes, so its ranges at older revisions can be read beforehand;
+    /// see [`Range::revision`].
+    async fn write_txn(&self, client: &dyn Client, mut txn: Op) -> Result<Reply, Error> {
+        if old_ranges_in(&mut txn).is_empty() {
+            return client.write(Command::Op(txn)).await;
+        }
+        self.prepare_read(client, &txn, false).await?;
+        let old = self.read_old_ranges(&mut txn).await?;
+        let mut reply = client.write(Command::Op(txn.clone())).await?;
+        fill_in(&txn, &mut reply, &old);
+        Ok(reply)
+    }
+
+    /// A range that cannot be read gets a revision that fails the transaction alike, but only if its branch is taken.
+    async fn read_old_ranges(&self, txn: &mut Op) -> Result<OldRanges, Error> {
+        let (mut old, mut bytes) = (OldRanges::new(), 0);
+        let ranges = old_ranges_in(txn);
+        check_limit(Quantity::Operations, ranges.len(), 2 * KvLimits::APPLIED.txn_operations_max)?;
+        for range in ranges {
+            match self.store.read(&Op::Range(range.clone())).await {
+                Ok(Reply { outcome, .. }) => {
+                    if let Outcome::Range { items, .. } = &outcome {
+                        bytes += items.iter().map(ScanItem::bytes).sum::<usize>();
+                    }
+                    check_limit(Quantity::ResultBytes, bytes, TXN_RESULT_BYTES_MAX)?;
+                    old.push((range.clone(), outcome));
+                }
+                Err(Error::Rejected(Rejection::Compacted { .. })) => range.revision = -1,
+                Err(Error::Rejected(Rejection::FutureRevision)) => range.revision = i64::MAX,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(old)
+    }
+
+    fn respond(&self, reply: Reply) -> OpResponse {
+        responses::response(header(&*self.store, reply.revision), reply.outcome)
+    }
+}
+
+fn check_limit(what: Quantity, found: usize, limit: usize) -> Result<(), Rejection> {
+    if found <= limit { Ok(()) } else { Err(Rejection::TooLarge { what, found: found as u64, limit: limit as u64 }) }
+}
+
+fn old_ranges_in(op: &mut Op) -> Vec<&mut Range> {
+    match op {
+        Op::Range(range) if range.revision > 0 => vec![range],
+        Op::Txn(txn) => txn.then.iter_mut().chain(&mut txn.otherwise).flat_map(old_ranges_in).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn fill_in(op: &Op, reply: &mut Reply, old: &OldRanges) {
+    match (op, &mut reply.outcome) {
+        (Op::Range(range), outcome) => {
+            if let Some((_, read)) = old.iter().find(|(old, _)| old == range) {
+                *outcome = read.clone();
+            }
+        }
+        (Op::Txn(txn), Outcome::Txn { succeeded, replies }) => {
+            let branch = if *succeeded { &txn.then } else { &txn.otherwise };
+            branch.iter().zip(replies).for_each(|(op, reply)| fill_in(op, reply, old));
+        }
+        _ => {}
+    }
+}
+
+#[async_trait]
+impl proto::kv_server::Kv for KvService {
+    async fn range(&self, request: Request<proto::RangeRequest>) -> Result<Response<proto::RangeResponse>, Status> {
+        let (client, mut request) = split(request);
+        // Only within a transaction is a negative revision an error.
+        request.revision = request.revision.max(0);
+        let is_serializable = request.serializable;
+        let reply = self.read(&*client, &requests::range(request)?, is_serializable).await?;
+        let OpResponse::ResponseRange(response) = self.respond(reply) else { unreachable!("not the reply to a range") };
+        Ok(Response::new(response))
+    }
+
+    async fn put(&self, request: Request<proto::PutRequest>) -> Result<Response<proto::PutResponse>, Status> {
+        let (client, request) = split(request);
+        let reply = client.write(Command::Op(requests::put(request)?)).await?;
+        let OpResponse::ResponsePut(response) = self.respond(reply) else { unreachable!("not the reply to a put") };
+        Ok(Response::new(response))
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<proto::DeleteRangeRequest>,
+    ) -> Result<Response<proto::DeleteRangeResponse>, Status> {
+        let (client, request) = split(request);
+        let reply = client.write(Command::Op(requests::delete_range(request))).await?;
+        let OpResponse::ResponseDeleteRange(response) = self.respond(reply) else {
+            unreachable!("not the reply to a delete")
+        };
+        Ok(Response::new(response))
+    }
+
+    async fn txn(&self, request: Request<proto::TxnRequest>) -> Result<Response<proto::TxnResponse>, Status> {
+        let (client, request) = split(request);
+        let is_serializable = requests::is_serializable(&request);
+        let txn = requests::txn(request)?;
+        let reply = if txn.may_write() {
+            self.write_txn(&*client, txn).await?
+        } else {
+            self.read(&*client, &txn, is_serializable).await?
+        };
+        let OpResponse::ResponseTxn(response) = self.respond(reply) else { unreachable!("not the reply to a txn") };
+        Ok(Response::new(response))
+    }
+
+    async fn compact(
+        &self,
+        request: Request<proto::CompactRequest>,
+    ) -> Result<Response<proto::CompactResponse>, Status> {
+        let (client, request) = split(request);
+        let reply = client.write(Command::Compact { revision: request.revision }).await?;
+        Ok(Response::new(proto::CompactResponse { header: header(&*self.store, reply.revision) }))
+    }
+}

@@ -1,0 +1,76 @@
+use std::sync::atomic::Ordering;
+
+use etcd_proto::kv_server::Kv;
+use etcd_proto::request_op::Request::{RequestPut, RequestRange};
+use etcd_proto::{PutRequest, RangeRequest, RequestOp, TxnRequest};
+use tonic::Code;
+
+use super::*;
+use crate::test_store::TestStore;
+
+fn put(value: &'static str) -> RequestOp {
+    RequestOp { request: Some(RequestPut(PutRequest { key: "k".into(), value: value.into(), ..Default::default() })) }
+}
+
+fn get(request: RangeRequest) -> RequestOp {
+    RequestOp { request: Some(RequestRange(RangeRequest { key: "k".into(), ..request })) }
+}
+
+fn get_at(revision: i64) -> RequestOp {
+    get(RangeRequest { revision, ..Default::default() })
+}
+
+/// The values that the transaction has read.
+async fn run(
+    store: &Arc<TestStore>,
+    success: &[RequestOp],
+    failure: &[RequestOp],
+) -> Result<Vec<bytes::Bytes>, Status> {
+    let txn = TxnRequest { compare: Vec::new(), success: success.to_vec(), failure: failure.to_vec() };
+    let responses = KvService::new(store.clone()).txn(store.request(txn)).await?.into_inner().responses;
+    let value = |op: proto::ResponseOp| match op.response? {
+        OpResponse::ResponseRange(mut range) => Some(range.kvs.pop()?.value),
+        _ => None,
+    };
+    Ok(responses.into_iter().filter_map(value).collect())
+}
+
+#[tokio::test]
+async fn a_transaction_with_writes_reads_older_revisions() {
+    let store = TestStore::new();
+    run(&store, &[put("a")], &[]).await.unwrap();
+    run(&store, &[put("b")], &[]).await.unwrap();
+    assert_eq!(run(&store, &[put("c"), get_at(2), get_at(0), get_at(3)], &[]).await.unwrap(), ["a", "c", "b"]);
+}
+
+#[tokio::test]
+async fn a_revision_that_the_node_lacks_fails_only_its_branch() {
+    let store = TestStore::new();
+    store.machine().limit_change_log(0);
+    for _ in 0..5 {
+        run(&store, &[put("a")], &[]).await.unwrap();
+    }
+    for (revision, text) in [(2, "compacted"), (99, "future")] {
+        let before = store.revision();
+        let error = run(&store, &[put("b"), get_at(revision)], &[]).await.unwrap_err();
+        assert!(error.code() == Code::OutOfRange && error.message().contains(text), "{error}");
+        run(&store, &[put("b")], &[get_at(revision)]).await.unwrap();
+        assert_eq!(store.revision(), before + 1);
+    }
+}
+
+#[tokio::test]
+async fn only_serializable_ranges_skip_the_barrier() {
+    let store = TestStore::new();
+    let stale = get(RangeRequest { serializable: true, ..Default::default() });
+    for (ops, barriers) in [(vec![stale.clone()], 0), (vec![stale, get_at(0)], 1), (vec![], 1)] {
+        run(&store, &ops, &[]).await.unwrap();
+        assert_eq!(store.barriers.swap(0, Ordering::Relaxed), barriers, "{ops:?}");
+    }
+}
+
+#[test]
+fn a_number_outside_an_enum_is_invalid() {
+    let error = crate::convert::enum_value::<proto::EventType>("type", 2).unwrap_err();
+    assert_eq!(error.code(), Code::InvalidArgument);
+}

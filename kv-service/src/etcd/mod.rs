@@ -1,0 +1,12 @@
+//! Connects the crate `etcd-api` to a node.
+//!
+//! ```text
+//!   EtcdClient ─ permissions, limits ─▶ Proposer ─ batches in sessions ─▶ the log
+//!   EtcdStore ─▶ shared read barriers, the state machine's reader
+//! ```
+
+mod barriers;
+mod client;
+mod errors;
+mod proposer;
+mod store;

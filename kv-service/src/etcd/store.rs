@@ -1,0 +1,129 @@
+//! Reads for etcd's API.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use consensus_api::Tables;
+use etcd_api::{Error, NodeState, Store};
+use kv_machine::mvcc::{Command, EventPage, EventQuery, Op, Rejection, Reply, Txn};
+use kv_machine::{KvError, KvReader};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::barriers::Barriers;
+use super::errors;
+use super::proposer::Proposer;
+use crate::service::Service;
+use crate::watch::WatchError;
+
+/// The most ranges that are read at a time, and the most pages of events. Each takes a thread, and may take megabytes.
+const READS_MAX: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(crate) struct EtcdStore<T: Tables> {
+    pub(super) service: Arc<Service<T>>,
+    pub(super) proposer: Proposer,
+    barriers: Barriers,
+    range_slots: Arc<Semaphore>,
+    event_slots: Arc<Semaphore>,
+}
+
+impl<T: Tables> EtcdStore<T> {
+    /// Spawns tasks on the current runtime, which end when the store is dropped.
+    pub(crate) fn start(service: Arc<Service<T>>) -> Arc<EtcdStore<T>> {
+        Arc::new(EtcdStore {
+            proposer: Proposer::start(service.clone()),
+            barriers: Barriers::start(service.clone()),
+            range_slots: Arc::new(Semaphore::new(READS_MAX)),
+            event_slots: Arc::new(Semaphore::new(READS_MAX)),
+            service,
+        })
+    }
+
+    /// Waits until all members are known to execute the commands of this API.
+    pub(super) async fn wait_until_enabled(&self) -> Result<(), Error> {
+        let deadline = Instant::now() + self.service.request_timeout;
+        while !self.service.kv.uses_mvcc() {
+            if Instant::now() >= deadline {
+                return Err(Error::NoLeader);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Reads on a thread that may wait for the disk.
+    async fn read_blocking<R: Send + 'static>(
+        &self,
+        slots: &Arc<Semaphore>,
+        read: impl FnOnce(&KvReader<T>) -> Result<Result<R, Rejection>, KvError> + Send + 'static,
+    ) -> Result<R, Error> {
+        let (slot, kv) = (slots.clone().acquire_owned().await, self.service.kv.clone());
+        // The thread holds the slot, because it goes on when the client cancels.
+        let (read, _slot) =
+            tokio::task::spawn_blocking(move || (read(&kv), slot)).await.map_err(|_| Error::Stopping)?;
+        Ok(read.map_err(|error| errors::of_kv(&self.service, error))??)
+    }
+}
+
+#[async_trait]
+impl<T: Tables> Store for EtcdStore<T> {
+    fn node(&self) -> NodeState {
+        let (identity, engine) = (&self.service.identity, self.service.log.status().engine);
+        NodeState {
+            // The cast keeps half of a hash.
+            cluster_id: identity.cluster_id.0 as u64,
+            member_id: identity.node.0,
+            term: engine.ballot.round,
+            leader: engine.leader.map(|leader| leader.0),
+        }
+    }
+
+    fn revision(&self) -> u64 {
+        self.service.kv.revision().max(1)
+    }
+
+    async fn initialize(&self) -> Result<(), Error> {
+        if self.service.kv.revision() > 0 {
+            return Ok(());
+        }
+        self.wait_until_enabled().await?;
+        match Box::pin(self.service.propose_mvcc(Command::Op(Op::Txn(Txn::default())))).await {
+            // The client's own request has not begun.
+            Err(Error::Unknown(_)) => Err(Error::NoLeader),
+            outcome => outcome.map(drop),
+        }
+    }
+
+    async fn read_barrier(&self) -> Result<(), Error> {
+        self.barriers.pass().await
+    }
+
+    async fn read(&self, op: &Op) -> Result<Reply, Error> {
+        if let Some(reply) = self.service.kv.read_recent(op) {
+            return Ok(reply);
+        }
+        if matches!(op, Op::Range(range) if range.revision == 0 && range.keys.single_key().is_some()) {
+            // This takes a few microseconds, less than passing it to another thread.
+            return Ok(self.service.kv.read(op).map_err(|error| errors::of_kv(&self.service, error))??);
+        }
+        let op = op.clone();
+        Box::pin(self.read_blocking(&self.range_slots, move |kv| kv.read(&op))).await
+    }
+
+    async fn events(&self, query: EventQuery) -> Result<EventPage, Error> {
+        self.read_blocking(&self.event_slots, move |kv| kv.events(&query)).await
+    }
+
+    async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
+        loop {
+            match self.service.wait_for_revision(revision).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(WatchError::CutOff(_)) => return Err(Error::NoLeader),
+                Err(_) => return Err(Error::Stopping),
+            }
+        }
+    }
+}
