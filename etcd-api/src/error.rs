@@ -33,6 +33,10 @@ pub enum Error {
     Anonymous,
     #[error("etcdserver: invalid auth token")]
     InvalidToken,
+    #[error("etcdserver: authentication failed, invalid user ID or password")]
+    AuthFailed,
+    #[error("etcdserver: authentication is not enabled")]
+    AuthNotEnabled,
     #[error("etcdserver: permission denied")]
     PermissionDenied,
 }
@@ -46,6 +50,8 @@ impl Error {
             Error::NoLeader | Error::Stopping | Error::Unavailable(_) => Code::Unavailable,
             Error::Unknown(_) => Code::Unknown,
             Error::Unimplemented(_) => Code::Unimplemented,
+            Error::AuthFailed => Code::InvalidArgument,
+            Error::AuthNotEnabled => Code::FailedPrecondition,
             Error::InvalidToken => Code::Unauthenticated,
             Error::PermissionDenied => Code::PermissionDenied,
         }

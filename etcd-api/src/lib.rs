@@ -8,15 +8,19 @@
 //!
 //! The crate has no sockets and knows no engine. `kv-service` listens, and implements the traits.
 
+mod auth;
 mod backend;
 mod convert;
 mod error;
 mod kv;
+mod server;
 #[cfg(test)]
 mod test_store;
 
+pub use auth::Login;
 pub use backend::{Client, Need, NodeState, Store};
 pub use error::Error;
+pub use server::{Server, is_grpc, method_name, rejection};
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";

@@ -34,6 +34,8 @@ pub struct Certificates(watch::Sender<Arc<Loaded>>);
 pub(crate) struct Loaded {
     pub(crate) node: NodeTls,
     pub(crate) acceptor: TlsAcceptor,
+    /// Also offers HTTP/2.
+    pub(crate) http2_acceptor: TlsAcceptor,
     client: ClientTls,
 }
 
@@ -41,9 +43,10 @@ impl Loaded {
     /// Fails if the key does not belong to the certificate.
     fn new(node: NodeTls) -> Result<Arc<Loaded>, ServiceError> {
         let acceptor = Arc::new(node.acceptor_config(&[b"http/1.1", b"http/1.0"])?).into();
+        let http2_acceptor = Arc::new(node.acceptor_config(&[b"h2", b"http/1.1", b"http/1.0"])?).into();
         let NodePem { ca, certificate, key } = node.pem();
         let client = ClientTls::from_pem(ca, certificate, key)?;
-        Ok(Arc::new(Loaded { node, acceptor, client }))
+        Ok(Arc::new(Loaded { node, acceptor, http2_acceptor, client }))
     }
 }
 

@@ -60,6 +60,9 @@ pub(crate) struct ClusterArgs {
     /// Do not wait for the disk
     #[arg(long)]
     no_sync: bool,
+    /// Do not serve etcd's API. Otherwise a node serves it 60 above its HTTP port, or the node with QUIC port 7001 on 2379
+    #[arg(long)]
+    no_etcd: bool,
     /// Connect the nodes through a relay that can delay, drop and cut (see 'kv-service relay')
     #[arg(long)]
     relay: bool,
@@ -149,9 +152,16 @@ pub(crate) async fn run(arguments: ClusterArgs) -> Result<(), ServiceError> {
 fn spawn(program: &Path, arguments: &ClusterArgs, node: &Node) -> Result<Child, ServiceError> {
     let mut command = Command::new(program);
     // These settings are for one node.
-    for variable in
-        ["QUORATE_CONFIG", "QUORATE_STORE", "QUORATE_DATA_DIR", "QUORATE_PEERS", "QUORATE_JOIN", "QUORATE_LEARNER"]
-    {
+    for variable in [
+        "QUORATE_CONFIG",
+        "QUORATE_STORE",
+        "QUORATE_DATA_DIR",
+        "QUORATE_PEERS",
+        "QUORATE_JOIN",
+        "QUORATE_LEARNER",
+        "QUORATE_ETCD",
+        "QUORATE_ADVERTISE_ETCD",
+    ] {
         command.env_remove(variable);
     }
     command
@@ -243,6 +253,15 @@ mod tests {
             assert_eq!((config.listen.port(), config.http.port()), (9100 + node, 10_100 + node));
             assert!(config.data_dir.ends_with(format!("node-{node}")));
         }
+    }
+
+    #[test]
+    fn a_node_serves_etcds_api_on_a_port_that_is_free() {
+        let port = |flags, quic, taken: &[u16]| nodes::etcd_port(&cluster(flags), quic, |port| !taken.contains(&port));
+        assert_eq!([7001, 7002, 9101].map(|quic| port("", quic, &[])), [2379, 8062, 10_161].map(Some));
+        assert_eq!(port("", 7001, &[2379]), Some(8061));
+        assert_eq!(port("", 7001, &[2379, 8061]), None);
+        assert_eq!(port("--no-etcd", 7001, &[]), None);
     }
 
     #[test]

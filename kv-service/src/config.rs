@@ -35,6 +35,10 @@ pub struct NodeConfig {
     pub advertise: Option<String>,
     /// The value of `--advertise-http`; see [`NodeConfig::advertised_http`].
     pub advertise_http: Option<String>,
+    /// The address for etcd's API, if the node serves it.
+    pub etcd: Option<SocketAddr>,
+    /// The value of `--advertise-etcd`; see [`NodeConfig::advertised_etcd`].
+    pub advertise_etcd: Option<String>,
     /// Other machines may connect without certificates.
     pub insecure: bool,
     /// The names under which clients may reach the HTTP server.
@@ -98,7 +102,7 @@ impl NodeConfig {
         let reads = read_mode(settings.reads.as_deref().unwrap_or("index"), engine)?;
         let timing = timing(&settings, reads)?;
         let node = NodeId(in_range("id", settings.id.unwrap_or(1), 1, u64::MAX)?);
-        let Addresses { listen, http, advertise, advertise_http, http_names, peers, join } =
+        let Addresses { listen, http, advertise, advertise_http, etcd, advertise_etcd, http_names, peers, join } =
             Addresses::check(&settings, node)?;
         let streams = settings.replication_streams.unwrap_or(1);
         Ok(NodeConfig {
@@ -108,6 +112,8 @@ impl NodeConfig {
             http,
             advertise,
             advertise_http,
+            etcd,
+            advertise_etcd,
             insecure: settings.insecure.unwrap_or(false),
             http_names,
             store,

@@ -21,6 +21,8 @@ pub enum ServiceError {
     UnknownEngine { found: String, known: String },
     #[error("cannot serve HTTP on {address}: {source}; free that port, or choose another with --http")]
     HttpListen { address: SocketAddr, source: io::Error },
+    #[error("cannot serve etcd's API on {address}: {source}; free that port, or choose another with --etcd")]
+    EtcdListen { address: SocketAddr, source: io::Error },
     /// The new cluster cannot be formed, or this node is not one of its founders.
     #[error("cannot found the cluster: {reason}")]
     Founding { reason: String },

@@ -28,7 +28,7 @@ pub(crate) use format::Format;
 pub(crate) use history::{Recent, record_history};
 pub use reading::Observed;
 pub(crate) use reading::Reading;
-pub(crate) use requests::{Interface, Operation, Outcome};
+pub(crate) use requests::{Interface, Operation, Outcome, Timer};
 
 /// The statistics of the parts below the service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{ClusterId, EngineConfig, Limits, Membership, ReplicatedLog, StateMachine, Tables, Transport};
+use futures_util::future::OptionFuture;
 use kv_machine::{KvMachine, KvReader};
 use replica::{Parts, Replica, ReplicaConfig};
 use tokio::sync::{oneshot, watch};
@@ -33,6 +34,7 @@ use crate::client_api;
 use crate::config::NodeConfig;
 use crate::engines;
 use crate::error::ServiceError;
+use crate::etcd::EtcdServer;
 use crate::first_engine;
 use crate::http::{self, HttpServer, HttpThreads};
 use crate::join;
@@ -57,6 +59,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let certificates = Certificates::load(&config)?;
     let names = [&config.http_names[..], certificates.current().node.hosts()].concat();
     let server = Arc::new(server.with_names(&names).with_tls(certificates.clone(), config.requires_https()));
+    let etcd_server = EtcdServer::bind(&config, &server, http_threads.handle()).await?;
     // These tasks end with this function.
     let mut background = JoinSet::new();
     if let Some(directory) = config.tls_dir.clone() {
@@ -108,6 +111,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let (outcome, ended) = oneshot::channel();
     let (stopping, stopped) = watch::channel(false);
     let serving_clients = client_api::serve(service.clone(), connections, is_set(stopped.clone()));
+    let serving_etcd = OptionFuture::from(etcd_server.map(|etcd| etcd.spawn(service.clone(), is_set(stopped.clone()))));
     let router = http::router(service.clone());
     let address = server.local_addr();
     let serving = http_threads.handle().spawn(async move { server.serve(router, is_set(stopped)).await });
@@ -123,7 +127,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     tracing::info!(node = config.node.0, %engine, era, %cluster, http = %address, "serving");
     let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);
     tokio::select! {
-        _ = async { tokio::join!(stopping, serving, serving_clients) } => {}
+        _ = async { tokio::join!(stopping, serving, serving_clients, serving_etcd) } => {}
         () = metrics::record_history(service.clone()) => {}
         () = feature_level::watch(&service, store.clone(), &transport) => {}
         () = membership_monitor::watch(service.clone(), wants_vote) => {}

@@ -41,6 +41,12 @@ pub(crate) struct Settings {
     /// The address at which clients and other nodes reach --http [default: the host of --advertise, the port of --http]
     #[arg(long, env = "QUORATE_ADVERTISE_HTTP", value_name = "HOST:PORT")]
     pub(crate) advertise_http: Option<String>,
+    /// The address for clients of etcd's v3 API (gRPC and JSON), for example 127.0.0.1:2379 [default: none]
+    #[arg(long, env = "QUORATE_ETCD", value_name = "HOST:PORT")]
+    pub(crate) etcd: Option<String>,
+    /// The address at which clients reach --etcd [default: the host of --advertise, the port of --etcd]
+    #[arg(long, env = "QUORATE_ADVERTISE_ETCD", value_name = "HOST:PORT")]
+    pub(crate) advertise_etcd: Option<String>,
     /// A name under which clients reach the HTTP address; repeat the flag for each. Numbers, names without a dot and this
     /// machine's name need none
     #[arg(long = "http-name", env = "QUORATE_HTTP_NAMES", value_name = "NAME", value_delimiter = ',')]

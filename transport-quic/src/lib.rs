@@ -80,6 +80,7 @@ mod peer_table;
 mod rejections;
 mod runtime;
 #[allow(clippy::disallowed_methods)] // Files are read before the start, or on a thread that may wait.
+mod signature;
 mod tls;
 mod transport;
 
@@ -99,5 +100,6 @@ pub use handshake::{HandshakeRejection, SERVICE_ADDRESS_BYTES_MAX};
 /// The streams of a client's connection, and their errors.
 pub use quinn::{ReadError, RecvStream, SendStream, WriteError};
 pub use rejections::{Rejection, RejectionCause};
+pub use signature::NodeSignature;
 pub use tls::{NodePem, NodeTls};
 pub use transport::{PeerStatus, QuicTransport};

@@ -60,8 +60,8 @@ impl NodePem {
 pub struct NodeTls {
     roots: Arc<RootCertStore>,
     /// Never empty.
-    chain: Vec<CertificateDer<'static>>,
-    key: Arc<PrivateKeyDer<'static>>,
+    pub(crate) chain: Vec<CertificateDer<'static>>,
+    pub(crate) key: Arc<PrivateKeyDer<'static>>,
     info: CertificateInfo,
     expires_unix_s: u64,
     pem: NodePem,
@@ -163,7 +163,7 @@ impl NodeTls {
         Ok(config)
     }
 
-    fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
+    pub(crate) fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider());
         builder.allow_unauthenticated().build().map_err(|error| rustls::Error::General(error.to_string()))
     }

@@ -18,6 +18,7 @@ mod audit;
 mod changes;
 mod error;
 pub(crate) mod feature_level;
+mod login;
 mod passwords;
 mod permissions;
 mod principal;
@@ -40,6 +41,7 @@ use permissions::Enforcement;
 pub use audit::AuditLine;
 pub use error::AuthError;
 pub use feature_level::PeerLevels;
+pub(crate) use login::LoginError;
 pub use permissions::{Need, Permissions};
 pub use principal::Principal;
 

@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use kv_client::{Credentials, Secret};
 use kv_machine::{AuthState, PasswordHash, User};
 use ring::digest::{SHA256, digest};
-use transport_quic::{CertificateName, CertificateRole};
+use transport_quic::{CertificateName, CertificateRole, NodeTls};
 
 use super::error::AuthError;
+use super::login;
 use crate::caller::Caller;
 
 /// The client certificate with this name is an admin. No user can have the name.
@@ -21,6 +22,8 @@ pub struct Principal {
     credentials: Option<Credentials>,
     /// The stored hash that the password has matched.
     matched: Mutex<Option<PasswordHash>>,
+    /// From a login token with a valid signature.
+    fingerprint: Option<Vec<u8>>,
 }
 
 /// A proven identity.
@@ -33,7 +36,16 @@ pub(super) enum Subject {
 
 impl Principal {
     pub fn new(caller: Caller, credentials: Option<Credentials>) -> Principal {
-        Principal { caller, credentials, matched: Mutex::default() }
+        Principal { caller, credentials, matched: Mutex::default(), fingerprint: None }
+    }
+
+    /// With one of a user's tokens, or a login token. `tls` verifies the signature of that one now.
+    pub(crate) fn with_any_token(caller: Caller, token: &str, tls: &NodeTls) -> Principal {
+        Principal { fingerprint: login::verify(tls, token), ..Principal::new(caller, Some(Credentials::token(token))) }
+    }
+
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.caller
     }
 
     pub fn address(&self) -> IpAddr {
@@ -80,6 +92,10 @@ impl Principal {
             _ if self.is_built_in_admin() => return Ok(Subject::BuiltInAdmin),
             (Some(Credentials::Password { user, .. }), _) => {
                 state.users.get(user).filter(|user| user.password.is_some_and(|stored| self.has_matched(&stored)))
+            }
+            (Some(Credentials::Token(token)), _) if self.fingerprint.is_some() => {
+                let is_signed = |stored| self.fingerprint.as_deref() == Some(login::fingerprint(&stored).as_ref());
+                state.users.get(user_in(token)).filter(|user| user.password.is_some_and(is_signed))
             }
             (Some(Credentials::Token(token)), _) => {
                 // The time of the comparison tells only about hashes, which do not lead to a token.

@@ -5,11 +5,18 @@
 //!                                                                  └▶ 7 has none here: it is named
 //! ```
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use consensus_api::{EngineName, Era};
 
 use super::{ClusterArgs, HTTP_OFFSET, relay};
+
+/// Where etcd's clients connect by default. Only node 1 of a cluster with the default ports takes it.
+const ETCD_DEFAULT_PORT: u16 = 2379;
+const FIRST_DEFAULT_PORT: u16 = 7001;
+/// Otherwise etcd's API is this much above the QUIC port, so that clusters with base ports 100 apart share no port.
+const ETCD_OFFSET: u16 = HTTP_OFFSET + 60;
 
 /// How one node is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +24,7 @@ pub(super) struct Node {
     pub(super) id: u16,
     /// For peers and the Rust client (QUIC).
     pub(super) port: u16,
+    etcd_port: Option<u16>,
     /// `None` if the data is in memory.
     pub(super) data_dir: Option<PathBuf>,
     /// The other founders; empty if this node joined a running cluster.
@@ -38,6 +46,21 @@ pub(super) struct Nodes {
 }
 
 impl Node {
+    pub(super) fn new(
+        cluster: &ClusterArgs,
+        id: u16,
+        port: u16,
+        data_dir: Option<PathBuf>,
+        peers: Vec<(u16, String)>,
+    ) -> Node {
+        let etcd_port = etcd_port(cluster, port, |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());
+        Node { id, port, etcd_port, data_dir, peers }
+    }
+
+    pub(super) fn etcd(&self) -> Option<String> {
+        self.etcd_port.map(|port| format!("127.0.0.1:{port}"))
+    }
+
     pub(super) fn listen(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
@@ -58,6 +81,7 @@ impl Node {
                 Some(directory) => format!("--data-dir={}", directory.display()),
             },
         ];
+        arguments.extend(self.etcd().map(|address| format!("--etcd={address}")));
         arguments.extend(self.peers.iter().map(|(peer, address)| format!("--peer={peer}={address}")));
         arguments.extend(cluster.no_sync.then(|| "--no-sync".to_owned()));
         arguments
@@ -73,6 +97,12 @@ impl Nodes {
     }
 }
 
+/// The port of etcd's API for the node with this QUIC port. A node without a free one runs without that API.
+pub(super) fn etcd_port(cluster: &ClusterArgs, port: u16, is_free: impl Fn(u16) -> bool) -> Option<u16> {
+    let candidates = [(port == FIRST_DEFAULT_PORT).then_some(ETCD_DEFAULT_PORT), port.checked_add(ETCD_OFFSET)];
+    candidates.into_iter().flatten().find(|port| !cluster.no_etcd && is_free(*port))
+}
+
 /// The data directory of a node.
 pub(super) fn data_dir(directory: &Path, id: u16) -> PathBuf {
     directory.join(format!("node-{id}"))
@@ -80,11 +110,9 @@ pub(super) fn data_dir(directory: &Path, id: u16) -> PathBuf {
 
 fn new(arguments: &ClusterArgs, directory: Option<&Path>) -> Nodes {
     let founders: Vec<(u16, u16)> = (1..=arguments.nodes).map(|id| (id, arguments.base_port + id)).collect();
-    let nodes = founders.iter().map(|(id, port)| Node {
-        id: *id,
-        port: *port,
-        data_dir: directory.map(|directory| data_dir(directory, *id)),
-        peers: peers(arguments, *id, &founders),
+    let nodes = founders.iter().map(|&(id, port)| {
+        let data_dir = directory.map(|directory| data_dir(directory, id));
+        Node::new(arguments, id, port, data_dir, peers(arguments, id, &founders))
     });
     Nodes { nodes: nodes.collect(), last_id: arguments.nodes, ..Nodes::default() }
 }
@@ -155,7 +183,7 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
             }
             (Some((small_id, port)), Some((path, _))) => {
                 let peers = if is_founder(*id) { peers(arguments, small_id, &founders_left) } else { Vec::new() };
-                nodes.nodes.push(Node { id: small_id, port, data_dir: Some(path.clone()), peers });
+                nodes.nodes.push(Node::new(arguments, small_id, port, Some(path.clone()), peers));
                 continue;
             }
         };

@@ -20,8 +20,9 @@ pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> Stri
     };
     let mut text = format!("{} nodes of {engine}, {place}\n\n", nodes.nodes.len());
     for (node, pid) in nodes.nodes.iter().zip(pids) {
+        let etcd = node.etcd().map(|address| format!("   etcd {address}")).unwrap_or_default();
         // To memory; it does not fail.
-        let _ = writeln!(text, "  node {}   HTTP {}   QUIC {}   pid {pid}", node.id, node.http(), node.listen());
+        let _ = writeln!(text, "  node {}   HTTP {}   QUIC {}{etcd}   pid {pid}", node.id, node.http(), node.listen());
     }
     for missing in &nodes.missing {
         let _ = writeln!(text, "  not started: {missing}");
@@ -43,6 +44,9 @@ The command line and curl use the HTTP ports, the Rust client uses the QUIC port
   curl http://{first}/v1/kv/greeting
 "
     );
+    if let Some(address) = nodes.nodes.iter().find_map(Node::etcd) {
+        text += &format!("\nClients of etcd use the etcd ports:\n\n  etcdctl --endpoints={address} get greeting\n");
+    }
     if let (Some(node), Some(pid)) = (nodes.nodes.last(), pids.last()) {
         let _ = write!(text, "\nStop node {} (kill -9: crash it)", node.id);
         text += &match &node.data_dir {
@@ -75,7 +79,7 @@ fn join(arguments: &ClusterArgs, nodes: &Nodes, contact: &str) -> String {
     let id = nodes.last_id + 1;
     let port = nodes.nodes.first().map_or(arguments.base_port, |node| node.port - node.id) + id;
     let data_dir = arguments.directory().map(|directory| data_dir(&directory, id));
-    let node = Node { id, port, data_dir, peers: Vec::new() };
+    let node = Node::new(arguments, id, port, data_dir, Vec::new());
     format!("{} --join={contact}", command(arguments, &node))
 }
 

@@ -26,6 +26,8 @@ pub(super) struct Addresses {
     pub(super) http: SocketAddr,
     pub(super) advertise: Option<String>,
     pub(super) advertise_http: Option<String>,
+    pub(super) etcd: Option<SocketAddr>,
+    pub(super) advertise_etcd: Option<String>,
     pub(super) http_names: Vec<String>,
     pub(super) peers: BTreeMap<NodeId, String>,
     pub(super) join: Option<Join>,
@@ -40,8 +42,11 @@ impl Addresses {
         let advertise = settings.advertise.clone().or(own.clone().filter(|_| listen.ip().is_unspecified()));
         let advertise = check_advertised("advertise", advertise, node)?;
         let advertise_http = check_advertised("advertise-http", settings.advertise_http.clone(), node)?;
+        let etcd = settings.etcd.as_deref().map(|given| resolve("etcd", given)).transpose()?;
+        let advertise_etcd = check_advertised("advertise-etcd", settings.advertise_etcd.clone(), node)?;
         let http_names = http_names(settings, &advertise);
-        let addresses = Addresses { listen, http, advertise, advertise_http, http_names, peers, join: None };
+        let addresses =
+            Addresses { listen, http, advertise, advertise_http, etcd, advertise_etcd, http_names, peers, join: None };
         addresses.check_listeners(settings.tls_dir.is_some() || settings.insecure == Some(true))?;
         addresses.check_peers(node, own)?;
         Ok(Addresses { join: addresses.join(settings)?, ..addresses })
@@ -55,7 +60,7 @@ impl Addresses {
             ));
         }
         if !may_leave_loopback
-            && let Some(open) = [listen, http].into_iter().find(|address| !address.ip().is_loopback())
+            && let Some(open) = [listen, http].into_iter().chain(self.etcd).find(|address| !address.ip().is_loopback())
         {
             return usage(format!(
                 "{open} can be reached from other machines, and there is no --tls-dir; make certificates with 'kv-service \
@@ -64,6 +69,12 @@ impl Addresses {
         }
         if listen == http && listen.port() != 0 {
             return usage(format!("--listen and --http are both {listen}; give each a port of its own"));
+        }
+        if self.etcd == Some(http) && http.port() != 0 {
+            return usage(format!("--etcd and --http are both {http}; give each a port of its own"));
+        }
+        if self.etcd.is_none() && self.advertise_etcd.is_some() {
+            return usage("--advertise-etcd needs --etcd; add --etcd HOST:PORT, or leave it out".into());
         }
         Ok(())
     }
@@ -115,7 +126,18 @@ impl Addresses {
 
 impl NodeConfig {
     pub fn requires_https(&self) -> bool {
-        !self.insecure && !self.http.ip().is_loopback()
+        self.requires_tls_on(self.http)
+    }
+
+    pub(crate) fn requires_tls_on(&self, address: SocketAddr) -> bool {
+        !self.insecure && !address.ip().is_loopback()
+    }
+
+    /// The URL at which clients reach etcd's API, which is `bound` to this address.
+    pub fn advertised_etcd(&self, bound: SocketAddr) -> String {
+        let default = || default_http(bound, self.listen, self.advertise.as_deref());
+        let scheme = if self.requires_tls_on(bound) { "https" } else { "http" };
+        format!("{scheme}://{}", self.advertise_etcd.clone().unwrap_or_else(default))
     }
 
     /// The address at which others reach the HTTP server, which is bound to `port`: `host:port`, after `https://` if that is
@@ -152,28 +174,32 @@ fn check_advertised(setting: &str, given: Option<String>, node: NodeId) -> Resul
 
 /// The given address, or loopback at the node's default port.
 fn address(setting: &str, given: Option<String>, port_base: u16, node: NodeId) -> Result<SocketAddr, ServiceError> {
-    let wrong = |found: &str, reason: String| {
-        usage(format!(
-            "'{found}' is not an address for --{setting}: {reason}; write HOST:PORT, for example 127.0.0.1:7001"
-        ))
-    };
-    let Some(given) = given else {
-        if node.0 > DEFAULT_PORT_IDS {
-            return wrong("", format!("node {node} has no default port, only ids up to {DEFAULT_PORT_IDS} do"));
+    match given {
+        Some(given) => resolve(setting, &given),
+        None if node.0 > DEFAULT_PORT_IDS => {
+            no_address(setting, "", &format!("node {node} has no default port, only ids up to {DEFAULT_PORT_IDS} do"))
         }
         // The cast is exact: the id is at most DEFAULT_PORT_IDS.
-        return Ok(SocketAddr::from(([127, 0, 0, 1], port_base + node.0 as u16)));
-    };
+        None => Ok(SocketAddr::from(([127, 0, 0, 1], port_base + node.0 as u16))),
+    }
+}
+
+fn resolve(setting: &str, given: &str) -> Result<SocketAddr, ServiceError> {
     match given.to_socket_addrs().map(|mut found| found.next()) {
         Ok(Some(address)) => Ok(address),
-        Ok(None) => wrong(&given, "the name has no address".to_owned()),
-        Err(error) => wrong(&given, error.to_string()),
+        Ok(None) => no_address(setting, given, "the name has no address"),
+        Err(error) => no_address(setting, given, &error.to_string()),
     }
+}
+
+fn no_address(setting: &str, found: &str, reason: &str) -> Result<SocketAddr, ServiceError> {
+    usage(format!("'{found}' is not an address for --{setting}: {reason}; write HOST:PORT, for example 127.0.0.1:7001"))
 }
 
 /// The hosts of the listening and advertised addresses, and the names of `--http-name`.
 fn http_names(settings: &Settings, advertise: &Option<String>) -> Vec<String> {
-    let addresses = [&settings.http, &settings.listen, advertise, &settings.advertise_http].into_iter().flatten();
+    let Settings { http, listen, advertise_http, etcd, advertise_etcd, .. } = settings;
+    let addresses = [http, listen, advertise, advertise_http, etcd, advertise_etcd].into_iter().flatten();
     let hosts = addresses.filter_map(|address| host(address)).map(str::to_owned);
     hosts.chain(settings.http_names.iter().flatten().cloned()).collect()
 }

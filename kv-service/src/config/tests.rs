@@ -146,3 +146,26 @@ fn an_error_names_the_wrong_value_and_the_remedy() {
         assert!(error.contains(expected), "{flags}: {error}");
     }
 }
+
+#[test]
+fn the_etcd_port_is_optional_and_has_the_rules_of_the_http_port() {
+    let url = |flags: &str| {
+        check(&format!("--engine raft {flags}")).map(|config| config.etcd.map(|bound| config.advertised_etcd(bound)))
+    };
+    assert_eq!(url(""), Ok(None));
+    for (flags, expected) in [
+        ("--etcd 127.0.0.1:2379", "http://127.0.0.1:2379"),
+        ("--etcd 0.0.0.0:2379 --tls-dir d --advertise a.example:7001", "https://a.example:2379"),
+        ("--etcd 0.0.0.0:2379 --insecure --advertise-etcd b.example:9", "http://b.example:9"),
+    ] {
+        assert_eq!(url(flags).unwrap().unwrap(), expected);
+    }
+    for (flags, expected) in [
+        ("--etcd 0.0.0.0:2379", "there is no --tls-dir"),
+        ("--etcd 127.0.0.1:8001", "--etcd and --http"),
+        ("--etcd 2379", "not an address for --etcd"),
+        ("--advertise-etcd a:1", "needs --etcd"),
+    ] {
+        assert!(url(flags).unwrap_err().contains(expected), "{flags}");
+    }
+}

@@ -8,5 +8,10 @@
 mod barriers;
 mod client;
 mod errors;
+mod login;
+mod metrics;
 mod proposer;
+mod server;
 mod store;
+
+pub(crate) use server::EtcdServer;

@@ -6,6 +6,8 @@
 //!
 //! Only three quarters of the connections may have a request in progress; further requests get 429. So there always is a
 //! connection to evict. Health checks and metrics are answered beyond that limit, whatever other clients hold.
+//!
+//! An HTTP/2 connection has many requests at a time. Beyond its first few, they count towards one limit for all.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -25,20 +27,26 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use kv_client::protocol::ErrorCode;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::errors::ApiError;
 
 const MONITORING_PATHS: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
+/// The requests in progress that a connection may have whatever other clients hold.
+const OWN_REQUESTS: usize = 8;
+/// The most further requests in progress, of all connections.
+const SHARED_REQUESTS_MAX: usize = 16_384;
 
 /// The open connections of a server.
+#[derive(Debug)]
 pub(super) struct Connections {
     total_max: usize,
     per_address_max: usize,
     table: Mutex<Table>,
+    shared_requests: Arc<Semaphore>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Table {
     addresses: HashMap<IpAddr, Address>,
     idle: usize,
@@ -47,7 +55,7 @@ struct Table {
     clock: u64,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Address {
     /// How to evict each idle connection, by [`Connection::idle_since`].
     idle: BTreeMap<u64, Arc<Notify>>,
@@ -55,20 +63,26 @@ struct Address {
 }
 
 /// Counts as open until it is evicted or dropped.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     all: Arc<Connections>,
     address: IpAddr,
     /// By [`Table::clock`]. Changed under the table's lock.
     idle_since: AtomicU64,
     eviction: Arc<Notify>,
+    /// The requests in progress. Locked before the table.
+    requests: Mutex<usize>,
 }
 
 /// A request in progress, which protects its connection from eviction.
-struct Busy(Arc<Connection>);
+pub(crate) struct Busy {
+    connection: Arc<Connection>,
+    _shared: Option<OwnedSemaphorePermit>,
+}
 
 impl Connections {
     pub(super) fn new(total_max: usize, per_address_max: usize) -> Arc<Connections> {
-        Arc::new(Connections { total_max, per_address_max, table: Mutex::default() })
+        let shared_requests = Arc::new(Semaphore::new(SHARED_REQUESTS_MAX));
+        Arc::new(Connections { total_max, per_address_max, table: Mutex::default(), shared_requests })
     }
 
     /// Adds a connection, and evicts another one if a limit is reached.
@@ -81,8 +95,13 @@ impl Connections {
         {
             table.evict(address);
         }
-        let connection =
-            Connection { all: self.clone(), address, idle_since: AtomicU64::new(0), eviction: Arc::default() };
+        let connection = Connection {
+            all: self.clone(),
+            address,
+            idle_since: AtomicU64::new(0),
+            eviction: Arc::default(),
+            requests: Mutex::new(0),
+        };
         table.add_idle(&connection);
         Arc::new(connection)
     }
@@ -133,18 +152,30 @@ impl Connection {
         self: &Arc<Self>,
         router: &TowerToHyperService<Router>,
         request: Request<Incoming>,
-    ) -> Result<Response<Answer>, Infallible> {
-        let begun = if MONITORING_PATHS.contains(&request.uri().path()) {
+    ) -> Result<Response<Answer<Body>>, Infallible> {
+        let (response, busy) = match self.begin_request(MONITORING_PATHS.contains(&request.uri().path())) {
+            Ok(busy) => (router.call(request).await?, busy),
+            Err(message) => (ApiError::new(ErrorCode::TooBusy, message).into_response(), None),
+        };
+        Ok(response.map(|body| Answer::new(body, busy)))
+    }
+
+    /// Counts a request, or says which limit it exceeds. A request of monitoring always passes.
+    pub(crate) fn begin_request(self: &Arc<Self>, is_monitoring: bool) -> Result<Option<Busy>, &'static str> {
+        if is_monitoring {
             self.touch();
             Ok(self.begin().ok())
         } else {
             self.begin().map(Some)
-        };
-        let (response, busy) = match begun {
-            Ok(busy) => (router.call(request).await?, busy),
-            Err(message) => (ApiError::new(ErrorCode::TooBusy, message).into_response(), None),
-        };
-        Ok(response.map(|body| Answer { body, _busy: busy }))
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        *self.requests() == 0
+    }
+
+    fn requests(&self) -> MutexGuard<'_, usize> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes this connection the last of its address to be evicted.
@@ -156,6 +187,17 @@ impl Connection {
     }
 
     fn begin(self: &Arc<Self>) -> Result<Busy, &'static str> {
+        let mut requests = self.requests();
+        if *requests == 0 {
+            self.become_busy()?;
+        }
+        let shared = (*requests >= OWN_REQUESTS).then(|| self.all.shared_requests.clone().try_acquire_owned());
+        let shared = shared.transpose().map_err(|_| "the node has too many requests in progress; retry later")?;
+        *requests += 1;
+        Ok(Busy { connection: self.clone(), _shared: shared })
+    }
+
+    fn become_busy(&self) -> Result<(), &'static str> {
         let busy_max = |connections_max: usize| connections_max * 3 / 4;
         let mut table = self.all.table();
         if table.addresses.get(&self.address).is_some_and(|own| own.busy >= busy_max(self.all.per_address_max)) {
@@ -168,7 +210,7 @@ impl Connection {
         }
         table.busy += 1;
         table.addresses.entry(self.address).or_default().busy += 1;
-        Ok(Busy(self.clone()))
+        Ok(())
     }
 }
 
@@ -184,24 +226,35 @@ impl Drop for Connection {
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        let mut table = self.0.all.table();
-        table.busy -= 1;
-        table.addresses.entry(self.0.address).or_default().busy -= 1;
-        table.add_idle(&self.0);
+        let connection = &self.connection;
+        let mut requests = connection.requests();
+        *requests -= 1;
+        if *requests == 0 {
+            let mut table = connection.all.table();
+            table.busy -= 1;
+            table.addresses.entry(connection.address).or_default().busy -= 1;
+            table.add_idle(connection);
+        }
     }
 }
 
 /// The body of an answer. Its request is in progress until the server drops it.
-pub(super) struct Answer {
-    body: Body,
+pub(crate) struct Answer<B> {
+    body: B,
     _busy: Option<Busy>,
 }
 
-impl hyper::body::Body for Answer {
-    type Data = Bytes;
-    type Error = axum::Error;
+impl<B> Answer<B> {
+    pub(crate) fn new(body: B, busy: Option<Busy>) -> Answer<B> {
+        Answer { body, _busy: busy }
+    }
+}
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+impl<B: hyper::body::Body<Data = Bytes> + Unpin> hyper::body::Body for Answer<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         Pin::new(&mut self.body).poll_frame(cx)
     }
 
@@ -239,6 +292,19 @@ mod tests {
         let _new = connect(&all, &[1]);
         assert_eq!(evicted(&open), [3]);
         assert!(open[3].begin().is_err());
+    }
+
+    #[test]
+    fn a_connection_is_busy_until_its_last_request_ends_and_leaves_others_their_first_requests() {
+        let all = Connections::new(100, 100);
+        let open = connect(&all, &[1, 2]);
+        let fill = |at: usize| std::iter::from_fn(|| open[at].begin().ok()).collect::<Vec<_>>();
+        let mut first = fill(0);
+        assert_eq!((first.len(), fill(1).len()), (OWN_REQUESTS + SHARED_REQUESTS_MAX, OWN_REQUESTS));
+        first.truncate(1);
+        assert_eq!(all.table().busy, 1);
+        first.clear();
+        assert_eq!(all.table().busy, 0);
     }
 
     #[test]

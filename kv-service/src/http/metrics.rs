@@ -1,7 +1,6 @@
 //! `GET /metrics`, and the middleware that measures requests for it.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -13,7 +12,7 @@ use hyper::{Method, StatusCode};
 use super::context::{ApiResult, SharedContext};
 use super::errors::ApiError;
 use super::query::Query;
-use crate::metrics::{Format, Interface, Observed, Operation, Outcome, Reading};
+use crate::metrics::{Format, Interface, Observed, Operation, Outcome, Reading, Timer};
 
 pub(super) async fn metrics<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
@@ -27,31 +26,11 @@ pub(super) async fn metrics<T: Tables>(State(context): SharedContext<T>, request
 /// Middleware that records the time until the head of the answer is ready.
 pub(super) async fn measure(State(observed): State<Arc<Observed>>, request: Request, next: Next) -> Response {
     let Some(operation) = operation(request.method(), request.uri().path()) else { return next.run(request).await };
-    let timer = Timer { observed, operation, outcome: Outcome::Cancelled, since: Instant::now() };
+    let timer = Timer::start(&observed, Interface::Http, operation);
     let response = next.run(request).await;
-    timer.stop(response.status());
+    let is_absent_key = operation == Operation::Get && response.status() == StatusCode::NOT_FOUND;
+    timer.stop(if is_absent_key { Outcome::Ok } else { Outcome::of_status(response.status().as_u16()) });
     response
-}
-
-/// Records a request on drop: the server drops the handler if the client leaves.
-struct Timer {
-    observed: Arc<Observed>,
-    operation: Operation,
-    outcome: Outcome,
-    since: Instant,
-}
-
-impl Timer {
-    fn stop(mut self, status: StatusCode) {
-        let is_absent_key = self.operation == Operation::Get && status == StatusCode::NOT_FOUND;
-        self.outcome = if is_absent_key { Outcome::Ok } else { Outcome::of_status(status.as_u16()) };
-    }
-}
-
-impl Drop for Timer {
-    fn drop(&mut self) {
-        self.observed.requests.record([((Interface::Http, self.operation, self.outcome), self.since.elapsed())]);
-    }
 }
 
 /// `None` for the requests of monitoring itself.

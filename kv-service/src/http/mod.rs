@@ -60,13 +60,16 @@ use kv_client::protocol::ErrorCode;
 use crate::service::Service;
 use context::Context;
 
+pub(crate) use connections::{Answer, Busy, Connection};
 pub(crate) use engine::not_ready;
 pub(crate) use errors::ApiError;
 pub(crate) use quorum::missing_quorum;
 pub use server::HttpServer;
+pub(crate) use server::{Accepted, HEAD_BYTES_MAX, IDLE_MAX};
 pub(crate) use sessions::log_rejected_session;
 pub use threads::HttpThreads;
 pub(crate) use tls::HTTPS_REQUIRED;
+pub(crate) use web_pages::HostNames;
 
 /// The routes of a running node.
 pub fn router<T: Tables>(service: Arc<Service<T>>) -> Router {

@@ -1,4 +1,4 @@
-//! The HTTP/1.1 server.
+//! The HTTP/1.1 server. The port of etcd's API shares its accept loop and its limits.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::{Extension, Router};
+use futures_util::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -17,8 +18,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::connections::{Connection, Connections};
-use super::tls::TlsPolicy;
+use super::tls::{Stream, TlsPolicy};
 use super::web_pages::HostNames;
+use crate::caller::Caller;
 use crate::certificates::Certificates;
 use crate::error::ServiceError;
 use crate::file_limit;
@@ -29,23 +31,52 @@ const CONNECTIONS_MAX: usize = 4096;
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The time limit for a request's head, and for an idle connection. Clients usually close theirs earlier: if a node did, it
 /// could meet a write that was just sent, whose outcome would be unknown.
-const IDLE_MAX: Duration = Duration::from_secs(120);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
 /// A client that reads nothing of its answer for this long is disconnected.
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// The longest head of a request: three percent-encoded keys of the greatest length, and headers. A longer head gets
 /// 431, a longer path 414.
-const HEAD_BYTES_MAX: usize = 64 << 10;
+pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long requests in progress may take once the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 /// The delay after a failed accept, for example without free file descriptors.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
+
+/// A connection after its TLS handshake.
+pub(crate) struct Accepted {
+    pub(crate) stream: Box<dyn Stream>,
+    pub(crate) caller: Caller,
+    pub(crate) counted: Arc<Connection>,
+    /// Changes when the server stops.
+    pub(crate) stopped: watch::Receiver<()>,
+}
+
+/// Serves a connection until it ends.
+pub(crate) type Handler = Arc<dyn Fn(Accepted) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// For all TCP ports of a node together.
+#[derive(Clone, Debug)]
+struct Limits {
+    /// One permit for each socket that is served.
+    slots: Arc<Semaphore>,
+    connections: Arc<Connections>,
+}
+
+impl Limits {
+    fn new(per_address_max: Option<usize>) -> Limits {
+        let connections_max = file_limit::connections_max().min(CONNECTIONS_MAX);
+        // One slot is for the connection that evicts another.
+        let connections = Connections::new(connections_max - 1, per_address_max.unwrap_or(connections_max / 2));
+        Limits { slots: Arc::new(Semaphore::new(connections_max)), connections }
+    }
+}
 
 #[derive(Debug)]
 pub struct HttpServer {
     listener: TcpListener,
     address: SocketAddr,
     names: HostNames,
-    per_address_max: Option<usize>,
+    limits: Limits,
     tls: TlsPolicy,
 }
 
@@ -59,17 +90,27 @@ impl HttpServer {
             listener,
             address,
             names: HostNames::new(&[]),
-            per_address_max: None,
+            limits: Limits::new(None),
             tls: TlsPolicy::default(),
         })
     }
 
     /// Serves HTTPS as well; if it `is_required`, nothing else.
     pub fn with_tls(self, certificates: Certificates, is_required: bool) -> HttpServer {
-        if !is_required && !self.address.ip().is_loopback() {
-            tracing::warn!(address = %self.address, "--insecure: other machines can use HTTP without encryption");
-        }
-        HttpServer { tls: TlsPolicy { certificates: Some(certificates), is_required }, ..self }
+        warn_if_exposed(self.address, is_required);
+        HttpServer { tls: TlsPolicy { certificates: Some(certificates), is_required, offers_http2: false }, ..self }
+    }
+
+    /// A server on a further port, whose TLS offers HTTP/2. It shares certificates, names and limits with this one.
+    pub(crate) fn with_http2_port(&self, listener: TcpListener, requires_tls: bool) -> std::io::Result<HttpServer> {
+        let address = listener.local_addr()?;
+        warn_if_exposed(address, requires_tls);
+        let tls = TlsPolicy { is_required: requires_tls, offers_http2: true, ..self.tls.clone() };
+        Ok(HttpServer { listener, address, names: self.names.clone(), limits: self.limits.clone(), tls })
+    }
+
+    pub(crate) fn names(&self) -> &HostNames {
+        &self.names
     }
 
     /// Accepts requests for these host names. Numbers, names without a dot and this machine's name are always accepted.
@@ -79,7 +120,7 @@ impl HttpServer {
 
     /// Limits the connections from one IP address; `None`: to half of all.
     pub fn with_address_limit(self, per_address_max: Option<usize>) -> HttpServer {
-        HttpServer { per_address_max, ..self }
+        HttpServer { limits: Limits::new(per_address_max), ..self }
     }
 
     /// The bound address, with the actual port if port 0 was requested.
@@ -91,31 +132,38 @@ impl HttpServer {
     /// and returns. The port stays bound and can be served again.
     pub async fn serve(&self, router: Router, stop: impl Future<Output = ()>) {
         let router = router.layer(Extension(self.names.clone()));
-        let connections_max = file_limit::connections_max().min(CONNECTIONS_MAX);
-        let slots = Arc::new(Semaphore::new(connections_max));
-        // One slot is for the connection that evicts another.
-        let connections = Connections::new(connections_max - 1, self.per_address_max.unwrap_or(connections_max / 2));
+        self.serve_with(Arc::new(move |accepted| Box::pin(serve_http1(router.clone(), accepted))), stop).await;
+    }
+
+    /// As [`HttpServer::serve`], for any protocol.
+    pub(crate) async fn serve_with(&self, handler: Handler, stop: impl Future<Output = ()>) {
+        let Limits { slots, connections } = &self.limits;
         // A client that finds the listener's queue full waits for a second. If this fails, the queue stays shorter.
         let _ = rustix::net::listen(&self.listener, CONNECTIONS_MAX as i32);
-        let (stopping, stopped) = watch::channel(());
+        let stopping = watch::Sender::new(());
         let mut stop = pin!(stop);
         loop {
             tokio::select! {
                 biased;
                 () = &mut stop => break,
-                (stream, from, slot) = accept(&self.listener, &slots) => {
+                (stream, from, slot) = accept(&self.listener, slots) => {
                     let counted = connections.add(from.ip().to_canonical());
-                    let serving = serve_connection(stream, counted.clone(), router.clone(), self.tls.clone(), stopped.clone());
+                    let serving = serve_connection(stream, counted.clone(), handler.clone(), self.tls.clone(), stopping.subscribe());
                     tokio::spawn(until_evicted(Box::pin(serving), counted, slot));
                 }
             }
         }
         stopping.send_replace(());
-        // The cast is exact: at most CONNECTIONS_MAX. All permits are free once all connections have ended.
-        let all = slots.acquire_many(connections_max as u32);
-        if tokio::time::timeout(STOP_GRACE, all).await.is_err() {
+        // Each connection has a receiver.
+        if tokio::time::timeout(STOP_GRACE, stopping.closed()).await.is_err() {
             tracing::warn!("connections closed with requests in progress");
         }
+    }
+}
+
+fn warn_if_exposed(address: SocketAddr, requires_tls: bool) {
+    if !requires_tls && !address.ip().is_loopback() {
+        tracing::warn!(%address, "--insecure: other machines can use HTTP without encryption");
     }
 }
 
@@ -127,13 +175,16 @@ async fn until_evicted(serving: impl Future<Output = ()>, counted: Arc<Connectio
     }
 }
 
-/// Accepts the next connection once the limit allows it.
+/// Accepts the next connection, and waits until the limit allows it. In the other order, a quiet port would keep the last
+/// slot from a busy one.
 async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (TcpStream, SocketAddr, OwnedSemaphorePermit) {
     loop {
-        // The semaphore is never closed.
-        let Ok(slot) = slots.clone().acquire_owned().await else { continue };
         match listener.accept().await {
-            Ok((stream, from)) => return (stream, from, slot),
+            Ok((stream, from)) => {
+                // The semaphore is never closed.
+                let Ok(slot) = slots.clone().acquire_owned().await else { continue };
+                return (stream, from, slot);
+            }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_DELAY).await;
@@ -145,7 +196,7 @@ async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (TcpStream, S
 async fn serve_connection(
     stream: TcpStream,
     counted: Arc<Connection>,
-    router: Router,
+    handler: Handler,
     tls: TlsPolicy,
     mut stopped: watch::Receiver<()>,
 ) {
@@ -158,6 +209,10 @@ async fn serve_connection(
         _ = stopped.changed() => None,
     };
     let Some((stream, caller)) = accepted else { return };
+    handler(Accepted { stream, caller, counted, stopped }).await;
+}
+
+async fn serve_http1(router: Router, Accepted { stream, caller, counted, mut stopped }: Accepted) {
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller.clone());

@@ -23,7 +23,7 @@ const HANDSHAKE_RECORD: u8 = 22;
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: u64 = 4 << 20;
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
@@ -32,6 +32,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub(super) struct TlsPolicy {
     pub(super) certificates: Option<Certificates>,
     pub(super) is_required: bool,
+    pub(super) offers_http2: bool,
 }
 
 impl std::fmt::Debug for TlsPolicy {
@@ -55,8 +56,9 @@ impl TlsPolicy {
             }
             _ => return Some((Box::new(stream), Caller { address, certificate: None, is_encrypted: false })),
         };
+        let acceptor = if self.offers_http2 { &loaded.http2_acceptor } else { &loaded.acceptor };
         // Boxed, so that plain connections do not pay for its size.
-        match Box::pin(loaded.acceptor.accept(stream).into_fallible()).await {
+        match Box::pin(acceptor.accept(stream).into_fallible()).await {
             Ok(stream) => {
                 let verified = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 let name = verified.and_then(|der| CertificateName::of_certificate(der).ok());

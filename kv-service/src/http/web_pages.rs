@@ -34,13 +34,21 @@ const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// The names of this node's HTTP address. The server adds them to each request.
 #[derive(Clone, Debug, Default)]
-pub(super) struct HostNames(Arc<[String]>);
+pub(crate) struct HostNames(Arc<[String]>);
 
 impl HostNames {
     /// These names, and the machine's own.
     pub(super) fn new(names: &[String]) -> HostNames {
         let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
         HostNames(names.iter().cloned().chain([machine]).collect())
+    }
+
+    /// Checks a request outside the router. HTTP/2 has its host in the URI.
+    pub(crate) fn check<B>(&self, request: &mut Request<B>) -> Result<(), ApiError> {
+        if let Some(host) = request.uri().authority().and_then(|host| host.as_str().parse().ok()) {
+            request.headers_mut().insert(HOST, host);
+        }
+        check(request.headers(), self)
     }
 
     fn accept(&self, host: &str) -> bool {

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use replica::Histogram;
+
+use super::Observed;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Interface {
     Http,
     Quic,
+    Etcd,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,5 +89,30 @@ impl RequestDurations {
 
     pub(crate) fn read(&self) -> BTreeMap<Series, Histogram> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+/// Records a request on drop: a server drops the handler if the client leaves.
+pub(crate) struct Timer<'a> {
+    observed: &'a Observed,
+    interface: Interface,
+    operation: Operation,
+    outcome: Outcome,
+    since: Instant,
+}
+
+impl Timer<'_> {
+    pub(crate) fn start(observed: &Observed, interface: Interface, operation: Operation) -> Timer<'_> {
+        Timer { observed, interface, operation, outcome: Outcome::Cancelled, since: Instant::now() }
+    }
+
+    pub(crate) fn stop(mut self, outcome: Outcome) {
+        self.outcome = outcome;
+    }
+}
+
+impl Drop for Timer<'_> {
+    fn drop(&mut self) {
+        self.observed.requests.record([((self.interface, self.operation, self.outcome), self.since.elapsed())]);
     }
 }

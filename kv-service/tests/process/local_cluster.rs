@@ -9,6 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cli::{Ended, program, run};
+use crate::etcd::Endpoint;
 use crate::harness::{signal, wait_for};
 use crate::ports::base_port;
 
@@ -103,6 +104,9 @@ async fn printed_commands_work_and_a_restart_has_the_current_members() {
     let mut cluster = LocalCluster::new();
     let greeting = cluster.start(&[]).await;
     assert!(greeting.contains("3 nodes of raft, new cluster, data in /"), "{greeting}");
+    let etcd = Endpoint { port: cluster.base + 1061 };
+    assert!(greeting.contains(&format!("etcdctl --endpoints={} ", etcd.address())), "{greeting}");
+    assert_eq!(wait_for("node 1 serves etcd's API", async || etcd.get("a").await.ok()).await.unwrap().value, "1");
 
     let kill = line_after(&greeting, "Stop node 3", "  kill ");
     assert!(Command::new("sh").args(["-c", kill]).status().unwrap().success());
@@ -120,6 +124,7 @@ async fn printed_commands_work_and_a_restart_has_the_current_members() {
     let fifth = fourth.replace("--id=4", "--id=5").replace("node-4", "node-5");
     let fifth = fifth.replace(&format!(":{quic}"), &format!(":{}", quic + 1));
     let fifth = fifth.replace(&format!(":{http}"), &format!(":{}", http + 1));
+    let fifth = fifth.replace(&format!(":{}", http + 60), &format!(":{}", http + 61));
     cluster.run_in_shell(&format!("{fifth} --learner"));
     cluster.kv("members remove 3").ok();
     wait_for("node 5 replaces node 2", async || (cluster.kv("members replace 2 5").status == Some(0)).then_some(()))

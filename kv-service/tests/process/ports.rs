@@ -38,7 +38,7 @@ pub fn free_port() -> u16 {
 pub fn base_port() -> (u16, TcpListener) {
     for base in BASES {
         let Some(reservation) = listen(base) else { continue };
-        if (base + 1..base + 200).chain(base + 1001..base + 1010).all(is_free) {
+        if (base + 1..base + 200).chain(base + 1001..base + 1070).all(is_free) {
             return (base, reservation);
         }
     }

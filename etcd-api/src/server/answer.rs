@@ -1,0 +1,81 @@
+//! The body of a gRPC answer, which ends early if the node stops, loses its leader or has no room.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::HeaderMap;
+use http_body::Frame;
+use tokio::sync::watch;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::memory::Memory;
+use super::methods::Kind;
+use crate::{Error, Store};
+
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A stream that needs a leader ends after this many checks in a row without one, so it outlasts an election.
+const LEADER_CHECKS: u32 = 3;
+
+pub(super) struct Answer {
+    /// Each of its frames has whole messages.
+    pub(super) body: Body,
+    pub(super) kind: Kind,
+    pub(super) memory: Memory,
+    pub(super) end: Option<BoxFuture<'static, Error>>,
+}
+
+impl Answer {
+    fn fail(&mut self, error: Error) -> Result<Frame<Bytes>, Status> {
+        self.body = Body::empty();
+        let mut trailers = HeaderMap::new();
+        Status::from(error).add_header(&mut trailers)?;
+        Ok(Frame::trailers(trailers))
+    }
+}
+
+impl http_body::Body for Answer {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let next = match Pin::new(&mut self.body).poll_frame(cx) {
+            Poll::Ready(Some(Ok(frame))) => Poll::Ready(match frame.into_data() {
+                Ok(data) => self.memory.hold(data, self.kind).map(Frame::data),
+                Err(trailers) => Ok(trailers),
+            }),
+            Poll::Pending => self.end.as_mut().map_or(Poll::Pending, |end| end.as_mut().poll(cx).map(Err)),
+            ended => return ended,
+        };
+        next.map(|next| Some(next.or_else(|error| self.fail(error))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}
+
+/// Completes when the server stops, or when the store, if one is given, has lost its leader.
+pub(super) fn end_of_stream(
+    mut is_stopping: watch::Receiver<bool>,
+    store: Option<Arc<dyn Store>>,
+) -> BoxFuture<'static, Error> {
+    let leader_lost = async move {
+        let Some(store) = store else { return std::future::pending().await };
+        let mut missed = 0;
+        while missed < LEADER_CHECKS {
+            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+            missed = if store.node().leader.is_some() { 0 } else { missed + 1 };
+        }
+    };
+    Box::pin(async move {
+        tokio::select! {
+            _ = is_stopping.wait_for(|is_stopping| *is_stopping) => Error::Stopping,
+            () = leader_lost => Error::NoLeader,
+        }
+    })
+}

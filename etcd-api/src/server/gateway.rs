@@ -1,0 +1,173 @@
+//! The JSON gateway. It turns each request into a gRPC call within this process, whatever its content type.
+//!
+//! Each response of a stream is one line and one chunk: etcd3gw parses chunks, other clients parse lines.
+
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes, BytesMut};
+use futures_util::{StreamExt, stream};
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Request, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::{BodyExt, Full, StreamBody};
+use prost_reflect::MessageDescriptor;
+use serde_json::{Deserializer, Value, json};
+use tonic::body::Body;
+use tonic::{Status, Streaming};
+
+use super::json::{self, ToJson};
+use super::memory::Memory;
+use super::methods::{self, Kind, Method};
+use super::{HAS_LEADER, STREAMED_BYTES_MAX, Server};
+use crate::{ETCD_VERSION, Error, Login, REQUEST_BYTES_MAX};
+
+/// Room for the largest request in base64, and the names of its fields.
+const JSON_BYTES_MAX: usize = REQUEST_BYTES_MAX * 3 / 2;
+const JSON: &str = "application/json";
+
+impl Server {
+    pub(super) async fn call_json(&self, request: Request<Body>, sender: Arc<dyn Login>) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let (path, verb) = (head.uri.path(), head.method.as_str());
+        let method = Method::at_json_path(path);
+        if let (Some(method), "POST") = (method, verb) {
+            let format = if method.kind.is_stream() { json::stream_error } else { json::error };
+            let outcome = self.transcode(method, Request::from_parts(head, body), sender).await;
+            return outcome.unwrap_or_else(|status| failure(status, format));
+        }
+        // An unread body would end the connection. Its content does not matter.
+        let _ = self.memory.read(body, 0).await;
+        match (path, verb) {
+            ("/version", "GET" | "HEAD") => version(),
+            ("/health", "GET" | "HEAD") => self.health(head.uri.query().unwrap_or_default()).await,
+            ("/version" | "/health", _) => plain(StatusCode::METHOD_NOT_ALLOWED),
+            _ if method.is_some() => plain(StatusCode::METHOD_NOT_ALLOWED),
+            _ => match methods::unsupported_at(path) {
+                Some(name) => failure(methods::unimplemented(name).into(), json::error),
+                None => plain(StatusCode::NOT_FOUND),
+            },
+        }
+    }
+
+    async fn transcode(
+        &self,
+        method: Method,
+        request: Request<Body>,
+        sender: Arc<dyn Login>,
+    ) -> Result<Response<Body>, Status> {
+        let Method { service, name, kind } = method;
+        let descriptor = json::describe(method).ok_or_else(|| methods::unimplemented(name))?;
+        let mut call = Request::post(format!("/{service}/{name}"));
+        if let Some(value) = request.headers().get("grpc-metadata-hasleader") {
+            call = call.header(HAS_LEADER, value);
+        }
+        let (body, _room) = if kind == Kind::Bidirectional {
+            (request_stream(descriptor.input(), request.into_body()), None)
+        } else {
+            let (text, room) = self.memory.read(request.into_body(), JSON_BYTES_MAX).await?;
+            let first = Deserializer::from_slice(&text).into_iter().next().transpose().map_err(json::invalid)?;
+            (Body::new(Full::new(json::to_grpc(&descriptor.input(), first.unwrap_or(Value::Null))?)), room)
+        };
+        let (head, body) = self.dispatch(method, call.body(body).map_err(json::invalid)?, sender).await?.into_parts();
+        if let Some(status) = Status::from_header_map(&head.headers) {
+            return Err(status);
+        }
+        let messages = Streaming::new_response(ToJson(descriptor), body, head.status, None, Some(usize::MAX));
+        let mut responses = Responses { messages, memory: self.memory.clone(), kind };
+        // The first response decides the HTTP status.
+        Ok(match responses.next().await? {
+            Some(first) if kind.is_stream() => respond(StatusCode::OK, JSON, responses.into_lines(first)),
+            only => respond(StatusCode::OK, JSON, whole(only.unwrap_or_default())),
+        })
+    }
+
+    async fn health(&self, query: &str) -> Response<Body> {
+        let is_local = query.split('&').any(|parameter| parameter == "serializable=true");
+        let outcome = if is_local { Ok(()) } else { self.health.check(&self.store).await };
+        let (status, answer) = match outcome {
+            Ok(()) => (StatusCode::OK, json!({ "health": "true", "reason": "" })),
+            Err(error) => (StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": error.to_string() })),
+        };
+        respond(status, JSON, whole(answer.to_string()))
+    }
+}
+
+/// The JSON values in `body` as gRPC messages, each as soon as it is complete.
+fn request_stream(descriptor: MessageDescriptor, body: Body) -> Body {
+    let frames = stream::try_unfold((descriptor, body, BytesMut::new()), |(descriptor, mut body, mut text)| async {
+        let Some(request) = next_value(&mut body, &mut text).await? else { return Ok::<_, Status>(None) };
+        Ok(Some((Frame::data(json::to_grpc(&descriptor, request)?), (descriptor, body, text))))
+    });
+    Body::new(StreamBody::new(frames))
+}
+
+/// `text` has what was read of `body` and not yet parsed.
+async fn next_value(body: &mut Body, text: &mut BytesMut) -> Result<Option<Value>, Status> {
+    loop {
+        let mut values = Deserializer::from_slice(text).into_iter::<Value>();
+        let (parsed, length) = (values.next(), values.byte_offset());
+        text.advance(length);
+        match parsed {
+            Some(Ok(value)) => return Ok(Some(value)),
+            Some(Err(error)) if !error.is_eof() => return Err(json::invalid(error).into()),
+            _ if text.len() > STREAMED_BYTES_MAX => return Err(Error::RequestTooLarge.into()),
+            _ => {}
+        }
+        match body.frame().await {
+            Some(frame) => text.extend_from_slice(&frame?.into_data().unwrap_or_default()),
+            None if text.is_empty() => return Ok(None),
+            None => return Err(json::invalid("it ends within a message").into()),
+        }
+    }
+}
+
+/// The responses of a call, as JSON.
+struct Responses {
+    messages: Streaming<Bytes>,
+    memory: Memory,
+    kind: Kind,
+}
+
+impl Responses {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        Ok(self.messages.message().await?.map(|text| self.memory.hold(text, self.kind)).transpose()?)
+    }
+
+    fn into_lines(self, first: Bytes) -> Body {
+        let rest = stream::unfold(Some(self), |responses| async {
+            let mut responses = responses?;
+            match responses.next().await {
+                Ok(line) => Some((line?, Some(responses))),
+                Err(status) => Some((json::stream_error(&status).into(), None)),
+            }
+        });
+        let lines = stream::iter([first]).chain(rest.fuse());
+        Body::new(StreamBody::new(lines.map(|line| Ok::<_, Status>(Frame::data(line)))))
+    }
+}
+
+fn version() -> Response<Body> {
+    let cluster = format!("{}0", ETCD_VERSION.trim_end_matches(char::is_numeric));
+    respond(StatusCode::OK, JSON, whole(json!({ "etcdserver": ETCD_VERSION, "etcdcluster": cluster }).to_string()))
+}
+
+pub(super) fn failure(status: Status, format: fn(&Status) -> String) -> Response<Body> {
+    let mut response = respond(json::http_status(status.code()), JSON, whole(format(&status)));
+    response.extensions_mut().insert(status);
+    response
+}
+
+fn plain(status: StatusCode) -> Response<Body> {
+    respond(status, "text/plain; charset=utf-8", whole(format!("{}\n", status.canonical_reason().unwrap_or_default())))
+}
+
+fn whole(text: impl Into<Bytes>) -> Body {
+    Body::new(Full::new(text.into()))
+}
+
+fn respond(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}

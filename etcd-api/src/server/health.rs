@@ -1,0 +1,37 @@
+//! `GET /health`: whether a linearizable read succeeds.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use tokio::time::Instant;
+
+use crate::{Error, Store};
+
+/// All checks within this time share one read barrier, because they need no credentials.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+type Probe = Shared<BoxFuture<'static, Result<(), Error>>>;
+
+/// The latest probe, and when it began.
+#[derive(Default)]
+pub(super) struct Health(Mutex<Option<(Instant, Probe)>>);
+
+impl Health {
+    pub(super) async fn check(&self, store: &Arc<dyn Store>) -> Result<(), Error> {
+        store.node().leader.ok_or(Error::NoLeader)?;
+        self.probe(store.clone()).await
+    }
+
+    fn probe(&self, store: Arc<dyn Store>) -> Probe {
+        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.take_if(|(began, _)| began.elapsed() >= PROBE_INTERVAL);
+        let (_, probe) = latest.get_or_insert_with(|| {
+            // In a task: other reads may wait for this barrier, also after the client has left.
+            let barrier = tokio::spawn(async move { store.read_barrier().await });
+            (Instant::now(), barrier.map(|outcome| outcome.unwrap_or(Err(Error::Stopping))).boxed().shared())
+        });
+        probe.clone()
+    }
+}

@@ -1,0 +1,121 @@
+//! The JSON form of messages and errors, as etcd's gateway has it.
+
+use std::fmt::Display;
+use std::sync::LazyLock;
+
+use bytes::{BufMut, Bytes};
+use http::StatusCode;
+use prost::Message;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
+use serde_json::{Value, json};
+use tonic::codec::{DecodeBuf, Decoder};
+use tonic::{Code, Status};
+
+use super::PREFIX_BYTES;
+use super::methods::Method;
+use crate::{Error, REQUEST_BYTES_MAX};
+
+pub(super) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(etcd_proto::DESCRIPTORS).unwrap_or_else(|error| unreachable!("the build made them: {error}"))
+});
+
+pub(super) fn describe(method: Method) -> Option<MethodDescriptor> {
+    DESCRIPTORS.get_service_by_name(method.service)?.methods().find(|found| found.name() == method.name)
+}
+
+pub(super) fn invalid(reason: impl Display) -> Error {
+    // The reason may quote a long value.
+    Error::Invalid(format!("invalid JSON request: {:.200}; correct it", reason.to_string()))
+}
+
+/// A request as a gRPC message with its prefix. `null` is the empty message.
+pub(super) fn to_grpc(descriptor: &MessageDescriptor, mut request: Value) -> Result<Bytes, Error> {
+    remove_unknown_fields(descriptor, &mut request);
+    let message = match request {
+        Value::Null => DynamicMessage::new(descriptor.clone()),
+        request => DynamicMessage::deserialize(descriptor.clone(), request).map_err(invalid)?,
+    };
+    let length = message.encoded_len();
+    if length > REQUEST_BYTES_MAX {
+        return Err(Error::RequestTooLarge);
+    }
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+    bytes.put_u8(0);
+    // The cast is exact: at most REQUEST_BYTES_MAX.
+    bytes.put_u32(length as u32);
+    message.encode(&mut bytes).map_err(invalid)?;
+    Ok(bytes.into())
+}
+
+/// etcd ignores unknown fields, but rejects unknown names of enum values. prost-reflect has one option for both, with which
+/// a misspelt `NOT_EQUAL` would mean `EQUAL`. serde_json limits the depth.
+fn remove_unknown_fields(descriptor: &MessageDescriptor, value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| remove_unknown_fields(descriptor, item)),
+        Value::Object(fields) => fields.retain(|name, value| {
+            let field = descriptor.get_field_by_name(name).or_else(|| descriptor.get_field_by_json_name(name));
+            let Some(field) = field else { return false };
+            if let Some(inner) = field.kind().as_message() {
+                remove_unknown_fields(inner, value);
+            }
+            true
+        }),
+        _ => {}
+    }
+}
+
+/// Decodes the responses of a method to JSON text. Each response of a stream is a line.
+pub(super) struct ToJson(pub(super) MethodDescriptor);
+
+impl Decoder for ToJson {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        let failed = |error: &dyn Display| Error::Unknown(format!("the answer has no JSON form ({error})"));
+        let message = DynamicMessage::decode(self.0.output(), bytes).map_err(|error| failed(&error))?;
+        let (before, after) = if self.0.is_server_streaming() { ("{\"result\":", "}\n") } else { ("", "") };
+        let mut text = Vec::from(before);
+        let options = SerializeOptions::new().use_proto_field_name(true);
+        let written = message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
+        written.map_err(|error| failed(&error))?;
+        text.extend_from_slice(after.as_bytes());
+        Ok(Some(text.into()))
+    }
+}
+
+/// Older clients read `error`, newer ones `message`.
+pub(super) fn error(status: &Status) -> String {
+    json!({ "error": status.message(), "message": status.message(), "code": status.code() as i32 }).to_string()
+}
+
+/// The last line of a stream that has failed.
+pub(super) fn stream_error(status: &Status) -> String {
+    let (code, http) = (status.code() as i32, http_status(status.code()));
+    let error = json!({
+        "code": code,
+        "grpc_code": code,
+        "http_code": http.as_u16(),
+        "http_status": http.canonical_reason(),
+        "message": status.message(),
+    });
+    format!("{{\"error\":{error}}}\n")
+}
+
+/// As in etcd 3.5.
+pub(super) fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+    }
+}
