@@ -1,1 +1,184 @@
+#![allow(clippy::unwrap_used)]
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use serde_json::{Value, json};
+use tonic::Code;
+
+use super::*;
+use crate::test_store::TestStore;
+
+#[async_trait]
+impl Login for TestStore {
+    async fn log_in(&self, _: String, _: String) -> Result<String, Error> {
+        Err(Error::AuthNotEnabled)
+    }
+
+    async fn auth_status(&self) -> Result<(bool, u64), Error> {
+        Ok((false, 0))
+    }
+}
+
+struct Node {
+    store: Arc<TestStore>,
+    server: Server,
+}
+
+impl Node {
+    fn new() -> Node {
+        let store = TestStore::new();
+        Node { server: Server::new(store.clone(), store.clone()), store }
+    }
+
+    async fn send(&self, request: http::request::Builder, body: Body) -> (u16, Body) {
+        let response = self.server.call(request.body(body).unwrap(), self.store.clone()).await;
+        (response.status().as_u16(), response.into_body())
+    }
+
+    async fn json(&self, verb: &str, path: &str, body: impl ToString) -> (u16, Value) {
+        let (status, body) = self.send(Request::builder().method(verb).uri(path), Body::new(body.to_string())).await;
+        let text = body.collect().await.unwrap().to_bytes();
+        (status, serde_json::from_slice(&text).unwrap_or_else(|_| String::from_utf8_lossy(&text).into()))
+    }
+
+    async fn failed_grpc(&self, path: &str, body: Body) -> (Code, String) {
+        let request = Request::post(path).version(Version::HTTP_2).header(CONTENT_TYPE, "application/grpc");
+        let request = request.header(HAS_LEADER, "true").body(body).unwrap();
+        let status = Status::from_header_map(self.server.call(request, self.store.clone()).await.headers()).unwrap();
+        (status.code(), status.message().to_owned())
+    }
+}
+
+/// A body that arrives byte by byte, and never ends.
+fn open_body(text: &'static str) -> Body {
+    let frames = text.as_bytes().chunks(1).map(|byte| Ok::<_, Status>(Frame::data(Bytes::from(byte))));
+    Body::new(StreamBody::new(stream::iter(frames).chain(stream::pending())))
+}
+
+/// The next chunk, which must be one line.
+async fn line(body: &mut Body) -> Value {
+    let chunk = body.frame().await.unwrap().unwrap().into_data().unwrap();
+    assert_eq!(chunk.iter().position(|byte| *byte == b'\n'), Some(chunk.len() - 1));
+    serde_json::from_slice(&chunk).unwrap()
+}
+
+#[tokio::test]
+async fn every_method_of_the_protocol_has_a_route_and_the_right_kind() {
+    let routes = Node::new().server.routes;
+    for service in json::DESCRIPTORS.services() {
+        assert!(routes.iter().any(|route| route.service == service.full_name()), "{}", service.name());
+        for method in service.methods() {
+            let kind = Method::at_grpc_path(&format!("/{}/{}", service.full_name(), method.name())).unwrap().kind;
+            assert_eq!(kind.is_stream(), method.is_server_streaming());
+            assert_eq!(kind == Kind::Bidirectional, method.is_client_streaming());
+        }
+    }
+}
+
+#[tokio::test]
+async fn json_has_exact_numbers_and_ignores_unknown_fields_but_not_unknown_enum_values() {
+    let node = Node::new();
+    let (_, lease) = node.json("POST", "/v3beta/lease/grant", json!({ "ID": i64::MAX - 1, "TTL": "9" })).await;
+    assert_eq!(lease["ID"], (i64::MAX - 1).to_string());
+    let txn = |result: Value| json!({ "compare": [{ "key": "YQ==", "rangeEnd": "Yg==", "result": result, "x": 1 }] });
+    assert_eq!(node.json("POST", "/v3/kv/txn", txn(json!("EQUAL"))).await.1["succeeded"], true);
+    let (status, reply) = node.json("POST", "/v3/kv/txn", txn(json!(3))).await;
+    assert_eq!((status, reply.get("succeeded"), &reply["header"]["cluster_id"]), (200, None, &json!("7")));
+    for invalid in [txn(json!("NOTEQUAL")).to_string(), "{".into(), "[".repeat(100_000)] {
+        let (status, error) = node.json("POST", "/v3/kv/txn", invalid).await;
+        assert_eq!((status, &error["code"]), (400, &json!(3)));
+    }
+    let text = "etcdserver: key is not provided";
+    assert_eq!(node.json("POST", "/v3/kv/put", "").await, (400, json!({ "error": text, "message": text, "code": 3 })));
+}
+
+#[tokio::test]
+async fn an_unsupported_call_is_named_with_its_replacement() {
+    let (node, text) = (Node::new(), "UserAdd is not supported; use 'kv-service user add'");
+    assert_eq!(node.failed_grpc("/etcdserverpb.Auth/UserAdd", Body::empty()).await, (Code::Unimplemented, text.into()));
+    assert!(node.failed_grpc("/a.B/Put", Body::empty()).await.1.starts_with("/a.B/Put is not supported"));
+    let (status, error) = node.json("POST", "/v3/auth/user/add", "{}").await;
+    assert_eq!((status, &error["error"]), (501, &json!(text)));
+    assert_eq!(node.json("POST", "/v3alpha/kv/put", "{}").await, (404, json!("Not Found\n")));
+    assert_eq!(node.json("GET", "/v3/kv/put", "").await, (405, json!("Method Not Allowed\n")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_are_limited_in_size_and_time() {
+    let (node, put, text) = (Node::new(), "/etcdserverpb.KV/Put", "etcdserver: request is too large");
+    assert_eq!(node.failed_grpc(put, Body::new("x".repeat(2 << 20))).await, (Code::InvalidArgument, text.into()));
+    assert_eq!(node.json("POST", "/v3/kv/put", " ".repeat(3 << 20)).await.1["message"], text);
+    let endless = format!("{{\"{}", "x".repeat(STREAMED_BYTES_MAX));
+    for path in ["/v3/watch", "/v3/lease/keepalive"] {
+        assert_eq!(node.json("POST", path, &endless).await.1["error"]["message"], text, "{path}");
+    }
+    assert!(node.failed_grpc(put, open_body("\0")).await.1.contains("did not arrive in time"));
+}
+
+#[tokio::test]
+async fn unread_answers_take_room_and_a_write_without_room_for_its_answer_is_unknown() {
+    let mut node = Node::new();
+    node.server.memory = Memory::new(50_000);
+    let (large, key) = (json!({ "key": "YQ==", "value": "eHh4".repeat(10_000) }), json!({ "key": "YQ==" }));
+    assert_eq!(node.json("POST", "/v3/kv/put", &large).await.0, 200);
+    let unread = node.send(Request::post("/v3/kv/range"), Body::new(key.to_string())).await;
+    assert_eq!(unread.0, 200);
+    assert_eq!(node.json("POST", "/v3/kv/range", &key).await.0, 429);
+    assert_eq!(node.json("POST", "/v3/kv/put", &large).await.0, 429);
+    assert_eq!(node.json("POST", "/v3/kv/put", json!({ "key": "YQ==", "prev_kv": true })).await.1["code"], 2);
+    assert_eq!(node.json("POST", "/v3/kv/range", &key).await.1["kvs"][0]["version"], "2");
+    drop(unread);
+    assert_eq!(node.json("POST", "/v3/kv/put", &large).await.0, 200);
+}
+
+#[tokio::test]
+async fn a_watch_outlives_its_request_body_and_a_keep_alive_does_not() {
+    let node = Node::new();
+    assert_eq!(node.json("POST", "/v3/lease/keepalive", "{\"ID\":5}\n").await.1["result"]["ID"], "5");
+    let create = json!({ "create_request": { "key": "YQ==" } });
+    let (_, mut watch) = node.send(Request::post("/v3/watch"), Body::new(create.to_string())).await;
+    assert_eq!(line(&mut watch).await["result"]["created"], true);
+    node.json("POST", "/v3/kv/put", json!({ "key": "YQ==" })).await;
+    assert_eq!(line(&mut watch).await["result"]["events"][0]["kv"]["mod_revision"], "2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_ends_without_a_leader_if_it_asks_for_that_and_else_at_the_stop() {
+    let node = Node::new();
+    let open = async |needs_leader: &str| {
+        let request = Request::post("/v3/lease/keepalive").header("grpc-metadata-hasleader", needs_leader);
+        let (_, mut body) = node.send(request, open_body(" {\"ID\":1}\n{\"ID\":2}")).await;
+        for id in ["1", "2"] {
+            assert_eq!(line(&mut body).await["result"]["ID"], id);
+        }
+        body
+    };
+    let (mut strict, mut patient) = (open("true").await, open("false").await);
+    node.store.failure.send_replace(Some(Error::NoLeader));
+    assert_eq!(line(&mut strict).await["error"]["message"], "etcdserver: no leader");
+    assert_eq!(node.failed_grpc("/etcdserverpb.KV/Range", Body::empty()).await.1, "etcdserver: no leader");
+    assert!(tokio::time::timeout(Duration::from_secs(60), patient.frame()).await.is_err());
+    node.server.stop();
+    assert_eq!(line(&mut patient).await["error"]["grpc_code"], 14);
+    assert!(patient.frame().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn health_checks_share_a_read_barrier_and_need_a_leader() {
+    let node = Node::new();
+    for barriers in [1, 1, 2] {
+        assert_eq!(node.json("GET", "/health", "").await.1["health"], "true");
+        assert_eq!(node.store.barriers.load(Ordering::Relaxed), barriers);
+        tokio::time::advance(Duration::from_millis(600)).await;
+    }
+    node.store.failure.send_replace(Some(Error::NoLeader));
+    assert_eq!(node.json("GET", "/health", "").await.0, 503);
+    assert_eq!(node.json("GET", "/health?serializable=true", "").await.0, 200);
+    assert_eq!(node.json("GET", "/version", "").await.1["etcdcluster"], "3.5.0");
+}

@@ -18,13 +18,13 @@ fn path(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.directory.path().join(name)
 }
 
-fn cert(cluster: &Cluster, line: &str) -> Ended {
+pub fn cert(cluster: &Cluster, line: &str) -> Ended {
     let directory = cluster.directory.path();
     run(program(directory).current_dir(directory).arg("cert").args(line.split(' ')))
 }
 
 /// Stopped nodes whose certificates last for 20 days.
-fn with_certificates(engine: &'static str, count: u64) -> Cluster {
+pub fn with_certificates(engine: &'static str, count: u64) -> Cluster {
     let mut cluster = Cluster::new(engine, count, &[]);
     cert(&cluster, "cluster --dir certs --days 20 1=a.example,10.0.0.1 2=b.example 3=c.example").ok();
     for id in 1..=count {
