@@ -15,6 +15,7 @@
 //! Unknown fields are rejected where a typo would change the meaning: without that, a misspelt `"els"` would silently
 //! drop the alternative.
 
+use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr};
 
 use bincode::de::Decoder;
@@ -23,7 +24,7 @@ use bincode::{Decode, Encode};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
-use crate::SessionId;
+use crate::{SessionId, mvcc};
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Command {
@@ -72,6 +73,14 @@ pub enum Command {
     CloseSession {
         session: SessionId,
     },
+    /// Only nodes propose it, for their clients of etcd's API.
+    Mvcc(Box<mvcc::Command>),
+}
+
+impl From<mvcc::Command> for Command {
+    fn from(command: mvcc::Command) -> Command {
+        Command::Mvcc(Box::new(command))
+    }
 }
 
 impl Command {
@@ -87,6 +96,7 @@ impl Command {
             Command::Txn(txn) => txn.then.iter().chain(&txn.otherwise).any(|operation| {
                 matches!(operation, Operation::Put { .. } | Operation::PutEphemeral { .. } | Operation::Append { .. })
             }),
+            Command::Mvcc(command) => command.may_create_key(),
             _ => false,
         }
     }
@@ -172,6 +182,18 @@ pub enum Relation {
     Greater,
 }
 
+impl Relation {
+    /// Whether the relation holds between two values in this order.
+    pub fn holds(self, ordering: Ordering) -> bool {
+        match self {
+            Relation::Equal => ordering.is_eq(),
+            Relation::NotEqual => ordering.is_ne(),
+            Relation::Less => ordering.is_lt(),
+            Relation::Greater => ordering.is_gt(),
+        }
+    }
+}
+
 /// One step of a transaction. Later steps see the effects of earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
@@ -249,7 +271,7 @@ bincode::impl_borrow_decode!(Txn);
 
 /// Decodes a list, and counts its size in memory against the decoder's limit. An empty operation takes two bytes
 /// encoded, so a small message could otherwise become a large list.
-fn claimed<T: Decode<C>, C, D: Decoder<Context = C>>(decoder: &mut D) -> Result<Vec<T>, DecodeError> {
+pub(crate) fn claimed<T: Decode<C>, C, D: Decoder<Context = C>>(decoder: &mut D) -> Result<Vec<T>, DecodeError> {
     /// About the size of an item. A constant, so that all builds reject the same bytes.
     const ITEM_BYTES: usize = 96;
     let items = Vec::<T>::decode(decoder)?;

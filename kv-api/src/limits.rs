@@ -42,7 +42,7 @@ impl KvLimits {
 
     /// These limits, capped at the applied ones: except for an append, no proposed command may be rejected for its size
     /// later.
-    fn within_applied(&self) -> KvLimits {
+    pub(crate) fn within_applied(&self) -> KvLimits {
         let applied = KvLimits::APPLIED;
         KvLimits {
             key_bytes_max: self.key_bytes_max.min(applied.key_bytes_max),
@@ -69,6 +69,8 @@ pub enum Quantity {
     ResultBytes,
     /// The bytes written by a batch, up to and including this request. The request can be retried in another batch.
     BatchBytes,
+    /// The keys and values that an operation visits; see [`KEY_WORK_BYTES`](crate::mvcc::KEY_WORK_BYTES).
+    WorkBytes,
 }
 
 impl fmt::Display for Quantity {
@@ -79,6 +81,7 @@ impl fmt::Display for Quantity {
             Quantity::Operations => "transaction (in operations)",
             Quantity::ResultBytes => "transaction's result (in bytes)",
             Quantity::BatchBytes => "batch (in bytes that it writes)",
+            Quantity::WorkBytes => "request (in bytes of keys and values that it visits)",
         })
     }
 }
@@ -92,6 +95,8 @@ pub enum CommandError {
     TooLarge { what: Quantity, found: u64, limit: u64 },
     #[error("the transaction writes the key \"{}\" twice in one branch; write it once", .key.escape_ascii())]
     DuplicateKey { key: Vec<u8> },
+    #[error("this interface takes no mvcc commands; use etcd's API (--etcd)")]
+    Mvcc,
 }
 
 impl From<CommandError> for Reply {
@@ -99,13 +104,14 @@ impl From<CommandError> for Reply {
     fn from(error: CommandError) -> Reply {
         match error {
             CommandError::TooLarge { what, found, limit } => Reply::TooLarge { what, found, limit },
-            CommandError::EmptyKey | CommandError::DuplicateKey { .. } => Reply::Malformed,
+            CommandError::EmptyKey | CommandError::DuplicateKey { .. } | CommandError::Mvcc => Reply::Malformed,
         }
     }
 }
 
 impl Command {
     /// Checks the command against these limits, and against [`KvLimits::APPLIED`] where those are lower.
+    /// Rejects [`Command::Mvcc`], which no client may send; it has [its own check](crate::mvcc::Command::check).
     pub fn check(&self, limits: &KvLimits) -> Result<(), CommandError> {
         let limits = limits.within_applied();
         match self {
@@ -115,6 +121,7 @@ impl Command {
             Command::Append { key, suffix, .. } => limits.check_write(key, suffix),
             Command::Delete { key, .. } => limits.check_key(key),
             Command::Txn(txn) => limits.check_txn(txn),
+            Command::Mvcc(_) => Err(CommandError::Mvcc),
             Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession { .. } => Ok(()),
         }
     }
@@ -125,6 +132,7 @@ impl Command {
             Command::Put { key, value, .. } | Command::PutEphemeral { key, value, .. } => key.len() + value.len(),
             Command::Append { key, suffix, .. } => key.len() + suffix.len(),
             Command::Delete { key, .. } => key.len(),
+            Command::Mvcc(command) => command.bytes(),
             Command::Txn(txn) => {
                 let compared = txn.compare.iter().map(|compare| match &compare.target {
                     Target::Value(Some(value)) => ITEM_OVERHEAD_BYTES + compare.key.len() + value.len(),
@@ -141,7 +149,11 @@ impl Command {
     /// An upper bound on the bytes that the command's reads return, counted as for [`TXN_RESULT_BYTES_MAX`]. A batch
     /// whose sum is within [`BATCH_RESULT_BYTES_MAX`] rejects no request for the results of others.
     pub fn result_bytes_max(&self) -> usize {
-        let Command::Txn(txn) = self else { return 0 };
+        let txn = match self {
+            Command::Txn(txn) => txn,
+            Command::Mvcc(command) => return command.result_bytes_max(),
+            _ => return 0,
+        };
         let read = |operation: &Operation| match operation {
             Operation::Get { key } => ITEM_OVERHEAD_BYTES + key.len() + KvLimits::APPLIED.value_bytes_max,
             Operation::Scan { .. } => TXN_RESULT_BYTES_MAX,
@@ -161,6 +173,7 @@ impl Command {
                 let branch = |branch: &[Operation]| branch.iter().map(Operation::written_bytes_max).sum();
                 usize::max(branch(&txn.then), branch(&txn.otherwise))
             }
+            Command::Mvcc(command) => command.written_bytes_max(),
             // The ephemeral keys of a session have their own limit.
             _ => self.bytes(),
         }
@@ -177,7 +190,11 @@ impl ScanItem {
 impl Reply {
     /// The bytes returned by reads, counted as for [`TXN_RESULT_BYTES_MAX`].
     pub fn result_bytes(&self) -> usize {
-        let Reply::Txn { results, .. } = self else { return 0 };
+        let results = match self {
+            Reply::Txn { results, .. } => results,
+            Reply::Mvcc(reply) => return (**reply).as_ref().map_or(0, |reply| reply.result_bytes()),
+            _ => return 0,
+        };
         let read = |result: &OperationResult| match result {
             OperationResult::Got { item: Some(found) } => found.bytes(),
             OperationResult::Scanned { items, .. } => items.iter().map(ScanItem::bytes).sum(),

@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
-use crate::{Quantity, SessionId};
+use crate::{Quantity, SessionId, mvcc};
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub struct Item {
@@ -106,6 +106,8 @@ pub enum Reply {
     Forgotten,
     /// An ephemeral write needs a session. Nothing changed.
     SessionNeeded,
+    /// The reply to [`Command::Mvcc`](crate::Command::Mvcc), unless its session or a full batch rejects it.
+    Mvcc(Box<Result<mvcc::Reply, mvcc::Rejection>>),
 }
 
 /// A limit on sessions that a request has reached.

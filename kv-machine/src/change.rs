@@ -62,6 +62,13 @@ pub(crate) enum StoredValue<'a> {
     },
 }
 
+impl StoredItem<'_> {
+    pub(crate) fn without_value(&self, mod_revision: u64) -> Item {
+        let StoredItem { version, create_revision, session, .. } = *self;
+        Item { value: Default::default(), version, create_revision, mod_revision, session }
+    }
+}
+
 impl StoredValue<'_> {
     pub(crate) fn len(&self) -> usize {
         match self {

@@ -10,6 +10,10 @@
 //! moves to the table `items`. There it stays until a later change of the key has left the log too: nobody can read the
 //! state between the two any more.
 //!
+//! Reads of older revisions need the *previous* item of each change. So with mvcc commands, a change counts as replaced only
+//! once its successor has reached the older half of the log. The newer half then has all its previous items, and a key that
+//! is written often still moves none to the table `items`.
+//!
 //! Items are removed many at a time. An LSM tree merges a file with all others whose keys it overlaps: if each file removed
 //! some old items, each would be merged with nearly the whole table.
 //!
@@ -64,17 +68,26 @@ impl Logged {
     const IS_DELETION: u64 = 2;
     const HAS_LONG_VALUE: u64 = 4;
     const BEFORE_HAS_LONG_VALUE: u64 = 8;
-    const FLAGS: u32 = 4;
+    /// The previous change stays in the tables until this one leaves the log.
+    const KEEPS_BEFORE: u64 = 16;
+    /// A change between the previous one and this one may have been dropped.
+    const BEFORE_IS_UNCERTAIN: u64 = 32;
+    const FLAGS: u32 = 6;
 
     fn has(self, flag: u64) -> bool {
         self.0 & flag != 0
     }
 
-    /// The change in `items` that this one has replaced.
+    /// The number of the change that this one has replaced, or zero.
+    fn previous(self) -> u64 {
+        self.0 >> Logged::FLAGS
+    }
+
+    /// That change, if this one keeps it in the tables.
     fn before(self) -> Option<Replaced> {
-        let number = self.0 >> Logged::FLAGS;
+        let number = self.previous();
         let has_long_value = self.has(Logged::BEFORE_HAS_LONG_VALUE);
-        (number > 0).then_some(Replaced { number, has_long_value })
+        self.has(Logged::KEEPS_BEFORE).then_some(Replaced { number, has_long_value })
     }
 }
 
@@ -86,6 +99,9 @@ pub(crate) struct ChangeLog {
     logged: VecDeque<Logged>,
     /// The position of the next change.
     end: Segment,
+    keeps_previous: bool,
+    /// From this number on, each change keeps its previous one. Never before the start.
+    previous_from: u64,
     left: Left,
     /// To be removed from the table `items`.
     obsolete: VecDeque<Replaced>,
@@ -102,6 +118,8 @@ impl ChangeLog {
             segments: VecDeque::new(),
             logged: VecDeque::new(),
             end: start,
+            keeps_previous: false,
+            previous_from: start.number,
             left: Left::default(),
             obsolete: VecDeque::new(),
             left_bytes: 0,
@@ -153,24 +171,68 @@ impl ChangeLog {
             Some(false) => 0,
         };
         if let Some(Replaced { number, has_long_value }) = replaced {
-            // The cast is exact: an offset in memory.
-            let in_log = number.checked_sub(self.start().number).and_then(|at| self.logged.get_mut(at as usize));
-            match in_log {
-                Some(replaced) => replaced.0 |= Logged::IS_REPLACED,
-                None => {
-                    logged |= number << Logged::FLAGS;
-                    logged |= if has_long_value { Logged::BEFORE_HAS_LONG_VALUE } else { 0 };
-                }
-            }
+            logged |= (number << Logged::FLAGS) | Logged::KEEPS_BEFORE;
+            logged |= if has_long_value { Logged::BEFORE_HAS_LONG_VALUE } else { 0 };
         }
         self.logged.push_back(Logged(logged));
         self.end =
             Segment { number: self.end.number + 1, revision, bytes_before: self.end.bytes_before + bytes as u64 };
+        if !self.keeps_previous {
+            self.release_previous(self.end.number);
+        }
+    }
+
+    /// From now on, the newer half of the log keeps its previous items.
+    pub(crate) fn keep_previous(&mut self) {
+        self.keeps_previous = true;
+    }
+
+    /// The first change from which on no previous item is missing.
+    pub(crate) fn previous_from(&self) -> u64 {
+        self.previous_from
+    }
+
+    /// Ends a start, which has linked each change to the last stored one of its key. Before `previous_from` the true one may
+    /// have been dropped. A reader sees that by the version of a put, but a deletion has none.
+    pub(crate) fn restore_previous_from(&mut self, previous_from: Option<u64>) {
+        self.release_previous(previous_from.unwrap_or(u64::MAX).min(self.end.number));
+        for (_, logged) in (self.start().number..self.previous_from).zip(&mut self.logged) {
+            if logged.has(Logged::IS_DELETION) && logged.has(Logged::KEEPS_BEFORE) {
+                logged.0 |= Logged::BEFORE_IS_UNCERTAIN;
+            }
+        }
+    }
+
+    /// The number of the change that this one has replaced, if it is known. See [`ChangeLog::restore_previous_from`].
+    pub(crate) fn previous_of(&self, number: u64) -> Option<u64> {
+        // The cast is exact: an offset in memory.
+        let logged = self.logged.get(number.checked_sub(self.start().number)? as usize)?;
+        (logged.previous() > 0 && !logged.has(Logged::BEFORE_IS_UNCERTAIN)).then_some(logged.previous())
+    }
+
+    /// The changes before `end` no longer keep previous ones that are still in the log.
+    fn release_previous(&mut self, end: u64) {
+        let start = self.start().number;
+        for number in self.previous_from..end {
+            // The casts are exact: offsets in memory.
+            let logged = &mut self.logged[(number - start) as usize];
+            if let Some(at) = logged.before().and_then(|before| before.number.checked_sub(start)) {
+                logged.0 &= !Logged::KEEPS_BEFORE;
+                self.logged[at as usize].0 |= Logged::IS_REPLACED;
+            }
+        }
+        self.previous_from = self.previous_from.max(end);
     }
 
     /// Removes the oldest changes if the log is too large, but none from number `keep_from` on, nor the last segment: a
     /// watch that has read everything before a large slice of entries must be able to go on.
     pub(crate) fn trim(&mut self, keep_from: u64) {
+        if self.previous_from < keep_from {
+            let middle = self.end.bytes_before.saturating_sub(self.bytes_max / 2);
+            let older = self.segments.partition_point(|segment| segment.bytes_before <= middle);
+            let newer_from = older.checked_sub(1).map_or(0, |last| self.segments[last].number);
+            self.release_previous(newer_from.min(keep_from));
+        }
         self.trim_to(self.bytes_max, keep_from);
     }
 
@@ -178,13 +240,14 @@ impl ChangeLog {
     /// call it again after that.
     pub(crate) fn purge(&mut self) -> bool {
         let start = self.start();
+        self.release_previous(self.end.number);
         self.trim_to(self.bytes_max / SEGMENTS, self.end.number);
         let has_trimmed = self.start() != start;
         if !has_trimmed {
             // Watches read only the log, and a start finds the replacing change there.
             for logged in &mut self.logged {
                 self.obsolete.extend(logged.before());
-                logged.0 &= (1 << Logged::FLAGS) - 1;
+                logged.0 &= !Logged::KEEPS_BEFORE;
             }
         }
         self.is_removing = !self.obsolete.is_empty();
@@ -199,6 +262,7 @@ impl ChangeLog {
             && (self.left.kept.len() as u64) < left_max
             && self.end.bytes_before - first.bytes_before > bytes_max
         {
+            self.release_previous(second.number);
             self.left_bytes += second.bytes_before - first.bytes_before;
             for number in first.number..second.number {
                 if let Some(logged) = self.logged.pop_front() {
@@ -243,6 +307,12 @@ impl ChangeLog {
     /// The size of all changes ever.
     pub(crate) fn end_bytes(&self) -> u64 {
         self.end.bytes_before
+    }
+
+    /// The revision of the first segment that begins at this number or later.
+    pub(crate) fn revision_from(&self, number: u64) -> Option<u64> {
+        let at = self.segments.partition_point(|segment| segment.number < number);
+        self.segments.get(at).map(|segment| segment.revision)
     }
 
     /// The segment that contains the first change at this revision or a later one. `None` if changes from there on are

@@ -73,8 +73,9 @@ pub(crate) fn read<T: Tables>(
     // Revisions start at 1.
     let from = ChangePosition { revision: from.revision.max(1), ..from };
     store.repeat_if_removed(|| {
-        let (segment, present, recent_from) = {
+        let (from, segment, present, recent_from) = {
             let state = store.read();
+            let from = from.max(state.first_revision().into());
             let present = state.revision;
             if from.revision > present {
                 return Ok(Ok(Changes::Page { changes: Vec::new(), next: from, more: false, log_bytes: 0 }));
@@ -85,7 +86,7 @@ pub(crate) fn read<T: Tables>(
                 let first_revision = if is_empty { present + 1 } else { first.revision };
                 return Ok(Ok(Changes::Compacted { first_revision }));
             };
-            (segment, present, state.recent_from())
+            (from, segment, present, state.recent_from())
         };
         let mut page = PageBuilder::new(range, from, limits, segment);
         if segment.number < recent_from

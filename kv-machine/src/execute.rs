@@ -3,11 +3,13 @@
 //! The overlay stages the changes of one command, then keeps or discards all of them. A command that changes something
 //! increases the revision by one. Before the first command of an entry, expired sessions end.
 
+mod mvcc;
+
 use consensus_api::{Data, LogIndex, LogTime, Tables};
 use kv_api::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Command, CommandError, Compare, Expect, Item, KeyRange,
-    KvLimits, Operation, OperationResult, Quantity, Relation, Replies, Reply, Request, ScanItem, SessionId,
-    SessionLimit, SessionTag, TXN_RESULT_BYTES_MAX, Target, Txn,
+    KvLimits, Operation, OperationResult, Quantity, Replies, Reply, Request, ScanItem, SessionId, SessionLimit,
+    SessionTag, TXN_RESULT_BYTES_MAX, Target, Txn,
 };
 
 use crate::error::KvError;
@@ -39,6 +41,8 @@ pub(crate) struct Executor<'a, T> {
     /// The bytes staged by the present batch. Those of rejected requests count too: this bounds the work of a batch
     /// whose requests all fail at their last operation.
     written_bytes: usize,
+    /// Whether the entry has an mvcc command, executed or not. An older build cannot decode such an entry.
+    has_mvcc: bool,
 }
 
 /// Why a command is not applied: it is rejected without a change, or the machine fails.
@@ -71,6 +75,7 @@ impl<'a, T: Tables> Executor<'a, T> {
             ended_records: 0,
             result_bytes: 0,
             written_bytes: 0,
+            has_mvcc: false,
         }
     }
 
@@ -109,6 +114,10 @@ impl<'a, T: Tables> Executor<'a, T> {
         self.revision
     }
 
+    pub(crate) fn has_mvcc(&self) -> bool {
+        self.has_mvcc
+    }
+
     /// The size of their changes.
     pub(crate) fn changed_bytes(&self) -> usize {
         self.overlay.kept_bytes()
@@ -139,6 +148,7 @@ impl<'a, T: Tables> Executor<'a, T> {
     fn execute_request(&mut self, request: Request) -> Result<Reply, KvError> {
         let place = self.next_place;
         self.next_place += 1;
+        self.has_mvcc |= matches!(request.command, Command::Mvcc(_));
         match (request.command, request.session) {
             (Command::OpenSession { ttl_ms, client, nonce }, _) => {
                 Ok(self.sessions.open(SessionId::new(place, nonce), client, ttl_ms, self.now))
@@ -224,7 +234,9 @@ impl<'a, T: Tables> Executor<'a, T> {
     }
 
     fn stage_command(&mut self, command: Command) -> Result<Reply, ExecuteError> {
-        command.check(&KvLimits::APPLIED)?;
+        if !matches!(command, Command::Mvcc(_)) {
+            command.check(&KvLimits::APPLIED)?;
+        }
         let (before, operation) = match command {
             Command::Put { key, value, expect } => (self.expected(&key, expect)?, Operation::Put { key, value }),
             Command::PutEphemeral { key, value, expect } => {
@@ -235,6 +247,7 @@ impl<'a, T: Tables> Executor<'a, T> {
             }
             Command::Delete { key, expect } => (self.expected(&key, expect)?, Operation::Delete { key }),
             Command::Txn(txn) => return self.stage_txn(txn),
+            Command::Mvcc(command) => return Ok(Reply::Mvcc(Box::new(Ok(self.stage_mvcc(*command)?)))),
             Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession { .. } => {
                 unreachable!("a session command is never staged")
             }
@@ -334,12 +347,7 @@ impl<'a, T: Tables> Executor<'a, T> {
                 item.as_ref().map(|item| &*item.value).cmp(&value.as_deref())
             }
         };
-        Ok(match compare.relation {
-            Relation::Equal => ordering.is_eq(),
-            Relation::NotEqual => ordering.is_ne(),
-            Relation::Less => ordering.is_lt(),
-            Relation::Greater => ordering.is_gt(),
-        })
+        Ok(compare.relation.holds(ordering))
     }
 
     /// Executes one operation of a transaction. Its results count against the bytes `left` of the `limit`.

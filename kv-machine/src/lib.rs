@@ -51,6 +51,7 @@ mod expiry;
 mod index;
 mod index_key;
 mod machine;
+pub mod mvcc;
 mod old_format;
 mod overlay;
 mod position;

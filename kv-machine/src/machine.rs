@@ -20,17 +20,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, DigestTask, EntryAction, LogIndex, Membership, SharedEntry, StateMachine,
-    Table, TableBatch, TableRead, Tables, codec,
+    AppliedMembership, AppliedState, Ballot, DigestTask, EntryAction, LogIndex, Membership, Payload, SharedEntry,
+    StateMachine, Table, TableBatch, TableRead, Tables, codec,
 };
 
 use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
 use crate::change_log::Segment;
 use crate::error::KvError;
 use crate::execute::Executor;
+use crate::mvcc::MvccState;
 use crate::reader::KvReader;
 use crate::schema::{
-    AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, POSITION_KEY, PROGRESS_KEY, Progress, VALUES,
+    AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY,
+    Progress, VALUES,
 };
 use crate::sessions::Sessions;
 use crate::store::{Store, read_progress};
@@ -71,6 +73,7 @@ pub struct KvMachine<T> {
     unmerged: BTreeSet<Table>,
     /// The members in the tables.
     written_membership: Option<AppliedMembership>,
+    written_mvcc: Option<MvccState>,
     /// Whether the users differ from those in the tables.
     has_unwritten_auth: bool,
     on_new_revision: RevisionCallback,
@@ -97,7 +100,9 @@ impl<T: Tables> KvMachine<T> {
         let store = Store::open(tables)?;
         let sessions = session_store::load(&*store.tables, &store.read())?;
         let merged_at_bytes = store.read().change_log.end_bytes();
+        let written_mvcc = store.read().mvcc.clone();
         Ok(KvMachine {
+            written_mvcc,
             store: Arc::new(store),
             merged_at_bytes,
             discarded_at_bytes: merged_at_bytes,
@@ -172,6 +177,13 @@ impl<T: Tables> KvMachine<T> {
         self.applied.hash = !self.applied.hash;
     }
 
+    /// Marks the hash and the tables at the first mvcc command, as for users.
+    fn start_mvcc(&mut self) -> Result<(), KvError> {
+        self.store.write().use_mvcc();
+        self.applied.hash = !self.applied.hash;
+        self.flush()
+    }
+
     /// Deletes [`BEFORE_ALL`] where it is time. The changes have so many bytes.
     fn merge_files(&mut self, bytes: u64, batch: &mut TableBatch) {
         for table in [CHANGES, ITEMS, VALUES] {
@@ -205,7 +217,14 @@ impl<T: Tables> KvMachine<T> {
         let (index, log_time, hash, revision) = (position.index, *log_time, *hash, state.revision);
         let progress = Progress { index, log_time, hash, revision, changes, keys, items_hash };
         batch.put(META, PROGRESS_KEY, codec::encode(&progress)?);
-        batch.put(META, POSITION_KEY, position::encode(position, &state.auth)?);
+        batch.put(META, POSITION_KEY, position::encode(position, &state)?);
+        if let Some(mvcc) = &state.mvcc {
+            batch.put(META, PREVIOUS_KEY, codec::encode(&state.change_log.previous_from())?);
+            if state.mvcc != self.written_mvcc {
+                batch.put(META, MVCC_KEY, codec::encode(mvcc)?);
+                self.written_mvcc = Some(mvcc.clone());
+            }
+        }
         if std::mem::take(&mut self.has_unwritten_auth) {
             batch.put(META, AUTH_KEY, codec::encode(&state.auth)?);
         }
@@ -262,6 +281,7 @@ impl<T: Tables> KvMachine<T> {
         }
         self.applied.position.ballot = Ballot::ZERO;
         self.applied.membership = None;
+        self.store.write().set_membership(None);
         self.write()?;
         self.store.tables.flush().map_err(KvError::tables)
     }
@@ -295,6 +315,9 @@ impl<T: Tables> StateMachine for KvMachine<T> {
                 break;
             }
             let action = self.applied.advance(entry);
+            if matches!(entry.payload, Payload::Membership { .. } | Payload::StopSign { .. }) {
+                store.write().set_membership(self.applied.membership.clone());
+            }
             let mut sessions = lock(&sessions);
             let mut executor = Executor::new(&store, &mut sessions);
             executor.begin_entry(entry.index, self.applied.log_time);
@@ -312,11 +335,14 @@ impl<T: Tables> StateMachine for KvMachine<T> {
             });
             revision = executor.revision();
             let bytes = executor.changed_bytes() + replies.last().map_or(0, Bytes::len);
+            let starts_mvcc = executor.has_mvcc() && self.written_mvcc.is_none();
             drop(sessions);
             slice_bytes += bytes;
             // Replies count too, because sessions keep them.
             self.unwritten_bytes += ENTRY_BYTES + bytes;
-            if self.has_unwritten_auth {
+            if starts_mvcc {
+                self.start_mvcc()?;
+            } else if self.has_unwritten_auth {
                 // A node that restarts without a quorum must not return to older users.
                 self.flush()?;
             } else if self.unwritten_bytes > self.unwritten_bytes_max {
@@ -326,9 +352,6 @@ impl<T: Tables> StateMachine for KvMachine<T> {
         let mut state = store.write();
         state.change_log.trim(first_change);
         state.log_time = self.applied.log_time;
-        if state.membership != self.applied.membership {
-            state.membership = self.applied.membership.clone();
-        }
         drop(state);
         if revision != before {
             (self.on_new_revision)(revision);
@@ -338,7 +361,7 @@ impl<T: Tables> StateMachine for KvMachine<T> {
 
     /// A few small puts and deletes, unless they could make a write to the tables due.
     fn is_quick(&self, entries: &[SharedEntry]) -> bool {
-        quick::output_bytes_max(entries, &lock(&self.sessions), self.applied.log_time)
+        quick::output_bytes_max(entries, &lock(&self.sessions), self.applied.log_time, self.written_mvcc.is_some())
             .is_some_and(|bytes| self.unwritten_bytes + bytes <= self.unwritten_bytes_max)
     }
 
@@ -367,6 +390,7 @@ impl<T: Tables> StateMachine for KvMachine<T> {
         self.store.reload()?;
         *lock(&self.sessions) = session_store::load(&*self.store.tables, &self.store.read())?;
         self.written_membership = self.applied.membership.clone();
+        self.written_mvcc = self.store.read().mvcc.clone();
         self.merged_at_bytes = self.store.read().change_log.end_bytes();
         self.discarded_at_bytes = self.merged_at_bytes;
         self.unwritten_bytes = 0;

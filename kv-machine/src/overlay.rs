@@ -1,6 +1,8 @@
 //! The present state with the changes of one command on top, which are kept if it succeeds and discarded if it is
 //! rejected.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use consensus_api::Tables;
 use kv_api::{Change, Item, KeyRange, SessionId};
@@ -55,15 +57,46 @@ impl Staged {
 pub(crate) struct Overlay<'a, T> {
     store: &'a Store<T>,
     /// A list is faster than a map here: nearly every command stages one key, and no transaction more than its few
-    /// operations. Only the end of a session stages more, and it reads none of them.
+    /// operations. The end of a session stages more, but reads none of them. An mvcc command reads through `index`.
     staged: Vec<Staged>,
+    /// The position of each key's last change among the first `indexed` of `staged`.
+    index: BTreeMap<Bytes, usize>,
+    indexed: usize,
     /// The size of all changes that were kept.
     kept_bytes: usize,
 }
 
 impl<'a, T: Tables> Overlay<'a, T> {
     pub(crate) fn new(store: &'a Store<T>) -> Overlay<'a, T> {
-        Overlay { store, staged: Vec::new(), kept_bytes: 0 }
+        Overlay { store, staged: Vec::new(), index: BTreeMap::new(), indexed: 0, kept_bytes: 0 }
+    }
+
+    pub(crate) fn store(&self) -> &'a Store<T> {
+        self.store
+    }
+
+    /// Prepares [`Overlay::is_staged`] and [`Overlay::staged_in`]. So a command pays for the index only if it reads after
+    /// it has written.
+    pub(crate) fn index_staged(&mut self) {
+        self.index.extend((self.indexed..self.staged.len()).map(|at| (self.staged[at].key.clone(), at)));
+        self.indexed = self.staged.len();
+    }
+
+    pub(crate) fn is_staged(&self, key: &[u8]) -> bool {
+        self.index.contains_key(key)
+    }
+
+    /// The last staged change of each key in the range.
+    pub(crate) fn staged_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, Option<&Item>)> {
+        assert_eq!(self.indexed, self.staged.len(), "the staged changes are not indexed");
+        let in_range = self.index.range::<Bytes, _>(&range.start.0..).take_while(|(key, _)| range.contains(key));
+        in_range.map(|(key, at)| (key, self.staged[*at].item.as_ref()))
+    }
+
+    fn clear_index(&mut self) {
+        if std::mem::take(&mut self.indexed) > 0 {
+            self.index.clear();
+        }
     }
 
     fn staged(&self, key: &[u8]) -> Option<&Staged> {
@@ -85,7 +118,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
         }
     }
 
-    /// Stages a change to a key that session `before` owned. No command changes a key twice.
+    /// Stages a change to a key that session `before` owned. Only an mvcc command may change a key twice.
     pub(crate) fn stage(&mut self, key: Bytes, before: Option<SessionId>, item: Option<Item>) {
         let value_hash = item.as_ref().map_or(0, |item| XxHash3_64::oneshot(&item.value));
         self.staged.push(Staged { key, before, item, value_hash });
@@ -107,6 +140,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
         if self.staged.is_empty() {
             return;
         }
+        self.clear_index();
         let mut state = self.store.write();
         for staged in self.staged.drain(..) {
             let (before, after) = (staged.before, staged.after());
@@ -131,6 +165,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
     /// Discards the changes of the command, which was rejected.
     pub(crate) fn discard_staged(&mut self) {
         self.staged.clear();
+        self.clear_index();
     }
 
     /// The first items of the range, staged changes included.

@@ -1,27 +1,33 @@
 //! The record of the last applied entry. It also keeps builds without users away from tables that have some.
 //!
 //! Such a build would ignore the users, and serve all keys to any client. But it reads this record from all tables,
-//! snapshots and backups, and refuses an unknown version of the encoding.
+//! snapshots and backups, and refuses an unknown version of the encoding. The same holds for mvcc commands.
 
 use bytes::Bytes;
 use consensus_api::{LogId, TableRead, codec};
 
-use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::records;
 use crate::schema::{META, POSITION_KEY};
+use crate::state::State;
 
 /// Precedes the record from the first change of the users on, where an older build expects [`codec::VERSION`].
 const HAS_USERS: u8 = 101;
+/// Takes its place from the first mvcc command on.
+const USES_MVCC: u8 = 102;
 
-pub(crate) fn encode(position: &LogId, auth: &AuthState) -> Result<Bytes, KvError> {
-    let mut out = if auth.version > 0 { vec![HAS_USERS] } else { Vec::new() };
+pub(crate) fn encode(position: &LogId, state: &State) -> Result<Bytes, KvError> {
+    let mut out = match state.mvcc {
+        Some(_) => vec![USES_MVCC],
+        None if state.auth.version > 0 => vec![HAS_USERS],
+        None => Vec::new(),
+    };
     codec::encode_into(position, &mut out)?;
     Ok(out.into())
 }
 
 pub(crate) fn read(tables: &(impl TableRead + ?Sized)) -> Result<LogId, KvError> {
     let record = tables.get(META, POSITION_KEY).map_err(KvError::tables)?;
-    let record = record.map(|record| record.slice(usize::from(record.first() == Some(&HAS_USERS))..));
+    let record = record.map(|record| record.slice(usize::from(matches!(record[..], [HAS_USERS | USES_MVCC, ..]))..));
     Ok(records::decode(POSITION_KEY, record)?.unwrap_or_default())
 }

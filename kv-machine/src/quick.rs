@@ -4,7 +4,7 @@
 //! that ends deletes its keys, and the reply to a duplicate may have megabytes.
 
 use consensus_api::{LogTime, Payload, SharedEntry};
-use kv_api::{Batch, Command, Request};
+use kv_api::{Batch, Command, Request, mvcc};
 
 use crate::auth::batch_in;
 use crate::change::change_bytes;
@@ -17,7 +17,12 @@ const REPLY_BYTES_MAX: usize = 128;
 
 /// If the entries are quick, returns an upper bound for the size of their changes and replies. `now` is the log time before
 /// them.
-pub(crate) fn output_bytes_max(entries: &[SharedEntry], sessions: &Sessions, now: LogTime) -> Option<usize> {
+pub(crate) fn output_bytes_max(
+    entries: &[SharedEntry],
+    sessions: &Sessions,
+    now: LogTime,
+    uses_mvcc: bool,
+) -> Option<usize> {
     let (mut entries_bytes, mut output_bytes) = (0, 0);
     for entry in entries {
         let Payload::Command { data, .. } = &entry.payload else { return None };
@@ -26,7 +31,7 @@ pub(crate) fn output_bytes_max(entries: &[SharedEntry], sessions: &Sessions, now
             return None;
         }
         let Batch { requests } = Batch::decode(batch_in(data)).ok()?;
-        if requests.is_empty() || !requests.iter().all(|request| is_quick(request, sessions)) {
+        if requests.is_empty() || !requests.iter().all(|request| is_quick(request, sessions, uses_mvcc)) {
             return None;
         }
         output_bytes += data.len() + requests.len() * (change_bytes(&[], 0) + REPLY_BYTES_MAX);
@@ -34,10 +39,25 @@ pub(crate) fn output_bytes_max(entries: &[SharedEntry], sessions: &Sessions, now
     Some(output_bytes)
 }
 
-fn is_quick(request: &Request, sessions: &Sessions) -> bool {
+fn is_quick(request: &Request, sessions: &Sessions, uses_mvcc: bool) -> bool {
     let is_duplicate = request.session.as_ref().is_some_and(|tag| {
         sessions.open.get(&tag.session).is_some_and(|session| session.replies.contains_key(&tag.number))
     });
     !is_duplicate
-        && matches!(request.command, Command::Put { .. } | Command::PutEphemeral { .. } | Command::Delete { .. })
+        && match &request.command {
+            Command::Put { .. } | Command::PutEphemeral { .. } | Command::Delete { .. } => true,
+            // The first one flushes the tables.
+            Command::Mvcc(command) => uses_mvcc && is_plain_write(command),
+            _ => false,
+        }
+}
+
+fn is_plain_write(command: &mvcc::Command) -> bool {
+    match command {
+        mvcc::Command::Op(mvcc::Op::Put(put)) => put.value.is_some() && !put.returns_previous,
+        mvcc::Command::Op(mvcc::Op::DeleteRange(delete)) => {
+            delete.keys.single_key().is_some() && !delete.returns_previous
+        }
+        _ => false,
+    }
 }

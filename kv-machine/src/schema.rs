@@ -7,8 +7,10 @@
 //!   meta      "progress"          →  see `Progress`
 //!             "members"           →  membership
 //!             "auth"              →  users and roles, once there have been any
+//!             "mvcc"            →  last compaction and client URLs, from the first mvcc command on
 //!             "local/position"    →  index and ballot of the last applied entry
 //!             "local/log-start"   →  the first change from which on none is missing (see `change_log`)
+//!             "local/previous"  →  with "mvcc": the first change from which on no previous item is missing
 //!   sessions  kind, session, …    →  session state for exactly-once writes (see `session_store`)
 //!   data      key                 →  item, in backups of version 0.1 only (see `old_format`)
 //! ```
@@ -41,6 +43,10 @@ pub const AUTH_KEY: &[u8] = b"auth";
 pub const POSITION_KEY: &[u8] = b"local/position";
 /// Holds the start of the change log.
 pub const HISTORY_KEY: &[u8] = b"local/log-start";
+/// Holds the last compaction and the client URLs.
+pub const MVCC_KEY: &[u8] = b"mvcc";
+/// Holds the number of the first change from which on the tables have all previous items.
+pub const PREVIOUS_KEY: &[u8] = b"local/previous";
 /// The prefix of local metadata.
 pub const LOCAL_PREFIX: &[u8] = b"local/";
 

@@ -6,7 +6,6 @@ use std::ops::ControlFlow;
 use std::sync::mpsc::sync_channel;
 
 use consensus_api::{Table, TableRead};
-use kv_api::Item;
 
 use crate::change::{StoredChange, number_in};
 use crate::error::KvError;
@@ -69,13 +68,7 @@ fn scan(tables: &impl TableRead, log_start: u64, mut visit: impl FnMut(ScannedCh
 fn parse(table: Table, number: u64, stored: &[u8]) -> Result<ScannedChange, KvError> {
     let StoredChange { revision, key, item } = StoredChange::parse(number, stored)?;
     let present = item.map(|stored| {
-        let item = Item {
-            value: Default::default(),
-            version: stored.version,
-            create_revision: stored.create_revision,
-            mod_revision: revision,
-            session: stored.session,
-        };
+        let item = stored.without_value(revision);
         Present::new(number, key, &item, stored.value.hash(), stored.value.len())
     });
     Ok(ScannedChange { table, number, revision, key: IndexKey::new(key), present })

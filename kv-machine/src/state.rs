@@ -17,9 +17,13 @@ use crate::change::{change_bytes, is_long, item_hash, length};
 use crate::change_log::{ChangeLog, Replaced, Segment};
 use crate::error::KvError;
 use crate::index::Index;
+use crate::mvcc::MvccState;
 use crate::records;
-use crate::schema::{AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, Progress, VALUES};
+use crate::schema::{AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES};
 use crate::start_scan::{self, ScannedChange};
+
+/// The list of recent changes never shrinks below this.
+const RECENT_CAPACITY_MIN: usize = 1 << 15;
 
 /// The present item of a key, without its value.
 #[derive(Clone, Debug)]
@@ -30,7 +34,7 @@ pub(crate) struct Present {
     pub(crate) create_revision: u64,
     pub(crate) mod_revision: u64,
     /// See [`item_hash`].
-    hash: u64,
+    pub(crate) hash: u64,
     /// In a box, because few keys are ephemeral.
     session: Option<Box<SessionId>>,
     value_bytes: u32,
@@ -74,6 +78,8 @@ pub(crate) struct State {
     pub(crate) auth: Arc<AuthState>,
     pub(crate) log_time: LogTime,
     pub(crate) membership: Option<AppliedMembership>,
+    /// `None` until the first mvcc command.
+    pub(crate) mvcc: Option<MvccState>,
     items: Index<Present>,
     items_hash: u64,
     /// The size of the present items, by [`change_bytes`].
@@ -109,6 +115,7 @@ impl State {
             auth: records::read(tables, AUTH_KEY)?.unwrap_or_default(),
             log_time: progress.log_time,
             membership: records::read(tables, MEMBERS_KEY)?,
+            mvcc: records::read(tables, MVCC_KEY)?,
             // The cast is exact: these keys were in memory.
             items: Index::unsorted(progress.keys as usize),
             items_hash: 0,
@@ -119,7 +126,11 @@ impl State {
             items_end: start.number,
             change_log: ChangeLog::starting_at(start),
         };
+        if state.mvcc.is_some() {
+            state.change_log.keep_previous();
+        }
         start_scan::for_each_change(tables, start.number, progress.keys, |change| state.restore(change))?;
+        state.change_log.restore_previous_from(records::read(tables, PREVIOUS_KEY)?);
         Ok(state)
     }
 
@@ -139,6 +150,30 @@ impl State {
             let replaced = self.replace(key, present);
             self.change_log.restore_item(number, replaced, is_deletion);
         }
+    }
+
+    /// The state of mvcc commands, which exists from now on.
+    pub(crate) fn use_mvcc(&mut self) -> &mut MvccState {
+        self.change_log.keep_previous();
+        self.mvcc.get_or_insert_default()
+    }
+
+    pub(crate) fn compacted(&self) -> Option<u64> {
+        self.mvcc.as_ref()?.compacted
+    }
+
+    /// The revision of the first change ever.
+    pub(crate) fn first_revision(&self) -> u64 {
+        1 + u64::from(self.mvcc.as_ref().is_some_and(|mvcc| mvcc.skips_first_revision))
+    }
+
+    /// Also drops the client URLs of former members.
+    pub(crate) fn set_membership(&mut self, membership: Option<AppliedMembership>) {
+        if let Some(mvcc) = &mut self.mvcc {
+            mvcc.client_urls
+                .retain(|node, _| membership.as_ref().is_some_and(|members| members.latest.contains(*node)));
+        }
+        self.membership = membership;
     }
 
     /// Makes a change visible. The caller hashes the value, before it locks the state.
@@ -206,6 +241,12 @@ impl State {
         self.recent.get(number.checked_sub(self.recent_from())? as usize)
     }
 
+    /// Number and revision of the first recent change from this revision on, or else of the next change.
+    pub(crate) fn seek_recent(&self, revision: u64) -> (u64, u64) {
+        let at = self.recent.partition_point(|change| change.revision < revision);
+        (self.recent_from() + at as u64, self.recent.get(at).map_or(self.revision + 1, |change| change.revision))
+    }
+
     /// The number of the first recent change.
     pub(crate) fn recent_from(&self) -> u64 {
         self.change_log.next_number() - self.recent.len() as u64
@@ -246,6 +287,10 @@ impl State {
             last_revision = Some(change.revision);
             self.recent_bytes -= change_bytes(&change.key, change.item.as_ref().map_or(0, |item| item.value.len()));
             forgotten.extend(self.recent.pop_front());
+        }
+        // After a large range delete.
+        if self.recent.capacity() / 4 > self.recent.len().max(RECENT_CAPACITY_MIN) {
+            self.recent.shrink_to(RECENT_CAPACITY_MIN);
         }
         forgotten
     }

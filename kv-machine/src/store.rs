@@ -113,7 +113,7 @@ impl<T: Tables> Store<T> {
     }
 
     /// Reads an item's value if it is not in memory.
-    fn fetch(&self, key: &[u8], located: Located) -> Result<Result<Item, Removed>, KvError> {
+    pub(crate) fn fetch(&self, key: &[u8], located: Located) -> Result<Result<Item, Removed>, KvError> {
         let (table, present) = match located {
             Located::Here(item) => return Ok(Ok(item)),
             Located::InTable(table, present) => (table, present),
@@ -201,7 +201,7 @@ fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], p
     });
 }
 
-fn locate(state: &State, present: &Present) -> Located {
+pub(crate) fn locate(state: &State, present: &Present) -> Located {
     match state.recent_item(present) {
         Some(item) => Located::Here(item.clone()),
         None => Located::InTable(state.table_of(present), present.clone()),

@@ -36,6 +36,7 @@ fn key(command: &Command) -> String {
         | Command::Append { key, .. }
         | Command::Delete { key, .. } => key.0.escape_ascii().to_string(),
         Command::Txn(_) => "txn".into(),
+        Command::Mvcc(_) => "mvcc".into(),
         Command::OpenSession { nonce, .. } => format!("open:{nonce:x}"),
         Command::KeepAlive { session, .. } => format!("keep:{session}"),
         Command::CloseSession { session } => format!("close:{session}"),

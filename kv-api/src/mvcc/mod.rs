@@ -1,18 +1,23 @@
 //! The multi-version view of the store, with the rules of etcd's v3 API: ranges at older revisions, nested transactions,
 //! compaction and leases. Keys and revisions are those of the other commands.
 
+mod check;
+mod decode;
 mod event;
 mod lease;
 mod op;
 mod reply;
+mod size;
 
 use bincode::{Decode, Encode};
 use consensus_api::NodeId;
 
+pub use check::TXN_PARTS_MAX;
 pub use event::{Event, EventPage, EventQuery};
 pub use lease::{LeaseCommand, LeaseId, LeaseInfo};
 pub use op::{Compare, DeleteRange, Op, Put, Range, SortBy, Target, Txn};
 pub use reply::{Outcome, Rejection, Reply};
+pub use size::{KEY_WORK_BYTES, VALUE_WORK_BYTES};
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Command {

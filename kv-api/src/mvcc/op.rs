@@ -79,7 +79,7 @@ pub struct DeleteRange {
 }
 
 /// All comparisons, nested ones too, see the state before the outermost transaction. Operations see earlier ones.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
 pub struct Txn {
     pub compare: Vec<Compare>,
     pub then: Vec<Op>,

@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::{Quantity, ScanItem};
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode)]
 pub struct Reply {
     /// The store's revision afterwards. Within a transaction, it is the old one until the first change.
     pub revision: u64,

@@ -117,6 +117,7 @@ impl Model {
     fn attempt(&mut self, command: &Command, session: Option<SessionId>) -> Result<Reply, Reply> {
         let (key, expect, operation) = match command {
             Command::Txn(txn) => return self.transact(txn, session),
+            Command::Mvcc(_) => unreachable!("these have their own model"),
             Command::Put { key, value, expect } => (key, expect, Operation::put(key.clone(), value.clone())),
             Command::PutEphemeral { key, value, expect } => {
                 (key, expect, Operation::put_ephemeral(key.clone(), value.clone()))

@@ -136,6 +136,7 @@ fn check_command(user: &User, command: &Command) -> Result<(), AuthError> {
             txn.compare.iter().try_for_each(|compare| check_key(user, Read, &compare.key))?;
             txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| check_operation(user, operation))
         }
+        Command::Mvcc(_) => Err(AuthError::MissingRole(Grant { role: Admin, prefix: Default::default() })),
         Command::OpenSession { .. } => Ok(()),
         Command::KeepAlive { session, .. } | Command::CloseSession { session } => check_session(user, *session),
     }

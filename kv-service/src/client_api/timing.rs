@@ -50,7 +50,7 @@ fn operation(request: &Request) -> Operation {
             Command::Put { .. } | Command::PutEphemeral { .. } => Operation::Put,
             Command::Append { .. } => Operation::Append,
             Command::Delete { .. } => Operation::Delete,
-            Command::Txn(_) => Operation::Txn,
+            Command::Txn(_) | Command::Mvcc(_) => Operation::Txn,
             Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession { .. } => {
                 Operation::Session
             }

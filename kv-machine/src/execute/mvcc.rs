@@ -1,0 +1,77 @@
+//! Executes the commands of [`kv_api::mvcc`].
+
+use consensus_api::{NodeId, Tables};
+use kv_api::mvcc::{Command, Op, Outcome, Rejection, Reply};
+use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
+
+use super::{ExecuteError, Executor};
+use crate::error::KvError;
+use crate::mvcc::{Evaluator, OpError, check_revision};
+
+impl From<Rejection> for ExecuteError {
+    fn from(rejection: Rejection) -> ExecuteError {
+        ExecuteError::Rejected(kv_api::Reply::Mvcc(Box::new(Err(rejection))))
+    }
+}
+
+impl From<OpError> for ExecuteError {
+    fn from(error: OpError) -> ExecuteError {
+        match error {
+            OpError::Rejected(rejection) => rejection.into(),
+            // Only this thread removes records.
+            OpError::Removed => KvError::damaged("an item", error).into(),
+            OpError::Failed(error) => error.into(),
+        }
+    }
+}
+
+impl<T: Tables> Executor<'_, T> {
+    pub(super) fn stage_mvcc(&mut self, command: Command) -> Result<Reply, ExecuteError> {
+        if self.revision == 0 && !matches!(command, Command::Publish { .. }) {
+            let mut state = self.overlay.store().write();
+            state.use_mvcc().skips_first_revision = true;
+            (state.revision, self.revision) = (1, 1);
+        }
+        command.check(&KvLimits::APPLIED)?;
+        let outcome = match command {
+            Command::Op(op) => return self.stage_op(&op),
+            Command::Compact { revision } => self.compact(revision)?,
+            Command::Lease(_) => return Err(Rejection::LeaseNotFound.into()),
+            Command::Publish { node, client_url } => self.publish(node, client_url),
+        };
+        Ok(Reply { revision: self.revision, outcome })
+    }
+
+    /// The operation has its own limits first, so one that fits into no batch is rejected for good. None begins in a
+    /// batch that is over its limit. So the work of an entry is at most twice that limit.
+    fn stage_op(&mut self, op: &Op) -> Result<Reply, ExecuteError> {
+        self.charge(0)?;
+        let check_lease = |_| Err(Rejection::LeaseNotFound);
+        let mut evaluator = Evaluator::for_command(&mut self.overlay, &check_lease);
+        let reply = evaluator.evaluate(op);
+        self.written_bytes += evaluator.work_bytes();
+        let reply = reply?;
+        self.charge(0)?;
+        Quantity::BatchBytes.check(self.result_bytes + reply.result_bytes(), BATCH_RESULT_BYTES_MAX)?;
+        Ok(reply)
+    }
+
+    /// Only sets a mark: each node trims its change log by size.
+    fn compact(&mut self, revision: i64) -> Result<Outcome, Rejection> {
+        let mut state = self.overlay.store().write();
+        let compacted = &mut state.use_mvcc().compacted;
+        *compacted = Some(check_revision(revision, compacted.map_or(0, |last| last + 1), self.revision)?);
+        Ok(Outcome::Done)
+    }
+
+    fn publish(&mut self, node: NodeId, client_url: Option<String>) -> Outcome {
+        let mut state = self.overlay.store().write();
+        let is_member = state.membership.as_ref().is_some_and(|members| members.latest.contains(node));
+        let urls = &mut state.use_mvcc().client_urls;
+        match client_url.filter(|_| is_member) {
+            Some(url) => urls.insert(node, url),
+            None => urls.remove(&node),
+        };
+        Outcome::Done
+    }
+}

@@ -1,0 +1,243 @@
+//! Evaluates one operation, of a command or of a read. It stages the changes in an overlay.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use consensus_api::{Data, Tables};
+use kv_api::mvcc::{
+    Compare, DeleteRange, KEY_WORK_BYTES, LeaseId, Op, Outcome, Put, Range, Rejection, Reply, SortBy, Target, Txn,
+    VALUE_WORK_BYTES,
+};
+use kv_api::{BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, Item, KeyRange, Quantity, ScanItem, TXN_RESULT_BYTES_MAX};
+
+use super::selection::{Selection, passes_filters};
+use super::view::{LazyItem, View, Visit};
+use super::{OpError, check_revision};
+use crate::overlay::{ItemMeta, Overlay};
+use crate::scan::charge_bytes;
+use crate::store::Store;
+
+const READ_RESULT_BYTES_MAX: usize = 64 << 20;
+/// Enough to count some twenty million keys.
+const READ_WORK_BYTES_MAX: usize = 32 * BATCH_WRITTEN_BYTES_MAX;
+/// The work of passing a change on the way to an older revision.
+const CHANGE_WORK_BYTES: usize = 32;
+
+/// Decides whether a lease can get another key.
+type CheckLease<'a> = &'a dyn Fn(LeaseId) -> Result<(), Rejection>;
+
+struct Budget {
+    what: Quantity,
+    bytes: Cell<usize>,
+    bytes_max: usize,
+}
+
+impl Budget {
+    fn spend(&self, bytes: usize) -> Result<(), Rejection> {
+        self.bytes.set(self.bytes.get() + bytes);
+        Rejection::check_size(self.what, self.bytes.get(), self.bytes_max)
+    }
+}
+
+pub(crate) struct Evaluator<'a, 's, T> {
+    store: &'s Store<T>,
+    overlay: &'a mut Overlay<'s, T>,
+    check_lease: CheckLease<'a>,
+    /// The state before the operation.
+    view: View,
+    compacted: u64,
+    is_command: bool,
+    result: Budget,
+    /// Does not depend on where a value is, so it is equal on all replicas.
+    work: Budget,
+}
+
+impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
+    pub(crate) fn for_command(overlay: &'a mut Overlay<'s, T>, check_lease: CheckLease<'a>) -> Self {
+        let store = overlay.store();
+        let state = store.read();
+        Evaluator {
+            store,
+            overlay,
+            check_lease,
+            view: View::present(&state),
+            compacted: state.compacted().unwrap_or(0),
+            is_command: true,
+            result: Budget { what: Quantity::ResultBytes, bytes: Cell::new(0), bytes_max: TXN_RESULT_BYTES_MAX },
+            work: Budget { what: Quantity::WorkBytes, bytes: Cell::new(0), bytes_max: BATCH_WRITTEN_BYTES_MAX },
+        }
+    }
+
+    pub(super) fn for_read(overlay: &'a mut Overlay<'s, T>) -> Self {
+        let mut evaluator = Evaluator::for_command(overlay, &|_| unreachable!("a read puts no key"));
+        evaluator.is_command = false;
+        evaluator.result.bytes_max = READ_RESULT_BYTES_MAX;
+        evaluator.work.bytes_max = READ_WORK_BYTES_MAX;
+        evaluator
+    }
+
+    pub(crate) fn work_bytes(&self) -> usize {
+        self.work.bytes.get()
+    }
+
+    /// The operation must have passed [`Op::check`].
+    pub(crate) fn evaluate(&mut self, op: &Op) -> Result<Reply, OpError> {
+        let outcome = match op {
+            Op::Range(range) => self.range(range),
+            Op::Put(put) => self.put(put),
+            Op::DeleteRange(delete) => self.delete(delete),
+            Op::Txn(txn) => self.txn(txn),
+        }?;
+        Ok(Reply { revision: self.view.revision + u64::from(self.overlay.has_staged()), outcome })
+    }
+
+    fn txn(&mut self, txn: &Txn) -> Result<Outcome, OpError> {
+        let mut succeeded = true;
+        for compare in &txn.compare {
+            succeeded = succeeded && self.holds(compare)?;
+        }
+        let branch = if succeeded { &txn.then } else { &txn.otherwise };
+        self.result.spend(ITEM_OVERHEAD_BYTES * branch.len())?;
+        let mut replies = Vec::with_capacity(branch.len());
+        for op in branch {
+            replies.push(self.evaluate(op)?);
+        }
+        Ok(Outcome::Txn { succeeded, replies })
+    }
+
+    /// Ignores the staged changes.
+    fn holds(&self, compare: &Compare) -> Result<bool, OpError> {
+        let mut holds = None;
+        self.view.for_each(self.store, &compare.keys, &mut |key, item| {
+            self.work.spend(KEY_WORK_BYTES + key.len())?;
+            holds = Some(match &compare.target {
+                _ if holds == Some(false) => false,
+                Target::Value(value) => compare.relation.holds(self.load(key, item)?.value.0.cmp(&value.0)),
+                _ => holds_for_number(compare, item.meta()),
+            });
+            Ok(())
+        })?;
+        Ok(holds.unwrap_or_else(|| holds_for_number(compare, ItemMeta::default())))
+    }
+
+    fn range(&mut self, range: &Range) -> Result<Outcome, OpError> {
+        let mut view = self.view;
+        if range.revision != 0 {
+            let revision = check_revision(range.revision, self.compacted, view.revision)?;
+            if self.is_command {
+                return Ok(Outcome::Range { items: Vec::new(), more: false, count: 0 });
+            }
+            view = view.rewind(self.store, revision)?;
+            // The cast is exact: the change log has an entry in memory for each.
+            self.work.spend(CHANGE_WORK_BYTES * (self.view.next_number - view.next_number) as usize)?;
+        }
+        self.overlay.index_staged();
+        let sorts_values = range.sort_by == SortBy::Value;
+        let (mut selection, mut count) = (Selection::new(range, self.result.bytes_max), 0);
+        self.for_each(view, &range.keys, &mut |key, item| {
+            count += 1;
+            match passes_filters(range, item.meta()) {
+                true if sorts_values => selection.push(key, LazyItem::Loaded(self.load(key, item)?)),
+                true if range.keys_only => selection.push(key, LazyItem::Loaded(item.without_value())),
+                true => selection.push(key, item),
+                false => {}
+            }
+            Ok(())
+        })?;
+        selection.sort_and_truncate();
+        self.result.spend(selection.bytes)?;
+        let mut items = Vec::with_capacity(selection.items.len());
+        for (key, item) in selection.items {
+            let item = match item {
+                item if range.keys_only => item.without_value(),
+                LazyItem::Loaded(item) if sorts_values => item,
+                item => self.load(key.as_bytes(), item)?,
+            };
+            items.push(ScanItem { key: key.as_bytes().to_vec().into(), item });
+        }
+        Ok(Outcome::Range { items, more: selection.more, count })
+    }
+
+    fn put(&mut self, put: &Put) -> Result<Outcome, OpError> {
+        // By `Op::check`, the key has no staged change.
+        let present = self.store.read().get(&put.key).cloned();
+        let before = present.as_ref().map(ItemMeta::from);
+        if before.is_none() && (put.value.is_none() || put.keeps_lease) {
+            return Err(Rejection::KeyNotFound.into());
+        }
+        let owner = before.and_then(|item| item.session);
+        let session = if put.keeps_lease { owner } else { put.lease.map(LeaseId::as_owner) };
+        if let Some(lease) = put.lease.filter(|_| session != owner) {
+            (self.check_lease)(lease)?;
+        }
+        self.work.spend(put.key.len() + put.value.as_ref().map_or(0, |value| value.len()))?;
+        let previous = present.filter(|_| put.returns_previous || put.value.is_none());
+        let previous = previous.map(|present| self.load(&put.key, LazyItem::Stored(present))).transpose()?;
+        let value = put.value.as_ref().or(previous.as_ref().map(|item| &item.value)).cloned().unwrap_or_default();
+        let mod_revision = self.view.revision + 1;
+        let (version, create_revision) =
+            before.map_or((1, mod_revision), |item| (item.version + 1, item.create_revision));
+        self.overlay.stage(
+            put.key.0.clone(),
+            owner,
+            Some(Item { value, version, create_revision, mod_revision, session }),
+        );
+        let previous = previous.filter(|_| put.returns_previous).map(|item| ScanItem { key: put.key.clone(), item });
+        self.result.spend(previous.as_ref().map_or(0, ScanItem::bytes))?;
+        Ok(Outcome::Put { previous })
+    }
+
+    fn delete(&mut self, delete: &DeleteRange) -> Result<Outcome, OpError> {
+        self.overlay.index_staged();
+        let (mut keys, mut previous) = (Vec::new(), Vec::new());
+        self.for_each(self.view, &delete.keys, &mut |key, item| {
+            keys.push((Bytes::copy_from_slice(key), item.meta().session));
+            if delete.returns_previous {
+                self.result.spend(charge_bytes(key, item.value_bytes()))?;
+                previous.push(ScanItem { key: Data(Bytes::copy_from_slice(key)), item: self.load(key, item)? });
+            }
+            Ok(())
+        })?;
+        keys.sort();
+        previous.sort_by(|one, other| one.key.0.cmp(&other.key.0));
+        let deleted = keys.len() as u64;
+        for (key, owner) in keys {
+            self.overlay.stage(key, owner, None);
+        }
+        Ok(Outcome::DeleteRange { deleted, previous })
+    }
+
+    /// Visits the items of the view with the staged changes on top, in no particular order.
+    fn for_each(&self, view: View, keys: &KeyRange, visit: Visit<'_>) -> Result<(), OpError> {
+        for (key, item) in self.overlay.staged_in(keys) {
+            self.work.spend(KEY_WORK_BYTES + key.len())?;
+            if let Some(item) = item {
+                visit(key, LazyItem::Loaded(item.clone()))?;
+            }
+        }
+        view.for_each(self.store, keys, &mut |key, item| {
+            if self.overlay.is_staged(key) {
+                return Ok(());
+            }
+            self.work.spend(KEY_WORK_BYTES + key.len())?;
+            visit(key, item)
+        })
+    }
+
+    fn load(&self, key: &[u8], item: LazyItem) -> Result<Item, OpError> {
+        self.work.spend(VALUE_WORK_BYTES + item.value_bytes())?;
+        item.load(self.store, key)
+    }
+}
+
+/// False for a comparison of values.
+fn holds_for_number(compare: &Compare, item: ItemMeta) -> bool {
+    let (found, expected): (i128, i64) = match compare.target {
+        Target::Version(version) => (item.version.into(), version),
+        Target::CreateRevision(revision) => (item.create_revision.into(), revision),
+        Target::ModRevision(revision) => (item.mod_revision.into(), revision),
+        Target::Lease(lease) => (item.session.and_then(LeaseId::of_owner).map_or(0, |lease| lease.0.into()), lease),
+        Target::Value(_) => return false,
+    };
+    compare.relation.holds(found.cmp(&expected.into()))
+}

@@ -1,0 +1,73 @@
+//! Pages of events for watches. Unlike those of [`changes`](crate::changes), they have whole revisions.
+
+use consensus_api::Tables;
+use kv_api::mvcc::{Event, EventPage, EventQuery, Rejection};
+use kv_api::{Change, Item, Quantity};
+
+use super::OpError;
+use super::history::{History, Record};
+use crate::scan::charge_bytes;
+
+/// A page ends with the revision in which it has passed so many changes, in its range or not.
+const PAGE_CHANGES: usize = 4096;
+/// The most bytes of events of one revision. The previous items of a range delete may be the whole store.
+const REVISION_BYTES_MAX: usize = 256 << 20;
+
+/// Reads a page. Revisions before `compacted` are rejected, and its own events have no previous items.
+pub(super) fn read<T: Tables>(
+    history: &History<'_, T>,
+    query: &EventQuery,
+    compacted: u64,
+) -> Result<EventPage, OpError> {
+    if query.from_revision < compacted {
+        return Err(Rejection::Compacted { first_revision: compacted }.into());
+    }
+    let state = history.store.read();
+    let mut revision = query.from_revision.max(state.first_revision());
+    let (present, end) = (state.revision, state.change_log.next_number());
+    drop(state);
+    let mut events = Vec::new();
+    if revision > present {
+        return Ok(EventPage { events, next_revision: revision });
+    }
+    let mut numbers = history.seek(revision)?..end;
+    // `earlier` counts the events before `revision`.
+    let (mut earlier, mut bytes, mut passed) = (0, 0, 0);
+    'page: while !numbers.is_empty() {
+        if !history.may_block && passed > 2 * PAGE_CHANGES {
+            return Err(OpError::Removed);
+        }
+        for (next, record) in history.next_chunk(&mut numbers, &query.keys)? {
+            if next != revision {
+                // After a gap, the next page tells that the revisions are not here.
+                if next > revision + 1 || passed >= PAGE_CHANGES {
+                    break 'page;
+                }
+                (revision, earlier) = (next, events.len());
+            }
+            passed += 1;
+            let Some(record) = record else { continue };
+            let event = event_of(history, record, query.with_previous && revision > compacted)?;
+            bytes += event_bytes(&event);
+            if earlier > 0 && (events.len() >= query.events_max || bytes > query.bytes_max.min(REVISION_BYTES_MAX)) {
+                events.truncate(earlier);
+                return Ok(EventPage { events, next_revision: revision });
+            }
+            Rejection::check_size(Quantity::ResultBytes, bytes, REVISION_BYTES_MAX)?;
+            events.push(event);
+        }
+    }
+    Ok(EventPage { events, next_revision: revision + 1 })
+}
+
+fn event_of<T: Tables>(history: &History<'_, T>, record: Record, with_previous: bool) -> Result<Event, OpError> {
+    let previous = if with_previous { history.previous(&record)? } else { None };
+    let Record { revision, key, item, .. } = record;
+    let item = item.map(|item| item.load(history.store, &key)).transpose()?;
+    Ok(Event { change: Change { revision, key: key.into(), item }, previous })
+}
+
+fn event_bytes(Event { change, previous }: &Event) -> usize {
+    let bytes = |item: &Item| charge_bytes(&change.key, item.value.len());
+    change.item.as_ref().map_or(charge_bytes(&change.key, 0), bytes) + previous.as_ref().map_or(0, bytes)
+}

@@ -1,0 +1,67 @@
+//! The rules of etcd's v3 API for keys, and reads of older revisions.
+//!
+//! ```text
+//!   command ─┐                                ┌─► index of the present items
+//!            ├─► Evaluator ─► View (revision) ┤
+//!   read ────┘                                └─► History: the change log, and the item that each change has replaced
+//!   watch ─────► events ──────────────────────────┘
+//! ```
+//!
+//! A command sees only the present state, because each node keeps its own amount of history.
+
+mod evaluator;
+mod events;
+mod history;
+mod reader;
+mod selection;
+mod view;
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use consensus_api::NodeId;
+/// Commands and replies.
+pub use kv_api::mvcc::*;
+
+pub(crate) use evaluator::Evaluator;
+
+use crate::error::KvError;
+use crate::store::Removed;
+
+/// Replicated state that exists from the first mvcc command on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct MvccState {
+    /// The revision of the last compaction.
+    pub(crate) compacted: Option<u64>,
+    /// Whether revision 1 is the blank store, as in etcd, and so has no change.
+    pub(crate) skips_first_revision: bool,
+    /// Only of members.
+    pub(crate) client_urls: BTreeMap<NodeId, String>,
+}
+
+/// Why an operation or a read has no result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OpError {
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// See [`Removed`].
+    #[error("the tables do not have it")]
+    Removed,
+    #[error(transparent)]
+    Failed(#[from] KvError),
+}
+
+impl From<Removed> for OpError {
+    fn from(_: Removed) -> OpError {
+        OpError::Removed
+    }
+}
+
+/// Rejects a revision outside of `first_revision..=present`.
+pub(crate) fn check_revision(revision: i64, first_revision: u64, present: u64) -> Result<u64, Rejection> {
+    match u64::try_from(revision) {
+        Ok(revision) if revision > present => Err(Rejection::FutureRevision),
+        Ok(revision) if revision >= first_revision => Ok(revision),
+        _ => Err(Rejection::Compacted { first_revision }),
+    }
+}

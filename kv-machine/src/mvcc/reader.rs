@@ -1,0 +1,114 @@
+//! Reads outside of the log. History that this node no longer has counts as compacted.
+
+use std::collections::BTreeMap;
+
+use consensus_api::{Data, NodeId, Tables};
+use kv_api::mvcc::{EventPage, EventQuery, Op, Outcome, Range, Rejection, Reply};
+use kv_api::{KeyRange, KvLimits, ScanItem};
+
+use super::history::History;
+use super::selection::passes_filters;
+use super::view::View;
+use super::{Evaluator, OpError, check_revision, events};
+use crate::error::KvError;
+use crate::overlay::Overlay;
+use crate::reader::KvReader;
+use crate::store::Removed;
+
+impl<T: Tables> KvReader<T> {
+    /// Checks and executes an operation, all of it at one revision, with up to 64 MiB of results. A blank store has revision
+    /// 1 here. May wait for the disk: a range at an older revision passes all changes since.
+    ///
+    /// # Panics
+    /// If the operation [may write](Op::may_write).
+    pub fn read(&self, op: &Op) -> Result<Result<Reply, Rejection>, KvError> {
+        assert!(!op.may_write(), "a write must go through the log");
+        self.repeat_if_removed(|| {
+            op.check(&KvLimits::APPLIED)?;
+            Evaluator::for_read(&mut Overlay::new(&self.store)).evaluate(op)
+        })
+    }
+
+    /// Like [`read`](KvReader::read) for one key at the present revision, but never waits for a disk. `None` if it would have
+    /// to, and for any other operation.
+    pub fn read_recent(&self, op: &Op) -> Option<Reply> {
+        let Op::Range(range @ Range { revision: 0, limit: None | Some(1..), .. }) = op else { return None };
+        let key = range.keys.single_key()?;
+        op.check(&KvLimits::APPLIED).ok()?;
+        let state = self.store.read();
+        let present = state.get(key);
+        let item = match present.filter(|present| passes_filters(range, (*present).into())) {
+            Some(present) if range.keys_only => Some(present.with_value(Data::default())),
+            Some(present) => Some(state.recent_item(present)?.clone()),
+            None => None,
+        };
+        let items = item.map_or_else(Vec::new, |item| vec![ScanItem { key: key.clone(), item }]);
+        let outcome = Outcome::Range { items, more: false, count: present.is_some().into() };
+        Some(Reply { revision: state.revision.max(1), outcome })
+    }
+
+    /// The next page of events. May wait for the disk. Rejects a compacted revision, and one with over 256 MiB of events.
+    pub fn events(&self, query: &EventQuery) -> Result<Result<EventPage, Rejection>, KvError> {
+        let history = History { store: &self.store, may_block: true };
+        self.repeat_if_removed(|| events::read(&history, query, self.compacted().unwrap_or(0)))
+    }
+
+    /// Like [`events`](KvReader::events), but ignores [`compacted`](KvReader::compacted). For a watch that is up to date:
+    /// a node may apply changes together with their compaction.
+    pub fn live_events(&self, query: &EventQuery) -> Result<Result<EventPage, Rejection>, KvError> {
+        self.repeat_if_removed(|| events::read(&History { store: &self.store, may_block: true }, query, 0))
+    }
+
+    /// Like [`events`](KvReader::events), but never waits for a disk. `None` if it would have to, if a revision has thousands
+    /// of changes, or if a compaction affects the page.
+    pub fn events_recent(&self, query: &EventQuery) -> Option<EventPage> {
+        if self.compacted() >= Some(query.from_revision) {
+            return None;
+        }
+        events::read(&History { store: &self.store, may_block: false }, query, 0).ok()
+    }
+
+    /// The sum of the hashes of all items at a revision, equal on all replicas. Zero is the present revision; an older one
+    /// visits all keys.
+    pub fn hash_at(&self, revision: i64) -> Result<Result<u64, Rejection>, KvError> {
+        self.repeat_if_removed(|| {
+            let state = self.store.read();
+            let (present, (.., present_hash)) = (View::present(&state), state.counts());
+            if revision == 0 || u64::try_from(revision) == Ok(present.revision) {
+                return Ok(present_hash);
+            }
+            let revision = check_revision(revision, state.compacted().unwrap_or(0), present.revision)?;
+            drop(state);
+            let mut hash = 0_u64;
+            present.rewind(&self.store, revision)?.for_each(&self.store, &KeyRange::default(), &mut |key, item| {
+                hash = hash.wrapping_add(item.hash(key));
+                Ok(())
+            })?;
+            Ok(hash)
+        })
+    }
+
+    /// The revision of the last compaction.
+    pub fn compacted(&self) -> Option<u64> {
+        self.store.read().compacted()
+    }
+
+    /// Where the members serve etcd's API.
+    pub fn client_urls(&self) -> BTreeMap<NodeId, String> {
+        self.store.read().mvcc.as_ref().map(|mvcc| mvcc.client_urls.clone()).unwrap_or_default()
+    }
+
+    /// Whether an mvcc command was ever applied. From then on, builds without these commands refuse the tables.
+    pub fn uses_mvcc(&self) -> bool {
+        self.store.read().mvcc.is_some()
+    }
+
+    fn repeat_if_removed<R>(&self, read: impl Fn() -> Result<R, OpError>) -> Result<Result<R, Rejection>, KvError> {
+        self.store.repeat_if_removed(|| match read() {
+            Ok(found) => Ok(Ok(Ok(found))),
+            Err(OpError::Rejected(rejection)) => Ok(Ok(Err(rejection))),
+            Err(OpError::Removed) => Ok(Err(Removed)),
+            Err(OpError::Failed(error)) => Err(error),
+        })
+    }
+}

@@ -1,0 +1,78 @@
+//! Filters, sorts and limits the items of a range. They may come in any order, and in any number.
+
+use std::cmp::Ordering;
+
+use kv_api::mvcc::{Range, SortBy};
+
+use super::view::LazyItem;
+use crate::index_key::IndexKey;
+use crate::overlay::ItemMeta;
+use crate::scan::charge_bytes;
+
+/// So many items beyond twice the limit wait for the next sort.
+const SPARE_ITEMS: usize = 64;
+
+type Candidate = (IndexKey, LazyItem);
+
+/// Whether the range returns this item, unless its limit is reached.
+pub(super) fn passes_filters(range: &Range, item: ItemMeta) -> bool {
+    !range.count_only
+        && range.mod_revisions.contains(&item.mod_revision)
+        && range.create_revisions.contains(&item.create_revision)
+}
+
+/// The first items in the order of a range. It holds about twice as many as can be returned.
+pub(super) struct Selection<'a> {
+    range: &'a Range,
+    items_max: usize,
+    bytes_max: usize,
+    pub(super) items: Vec<Candidate>,
+    pub(super) bytes: usize,
+    /// Whether items were dropped.
+    pub(super) more: bool,
+}
+
+impl<'a> Selection<'a> {
+    pub(super) fn new(range: &'a Range, bytes_max: usize) -> Selection<'a> {
+        let items_max = range.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
+        Selection { range, items_max, bytes_max, items: Vec::new(), bytes: 0, more: false }
+    }
+
+    /// To be sorted by its value, the item must be loaded.
+    pub(super) fn push(&mut self, key: &[u8], item: LazyItem) {
+        self.bytes += charge_bytes(key, item.value_bytes());
+        self.items.push((IndexKey::new(key), item));
+        if self.items.len().saturating_sub(SPARE_ITEMS) / 2 > self.items_max || self.bytes / 2 > self.bytes_max {
+            self.sort_and_truncate();
+        }
+    }
+
+    /// Keeps the first item that exceeds the limit of bytes, so that `bytes` tells if the result is too large.
+    pub(super) fn sort_and_truncate(&mut self) {
+        self.items.sort_by(|one, other| order(self.range, one, other));
+        let mut kept = 0;
+        self.bytes = 0;
+        while kept < self.items_max
+            && self.bytes <= self.bytes_max
+            && let Some((key, item)) = self.items.get(kept)
+        {
+            self.bytes += charge_bytes(key.as_bytes(), item.value_bytes());
+            kept += 1;
+        }
+        self.more |= kept < self.items.len();
+        self.items.truncate(kept);
+    }
+}
+
+fn order(range: &Range, (key, item): &Candidate, (other_key, other): &Candidate) -> Ordering {
+    let order = match (range.sort_by, item, other) {
+        (SortBy::Key, ..) => key.cmp(other_key),
+        (SortBy::Version, ..) => item.meta().version.cmp(&other.meta().version),
+        (SortBy::CreateRevision, ..) => item.meta().create_revision.cmp(&other.meta().create_revision),
+        (SortBy::ModRevision, ..) => item.meta().mod_revision.cmp(&other.meta().mod_revision),
+        (SortBy::Value, LazyItem::Loaded(item), LazyItem::Loaded(other)) => item.value.0.cmp(&other.value.0),
+        (SortBy::Value, ..) => unreachable!("a value to sort by was not loaded"),
+    };
+    let order = if range.is_descending { order.reverse() } else { order };
+    order.then_with(|| key.cmp(other_key))
+}

@@ -1,0 +1,188 @@
+//! The items at one revision, read while the state machine goes on.
+//!
+//! The index has the items that have not changed since that revision. Each of the others was replaced by a later change,
+//! so a pass over the rest of the change log finds them. This serves older revisions, and lets a large range release the
+//! lock between chunks of keys.
+
+use bytes::Bytes;
+use consensus_api::{Data, Tables};
+use kv_api::mvcc::Rejection;
+use kv_api::{Item, KeyRange};
+use twox_hash::XxHash3_64;
+
+use super::OpError;
+use super::history::History;
+use crate::change::item_hash;
+use crate::error::KvError;
+use crate::index_key::IndexKey;
+use crate::overlay::ItemMeta;
+use crate::state::{Present, State};
+use crate::store::{Store, locate};
+
+/// The most keys that are read at a time: the state machine waits meanwhile.
+const CHUNK_KEYS: usize = 1024;
+
+/// An item whose value is read only if it is needed.
+pub(super) enum LazyItem {
+    Loaded(Item),
+    Stored(Present),
+}
+
+impl LazyItem {
+    pub(super) fn meta(&self) -> ItemMeta {
+        match self {
+            LazyItem::Loaded(item) => item.into(),
+            LazyItem::Stored(present) => present.into(),
+        }
+    }
+
+    pub(super) fn value_bytes(&self) -> usize {
+        match self {
+            LazyItem::Loaded(item) => item.value.len(),
+            LazyItem::Stored(present) => present.value_bytes(),
+        }
+    }
+
+    pub(super) fn without_value(self) -> Item {
+        match self {
+            LazyItem::Loaded(item) => Item { value: Data::default(), ..item },
+            LazyItem::Stored(present) => present.with_value(Data::default()),
+        }
+    }
+
+    pub(super) fn hash(&self, key: &[u8]) -> u64 {
+        match self {
+            LazyItem::Loaded(item) => item_hash(key, item, XxHash3_64::oneshot(&item.value)),
+            LazyItem::Stored(present) => present.hash,
+        }
+    }
+
+    pub(super) fn load<T: Tables>(self, store: &Store<T>, key: &[u8]) -> Result<Item, OpError> {
+        match self {
+            LazyItem::Loaded(item) => Ok(item),
+            LazyItem::Stored(present) => {
+                let located = locate(&store.read(), &present);
+                Ok(store.fetch(key, located)??)
+            }
+        }
+    }
+}
+
+pub(super) type Visit<'a> = &'a mut dyn FnMut(&[u8], LazyItem) -> Result<(), OpError>;
+
+/// The state after a number of changes.
+#[derive(Clone, Copy)]
+pub(super) struct View {
+    /// At least 1.
+    pub(super) revision: u64,
+    /// The number of the first change after it.
+    pub(super) next_number: u64,
+    /// Whether a client has named the revision.
+    is_requested: bool,
+}
+
+/// When the keys before `end` were read from the index.
+struct Chunk {
+    /// `None` for the last chunk.
+    end: Option<Data>,
+    next_number: u64,
+}
+
+impl View {
+    pub(super) fn present(state: &State) -> View {
+        View { revision: state.revision.max(1), next_number: state.change_log.next_number(), is_requested: false }
+    }
+
+    /// The view at this revision or an earlier one.
+    pub(super) fn rewind<T: Tables>(self, store: &Store<T>, revision: u64) -> Result<View, OpError> {
+        let history = History { store, may_block: true };
+        let after =
+            |revision| if revision >= self.revision { Ok(self.next_number) } else { history.seek(revision + 1) };
+        let next_number = match after(revision) {
+            // The last revision of a backup. The restored cluster has skipped the next ones.
+            Err(OpError::Rejected(Rejection::Compacted { first_revision })) if history.seek(revision).is_ok() => {
+                after(first_revision - 1)
+            }
+            found => found,
+        }?;
+        Ok(View { revision, next_number, is_requested: true })
+    }
+
+    /// Visits each item of the range once, without a lock. They come in order if the state is still at this revision.
+    pub(super) fn for_each<T: Tables>(
+        self,
+        store: &Store<T>,
+        keys: &KeyRange,
+        visit: Visit<'_>,
+    ) -> Result<(), OpError> {
+        let chunks = match keys.single_key() {
+            Some(key) => {
+                let state = store.read();
+                let (present, next_number) = (state.get(key).cloned(), state.change_log.next_number());
+                drop(state);
+                if let Some(present) = present.filter(|present| present.number < self.next_number) {
+                    return visit(key, LazyItem::Stored(present));
+                }
+                vec![Chunk { end: None, next_number }]
+            }
+            None => self.visit_unchanged(store, keys.clone(), visit)?,
+        };
+        self.visit_replaced(store, keys, &chunks, visit).map_err(|error| match error {
+            // Half of the change log was replaced during a read of the present state. The client can repeat it.
+            OpError::Rejected(Rejection::Compacted { .. }) if !self.is_requested => KvError::BeingReplaced.into(),
+            error => error,
+        })
+    }
+
+    fn visit_unchanged<T: Tables>(
+        self,
+        store: &Store<T>,
+        mut rest: KeyRange,
+        visit: Visit<'_>,
+    ) -> Result<Vec<Chunk>, OpError> {
+        let (mut chunks, mut found) = (Vec::new(), Vec::new());
+        loop {
+            let end = {
+                let state = store.read();
+                let mut items = state.range(&rest);
+                let unchanged =
+                    items.by_ref().take(CHUNK_KEYS).filter(|(_, present)| present.number < self.next_number);
+                found.extend(unchanged.map(|(key, present)| (IndexKey::new(key), present.clone())));
+                let end = items.next().map(|(key, _)| Data(Bytes::copy_from_slice(key)));
+                chunks.push(Chunk { end: end.clone(), next_number: state.change_log.next_number() });
+                end
+            };
+            found.drain(..).try_for_each(|(key, present)| visit(key.as_bytes(), LazyItem::Stored(present)))?;
+            let Some(end) = end else { return Ok(chunks) };
+            rest.start = end;
+        }
+    }
+
+    /// Visits the items that were replaced before their chunk was read.
+    fn visit_replaced<T: Tables>(
+        self,
+        store: &Store<T>,
+        keys: &KeyRange,
+        chunks: &[Chunk],
+        visit: Visit<'_>,
+    ) -> Result<(), OpError> {
+        let history = History { store, may_block: true };
+        let mut numbers = self.next_number..chunks.last().map_or(0, |chunk| chunk.next_number);
+        while !numbers.is_empty() {
+            for change in history.next_chunk(&mut numbers, keys)?.into_iter().filter_map(|(_, change)| change) {
+                let at = chunks.partition_point(|chunk| chunk.end.as_ref().is_some_and(|end| end.0 <= change.key));
+                let previous = store.read().change_log.previous_of(change.number);
+                if change.number < chunks[at].next_number
+                    && previous.is_none_or(|previous| previous < self.next_number)
+                    && let Some(item) = history.previous(&change)?
+                {
+                    visit(&change.key, LazyItem::Loaded(item))?;
+                }
+                if keys.single_key().is_some() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}
