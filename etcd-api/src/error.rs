@@ -66,6 +66,9 @@ fn rejection_status(rejection: &Rejection) -> (Code, String) {
         Rejection::FutureRevision => (Code::OutOfRange, "mvcc: required revision is a future revision"),
         Rejection::LeaseNotFound => (Code::NotFound, "requested lease not found"),
         Rejection::LeaseExists => (Code::FailedPrecondition, "lease already exists"),
+        Rejection::TooManyLeases { .. } | Rejection::LeaseFull { .. } => {
+            return (Code::ResourceExhausted, rejection.to_string());
+        }
     };
     (code, format!("etcdserver: {text}"))
 }

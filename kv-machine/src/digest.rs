@@ -1,4 +1,4 @@
-//! A digest of the replicated state: items, members, users and sessions, without what differs between nodes.
+//! A digest of the replicated state: items, members, users, sessions and leases, without what differs between nodes.
 
 use std::ops::ControlFlow;
 

@@ -3,6 +3,8 @@
 //! The overlay stages the changes of one command, then keeps or discards all of them. A command that changes something
 //! increases the revision by one. Before the first command of an entry, expired sessions end.
 
+mod lease;
+
 use consensus_api::{Data, LogIndex, LogTime, Tables};
 use kv_api::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Command, CommandError, Compare, Expect, Item, KeyRange,
@@ -16,7 +18,7 @@ use crate::scan::{ScanLimits, charge_bytes};
 use crate::sessions::{RequestDedup, SESSION_KEYS_MAX, Sessions};
 use crate::store::Store;
 
-/// The most records (sessions, their keys and replies) that end at one entry, by expiry or on request, except that the
+/// The most records (sessions, leases, their keys and replies) that end at one entry, by expiry or on request, except that the
 /// last session ends as a whole. The other expired sessions end at the next entries, and execute no requests until
 /// then. This bounds the changes of a single entry. A constant, because it affects the result of commands.
 const ENDS_PER_ENTRY_MAX: usize = 4096;
@@ -87,7 +89,7 @@ impl<'a, T: Tables> Executor<'a, T> {
         }
     }
 
-    /// Ends as many sessions as one batch may. Returns false if there were none.
+    /// Ends as many sessions and leases as one batch may. Returns false if there were none.
     pub(crate) fn end_sessions(&mut self, now: LogTime) -> bool {
         self.now = now;
         self.ended_records = 0;
@@ -96,10 +98,15 @@ impl<'a, T: Tables> Executor<'a, T> {
         {
             self.end_session(*session);
         }
+        while self.may_end_session()
+            && let Some(lease) = self.sessions.leases.first()
+        {
+            self.end_lease(lease);
+        }
         self.ended_records > 0
     }
 
-    /// Whether the entry may end another session, whatever its size.
+    /// Whether the entry may end another session or lease, whatever its size.
     fn may_end_session(&self) -> bool {
         self.ended_records < ENDS_PER_ENTRY_MAX
     }

@@ -19,7 +19,7 @@ use kv_api::SessionId;
 const TICKS_PER_TTL: u64 = 8;
 const TICK_INTERVAL_MAX_MS: u64 = 1_000;
 
-/// The deadlines of all open sessions.
+/// The deadlines of all open sessions, or of all leases.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     order: BTreeSet<(LogTime, SessionId)>,

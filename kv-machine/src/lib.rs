@@ -50,6 +50,7 @@ mod execute;
 mod expiry;
 mod index;
 mod index_key;
+mod leases;
 mod machine;
 mod old_format;
 mod overlay;
@@ -74,6 +75,7 @@ pub use digest::digest_of;
 pub use error::KvError;
 /// Commands and replies.
 pub use kv_api::*;
+pub use leases::{LEASE_KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, LeaseExpiry};
 pub use machine::{KvMachine, applied_state, read_applied};
 pub use old_format::count_keys;
 pub use reader::KvReader;

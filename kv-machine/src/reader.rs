@@ -1,3 +1,5 @@
+mod leases;
+
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 

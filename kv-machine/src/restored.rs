@@ -18,7 +18,7 @@ use crate::old_format;
 pub const RESTORED_REVISIONS_SKIPPED: u64 = 1_000_000_000_000;
 
 /// Durably removes the state that belongs to one cluster: the members, the ballot of the last applied entry, and the
-/// sessions. The sessions end as if they had expired, and their ephemeral keys are deleted, at one revision per session
+/// sessions and leases. These end as if they had expired, and their ephemeral keys are deleted, at one revision for each
 /// that has keys: no lock may outlive its holder, and late clients of the old cluster get
 /// [`Reply::SessionExpired`](crate::Reply::SessionExpired). Revisions continue after [`RESTORED_REVISIONS_SKIPPED`]. A new
 /// cluster can start from the result, under any engine. The tables may come from a backup of version 0.1.

@@ -9,7 +9,7 @@
 //!             "auth"              →  users and roles, once there have been any
 //!             "local/position"    →  index and ballot of the last applied entry
 //!             "local/log-start"   →  the first change from which on none is missing (see `change_log`)
-//!   sessions  kind, session, …    →  session state for exactly-once writes (see `session_store`)
+//!   sessions  kind, session, …    →  session state for exactly-once writes, and leases (see `session_store`)
 //!   data      key                 →  item, in backups of version 0.1 only (see `old_format`)
 //! ```
 //!

@@ -1,8 +1,10 @@
-//! The stored format of sessions.
+//! The stored format of sessions and leases.
 //!
 //! ```text
 //!   1 ‖ session            →  head: client, time to live, acknowledged number, last activity
 //!   2 ‖ session ‖ page     →  the replies to 64 consecutive request numbers
+//!   3                      →  the leader that ends leases, and since when
+//!   4 ‖ lease as an owner  →  time to live, last renewal
 //! ```
 //!
 //! Ids and pages are big endian, so that the records of a session are adjacent. A modified page is written as a whole, and
@@ -12,6 +14,7 @@
 use bincode::Decode;
 use bytes::Bytes;
 use consensus_api::{TableBatch, TableRead, codec};
+use kv_api::mvcc::LeaseId;
 use kv_api::{Reply, SessionId};
 
 use crate::error::KvError;
@@ -22,6 +25,8 @@ use crate::state::State;
 
 const HEAD: u8 = 1;
 const PAGE: u8 = 2;
+const LEASE_LEADER: u8 = 3;
+const LEASE: u8 = 4;
 
 /// The length of a record's kind and session id.
 const ID_END: usize = 17;
@@ -33,7 +38,7 @@ fn record_key(kind: u8, id: SessionId, rest: &[u8]) -> Bytes {
 /// Reads the sessions from the tables, and finds their keys in the state.
 pub(crate) fn load(tables: &(impl TableRead + ?Sized), state: &State) -> Result<Sessions, KvError> {
     let mut sessions = Sessions::default();
-    for kind in [HEAD, PAGE] {
+    for kind in [HEAD, PAGE, LEASE_LEADER, LEASE] {
         records::scan(tables, SESSIONS, &[kind], Some(&[kind + 1]), |key, value| {
             load_record(&mut sessions, kind, key, value).map(std::ops::ControlFlow::Continue)
         })?;
@@ -48,7 +53,16 @@ pub(crate) fn load(tables: &(impl TableRead + ?Sized), state: &State) -> Result<
 }
 
 fn load_record(sessions: &mut Sessions, kind: u8, key: &[u8], value: &[u8]) -> Result<(), KvError> {
+    if kind == LEASE_LEADER {
+        sessions.leases.set_leader(decoded(key, value)?);
+        return Ok(());
+    }
     let id = id_in(key)?;
+    if kind == LEASE {
+        let lease = LeaseId::of_owner(id).ok_or_else(|| damaged(key, "the id is not that of a lease"))?;
+        sessions.leases.insert(lease, decoded(key, value)?);
+        return Ok(());
+    }
     if kind == HEAD {
         sessions.insert(id, decoded(key, value)?);
         return Ok(());
@@ -86,6 +100,14 @@ pub(crate) fn write_modified(sessions: &mut Sessions, batch: &mut TableBatch) ->
         let replies = sessions.open.get(&id).map(|session| page_of(session, page)).unwrap_or_default();
         let value = if replies.is_empty() { None } else { Some(codec::encode(&replies)?) };
         batch.changes.push((SESSIONS, record_key(PAGE, id, &page.to_be_bytes()), value));
+    }
+    let leases = &mut sessions.leases;
+    if std::mem::take(&mut leases.is_leader_modified) {
+        batch.put(SESSIONS, vec![LEASE_LEADER], codec::encode(&leases.leader())?);
+    }
+    for id in std::mem::take(&mut leases.modified) {
+        let value = leases.record(id).map(codec::encode).transpose()?;
+        batch.changes.push((SESSIONS, record_key(LEASE, id.as_owner(), &[]), value));
     }
     Ok(())
 }

@@ -24,9 +24,11 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::LogTime;
+use kv_api::mvcc::LeaseId;
 use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, SessionTag};
 
 use crate::expiry::{Deadlines, deadline};
+use crate::leases::Leases;
 
 /// The most sessions open at once. Like all limits here a constant, because it affects the result of commands.
 pub const SESSIONS_MAX: usize = 65_536;
@@ -102,6 +104,8 @@ pub(crate) struct Sessions {
     clients: BTreeMap<IpAddr, usize>,
     reply_bytes: usize,
     pub(crate) modified: ModifiedRecords,
+    /// The other owners of keys. Requests of sessions never find them.
+    pub(crate) leases: Leases,
 }
 
 impl Sessions {
@@ -123,9 +127,9 @@ impl Sessions {
         session.replies.insert(number, reply).is_none()
     }
 
-    /// How often the log needs a tick for sessions to expire in time.
+    /// How often the log needs a tick for sessions and leases to expire in time.
     pub(crate) fn tick_interval(&self) -> Option<Duration> {
-        self.deadlines.tick_interval()
+        self.deadlines.tick_interval().into_iter().chain(self.leases.tick_interval()).min()
     }
 
     /// Opens a session, unless there are too many.
@@ -265,13 +269,18 @@ impl Sessions {
         self.open.get(&id).map_or_else(Vec::new, |session| session.keys.iter().cloned().collect())
     }
 
-    /// Returns false if the session is not open.
+    /// Returns false if the session or lease does not exist.
     pub(crate) fn add_key(&mut self, id: SessionId, key: &Bytes) -> bool {
+        if let Some(lease) = LeaseId::of_owner(id) {
+            return self.leases.add_key(lease, key);
+        }
         self.open.get_mut(&id).is_some_and(|session| session.keys.insert(key.clone()))
     }
 
     pub(crate) fn remove_key(&mut self, id: SessionId, key: &Bytes) {
-        if let Some(session) = self.open.get_mut(&id) {
+        if let Some(lease) = LeaseId::of_owner(id) {
+            self.leases.remove_key(lease, key);
+        } else if let Some(session) = self.open.get_mut(&id) {
             session.keys.remove(key);
         }
     }

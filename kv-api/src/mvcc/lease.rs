@@ -1,9 +1,13 @@
 //! Leases: keys that are deleted together unless a client renews them in time.
 
 use bincode::{Decode, Encode};
-use consensus_api::{Ballot, Data};
+use consensus_api::{Ballot, Data, LogTime};
 
 use crate::SessionId;
+
+/// A shorter time to live is raised to this, as in etcd with its default timing.
+pub const LEASE_TTL_S_MIN: u64 = 2;
+pub const LEASE_TTL_S_MAX: u64 = 9_000_000_000;
 
 /// Never zero. Unlike the id of a session, a client may choose it, and use it again after the lease has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -42,6 +46,9 @@ pub enum LeaseCommand {
     /// leases get their full time instead.
     Expire {
         leader: Ballot,
+        /// The log time that the leader has applied. The command may reach the log under the next leader, and must not
+        /// count the time of the election then.
+        due_before: LogTime,
     },
 }
 

@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 use consensus_api::NodeId;
 
 pub use event::{Event, EventPage, EventQuery};
-pub use lease::{LeaseCommand, LeaseId, LeaseInfo};
+pub use lease::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseCommand, LeaseId, LeaseInfo};
 pub use op::{Compare, DeleteRange, Op, Put, Range, SortBy, Target, Txn};
 pub use reply::{Outcome, Rejection, Reply};
 

@@ -58,4 +58,8 @@ pub enum Rejection {
     LeaseNotFound,
     #[error("the lease exists; choose another id")]
     LeaseExists,
+    #[error("the cluster has {max} leases, which is its limit; revoke some, or let keys share a lease")]
+    TooManyLeases { max: u64 },
+    #[error("the lease has {keys} keys and no room for more; use another lease")]
+    LeaseFull { keys: u64 },
 }

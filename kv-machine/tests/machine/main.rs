@@ -7,6 +7,7 @@ mod bounds;
 mod changes;
 mod durability;
 mod ephemeral;
+mod leases;
 mod log_time;
 mod members;
 mod model;

@@ -1,0 +1,66 @@
+//! The commands on leases. They share with sessions the bound on what ends at one entry.
+
+use consensus_api::{Ballot, LogTime, Tables};
+use kv_api::mvcc::{LeaseCommand, LeaseId, Outcome, Rejection};
+use kv_api::{BATCH_WRITTEN_BYTES_MAX, CommandError, Quantity};
+
+use super::Executor;
+use crate::leases::LeaderRecord;
+
+/// What a full batch answers, so the proposer retries in another one.
+const ENTRY_FULL: CommandError = CommandError::TooLarge {
+    what: Quantity::BatchBytes,
+    found: BATCH_WRITTEN_BYTES_MAX as u64 + 1,
+    limit: BATCH_WRITTEN_BYTES_MAX as u64,
+};
+
+impl<T: Tables> Executor<'_, T> {
+    /// Executes the command, and keeps its changes.
+    ///
+    /// # Errors
+    /// If this entry may end nothing more.
+    pub(crate) fn execute_lease(&mut self, command: LeaseCommand) -> Result<Result<Outcome, Rejection>, CommandError> {
+        let (is_full, leases) = (!self.may_end_session(), &mut self.sessions.leases);
+        let granted = |ttl_s| Outcome::Lease { ttl_s };
+        Ok(match command {
+            LeaseCommand::Grant { lease, ttl_s } => leases.grant(lease, ttl_s, self.now).map(granted),
+            LeaseCommand::Renew { lease } => leases.renew(lease, self.now).map(granted),
+            LeaseCommand::Revoke { lease } if leases.record(lease).is_none() => Err(Rejection::LeaseNotFound),
+            LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. } if is_full => return Err(ENTRY_FULL),
+            LeaseCommand::Revoke { lease } => {
+                self.end_lease(lease);
+                Ok(Outcome::Done)
+            }
+            LeaseCommand::Expire { leader, due_before } => {
+                self.expire_leases(leader, due_before.min(self.now));
+                Ok(Outcome::Done)
+            }
+        })
+    }
+
+    fn expire_leases(&mut self, ballot: Ballot, due_before: LogTime) {
+        let leases = &mut self.sessions.leases;
+        // A lower ballot counts too: they begin anew in a restored cluster.
+        if leases.leader().ballot != ballot {
+            leases.set_leader(LeaderRecord { ballot, since: self.now });
+            leases.is_leader_modified = true;
+            // That was about as much work as ending them.
+            self.ended_records += leases.ids().len();
+        }
+        while self.may_end_session()
+            && let Some(lease) = self.sessions.leases.first_due(due_before)
+        {
+            self.end_lease(lease);
+        }
+    }
+
+    /// Ends a lease and deletes its keys in their order, all at one revision.
+    pub(super) fn end_lease(&mut self, lease: LeaseId) {
+        let keys = self.sessions.leases.end(lease);
+        self.ended_records += 1 + keys.len();
+        for key in keys {
+            self.overlay.stage(key, Some(lease.as_owner()), None);
+        }
+        self.keep_staged();
+    }
+}

@@ -1,0 +1,259 @@
+//! The leases of etcd's API: replicated state that owns keys, like sessions.
+//!
+//! ```text
+//!   deadline = max(last renewal, first Expire of the present leader) + time to live
+//! ```
+//!
+//! Unlike a session, a lease does not end when the log time passes its deadline, but at the leader's next
+//! [`Expire`](kv_api::mvcc::LeaseCommand::Expire). It must get its full time after a change of leader, which the entries
+//! do not show: Paxos replicas may hold the same entry under different ballots.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use consensus_api::{Ballot, Data, LogTime};
+use kv_api::KeyRange;
+use kv_api::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, LeaseInfo, Rejection};
+
+use crate::expiry::{Deadlines, deadline};
+
+/// The most leases at once. Like the other limits a constant, because it affects the result of commands.
+pub const LEASES_MAX: usize = 1 << 18;
+/// A lease with this many keys takes no more, since one entry deletes them all. The last transaction may exceed it.
+pub const LEASE_KEYS_MAX: usize = 1 << 17;
+/// The same for the size of its keys, without their values.
+pub const LEASE_KEY_BYTES_MAX: usize = 64 << 20;
+/// A lease may end one tick late. etcd looks for expired leases as often.
+const TICK_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// The stored state of a lease.
+#[derive(Clone, Copy, Debug, Encode, Decode)]
+pub(crate) struct LeaseRecord {
+    ttl_s: u64,
+    renewed_at: LogTime,
+}
+
+impl LeaseRecord {
+    fn ttl_ms(self) -> u64 {
+        self.ttl_s * 1000
+    }
+
+    /// When its time to live began.
+    fn start(self, leader: LeaderRecord) -> LogTime {
+        self.renewed_at.max(leader.since)
+    }
+}
+
+/// The leader that ends leases. As one record for all, it spares each new leader a write for each lease.
+#[derive(Clone, Copy, Debug, Default, Encode, Decode)]
+pub(crate) struct LeaderRecord {
+    pub(crate) ballot: Ballot,
+    pub(crate) since: LogTime,
+}
+
+/// Tells a leader whether to propose [`Expire`](kv_api::mvcc::LeaseCommand::Expire).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseExpiry {
+    /// The ballot in the last such command.
+    pub leader: Ballot,
+    /// The applied log time.
+    pub now: LogTime,
+    /// Whether the deadline of a lease is before it.
+    pub is_due: bool,
+}
+
+#[derive(Debug)]
+struct Lease {
+    record: LeaseRecord,
+    /// Not stored: the items name their lease.
+    keys: BTreeSet<Bytes>,
+    key_bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Leases {
+    granted: BTreeMap<LeaseId, Lease>,
+    deadlines: Deadlines,
+    leader: LeaderRecord,
+    /// The records that differ from the table.
+    pub(crate) modified: BTreeSet<LeaseId>,
+    pub(crate) is_leader_modified: bool,
+}
+
+impl Leases {
+    pub(crate) fn insert(&mut self, id: LeaseId, record: LeaseRecord) {
+        self.deadlines.add(id.as_owner(), record.start(self.leader), record.ttl_ms());
+        let before = self.granted.insert(id, Lease { record, keys: BTreeSet::new(), key_bytes: 0 });
+        assert!(before.is_none(), "{id:?} was granted twice");
+    }
+
+    /// Returns the time to live, brought within its limits.
+    pub(crate) fn grant(&mut self, id: LeaseId, ttl_s: u64, now: LogTime) -> Result<u64, Rejection> {
+        // Zero stands for no lease.
+        if id.0 == 0 {
+            return Err(Rejection::LeaseNotFound);
+        }
+        if self.granted.contains_key(&id) {
+            return Err(Rejection::LeaseExists);
+        }
+        if self.granted.len() >= LEASES_MAX {
+            return Err(Rejection::TooManyLeases { max: LEASES_MAX as u64 });
+        }
+        let ttl_s = ttl_s.clamp(LEASE_TTL_S_MIN, LEASE_TTL_S_MAX);
+        self.insert(id, LeaseRecord { ttl_s, renewed_at: now });
+        self.modified.insert(id);
+        Ok(ttl_s)
+    }
+
+    /// Restarts the time to live, also after the deadline, and returns it.
+    pub(crate) fn renew(&mut self, id: LeaseId, now: LogTime) -> Result<u64, Rejection> {
+        let record = &mut self.granted.get_mut(&id).ok_or(Rejection::LeaseNotFound)?.record;
+        self.deadlines.remove(id.as_owner(), record.start(self.leader), record.ttl_ms());
+        record.renewed_at = now;
+        self.deadlines.add(id.as_owner(), record.start(self.leader), record.ttl_ms());
+        self.modified.insert(id);
+        Ok(record.ttl_s)
+    }
+
+    /// Ends a lease. The caller must delete the returned keys.
+    pub(crate) fn end(&mut self, id: LeaseId) -> BTreeSet<Bytes> {
+        let Some(Lease { record, keys, .. }) = self.granted.remove(&id) else { return BTreeSet::new() };
+        self.deadlines.remove(id.as_owner(), record.start(self.leader), record.ttl_ms());
+        self.modified.insert(id);
+        keys
+    }
+
+    pub(crate) fn leader(&self) -> LeaderRecord {
+        self.leader
+    }
+
+    /// Gives all leases their full time.
+    pub(crate) fn set_leader(&mut self, leader: LeaderRecord) {
+        (self.leader, self.deadlines) = (leader, Deadlines::default());
+        for (id, lease) in &self.granted {
+            self.deadlines.add(id.as_owner(), lease.record.start(leader), lease.record.ttl_ms());
+        }
+    }
+
+    /// Checks that the lease exists, and takes another key.
+    pub(crate) fn check_attach(&self, id: LeaseId) -> Result<(), Rejection> {
+        let lease = self.granted.get(&id).ok_or(Rejection::LeaseNotFound)?;
+        if lease.keys.len() >= LEASE_KEYS_MAX || lease.key_bytes >= LEASE_KEY_BYTES_MAX {
+            return Err(Rejection::LeaseFull { keys: lease.keys.len() as u64 });
+        }
+        Ok(())
+    }
+
+    /// Returns false if the lease does not exist, or has the key.
+    pub(crate) fn add_key(&mut self, id: LeaseId, key: &Bytes) -> bool {
+        let Some(lease) = self.granted.get_mut(&id) else { return false };
+        let is_new = lease.keys.insert(key.clone());
+        if is_new {
+            lease.key_bytes += key.len();
+        }
+        is_new
+    }
+
+    pub(crate) fn remove_key(&mut self, id: LeaseId, key: &Bytes) {
+        if let Some(lease) = self.granted.get_mut(&id)
+            && lease.keys.remove(key)
+        {
+            lease.key_bytes -= key.len();
+        }
+    }
+
+    /// Whether the lease has a key with none of these prefixes. Looks at one key for each prefix.
+    pub(crate) fn has_key_outside(&self, id: LeaseId, prefixes: &[Data]) -> bool {
+        let Some(lease) = self.granted.get(&id) else { return false };
+        let mut next = lease.keys.first();
+        while let Some(key) = next {
+            let Some(prefix) = prefixes.iter().find(|prefix| key.starts_with(prefix)) else { return true };
+            let end = KeyRange::prefix(prefix.clone()).end;
+            next = end.and_then(|end| lease.keys.range((Bound::Included(end.0), Bound::Unbounded)).next());
+        }
+        false
+    }
+
+    pub(crate) fn record(&self, id: LeaseId) -> Option<&LeaseRecord> {
+        self.granted.get(&id).map(|lease| &lease.record)
+    }
+
+    pub(crate) fn ids(&self) -> impl ExactSizeIterator<Item = LeaseId> {
+        self.granted.keys().copied()
+    }
+
+    pub(crate) fn first(&self) -> Option<LeaseId> {
+        self.ids().next()
+    }
+
+    /// `now` may be before the last renewal.
+    pub(crate) fn info(&self, id: LeaseId, with_keys: bool, now: LogTime) -> Option<LeaseInfo> {
+        let Lease { record, keys, .. } = self.granted.get(&id)?;
+        let remaining_ms = deadline(record.start(self.leader), record.ttl_ms()).millis.saturating_sub(now.millis);
+        let keys = if with_keys { keys.iter().cloned().map(Data).collect() } else { Vec::new() };
+        Some(LeaseInfo { granted_s: record.ttl_s, remaining_ms: remaining_ms.min(record.ttl_ms()), keys })
+    }
+
+    /// The lease with the earliest deadline, if that is before `now`.
+    pub(crate) fn first_due(&self, now: LogTime) -> Option<LeaseId> {
+        self.deadlines.first_before(now).and_then(LeaseId::of_owner)
+    }
+
+    pub(crate) fn expiry(&self, now: LogTime) -> Option<LeaseExpiry> {
+        self.first().map(|_| LeaseExpiry { leader: self.leader.ballot, now, is_due: self.first_due(now).is_some() })
+    }
+
+    pub(crate) fn tick_interval(&self) -> Option<Duration> {
+        self.deadlines.tick_interval().map(|interval| interval.min(TICK_INTERVAL_MAX))
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const ID: LeaseId = LeaseId(1);
+
+    fn with_keys(keys: impl IntoIterator<Item = Bytes>) -> Leases {
+        let mut leases = Leases::default();
+        leases.grant(ID, 10, LogTime::default()).unwrap();
+        for key in keys {
+            leases.check_attach(ID).unwrap();
+            assert!(leases.add_key(ID, &key));
+        }
+        leases
+    }
+
+    #[test]
+    fn the_number_of_leases_is_bounded() {
+        let (mut leases, now) = (Leases::default(), LogTime::default());
+        assert!((1..=LEASES_MAX as i64).all(|id| leases.grant(LeaseId(id), 10, now).is_ok()));
+        assert_eq!(leases.grant(LeaseId(-1), 10, now), Err(Rejection::TooManyLeases { max: LEASES_MAX as u64 }));
+        leases.end(ID);
+        assert_eq!(leases.grant(LeaseId(-1), 10, now), Ok(10));
+    }
+
+    #[test]
+    fn the_size_of_the_keys_of_a_lease_is_bounded() {
+        let half = |byte| Bytes::from(vec![byte; LEASE_KEY_BYTES_MAX / 2]);
+        let mut leases = with_keys([half(0), half(1)]);
+        assert_eq!(leases.check_attach(ID), Err(Rejection::LeaseFull { keys: 2 }));
+        leases.remove_key(ID, &half(0));
+        assert_eq!(leases.check_attach(ID), Ok(()));
+    }
+
+    #[test]
+    fn skipping_prefixes_finds_what_a_look_at_each_key_finds() {
+        let names: [&[u8]; 6] = [b"", b"a", b"ab", b"a\xff", b"b", b"\xff"];
+        let subset = |bits: usize| (0..6).filter(move |at| bits >> at & 1 == 1).map(|at| Bytes::from(names[at]));
+        for (keys, prefixes) in (0..64 * 64).map(|bits| (subset(bits / 64), subset(bits % 64))) {
+            let prefixes: Vec<Data> = prefixes.map(Data).collect();
+            let expected = keys.clone().any(|key| !prefixes.iter().any(|prefix| key.starts_with(prefix)));
+            assert_eq!(with_keys(keys).has_key_outside(ID, &prefixes), expected, "{prefixes:?}");
+        }
+    }
+}

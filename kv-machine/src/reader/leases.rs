@@ -1,0 +1,41 @@
+//! Reads of leases. They wait while an entry is applied.
+
+use std::sync::PoisonError;
+
+use consensus_api::{Data, LogTime, Tables};
+use kv_api::mvcc::{LeaseId, LeaseInfo};
+
+use super::KvReader;
+use crate::leases::{LeaseExpiry, Leases};
+
+impl<T: Tables> KvReader<T> {
+    /// The remaining time is as of the last applied entry.
+    pub fn lease(&self, id: LeaseId, with_keys: bool) -> Option<LeaseInfo> {
+        self.read_leases(|leases, now| leases.info(id, with_keys, now))
+    }
+
+    /// All leases, in order.
+    pub fn leases(&self) -> Vec<LeaseId> {
+        self.read_leases(|leases, _| leases.ids().collect())
+    }
+
+    /// Whether the lease has a key with none of these prefixes.
+    pub fn lease_has_key_outside(&self, id: LeaseId, prefixes: &[Data]) -> bool {
+        self.read_leases(|leases, _| leases.has_key_outside(id, prefixes))
+    }
+
+    /// `None` without leases.
+    pub fn lease_expiry(&self) -> Option<LeaseExpiry> {
+        self.read_leases(Leases::expiry)
+    }
+
+    /// False only if there are no leases. Never waits.
+    pub fn may_have_leases(&self) -> bool {
+        !self.sessions.try_lock().is_ok_and(|sessions| sessions.leases.first().is_none())
+    }
+
+    fn read_leases<R>(&self, read: impl FnOnce(&Leases, LogTime) -> R) -> R {
+        let now = self.store.read().log_time;
+        read(&self.sessions.lock().unwrap_or_else(PoisonError::into_inner).leases, now)
+    }
+}

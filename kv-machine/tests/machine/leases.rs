@@ -1,0 +1,169 @@
+//! The leases of etcd's API.
+
+use std::time::Duration;
+
+use consensus_api::{Ballot, LogTime, NodeId, StateMachine};
+use kv_machine::mvcc::{self, EventQuery, LEASE_TTL_S_MAX, LeaseCommand, LeaseId, Op, Outcome, Put, Rejection, Txn};
+use kv_machine::{Command, Expect, KeyRange, LEASE_KEYS_MAX, Reply, strip_cluster_state};
+
+use crate::test_kv::{TestKv, append, data, put, tag};
+
+fn on_lease(command: LeaseCommand) -> Command {
+    Command::Mvcc(Box::new(mvcc::Command::Lease(command)))
+}
+
+fn grant(id: i64, ttl_s: u64) -> Command {
+    on_lease(LeaseCommand::Grant { lease: LeaseId(id), ttl_s })
+}
+
+fn renew(id: i64) -> Command {
+    on_lease(LeaseCommand::Renew { lease: LeaseId(id) })
+}
+
+fn revoke(id: i64) -> Command {
+    on_lease(LeaseCommand::Revoke { lease: LeaseId(id) })
+}
+
+fn expire(round: u64, millis: u64) -> Command {
+    on_lease(LeaseCommand::Expire { leader: Ballot::new(round, NodeId(1)), due_before: LogTime { millis } })
+}
+
+fn attach(id: i64, keys: impl IntoIterator<Item = impl ToString>) -> Command {
+    let put = Put { value: Some("v".into()), lease: Some(LeaseId(id)), ..Put::default() };
+    let then = keys.into_iter().map(|key| Op::Put(Put { key: data(&key.to_string()), ..put.clone() })).collect();
+    Command::Mvcc(Box::new(mvcc::Command::Op(Op::Txn(Txn { then, ..Txn::default() }))))
+}
+
+fn run(kv: &mut TestKv, command: Command) -> Result<Outcome, Rejection> {
+    let Reply::Mvcc(reply) = kv.run(command) else { panic!("the command was not executed") };
+    reply.map(|reply| reply.outcome)
+}
+
+/// Executes the commands at this log time, and returns the leases that exist afterwards.
+fn run_at(kv: &mut TestKv, millis: u64, commands: impl IntoIterator<Item = Command>) -> Vec<i64> {
+    kv.at(millis);
+    for command in commands {
+        run(kv, command).unwrap();
+    }
+    kv.reader().leases().into_iter().map(|lease| lease.0).collect()
+}
+
+/// Leases 1 and -2, for 10 and 20 seconds from time 0 on, under the leader of round 5.
+fn two_leases() -> TestKv {
+    let mut kv = TestKv::new();
+    run_at(&mut kv, 0, [expire(5, 0), grant(1, 10), grant(-2, 20), attach(1, ["c", "a", "b"]), attach(-2, ["z"])]);
+    kv
+}
+
+#[test]
+fn a_grant_needs_a_free_id_and_limits_the_time() {
+    let mut kv = TestKv::new();
+    assert_eq!(run(&mut kv, grant(1, u64::MAX)), Ok(Outcome::Lease { ttl_s: LEASE_TTL_S_MAX }));
+    assert_eq!(kv.machine.tick_interval(), Some(Duration::from_millis(500)));
+    assert_eq!(run(&mut kv, grant(1, 5)), Err(Rejection::LeaseExists));
+    run(&mut kv, revoke(1)).unwrap();
+    assert_eq!((kv.machine.tick_interval(), kv.reader().lease_expiry(), kv.session_records()), (None, None, 0));
+    for command in [renew(1), revoke(1), attach(1, ["k"]), grant(0, 5)] {
+        assert_eq!(run(&mut kv, command), Err(Rejection::LeaseNotFound));
+    }
+    assert_eq!(run(&mut kv, grant(1, 0)), Ok(Outcome::Lease { ttl_s: 2 }));
+    assert_eq!((kv.machine.revision(), kv.machine.tick_interval()), (1, Some(Duration::from_millis(250))));
+}
+
+#[test]
+fn a_revoke_deletes_the_keys_in_order_at_one_revision() {
+    let mut kv = two_leases();
+    let from_revision = kv.machine.revision() + 1;
+    let reply = mvcc::Reply { revision: from_revision, outcome: Outcome::Done };
+    assert_eq!(kv.run(revoke(1)), Reply::Mvcc(Box::new(Ok(reply))));
+    let query =
+        EventQuery { keys: KeyRange::default(), from_revision, with_previous: false, events_max: 9, bytes_max: 9999 };
+    let changes = kv.reader().events(&query).unwrap().unwrap().events.into_iter().map(|event| event.change);
+    let changes: Vec<_> = changes.map(|change| (change.revision, change.key, change.item)).collect();
+    assert_eq!(changes, ["a", "b", "c"].map(|key| (from_revision, data(key), None)));
+}
+
+#[test]
+fn a_lease_ends_only_at_an_expire_after_its_deadline() {
+    let mut kv = two_leases();
+    kv.tick(10_001);
+    assert!(kv.reader().lease_expiry().unwrap().is_due && kv.item("a").is_some());
+    assert_eq!(run_at(&mut kv, 11_000, [renew(1), expire(5, u64::MAX)]), [-2, 1]);
+    assert_eq!(run_at(&mut kv, 21_000, [expire(5, 21_000)]), [1]);
+    assert!(run_at(&mut kv, 21_001, [expire(5, 21_001)]).is_empty());
+    assert_eq!(kv.reader().key_count(), 0);
+}
+
+#[test]
+fn any_other_ballot_gives_the_full_time() {
+    for round in [4, 6] {
+        let mut kv = two_leases();
+        assert_eq!(run_at(&mut kv, 30_000, [expire(round, 30_000)]), [-2, 1]);
+        assert_eq!(kv.reader().lease(LeaseId(1), false).unwrap().remaining_ms, 10_000);
+        assert_eq!(run_at(&mut kv, 40_001, [expire(round, 40_001)]), [-2]);
+    }
+}
+
+#[test]
+fn a_late_expire_ends_only_what_was_due_under_its_leader() {
+    assert_eq!(run_at(&mut two_leases(), 30_000, [expire(5, 10_001)]), [-2]);
+}
+
+#[test]
+fn the_tables_have_the_whole_state_whenever_they_are_written() {
+    let (mut restarted, mut lazy) = (TestKv::new(), TestKv::with_memory((usize::MAX, usize::MAX)));
+    let start = [grant(1, 3), attach(1, ["a"]), grant(2, 2), expire(1, 0), attach(2, ["a", "b"]), renew(1)];
+    for (second, command) in (0..).zip(start.into_iter().chain([expire(1, 6_000), grant(2, 9)])) {
+        run_at(&mut restarted, 1000 * second, [command.clone()]);
+        run_at(&mut lazy, 1000 * second, [command]);
+        restarted = restarted.restart();
+        let state = |kv: &TestKv| ([1, 2].map(|id| kv.reader().lease(LeaseId(id), true)), kv.reader().lease_expiry());
+        assert_eq!(state(&restarted), state(&lazy), "{second}");
+    }
+    assert_eq!(restarted.digest(), lazy.digest());
+}
+
+#[test]
+fn a_restored_cluster_has_no_leases() {
+    let mut kv = two_leases();
+    kv.put("kept", "v");
+    strip_cluster_state(kv.tables.clone()).unwrap();
+    let reader = kv.restart().reader();
+    assert_eq!((reader.leases(), reader.key_count()), (vec![], 1));
+}
+
+#[test]
+fn native_writes_take_a_key_from_its_lease_and_a_lease_takes_one_from_its_session() {
+    let mut kv = two_leases();
+    kv.open(7, 0);
+    kv.put("a", "v");
+    kv.run(append("b", "v", Expect::Any));
+    kv.request(tag(7, 1, 0), Command::PutEphemeral { key: "c".into(), value: "v".into(), expect: Expect::Any });
+    kv.delete("z");
+    run_at(&mut kv, 0, [revoke(1), attach(-2, ["c"])]);
+    kv.tick(1_000_000);
+    assert_eq!((kv.item("c").unwrap().version, kv.reader().key_count()), (3, 3));
+    assert_eq!(kv.reader().lease(LeaseId(-2), true).unwrap().keys, [data("c")]);
+}
+
+#[test]
+fn a_lease_is_not_a_session() {
+    let (mut kv, session) = (two_leases(), LeaseId(1).as_owner());
+    assert_eq!(kv.keep_alive(session.0), Reply::SessionExpired);
+    assert_eq!(kv.request(tag(session.0, 1, 0), put("k", "v", Expect::Any)), Reply::SessionExpired);
+    assert!(matches!(kv.run(Command::CloseSession { session }), Reply::SessionClosed { existed: false, .. }));
+    assert_eq!((kv.reader().key_count(), kv.reader().open_sessions(None, 9).sessions), (4, vec![]));
+}
+
+#[test]
+fn a_full_lease_ends_as_a_whole_and_leaves_the_others_to_the_next_entry() {
+    let mut kv = TestKv::with_memory((usize::MAX, usize::MAX));
+    run_at(&mut kv, 0, [expire(1, 0), grant(1, 2), grant(2, 3)]);
+    run_at(&mut kv, 0, (0..LEASE_KEYS_MAX).step_by(16).map(|first| attach(1, first..first + 16)));
+    assert_eq!(run(&mut kv, attach(1, ["more"])), Err(Rejection::LeaseFull { keys: LEASE_KEYS_MAX as u64 }));
+    run_at(&mut kv, 9_000, [attach(1, [0])]);
+    let revision = kv.machine.revision();
+    assert!(kv.run_batch(vec![expire(1, 9_000).into(), revoke(2).into()])[1].is_retryable());
+    assert_eq!((kv.reader().key_count(), kv.machine.revision()), (0, revision + 1));
+    assert!(run_at(&mut kv, 9_000, [revoke(2)]).is_empty());
+}
