@@ -9,11 +9,14 @@
 //! The crate has no sockets and knows no engine. `kv-service` listens, and implements the traits.
 
 mod backend;
+mod concurrency;
 mod convert;
 mod error;
+mod lease;
 
 pub use backend::{Client, Need, NodeState, Store};
 pub use error::Error;
+pub use lease::Leases;
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";

@@ -1,0 +1,102 @@
+//! Follows an election: each value of the leader until its key is deleted, then the leader of that moment. So, as in etcd,
+//! an observer that lags may skip leaders.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use consensus_api::Data;
+use etcd_proto::election::LeaderResponse;
+use kv_api::mvcc::{EventQuery, Op, Rejection};
+use kv_api::{Change, KeyRange, ScanItem};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::queue::{Queues, first_of, only_item};
+use crate::convert::{header, key_value};
+use crate::{Client, Error, Need};
+
+const PAGE_EVENTS_MAX: usize = 64;
+const PAGE_BYTES_MAX: usize = 16 << 10;
+
+pub(super) struct Observer {
+    queues: Queues,
+    client: Arc<dyn Client>,
+    queue: KeyRange,
+    /// The leader's key and its mod revision, before `next_revision`.
+    leader: Option<(Data, u64)>,
+    next_revision: u64,
+    /// From at most one page of events, each with the revision for its header.
+    unsent: VecDeque<(u64, ScanItem)>,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Observer {
+    pub(super) async fn start(queues: Queues, client: Arc<dyn Client>, queue: KeyRange) -> Result<Observer, Error> {
+        client.authorize(Need::Read(&queue)).await?;
+        let slot = queues.reserve()?;
+        queues.store.initialize().await?;
+        queues.store.read_barrier().await?;
+        let mut observer =
+            Observer { queues, client, queue, leader: None, next_revision: 0, unsent: VecDeque::new(), _slot: slot };
+        observer.read_leader().await?;
+        Ok(observer)
+    }
+
+    pub(super) async fn next(&mut self) -> Result<LeaderResponse, Error> {
+        loop {
+            if let Some((revision, leader)) = self.unsent.pop_front() {
+                self.client.authorize(Need::Read(&self.queue)).await?;
+                return Ok(LeaderResponse { header: header(&*self.queues.store, revision), kv: Some(key_value(leader)) });
+            }
+            self.queues.store.wait_for_revision(self.next_revision).await?;
+            let present = self.queues.store.revision();
+            self.read_events().await?;
+            if self.unsent.is_empty() && self.next_revision > present {
+                self.queues.pause().await;
+            }
+        }
+    }
+
+    /// Continues at the present revision.
+    async fn read_leader(&mut self) -> Result<(), Error> {
+        let reply = self.queues.store.read(&Op::Range(first_of(self.queue.clone()))).await?;
+        let revision = reply.revision;
+        self.next_revision = revision + 1;
+        match only_item(reply) {
+            Some(leader) => self.set_leader(revision, leader),
+            None => self.leader = None,
+        }
+        Ok(())
+    }
+
+    async fn read_events(&mut self) -> Result<(), Error> {
+        let query = EventQuery {
+            keys: self.leader.as_ref().map_or_else(|| self.queue.clone(), |(key, _)| KeyRange::key(key.clone())),
+            from_revision: self.next_revision,
+            with_previous: false,
+            events_max: PAGE_EVENTS_MAX,
+            bytes_max: PAGE_BYTES_MAX,
+        };
+        let page = match self.queues.store.events(query).await {
+            Err(Error::Rejected(Rejection::Compacted { .. })) => return self.read_leader().await,
+            page => page?,
+        };
+        self.next_revision = page.next_revision;
+        for event in page.events {
+            let Change { revision, key, item } = event.change;
+            // The first key of an empty queue leads.
+            if self.leader.as_ref().is_none_or(|(leader, _)| *leader == key) {
+                let Some(item) = item else { return self.read_leader().await };
+                self.set_leader(revision, ScanItem { key, item });
+            }
+        }
+        Ok(())
+    }
+
+    fn set_leader(&mut self, revision: u64, found: ScanItem) {
+        let leader = Some((found.key.clone(), found.item.mod_revision));
+        if self.leader != leader {
+            self.leader = leader;
+            self.unsent.push_back((revision, found));
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Waits until a key is the first of its queue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::Data;
+use kv_api::mvcc::{
+    Command, Compare, DeleteRange, LeaseId, Op, Outcome, Put, Range, Rejection, Reply, SortBy, Target, Txn,
+};
+use kv_api::{KeyRange, Relation, ScanItem};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::Status;
+
+use crate::convert::signed;
+use crate::{Client, Error, Need, Store, lease};
+
+/// The most calls that wait in one service of a node.
+pub(super) const WAITERS_MAX: usize = 4096;
+/// After changes of other keys, a call pauses this long for each call that waits. So together they look at the store at
+/// most 10,000 times per second, however many writes there are.
+const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);
+/// A call without a lease gets one with this time to live, as in etcd.
+const TTL_S_DEFAULT: u64 = 60;
+
+/// What the calls of a service share.
+#[derive(Clone)]
+pub(super) struct Queues {
+    pub(super) store: Arc<dyn Store>,
+    slots: Arc<Semaphore>,
+}
+
+/// A key that is the first of its queue at `revision`.
+pub(super) struct Acquired {
+    pub(super) key: Data,
+    pub(super) lease: LeaseId,
+    pub(super) create_revision: u64,
+    pub(super) revision: u64,
+}
+
+impl Queues {
+    pub(super) fn new(store: Arc<dyn Store>) -> Queues {
+        Queues { store, slots: Arc::new(Semaphore::new(WAITERS_MAX)) }
+    }
+
+    pub(super) fn reserve(&self) -> Result<OwnedSemaphorePermit, Error> {
+        self.slots.clone().try_acquire_owned().map_err(|_| Error::Busy)
+    }
+
+    /// See [`PAUSE_PER_WAITER`].
+    pub(super) async fn pause(&self) {
+        // The cast is exact: at most a small constant.
+        tokio::time::sleep(PAUSE_PER_WAITER * (WAITERS_MAX - self.slots.available_permits()) as u32).await;
+    }
+
+    /// Puts the lease's key, and waits until it is the first. A key that exists keeps its place. If the call fails or is
+    /// dropped, the key is removed; see [`Waiter::removal`].
+    pub(super) async fn acquire(
+        &self,
+        client: Arc<dyn Client>,
+        name: &[u8],
+        lease: i64,
+        value: Data,
+    ) -> Result<Acquired, Status> {
+        let queue = keys_of(name);
+        client.authorize(Need::Read(&queue)).await?;
+        let slot = self.reserve()?;
+        let lease = if lease == 0 { lease::grant(&*client, 0, TTL_S_DEFAULT).await?.0 } else { LeaseId(lease) };
+        // In a task: a put that outlasts the call must still be undone.
+        let joined = tokio::spawn(Waiter::join(client, queue, lease, value, slot)).await;
+        let mut waiter = joined.map_err(|error| Error::Unknown(error.to_string()))?.map_err(status_of)?;
+        let revision = self.wait_until_first(&waiter).await?;
+        waiter.client.authorize(Need::Read(&waiter.queue)).await?;
+        waiter.slot = None;
+        Ok(Acquired { key: waiter.key.clone(), lease, create_revision: waiter.create_revision, revision })
+    }
+
+    async fn wait_until_first(&self, waiter: &Waiter) -> Result<u64, Status> {
+        let own = (&waiter.key, waiter.create_revision);
+        let last_before = Range {
+            is_descending: true,
+            keys_only: true,
+            create_revisions: 0..=waiter.create_revision - 1,
+            ..first_of(waiter.queue.clone())
+        };
+        let read = only_if(is_created_at(own.0, signed(own.1)), Op::Range(last_before));
+        loop {
+            let Reply { revision, outcome } = self.store.read(&read).await?;
+            let Outcome::Txn { succeeded: true, mut replies } = outcome else {
+                return Err(Status::unknown("mutex: session is expired"));
+            };
+            let Some(before) = only_item(replies.remove(0)) else { return Ok(revision) };
+            self.wait_for_deletion([own, (&before.key, before.item.create_revision)], revision).await?;
+            // This node may lag, and the lease may have ended long ago.
+            self.store.read_barrier().await?;
+        }
+    }
+
+    /// Waits until a key no longer has the create revision that it had at `revision`. It reads no events, so a compaction
+    /// does not affect it.
+    async fn wait_for_deletion(&self, keys: [(&Data, u64); 2], mut revision: u64) -> Result<(), Error> {
+        loop {
+            self.store.wait_for_revision(revision + 1).await?;
+            revision = self.store.revision();
+            for (key, create_revision) in keys {
+                let read = Op::Range(Range { keys_only: true, ..Range::new(KeyRange::key(key.clone())) });
+                let found = only_item(self.store.read(&read).await?);
+                if found.is_none_or(|found| found.item.create_revision != create_revision) {
+                    return Ok(());
+                }
+            }
+            self.pause().await;
+        }
+    }
+}
+
+/// A call's key in a queue. Dropping it removes the key.
+struct Waiter {
+    client: Arc<dyn Client>,
+    queue: KeyRange,
+    key: Data,
+    create_revision: u64,
+    /// The revision of this call's put.
+    mod_revision: u64,
+    /// `None` once the call has succeeded, and the key stays.
+    slot: Option<OwnedSemaphorePermit>,
+}
+
+impl Waiter {
+    async fn join(
+        client: Arc<dyn Client>,
+        queue: KeyRange,
+        lease: LeaseId,
+        value: Data,
+        slot: OwnedSemaphorePermit,
+    ) -> Result<Waiter, Error> {
+        // As Go formats a signed number.
+        let suffix = format!("{}{:x}", if lease.0 < 0 { "-" } else { "" }, lease.0.unsigned_abs());
+        let key = Data::from([&queue.start[..], suffix.as_bytes()].concat());
+        let put =
+            Put { key: key.clone(), value: Some(value), lease: Some(lease), returns_previous: true, ..Put::default() };
+        let Reply { revision, outcome } = client.write(Command::Op(Op::Put(put))).await?;
+        let Outcome::Put { previous } = outcome else { unreachable!("a put returned {outcome:?}") };
+        let create_revision = previous.map_or(revision, |previous| previous.item.create_revision);
+        Ok(Waiter { client, queue, key, create_revision, mod_revision: revision, slot: Some(slot) })
+    }
+
+    /// Deletes the key, unless another call with the same lease may have got the lock through it. A client that retries at
+    /// another node makes such calls. A later one has written the key again; an earlier one matters if the key is first.
+    fn removal(&self) -> Op {
+        let mut op = delete(self.key.clone());
+        if self.create_revision != self.mod_revision {
+            let target = Target::CreateRevision(signed(self.create_revision - 1));
+            let is_first = Compare { keys: self.queue.clone(), target, relation: Relation::Greater };
+            op = Op::Txn(Txn { compare: vec![is_first], then: Vec::new(), otherwise: vec![op] });
+        }
+        let target = Target::ModRevision(signed(self.mod_revision));
+        only_if(Compare { keys: KeyRange::key(self.key.clone()), target, relation: Relation::Equal }, op)
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        let (Some(slot), Ok(runtime)) = (self.slot.take(), Handle::try_current()) else { return };
+        let (client, removal) = (self.client.clone(), self.removal());
+        runtime.spawn(async move {
+            if let Err(error) = client.write(Command::Op(removal)).await {
+                tracing::warn!(%error, "the key of a cancelled lock or campaign may stay until its lease ends");
+            }
+            drop(slot);
+        });
+    }
+}
+
+pub(super) fn status_of(error: Error) -> Status {
+    match error {
+        Error::Rejected(Rejection::LeaseNotFound) => Status::unknown(error.to_string()),
+        error => error.into(),
+    }
+}
+
+pub(super) fn keys_of(name: &[u8]) -> KeyRange {
+    KeyRange::prefix([name, b"/"].concat())
+}
+
+pub(super) fn first_of(queue: KeyRange) -> Range {
+    Range { limit: Some(1), sort_by: SortBy::CreateRevision, ..Range::new(queue) }
+}
+
+/// The result of a range with at most one item.
+pub(super) fn only_item(reply: Reply) -> Option<ScanItem> {
+    let Outcome::Range { mut items, .. } = reply.outcome else { unreachable!("a range returned {reply:?}") };
+    items.pop()
+}
+
+pub(super) fn is_created_at(key: &Data, revision: i64) -> Compare {
+    Compare { keys: KeyRange::key(key.clone()), target: Target::CreateRevision(revision), relation: Relation::Equal }
+}
+
+pub(super) fn only_if(compare: Compare, op: Op) -> Op {
+    Op::Txn(Txn { compare: vec![compare], then: vec![op], otherwise: Vec::new() })
+}
+
+pub(super) fn delete(key: Data) -> Op {
+    Op::DeleteRange(DeleteRange { keys: KeyRange::key(key), returns_previous: false })
+}

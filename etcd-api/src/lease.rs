@@ -1,0 +1,154 @@
+//! The Lease service. A renewal is a write, so any node takes it, and no later leader can miss it.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use etcd_proto::lease_server::Lease;
+use etcd_proto::{
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse,
+};
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use kv_api::KeyRange;
+use kv_api::mvcc::{Command, LEASE_TTL_S_MAX, LeaseCommand, LeaseId, LeaseInfo, Outcome, Rejection, Reply};
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::backend::split;
+use crate::convert::{header, signed};
+use crate::{Client, Error, Need, Store};
+
+/// The most renewals of one stream in flight. Further requests are not read meanwhile.
+const RENEWALS_MAX: usize = 256;
+
+/// The leases as this node has applied them. It checks no permissions.
+#[async_trait]
+pub trait Leases: Send + Sync {
+    /// After a change of leader, the remaining time is the full one.
+    async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error>;
+
+    async fn leases(&self) -> Result<Vec<LeaseId>, Error>;
+
+    /// Completes when the node stops. Cancel-safe.
+    async fn stopping(&self);
+}
+
+pub(crate) struct LeaseService {
+    store: Arc<dyn Store>,
+    leases: Arc<dyn Leases>,
+}
+
+type Messages<M> = BoxStream<'static, Result<M, Status>>;
+
+impl LeaseService {
+    pub(crate) fn new(store: Arc<dyn Store>, leases: Arc<dyn Leases>) -> LeaseService {
+        LeaseService { store, leases }
+    }
+
+    /// Answers the requests in order. Ends after the last answer, or with the first error.
+    fn keep_alive(
+        &self,
+        client: Arc<dyn Client>,
+        requests: Messages<LeaseKeepAliveRequest>,
+    ) -> Messages<LeaseKeepAliveResponse> {
+        let store = self.store.clone();
+        let renewals = requests.map_ok(move |request| renew(store.clone(), client.clone(), request.id));
+        let answers = renewals.try_buffered(RENEWALS_MAX).boxed();
+        Box::pin(stream::try_unfold((answers, self.leases.clone()), |(mut answers, leases)| async move {
+            let answer = tokio::select! {
+                answer = answers.try_next() => answer?,
+                () = leases.stopping() => return Err(Status::from(Error::Stopping)),
+            };
+            Ok(answer.map(|answer| (answer, (answers, leases))))
+        }))
+    }
+
+    async fn prepare_read(&self, client: &dyn Client) -> Result<(), Error> {
+        client.authorize(Need::User).await?;
+        self.store.read_barrier().await
+    }
+}
+
+/// Grants a lease. Chooses a positive id if `id` is zero.
+pub(crate) async fn grant(client: &dyn Client, id: i64, ttl_s: u64) -> Result<(LeaseId, Reply), Error> {
+    // With the most leases, one random id in 2⁴⁵ is taken, and that grant fails.
+    let lease = LeaseId(if id == 0 { rand::random_range(1..=i64::MAX) } else { id });
+    Ok((lease, client.write(Command::Lease(LeaseCommand::Grant { lease, ttl_s })).await?))
+}
+
+async fn renew(store: Arc<dyn Store>, client: Arc<dyn Client>, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
+    let (revision, ttl) = match client.write(Command::Lease(LeaseCommand::Renew { lease: LeaseId(id) })).await {
+        Ok(reply) => (reply.revision, ttl_of(&reply)),
+        Err(Error::Rejected(Rejection::LeaseNotFound)) => (store.revision(), 0),
+        // A second renewal does no harm, and clients reconnect after this code.
+        Err(Error::Unknown(_)) => return Err(Status::unavailable("etcdserver: request timed out")),
+        Err(error @ Error::Busy) => return Err(Status::unavailable(error.to_string())),
+        Err(error) => return Err(error.into()),
+    };
+    Ok(LeaseKeepAliveResponse { header: header(&*store, revision), id, ttl })
+}
+
+fn ttl_of(reply: &Reply) -> i64 {
+    let Outcome::Lease { ttl_s } = reply.outcome else { unreachable!("a grant or renewal returned {reply:?}") };
+    signed(ttl_s)
+}
+
+#[async_trait]
+impl Lease for LeaseService {
+    type LeaseKeepAliveStream = Messages<LeaseKeepAliveResponse>;
+
+    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Result<Response<LeaseGrantResponse>, Status> {
+        let (client, request) = split(request);
+        let ttl_s = u64::try_from(request.ttl).unwrap_or(0);
+        if ttl_s > LEASE_TTL_S_MAX {
+            return Err(Status::out_of_range("etcdserver: too large lease TTL"));
+        }
+        let (LeaseId(id), reply) = grant(&*client, request.id, ttl_s).await?;
+        Ok(Response::new(LeaseGrantResponse { header: header(&*self.store, reply.revision), id, ttl: ttl_of(&reply) }))
+    }
+
+    async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> Result<Response<LeaseRevokeResponse>, Status> {
+        let (client, request) = split(request);
+        let reply = client.write(Command::Lease(LeaseCommand::Revoke { lease: LeaseId(request.id) })).await?;
+        Ok(Response::new(LeaseRevokeResponse { header: header(&*self.store, reply.revision) }))
+    }
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<LeaseKeepAliveRequest>>,
+    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+        let (client, requests) = split(request);
+        client.authorize(Need::User).await?;
+        Ok(Response::new(self.keep_alive(client, requests.boxed())))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<LeaseTimeToLiveRequest>,
+    ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
+        let (client, LeaseTimeToLiveRequest { id, keys: with_keys }) = split(request);
+        self.prepare_read(&*client).await?;
+        let lease = self.leases.lease(LeaseId(id), with_keys).await?;
+        let header = header(&*self.store, self.store.revision());
+        let mut response = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+        if let Some(LeaseInfo { granted_s, remaining_ms, keys }) = lease {
+            (response.ttl, response.granted_ttl) = (signed(remaining_ms / 1000), signed(granted_s));
+            for key in keys {
+                client.authorize(Need::Read(&KeyRange::key(key.clone()))).await?;
+                response.keys.push(key.0);
+                tokio::task::coop::consume_budget().await;
+            }
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn lease_leases(&self, request: Request<LeaseLeasesRequest>) -> Result<Response<LeaseLeasesResponse>, Status> {
+        let (client, _) = split(request);
+        self.prepare_read(&*client).await?;
+        let leases = self.leases.leases().await?.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
+        Ok(Response::new(LeaseLeasesResponse { header: header(&*self.store, self.store.revision()), leases }))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,42 @@
+//! Ends the leases whose time is over. Every node runs this, with or without `--etcd`, since any node may lead.
+
+use std::time::Duration;
+
+use consensus_api::{Ballot, Role, Tables};
+use kv_machine::mvcc::{Command, LeaseCommand};
+
+use crate::service::Service;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Never returns.
+pub(crate) async fn run<T: Tables>(service: &Service<T>) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // One entry ends a bounded number of leases.
+        while let Some(command) = next_command(service).await {
+            if let Err(error) = service.propose_mvcc(Command::Lease(command)).await {
+                tracing::debug!(%error, "cannot end leases; retrying");
+                break;
+            }
+        }
+    }
+}
+
+async fn next_command<T: Tables>(service: &Service<T>) -> Option<LeaseCommand> {
+    if !service.kv.may_have_leases() {
+        return None;
+    }
+    leading_ballot(service)?;
+    let kv = service.kv.clone();
+    // The engine runs on this thread, and must not wait for the state machine.
+    let expiry = tokio::task::spawn_blocking(move || kv.lease_expiry()).await.ok()??;
+    // After the read, so that its log time is not that of a later leader.
+    let leader = leading_ballot(service)?;
+    (expiry.is_due || expiry.leader != leader).then_some(LeaseCommand::Expire { leader, due_before: expiry.now })
+}
+
+fn leading_ballot<T: Tables>(service: &Service<T>) -> Option<Ballot> {
+    let engine = service.log.status().engine;
+    (engine.role == Role::Leader).then_some(engine.ballot)
+}

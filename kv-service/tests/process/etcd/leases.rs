@@ -1,0 +1,193 @@
+//! Leases, locks and elections on real nodes. No claim needs a fast machine: times are checked only against lower bounds.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use etcd_proto::lock::lock_client::LockClient;
+use etcd_proto::lock::{LockRequest, UnlockRequest};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::{Endpoint, base64, has_etcdctl};
+use crate::cli::Running;
+use crate::harness::{Cluster, poll_every, wait_for};
+use crate::raw_http::ask;
+
+const SHORT_S: u64 = 2;
+const LONG_S: u64 = 600;
+const POLL: Duration = Duration::from_millis(100);
+
+/// Only the test changes the leader.
+async fn start(engine: &'static str) -> Cluster {
+    Cluster::start_with_etcd(engine, 3, &["--election-timeout-ms", "120000"]).await
+}
+
+fn grant(node: Endpoint, id: u64, ttl_s: u64) {
+    node.call("/v3/lease/grant", &json!({"ID": id, "TTL": ttl_s}));
+}
+
+fn attach(id: u64, key: &str) -> Value {
+    json!({"key": base64(key), "lease": id})
+}
+
+/// -1 if the lease has ended.
+async fn remaining_s(node: Endpoint, id: u64) -> f64 {
+    let answer = wait_for("the node has a leader", async || {
+        Some(node.post("/v3/lease/timetolive", &json!({"ID": id}))).filter(|answer| answer.status != 503)
+    });
+    let answer = answer.await;
+    assert_eq!(answer.status, 200);
+    answer.json()["TTL"].as_str().map_or(0.0, |text| text.parse().unwrap())
+}
+
+async fn wait_for_key(node: Endpoint, key: &str, exists: bool) {
+    wait_for("a key comes or goes", async || (node.get(key).await.unwrap().is_some() == exists).then_some(())).await;
+}
+
+async fn a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api(engine: &'static str) {
+    let mut cluster = Cluster::new(engine, 3, &["--election-timeout-ms", "120000"]);
+    cluster.enable_etcd();
+    cluster.node(1).etcd = None;
+    assert_eq!(cluster.start_all().await, 1);
+    let node = cluster.etcd(2);
+    wait_for("the API takes writes", async || node.put("other", "").await.ok()).await;
+    let granted_at = Instant::now();
+    grant(node, 1, SHORT_S);
+    node.post("/v3/kv/put", &attach(1, "k"));
+    let mut renewed_at = granted_at;
+    poll_every(POLL, "the lease was renewed for a second", async || {
+        let sent_at = Instant::now();
+        if node.call("/v3/lease/keepalive", &json!({"ID": 1}))["result"]["TTL"] == "2" {
+            renewed_at = sent_at;
+        } else {
+            assert!(renewed_at.elapsed().as_secs() >= SHORT_S, "a renewal in time failed");
+        }
+        (granted_at.elapsed().as_secs() >= 1).then_some(())
+    })
+    .await;
+    wait_for_key(cluster.etcd(3), "k", false).await;
+    assert!(renewed_at.elapsed().as_secs() >= SHORT_S, "the key was gone after {:?}", renewed_at.elapsed());
+    assert_eq!(remaining_s(node, 1).await, -1.0);
+    cluster.assert_same_tables().await;
+}
+
+async fn a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart(engine: &'static str) {
+    let mut cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
+    grant(cluster.etcd(1), 1, LONG_S);
+    cluster.etcd(1).call("/v3/kv/put", &attach(1, "k"));
+    for step in ["switch", "failover", "restart"] {
+        let node = cluster.etcd(cluster.running()[0]);
+        poll_every(POLL, "a second passes", async || (remaining_s(node, 1).await < LONG_S as f64 - 1.0).then_some(()))
+            .await;
+        let since = Instant::now();
+        match step {
+            "switch" => cluster.switch_to_era(1, &[1]).await,
+            "failover" => cluster.kill(cluster.leader().await),
+            _ => {
+                cluster.kill_all();
+                cluster.start_all().await;
+                cluster.wait_for_etcd().await;
+            }
+        }
+        for id in cluster.running() {
+            let used_s = LONG_S as f64 - remaining_s(cluster.etcd(id), 1).await;
+            assert!(used_s <= since.elapsed().as_secs_f64().ceil(), "{step}: {used_s} s in {:?}", since.elapsed());
+        }
+    }
+    assert_eq!(cluster.etcd(2).get("k").await.unwrap().unwrap().lease, 1);
+    cluster.etcd(2).call("/v3/lease/revoke", &json!({"ID": 1}));
+    assert_eq!(cluster.etcd(3).get("k").await.unwrap(), None);
+    cluster.assert_same_tables().await;
+}
+
+async fn lock(node: Endpoint, lease: u64) -> Bytes {
+    let request = LockRequest { name: "n".into(), lease: lease.cast_signed() };
+    node.grpc(LockClient::with_origin).lock(request).await.unwrap().into_inner().key
+}
+
+async fn unlock(node: Endpoint, key: Bytes) {
+    node.grpc(LockClient::with_origin).unlock(UnlockRequest { key }).await.unwrap();
+}
+
+async fn a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up(engine: &'static str) {
+    let cluster = start(engine).await;
+    let first = cluster.etcd(1);
+    first.put("counter", "").await.unwrap();
+    join_all((1..=6).map(async |lease| {
+        let node = cluster.etcd(lease % 3 + 1);
+        grant(node, lease, LONG_S);
+        for _ in 0..4 {
+            let key = lock(node, lease).await;
+            let count = node.get("counter").await.unwrap().unwrap().value.len();
+            node.put("counter", &"+".repeat(count + 1)).await.unwrap();
+            unlock(node, key).await;
+        }
+    }))
+    .await;
+    assert_eq!(first.get("counter").await.unwrap().unwrap().value.len(), 24);
+
+    lock(first, 1).await;
+    tokio::select! {
+        _ = lock(cluster.etcd(2), 2) => panic!("two clients hold the lock"),
+        () = wait_for_key(first, "n/2", true) => {}
+    }
+    wait_for_key(first, "n/2", false).await;
+}
+
+async fn etcdctl_shares_locks_and_elections_with_the_services(engine: &'static str) {
+    if !has_etcdctl() {
+        return;
+    }
+    let cluster = start(engine).await;
+    let node = cluster.etcd(2);
+    grant(node, 1, LONG_S);
+    for arguments in [["lock", "n", "--ttl=600"], ["elect", "n", "value"]] {
+        let mut holder = Running::start(cluster.etcd(1).etcdctl_command().args(arguments));
+        let key = holder.line().trim().to_owned();
+        let waiter = tokio::spawn(lock(node, 1));
+        wait_for_key(node, "n/1", true).await;
+        assert_eq!(node.call("/v3/election/leader", &json!({"name": base64("n")}))["kv"]["key"], base64(key));
+        assert!(!waiter.is_finished());
+        holder.interrupt();
+        unlock(node, waiter.await.unwrap()).await;
+    }
+}
+
+async fn a_user_needs_roles_on_all_keys_of_a_lease(engine: &'static str) {
+    let cluster = start(engine).await;
+    let root = cluster.enable_auth().await;
+    let (ada, writer) = (cluster.add_user(&root, "ada", "read,write a/"), cluster.add_user(&root, "bob", "write ''"));
+    let allows = |id, token: &str, path: &str, body: &Value| {
+        let (address, token) = (cluster.etcd(id).address(), format!("Bearer {token}"));
+        let answer = ask(&address, "POST", &format!("/v3/{path}"), &[("Authorization", &token)], &body.to_string());
+        let answer = answer.body();
+        assert_ne!(answer.contains("header"), answer.contains("permission denied"), "{path}: {answer}");
+        answer.contains("header")
+    };
+    let (lease, keys) = (json!({"ID": 1, "TTL": LONG_S}), json!({"ID": 1, "keys": true}));
+    let (put, txn) = (attach(1, "a/k"), json!({"failure": [{"request_put": attach(1, "a/k")}]}));
+    let calls = [
+        ("kv/put", &put),
+        ("kv/txn", &txn),
+        ("lease/keepalive", &lease),
+        ("lease/timetolive", &keys),
+        ("lease/revoke", &lease),
+    ];
+    assert_ne!(cluster.etcd(1).post("/v3/lease/grant", &lease).status, 200);
+    assert!(allows(2, &ada, "lease/grant", &lease));
+    assert_eq!(calls.map(|(path, body)| allows(2, &ada, path, body)), [true; 5]);
+    assert!(allows(2, &ada, "lease/grant", &lease) && allows(1, &root, "kv/put", &attach(1, "b")));
+    assert_eq!(calls.map(|(path, body)| allows(2, &ada, path, body)), [false; 5]);
+    assert!(allows(2, &ada, "lease/timetolive", &lease));
+    assert_eq!(calls.map(|(path, body)| allows(3, &writer, path, body)), [true, true, true, false, true]);
+    let name = json!({"name": base64("b")});
+    assert!(!["lock/lock", "election/leader", "election/observe"].iter().any(|path| allows(2, &writer, path, &name)));
+}
+
+with_each_engine!(
+    a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api,
+    a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart,
+    a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up,
+    etcdctl_shares_locks_and_elections_with_the_services,
+    a_user_needs_roles_on_all_keys_of_a_lease,
+);
