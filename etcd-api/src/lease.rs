@@ -9,7 +9,7 @@ use etcd_proto::{
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use kv_api::KeyRange;
 use kv_api::mvcc::{Command, LEASE_TTL_S_MAX, LeaseCommand, LeaseId, LeaseInfo, Outcome, Rejection, Reply};
 use tonic::{Request, Response, Status, Streaming};
@@ -28,9 +28,6 @@ pub trait Leases: Send + Sync {
     async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error>;
 
     async fn leases(&self) -> Result<Vec<LeaseId>, Error>;
-
-    /// Completes when the node stops. Cancel-safe.
-    async fn stopping(&self);
 }
 
 pub(crate) struct LeaseService {
@@ -45,7 +42,7 @@ impl LeaseService {
         LeaseService { store, leases }
     }
 
-    /// Answers the requests in order. Ends after the last answer, or with the first error.
+    /// Answers the requests in order. Ends after the last answer; the router ends it when the node stops.
     fn keep_alive(
         &self,
         client: Arc<dyn Client>,
@@ -53,14 +50,7 @@ impl LeaseService {
     ) -> Messages<LeaseKeepAliveResponse> {
         let store = self.store.clone();
         let renewals = requests.map_ok(move |request| renew(store.clone(), client.clone(), request.id));
-        let answers = renewals.try_buffered(RENEWALS_MAX).boxed();
-        Box::pin(stream::try_unfold((answers, self.leases.clone()), |(mut answers, leases)| async move {
-            let answer = tokio::select! {
-                answer = answers.try_next() => answer?,
-                () = leases.stopping() => return Err(Status::from(Error::Stopping)),
-            };
-            Ok(answer.map(|answer| (answer, (answers, leases))))
-        }))
+        renewals.try_buffered(RENEWALS_MAX).boxed()
     }
 
     async fn prepare_read(&self, client: &dyn Client) -> Result<(), Error> {
@@ -107,7 +97,10 @@ impl Lease for LeaseService {
         Ok(Response::new(LeaseGrantResponse { header: header(&*self.store, reply.revision), id, ttl: ttl_of(&reply) }))
     }
 
-    async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> Result<Response<LeaseRevokeResponse>, Status> {
+    async fn lease_revoke(
+        &self,
+        request: Request<LeaseRevokeRequest>,
+    ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let (client, request) = split(request);
         let reply = client.write(Command::Lease(LeaseCommand::Revoke { lease: LeaseId(request.id) })).await?;
         Ok(Response::new(LeaseRevokeResponse { header: header(&*self.store, reply.revision) }))
@@ -142,7 +135,10 @@ impl Lease for LeaseService {
         Ok(Response::new(response))
     }
 
-    async fn lease_leases(&self, request: Request<LeaseLeasesRequest>) -> Result<Response<LeaseLeasesResponse>, Status> {
+    async fn lease_leases(
+        &self,
+        request: Request<LeaseLeasesRequest>,
+    ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let (client, _) = split(request);
         self.prepare_read(&*client).await?;
         let leases = self.leases.leases().await?.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();

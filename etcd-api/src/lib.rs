@@ -12,7 +12,10 @@ mod backend;
 mod concurrency;
 mod convert;
 mod error;
+mod kv;
 mod lease;
+#[cfg(test)]
+mod test_store;
 
 pub use backend::{Client, Need, NodeState, Store};
 pub use error::Error;

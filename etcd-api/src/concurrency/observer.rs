@@ -45,7 +45,10 @@ impl Observer {
         loop {
             if let Some((revision, leader)) = self.unsent.pop_front() {
                 self.client.authorize(Need::Read(&self.queue)).await?;
-                return Ok(LeaderResponse { header: header(&*self.queues.store, revision), kv: Some(key_value(leader)) });
+                return Ok(LeaderResponse {
+                    header: header(&*self.queues.store, revision),
+                    kv: Some(key_value(leader)),
+                });
             }
             self.queues.store.wait_for_revision(self.next_revision).await?;
             let present = self.queues.store.revision();

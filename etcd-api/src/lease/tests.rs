@@ -73,7 +73,9 @@ async fn each_call_reports_a_lease_and_its_end() {
     let revoke = || service.lease_revoke(store.request(LeaseRevokeRequest { id: 7 }));
     let lease = Some(grant(&*store, 7, 10).await.unwrap().0);
     store.log_time_ms.store(2_500, Ordering::Relaxed);
-    store.apply(Command::Op(Op::Put(Put { key: "k".into(), value: Some("".into()), lease, ..Put::default() }))).unwrap();
+    store
+        .apply(Command::Op(Op::Put(Put { key: "k".into(), value: Some("".into()), lease, ..Put::default() })))
+        .unwrap();
     assert_eq!(time_to_live(true).await, (7, 10, 1));
     assert_eq!(renew_all(&service, store.clone(), vec![8, 7]).await.unwrap(), [(8, 0), (7, 10)]);
     assert_eq!(time_to_live(false).await, (10, 10, 0));

@@ -54,7 +54,8 @@ impl<T: Tables> EtcdClient<T> {
             Err(AuthError::MissingRole(_)) => writable_prefixes(&permissions),
             outcome => return outcome.map_err(errors::of_auth),
         };
-        let is_denied = self.store.read_leases(move |kv| leases.iter().any(|id| kv.lease_has_key_outside(*id, &prefixes)));
+        let is_denied =
+            self.store.read_leases(move |kv| leases.iter().any(|id| kv.lease_has_key_outside(*id, &prefixes)));
         if is_denied.await? { Err(Error::PermissionDenied) } else { Ok(()) }
     }
 }
