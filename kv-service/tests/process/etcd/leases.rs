@@ -71,6 +71,23 @@ async fn a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api(en
     cluster.assert_same_tables().await;
 }
 
+/// Kills the leader, and returns a moment just before the next one leads.
+async fn replace_leader(cluster: &mut Cluster) -> Instant {
+    let mut before = Instant::now();
+    cluster.kill(cluster.leader().await);
+    poll_every(POLL, "another node leads", async || {
+        let now = Instant::now();
+        for id in cluster.running() {
+            if cluster.status(id).await?.leader_id == Some(id) {
+                return Some(before);
+            }
+        }
+        before = now;
+        None
+    })
+    .await
+}
+
 async fn a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart(engine: &'static str) {
     let mut cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
     grant(cluster.etcd(1), 1, LONG_S);
@@ -79,10 +96,10 @@ async fn a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart(engin
         let node = cluster.etcd(cluster.running()[0]);
         poll_every(POLL, "a second passes", async || (remaining_s(node, 1).await < LONG_S as f64 - 1.0).then_some(()))
             .await;
-        let since = Instant::now();
+        let mut since = Instant::now();
         match step {
             "switch" => cluster.switch_to_era(1, &[1]).await,
-            "failover" => cluster.kill(cluster.leader().await),
+            "failover" => since = replace_leader(&mut cluster).await,
             _ => {
                 cluster.kill_all();
                 cluster.start_all().await;
