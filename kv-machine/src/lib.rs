@@ -52,6 +52,7 @@ mod index;
 mod index_key;
 mod leases;
 mod machine;
+pub mod mvcc;
 mod old_format;
 mod overlay;
 mod position;
