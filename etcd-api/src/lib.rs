@@ -10,10 +10,12 @@
 
 mod auth;
 mod backend;
+mod concurrency;
 mod convert;
 mod error;
 mod kv;
 mod server;
+mod lease;
 #[cfg(test)]
 mod test_store;
 
@@ -21,6 +23,7 @@ pub use auth::Login;
 pub use backend::{Client, Need, NodeState, Store};
 pub use error::Error;
 pub use server::{Server, is_grpc, method_name, rejection};
+pub use lease::Leases;
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";

@@ -11,7 +11,7 @@
 //!             "local/position"    →  index and ballot of the last applied entry
 //!             "local/log-start"   →  the first change from which on none is missing (see `change_log`)
 //!             "local/previous"  →  with "mvcc": the first change from which on no previous item is missing
-//!   sessions  kind, session, …    →  session state for exactly-once writes (see `session_store`)
+//!   sessions  kind, session, …    →  session state for exactly-once writes, and leases (see `session_store`)
 //!   data      key                 →  item, in backups of version 0.1 only (see `old_format`)
 //! ```
 //!

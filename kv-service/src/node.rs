@@ -132,6 +132,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         () = feature_level::watch(&service, store.clone(), &transport) => {}
         () = membership_monitor::watch(service.clone(), wants_vote) => {}
         () = space::watch(&service, store.clone().disk()) => {}
+        () = crate::etcd::expiry::run(&service) => {}
         () = outdated_store::watch(&store, &transport, &*service.log, &service.failure) => {}
     }
     background.shutdown().await;

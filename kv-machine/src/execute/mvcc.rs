@@ -36,7 +36,7 @@ impl<T: Tables> Executor<'_, T> {
         let outcome = match command {
             Command::Op(op) => return self.stage_op(&op),
             Command::Compact { revision } => self.compact(revision)?,
-            Command::Lease(_) => return Err(Rejection::LeaseNotFound.into()),
+            Command::Lease(command) => self.execute_lease(command)??,
             Command::Publish { node, client_url } => self.publish(node, client_url),
         };
         Ok(Reply { revision: self.revision, outcome })
@@ -46,7 +46,7 @@ impl<T: Tables> Executor<'_, T> {
     /// batch that is over its limit. So the work of an entry is at most twice that limit.
     fn stage_op(&mut self, op: &Op) -> Result<Reply, ExecuteError> {
         self.charge(0)?;
-        let check_lease = |_| Err(Rejection::LeaseNotFound);
+        let check_lease = |lease| self.sessions.leases.check_attach(lease);
         let mut evaluator = Evaluator::for_command(&mut self.overlay, &check_lease);
         let reply = evaluator.evaluate(op);
         self.written_bytes += evaluator.work_bytes();

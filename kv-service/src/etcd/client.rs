@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use consensus_api::Tables;
 use etcd_api::{Client, Error};
+use kv_machine::mvcc::LeaseCommand::{Expire, Grant, Renew, Revoke};
 use kv_machine::{Command, mvcc};
 
 use super::errors;
@@ -21,7 +22,11 @@ impl<T: Tables> EtcdClient<T> {
     fn check_permissions(&self, permissions: &Permissions, command: &mvcc::Command) -> Result<(), AuthError> {
         match command {
             mvcc::Command::Op(op) => permissions.check(Need::Op(op)),
-            mvcc::Command::Compact { .. } | mvcc::Command::Lease(_) | mvcc::Command::Publish { .. } => {
+            // A user without roles passes this too. `check_lease_keys` has the rest.
+            mvcc::Command::Lease(Grant { .. } | Renew { .. } | Revoke { .. }) => {
+                permissions.check(Need::Op(&mvcc::Op::Txn(mvcc::Txn::default())))
+            }
+            mvcc::Command::Compact { .. } | mvcc::Command::Lease(Expire { .. }) | mvcc::Command::Publish { .. } => {
                 permissions.check(Need::CLUSTER_ADMIN)
             }
         }
@@ -33,6 +38,7 @@ impl<T: Tables> EtcdClient<T> {
             let check = |permissions: &Permissions| self.check_permissions(permissions, command);
             let permissions = service.permissions_for(&self.principal, &check).await.map_err(errors::of_auth)?;
             check(&permissions).map_err(errors::of_auth)?;
+            self.check_lease_keys(command).await?;
             self.store.wait_until_enabled().await?;
             let command = Command::Mvcc(Box::new(command.clone()));
             service.check_space(&command, None).map_err(|_| Error::NoSpace)?;

@@ -10,6 +10,8 @@ mod client;
 mod errors;
 mod login;
 mod metrics;
+pub(crate) mod expiry;
+mod leases;
 mod proposer;
 mod server;
 mod store;

@@ -27,6 +27,7 @@ pub(crate) struct EtcdStore<T: Tables> {
     barriers: Barriers,
     range_slots: Arc<Semaphore>,
     event_slots: Arc<Semaphore>,
+    lease_slots: Arc<Semaphore>,
 }
 
 impl<T: Tables> EtcdStore<T> {
@@ -37,6 +38,7 @@ impl<T: Tables> EtcdStore<T> {
             barriers: Barriers::start(service.clone()),
             range_slots: Arc::new(Semaphore::new(READS_MAX)),
             event_slots: Arc::new(Semaphore::new(READS_MAX)),
+            lease_slots: Arc::new(Semaphore::new(READS_MAX)),
             service,
         })
     }
@@ -51,6 +53,14 @@ impl<T: Tables> EtcdStore<T> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Reads on a thread that may wait for the state machine. Renewals need it, so it does not queue behind ranges.
+    pub(super) async fn read_leases<R: Send + 'static>(
+        &self,
+        read: impl FnOnce(&KvReader<T>) -> R + Send + 'static,
+    ) -> Result<R, Error> {
+        self.read_blocking(&self.lease_slots, move |kv| Ok(Ok(read(kv)))).await
     }
 
     /// Reads on a thread that may wait for the disk.

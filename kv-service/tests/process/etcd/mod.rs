@@ -1,5 +1,7 @@
 //! Tests of etcd's v3 API, and the helpers that they share.
 
+mod leases;
+
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
