@@ -1,0 +1,329 @@
+//! One stream: its requests, and the turns of its watches.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_proto::watch_request::Request;
+use etcd_proto::{ResponseHeader, WatchCreateRequest, WatchResponse};
+use futures_util::{StreamExt, stream};
+use kv_api::mvcc::Rejection;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::{Instant, MissedTickBehavior};
+use tonic::Status;
+
+use super::feed::{Subscription, Turn};
+use super::limits::{Limits, NODE_WATCHES_MAX, STREAM_WATCHES_MAX, STREAMS_MAX};
+use super::page::{PAGE_BYTES_MAX, Page, fragments};
+use super::watcher::{Watcher, checked_keys};
+use super::{Requests, Responses};
+use crate::convert::{header, signed};
+use crate::{Client, Error, Need, Store};
+
+/// How often a quiet watch with `progress_notify` sends its revision.
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+/// The id in a response that belongs to no single watch.
+const NO_WATCH: i64 = -1;
+/// After this many turns the stream looks for requests again.
+const BATCH_TURNS_MAX: usize = 128;
+
+/// Responses that go to the connection together.
+#[derive(Default)]
+struct Batch {
+    responses: Vec<WatchResponse>,
+    bytes: usize,
+    /// For a large page, which ends the batch.
+    memory: Option<OwnedSemaphorePermit>,
+}
+
+pub(super) struct WatchStream {
+    store: Arc<dyn Store>,
+    client: Arc<dyn Client>,
+    limits: Arc<Limits>,
+    feed: Subscription,
+    /// The client has asked for etcd's error if the node has no leader.
+    requires_leader: bool,
+    watchers: HashMap<i64, Watcher>,
+    next_id: i64,
+    /// The lowest revision that can answer the pending progress request.
+    progress_revision: Option<u64>,
+    batch: Batch,
+    /// Made once for all responses of a batch.
+    header: Option<ResponseHeader>,
+    slot: Option<OwnedSemaphorePermit>,
+}
+
+impl WatchStream {
+    pub(super) fn new(store: Arc<dyn Store>, client: Arc<dyn Client>, limits: Arc<Limits>, feed: Subscription, requires_leader: bool) -> WatchStream {
+        WatchStream {
+            store, client, limits, feed, requires_leader,
+            watchers: HashMap::new(),
+            next_id: 0,
+            progress_revision: None,
+            batch: Batch::default(),
+            header: None, slot: None,
+        }
+    }
+
+    /// Serves the requests until the responses are dropped or end with an error.
+    ///
+    /// It needs its own task: the connection of a slow client stops polling at any point, also while the store holds a
+    /// lock for it.
+    pub(super) fn spawn(mut self, requests: Requests) -> Responses {
+        let (sender, mut receiver) = mpsc::channel(1);
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                end = self.run(requests, &sender) => end.err(),
+                () = sender.closed() => None,
+            }
+        });
+        let responses = stream::poll_fn(move |context| receiver.poll_recv(context)).flat_map(|batch: Batch| {
+            let Batch { responses, memory, .. } = batch;
+            stream::iter(responses).map(move |response| {
+                let _reserved_until_taken = &memory;
+                Ok(response)
+            })
+        });
+        let end = async { Err(task.await.ok().flatten().unwrap_or_else(|| Error::Stopping.into())) };
+        responses.chain(stream::once(end)).boxed()
+    }
+
+    async fn run(&mut self, requests: Requests, sender: &mpsc::Sender<Batch>) -> Result<(), Status> {
+        // The watches outlive the requests.
+        let mut requests = requests.chain(stream::pending());
+        let mut timer = tokio::time::interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while let Ok(space) = sender.reserve().await {
+            let mut request = None;
+            tokio::select! {
+                biased;
+                _ = timer.tick() => self.wake_quiet_watches(),
+                Some(next) = requests.next() => request = next?.request,
+                () = self.feed.wait_for_turn() => {}
+                () = self.feed.wait_for_revision(self.progress_revision) => {}
+            }
+            self.fill_batch(request).await.map_err(|error| self.final_error(error))?;
+            if !self.batch.responses.is_empty() { space.send(std::mem::take(&mut self.batch)); }
+        }
+        Ok(())
+    }
+
+    /// Clients resume after `Unavailable`, and log in again if they must. Go's gives up if the text is etcd's "no leader".
+    fn final_error(&self, error: Error) -> Error {
+        match error {
+            Error::NoLeader if self.requires_leader => error,
+            _ => Error::Unavailable(format!("the watches have ended ({error}); resume them, if possible at another node")),
+        }
+    }
+
+    async fn fill_batch(&mut self, request: Option<Request>) -> Result<(), Error> {
+        self.header = header(&*self.store, 0);
+        match request {
+            Some(Request::CreateRequest(request)) => {
+                let response = self.create(&request).await.or_else(|error| self.rejection(error))?;
+                self.batch.responses.push(WatchResponse { created: true, ..response });
+            }
+            Some(Request::CancelRequest(request)) => self.cancel(self.response(request.watch_id, self.store.revision())),
+            Some(Request::ProgressRequest(_)) => {
+                self.client.authorize(Need::User).await?;
+                self.progress_revision = Some(self.store.revision());
+            }
+            None => {}
+        }
+        for _ in 0..BATCH_TURNS_MAX {
+            let Some(turn) = self.feed.next_turn()? else { break };
+            self.take_turn(turn).await?;
+            if self.batch.bytes >= PAGE_BYTES_MAX {
+                break;
+            }
+        }
+        self.answer_progress_request();
+        Ok(())
+    }
+
+    fn response(&self, watch_id: i64, revision: u64) -> WatchResponse {
+        let header = self.header.map(|header| ResponseHeader { revision: signed(revision), ..header });
+WatchResponse { header, watch_id, ..WatchResponse::default() }
+    }
+
+    async fn create(&mut self, request: &WatchCreateRequest) -> Result<WatchResponse, Error> {
+        let keys = checked_keys(request)?;
+        self.client.authorize(Need::Read(&keys)).await?;
+        let slot = self.reserve_watch()?;
+        let id = self.choose_id(request.watch_id)?;
+        self.store.initialize().await?;
+        // Also for a client that comes from a node further ahead: an older header would make it resume too early.
+        if request.start_revision == 0 || request.start_revision > signed(self.store.revision() + 1) {
+            self.store.read_barrier().await?;
+        }
+        let revision = self.store.revision();
+        let watcher = Watcher::new(request, keys, revision, slot);
+        let response = self.response(id, revision.min(watcher.next_revision - 1));
+        self.feed.schedule(id, &watcher);
+        self.watchers.insert(id, watcher);
+        self.store.count_watches(1);
+        Ok(response)
+    }
+
+    fn reserve_watch(&mut self) -> Result<OwnedSemaphorePermit, Error> {
+        if self.watchers.len() >= STREAM_WATCHES_MAX {
+            return Err(Error::Invalid(format!(
+                "this stream has {STREAM_WATCHES_MAX} watches, which is its limit; cancel some, or open another"
+            )));
+        }
+        let acquire = |slots: &Arc<Semaphore>, limit: usize, what: &str| {
+            slots.clone().try_acquire_owned().map_err(|_| {
+                Error::Invalid(format!("this node has {limit} {what}, which is its limit; end some, or use another node"))
+            })
+        };
+        if self.slot.is_none() {
+            self.slot = Some(acquire(&self.limits.streams, STREAMS_MAX, "watch streams")?);
+        }
+        acquire(&self.limits.watches, NODE_WATCHES_MAX, "watches")
+    }
+
+    fn choose_id(&mut self, requested: i64) -> Result<i64, Error> {
+        match requested {
+            0 => {
+                while self.watchers.contains_key(&self.next_id) {
+                    self.next_id += 1;
+                }
+                self.next_id += 1;
+                Ok(self.next_id - 1)
+            }
+            NO_WATCH => Err(Error::Invalid("the watch id -1 is reserved; choose another".into())),
+            id if self.watchers.contains_key(&id) => {
+                Err(Error::Invalid("mvcc: duplicate watch ID provided on the WatchStream".into()))
+            }
+            id => Ok(id),
+        }
+    }
+
+    /// The response for a watch that was not created, unless the error concerns the whole stream.
+    fn rejection(&self, error: Error) -> Result<WatchResponse, Error> {
+        let cancel_reason = match error {
+            Error::Invalid(reason) => reason,
+            Error::Anonymous | Error::InvalidToken | Error::PermissionDenied => denial_reason(&error),
+            _ => return Err(error),
+        };
+        Ok(WatchResponse { canceled: true, cancel_reason, ..self.response(NO_WATCH, self.store.revision()) })
+    }
+
+    /// Ends a watch with this response. An unknown id gets none, as in etcd.
+    fn cancel(&mut self, response: WatchResponse) {
+        if let Some(watcher) = self.watchers.remove(&response.watch_id) {
+            self.feed.remove(response.watch_id, &watcher);
+            self.store.count_watches(-1);
+            self.batch.responses.push(WatchResponse { canceled: true, ..response });
+        }
+    }
+
+    fn watcher(&mut self, id: i64) -> &mut Watcher {
+        self.watchers.get_mut(&id).unwrap_or_else(|| unreachable!("a canceled watch has no turns"))
+    }
+
+    async fn take_turn(&mut self, Turn { id, from_revision }: Turn) -> Result<(), Error> {
+        let watcher = self.watcher(id);
+        watcher.next_revision = watcher.next_revision.max(from_revision);
+        match self.read_within_limits(&self.watchers[&id]).await {
+            Ok((page, memory)) => {
+                self.batch.memory = memory;
+                self.send(id, page);
+                self.feed.schedule(id, &self.watchers[&id]);
+            }
+            Err(Error::Rejected(Rejection::Compacted { first_revision })) => {
+                self.cancel(WatchResponse { compact_revision: signed(first_revision), ..self.response(id, 0) });
+            }
+            Err(error @ Error::PermissionDenied) => {
+                self.cancel(WatchResponse { cancel_reason: denial_reason(&error), ..self.response(id, 0) });
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// The next page, and the memory for it if it is large.
+    async fn read_within_limits(&self, watcher: &Watcher) -> Result<(Page, Option<OwnedSemaphorePermit>), Error> {
+        let page = self.read(watcher).await?;
+        if !page.is_large() {
+            return Ok((page, None));
+        }
+        let bytes = page.bytes();
+        if let Some(memory) = self.limits.try_reserve(bytes) {
+            return Ok((page, Some(memory)));
+        }
+        drop(page);
+        let memory = self.limits.reserve(bytes).await?;
+        Ok((self.read(watcher).await?, Some(memory)))
+    }
+
+    async fn read(&self, watcher: &Watcher) -> Result<Page, Error> {
+        let page = match self.feed.read(watcher) {
+            Some(page) => page,
+            None => {
+                let _permit = self.limits.reads.acquire().await;
+                let page = self.store.events(watcher.query()).await?;
+                let events = page.events.iter().filter_map(|event| watcher.select(event)).collect();
+                Page { events, next_revision: page.next_revision }
+            }
+        };
+        // After the read, so that no event which follows a revocation is sent.
+        self.client.authorize(Need::Read(&watcher.keys)).await?;
+        Ok(page)
+    }
+
+    fn send(&mut self, id: i64, page: Page) {
+        self.batch.bytes += page.bytes();
+        let Page { events, next_revision } = page;
+        let watcher = self.watcher(id);
+        (watcher.next_revision, watcher.may_be_compacted) = (next_revision, false);
+        let is_progress_due = std::mem::take(&mut watcher.is_progress_due);
+        if !events.is_empty() {
+            watcher.is_quiet = false;
+        } else if !is_progress_due {
+            return;
+        }
+        let allows_fragments = watcher.allows_fragments;
+        let response = WatchResponse { events, ..self.response(id, next_revision - 1) };
+        if allows_fragments {
+            self.batch.responses.extend(fragments(response));
+        } else {
+            self.batch.responses.push(response);
+        }
+    }
+
+    fn wake_quiet_watches(&mut self) {
+        let revision = self.store.revision();
+        for (id, watcher) in &mut self.watchers {
+            // A watch of a future revision has no progress yet.
+            if watcher.wants_progress && watcher.is_quiet && watcher.next_revision <= revision + 1 {
+                watcher.is_progress_due = true;
+                self.feed.wake(*id, watcher);
+            }
+            watcher.is_quiet = true;
+        }
+    }
+
+    /// The client moves all its watches to the revision of the answer, so none may be behind it or ahead of it.
+    fn answer_progress_request(&mut self) {
+        let Some(lowest) = self.progress_revision else { return };
+        let Some(revision) = self.feed.synced_revision().filter(|revision| *revision >= lowest) else { return };
+        let highest = self.watchers.values().map(|watcher| watcher.next_revision - 1).max();
+        self.progress_revision = highest.filter(|highest| *highest > revision);
+        if self.progress_revision.is_none() {
+            self.batch.responses.push(self.response(NO_WATCH, revision));
+        }
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.feed.close(&self.watchers);
+        self.store.count_watches(-self.watchers.len().cast_signed());
+    }
+}
+
+/// A status as Go prints it. Go's client compares this text to decide whether to log in again.
+fn denial_reason(error: &Error) -> String {
+    format!("rpc error: code = {:?} desc = {error}", error.code())
+}

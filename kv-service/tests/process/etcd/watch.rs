@@ -1,0 +1,98 @@
+//! Watches on real nodes.
+
+use etcd_proto::watch_client::WatchClient;
+use etcd_proto::watch_request::Request;
+use etcd_proto::{WatchCreateRequest, WatchRequest, WatchResponse};
+use tonic::{Code, Status, Streaming};
+
+use super::Endpoint;
+use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT, wait_for};
+use crate::raw_http::ask;
+
+/// A watch of the key `w`, on its own connection.
+struct Watch {
+    responses: Streaming<WatchResponse>,
+    /// That of the last header.
+    revision: i64,
+}
+
+impl Watch {
+    async fn start(endpoint: Endpoint, start_revision: i64) -> Result<Watch, Status> {
+        let create = WatchCreateRequest { key: "w".into(), start_revision, ..WatchCreateRequest::default() };
+        let requests = futures_util::stream::iter([WatchRequest { request: Some(Request::CreateRequest(create)) }]);
+        let responses = endpoint.grpc(WatchClient::with_origin).watch(requests).await?.into_inner();
+        let mut watch = Watch { responses, revision: 0 };
+        assert!(watch.next().await?.created);
+        Ok(watch)
+    }
+
+    async fn next(&mut self) -> Result<WatchResponse, Status> {
+        let response = tokio::time::timeout(TIMEOUT, self.responses.message()).await.unwrap()?.unwrap();
+        assert!(!response.canceled, "{response:?}");
+        self.revision = response.header.unwrap().revision;
+        Ok(response)
+    }
+
+    /// The versions of the key in the events up to this revision.
+    async fn versions_until(&mut self, revision: i64) -> Vec<i64> {
+        let mut versions = Vec::new();
+        while self.revision < revision {
+            versions.extend(self.next().await.unwrap().events.into_iter().map(|event| event.kv.unwrap().version));
+        }
+        versions
+    }
+}
+
+async fn a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum(engine: &'static str) {
+    let mut cluster = Cluster::start_with_etcd(engine, 3, &QUICK_ELECTIONS).await;
+    let (leader, client) = (cluster.leader().await, cluster.client(&[1, 2, 3]).await);
+    let others = cluster.others(leader);
+    let put = async || client.put("w", "v").await.unwrap().revision as i64;
+    let mut first = wait_for("a watch", async || Watch::start(cluster.etcd(leader), 0).await.ok()).await;
+    assert_eq!(first.versions_until(put().await).await, [1]);
+    put().await;
+    cluster.kill(leader);
+    put().await;
+
+    let (endpoint, from) = (cluster.etcd(others[0]), first.revision + 1);
+    let mut resumed = wait_for("a watch", async || Watch::start(endpoint, from).await.ok()).await;
+    assert_eq!(resumed.versions_until(put().await).await, [2, 3, 4]);
+    cluster.kill(others[1]);
+    assert_eq!(resumed.next().await.unwrap_err().code(), Code::Unavailable);
+}
+
+async fn a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
+    let leader = cluster.leader().await;
+    let (http, follower) = (cluster.http_client(&[leader]), cluster.others(leader)[0]);
+    for round in 0..10 {
+        let mut watch = Watch::start(cluster.etcd(follower), 0).await.unwrap();
+        let written = http.put("w", "seen").await.unwrap();
+        assert_eq!(watch.versions_until(written.revision as i64).await, [2 * round + 1]);
+        http.put("w", "before the next watch").await.unwrap();
+    }
+    let mut watch = Watch::start(cluster.etcd(follower), 0).await.unwrap();
+    wait_for("only the open watch is counted", async || {
+        ask(&cluster.http(follower), "GET", "/metrics", &[], "").body().contains("\nquorate_watches 1\n").then_some(())
+    })
+    .await;
+    cluster.signal(follower, "TERM");
+    assert_eq!(watch.next().await.unwrap_err().code(), Code::Unavailable);
+}
+
+async fn a_reader_that_takes_nothing_delays_no_other_and_loses_nothing(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &[]).await;
+    let (endpoint, value) = (cluster.etcd(1), "v".repeat(500_000));
+    let (mut slow, mut fast) = (Watch::start(endpoint, 0).await.unwrap(), Watch::start(endpoint, 0).await.unwrap());
+    // More than the connection's buffers and the node's events in memory together.
+    for version in 1..=32 {
+        assert_eq!(fast.versions_until(endpoint.put("w", &value).await.unwrap()).await, [version]);
+    }
+    assert_eq!(slow.versions_until(fast.revision).await, Vec::from_iter(1..=32));
+}
+
+with_each_engine!(
+    a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum,
+    a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops,
+    a_reader_that_takes_nothing_delays_no_other_and_loses_nothing
+);
