@@ -14,16 +14,16 @@ mod concurrency;
 mod convert;
 mod error;
 mod kv;
-mod server;
 mod lease;
+mod server;
 #[cfg(test)]
 mod test_store;
 
 pub use auth::Login;
 pub use backend::{Client, Need, NodeState, Store};
 pub use error::Error;
-pub use server::{Server, is_grpc, method_name, rejection};
 pub use lease::Leases;
+pub use server::{Server, is_grpc, method_name, rejection};
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";

@@ -19,7 +19,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use etcd_proto::auth_server::AuthServer;
+use etcd_proto::election::election_server::ElectionServer;
 use etcd_proto::kv_server::KvServer;
+use etcd_proto::lease_server::LeaseServer;
+use etcd_proto::lock::lock_server::LockServer;
+use etcd_proto::watch_server::WatchServer;
 use futures_util::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::{Request, Response, Version};
@@ -30,7 +34,10 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 
 use crate::auth::{AuthService, Login};
+use crate::concurrency::{ElectionService, LockService};
 use crate::kv::KvService;
+use crate::lease::{LeaseService, Leases};
+use crate::watch::WatchService;
 use crate::{Client, Error, REQUEST_BYTES_MAX, Store};
 use answer::Answer;
 use health::Health;
@@ -68,16 +75,16 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(store: Arc<dyn Store>) -> Server {
-        // A service with a stream of requests needs `max_decoding_message_size(STREAMED_BYTES_MAX)`.
+    pub fn new(store: Arc<dyn Store>, leases: Arc<dyn Leases>) -> Server {
+        let leases = LeaseService::new(store.clone(), leases);
         let routes = vec![
             route(KvServer::new(KvService::new(store.clone()))),
+            route(WatchServer::new(WatchService::new(store.clone())).max_decoding_message_size(STREAMED_BYTES_MAX)),
+            route(LeaseServer::new(leases).max_decoding_message_size(STREAMED_BYTES_MAX)),
+            route(LockServer::new(LockService::new(store.clone()))),
+            route(ElectionServer::new(ElectionService::new(store.clone()))),
             route(AuthServer::new(AuthService::new(store.clone()))),
         ];
-        Server::with_routes(store, routes)
-    }
-
-    fn with_routes(store: Arc<dyn Store>, routes: Vec<Route>) -> Server {
         let is_stopping = watch::Sender::new(false);
         Server { store, routes, memory: Memory::default(), health: Health::default(), is_stopping }
     }

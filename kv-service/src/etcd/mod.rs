@@ -8,10 +8,10 @@
 mod barriers;
 mod client;
 mod errors;
-mod login;
-mod metrics;
 pub(crate) mod expiry;
 mod leases;
+mod login;
+mod metrics;
 mod proposer;
 mod server;
 mod store;

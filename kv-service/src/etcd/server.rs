@@ -77,7 +77,7 @@ impl EtcdServer {
         runtime.spawn(async move {
             let store = EtcdStore::start(service.clone());
             let context = Arc::new(Context {
-                api: etcd_api::Server::new(store.clone()),
+                api: etcd_api::Server::new(store.clone(), store.clone()),
                 identify: login::identify(store),
                 names: listener.names().clone(),
                 observed: service.observed.clone(),

@@ -1,6 +1,7 @@
 //! Tests of etcd's v3 API, and the helpers that they share.
 
 mod leases;
+mod server;
 
 use std::process::Command;
 
