@@ -15,5 +15,6 @@ mod metrics;
 mod proposer;
 mod server;
 mod store;
+mod unsent;
 
 pub(crate) use server::EtcdServer;

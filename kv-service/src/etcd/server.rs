@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use consensus_api::Tables;
 use etcd_api::{Error, Login};
-use hyper::body::Incoming;
+use http_body_util::BodyExt;
+use hyper::body::{Frame, Incoming};
 use hyper::header::{HeaderValue, ORIGIN};
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::runtime::Handle;
@@ -22,6 +23,7 @@ use tonic::body::Body;
 use super::login::{self, Identify};
 use super::metrics;
 use super::store::EtcdStore;
+use super::unsent::Unsent;
 use crate::caller::Caller;
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
@@ -106,6 +108,7 @@ struct ConnectionState {
     counted: Arc<Connection>,
     /// `None` until the first request.
     last_sender: Mutex<Option<KnownSender>>,
+    unsent: Unsent,
 }
 
 struct KnownSender {
@@ -132,13 +135,20 @@ fn protocols() -> auto::Builder<TokioExecutor> {
 }
 
 async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut stopped }: Accepted) {
-    let state = Arc::new(ConnectionState { context, caller, counted, last_sender: Mutex::default() });
+    let state = Arc::new(ConnectionState {
+        context,
+        caller,
+        counted,
+        last_sender: Mutex::default(),
+        unsent: Unsent::default(),
+    });
     let (protocols, shared) = (protocols(), state.clone());
     let service = service_fn(move |request| shared.clone().answer(request));
     let mut connection = pin!(protocols.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         biased;
         outcome = connection.as_mut() => return outcome.unwrap_or_else(|error| tracing::debug!(%error, "connection ended")),
+        () = state.unsent.stalled() => return tracing::debug!("the client does not read its answers"),
         _ = stopped.changed() => {}
         () = state.stays_unused() => {}
     }
@@ -163,7 +173,8 @@ impl ConnectionState {
     async fn answer(self: Arc<Self>, mut request: Request<Incoming>) -> Result<Response<Answer<Body>>, Infallible> {
         let Context { api, observed, .. } = &*self.context;
         let timer = metrics::operation(request.uri().path()).map(|it| Timer::start(observed, Interface::Etcd, it));
-        let (response, busy) = match self.begin(&mut request) {
+        let is_http2 = request.version() == Version::HTTP_2;
+        let (mut response, busy) = match self.begin(&mut request) {
             Ok(busy) => {
                 let sender = self.sender(login::token_in(request.headers()));
                 (api.call(request.map(Body::new), sender).await, busy)
@@ -172,6 +183,11 @@ impl ConnectionState {
         };
         if let Some(timer) = timer {
             timer.stop(metrics::outcome(&response));
+        }
+        if is_http2 {
+            let state = self.clone();
+            let track = move |frame: Frame<_>| frame.map_data(|bytes| state.unsent.track(bytes));
+            response = response.map(|body| Body::new(body.map_frame(track)));
         }
         Ok(response.map(|body| Answer::new(body, busy)))
     }

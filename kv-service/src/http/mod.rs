@@ -65,7 +65,7 @@ pub(crate) use engine::not_ready;
 pub(crate) use errors::ApiError;
 pub(crate) use quorum::missing_quorum;
 pub use server::HttpServer;
-pub(crate) use server::{Accepted, HEAD_BYTES_MAX, IDLE_MAX};
+pub(crate) use server::{Accepted, HEAD_BYTES_MAX, IDLE_MAX, STALL_MAX};
 pub(crate) use sessions::log_rejected_session;
 pub use threads::HttpThreads;
 pub(crate) use tls::HTTPS_REQUIRED;

@@ -33,7 +33,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// could meet a write that was just sent, whose outcome would be unknown.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
 /// A client that reads nothing of its answer for this long is disconnected.
-const STALL_MAX: Duration = Duration::from_secs(30);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(30);
 /// The longest head of a request: three percent-encoded keys of the greatest length, and headers. A longer head gets
 /// 431, a longer path 414.
 pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
