@@ -14,7 +14,7 @@ use consensus_api::NodeId;
 
 pub use check::TXN_PARTS_MAX;
 pub use event::{Event, EventPage, EventQuery};
-pub use lease::{LeaseCommand, LeaseId, LeaseInfo};
+pub use lease::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseCommand, LeaseId, LeaseInfo};
 pub use op::{Compare, DeleteRange, Op, Put, Range, SortBy, Target, Txn};
 pub use reply::{Outcome, Rejection, Reply};
 pub use size::{KEY_WORK_BYTES, VALUE_WORK_BYTES};

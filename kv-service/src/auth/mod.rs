@@ -18,6 +18,7 @@ mod audit;
 mod changes;
 mod error;
 pub(crate) mod feature_level;
+mod login;
 mod passwords;
 mod permissions;
 mod principal;
@@ -40,13 +41,14 @@ use permissions::Enforcement;
 pub use audit::AuditLine;
 pub use error::AuthError;
 pub use feature_level::PeerLevels;
+pub(crate) use login::LoginError;
 pub use permissions::{Need, Permissions};
 pub use principal::Principal;
 
 /// How long a decision waits for the present users.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often an entry is proposed while the users keep changing.
-const ATTEMPTS_MAX: usize = 8;
+pub(crate) const ATTEMPTS_MAX: usize = 8;
 
 /// What a node needs for its decisions besides the replicated users.
 pub struct Auth {
