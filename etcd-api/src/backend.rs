@@ -7,6 +7,7 @@ use kv_api::KeyRange;
 use kv_api::mvcc::{Command, EventPage, EventQuery, Op, Reply};
 
 use crate::Error;
+use crate::admin::Admin;
 
 /// What the header of a response says of the node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +65,11 @@ pub trait Client: Send + Sync {
     /// # Errors
     /// After [`Error::Unknown`] the command may have been applied, or may be later. After any other error it never is.
     async fn write(&self, command: Command) -> Result<Reply, Error>;
+
+    /// The calls about the node and its cluster. A store without a node has none.
+    fn admin(&self) -> Result<&dyn Admin, Error> {
+        Err(Error::Unimplemented("Cluster and Maintenance need a node; ask a member of a cluster".to_owned()))
+    }
 }
 
 /// The sender and the message of a request.

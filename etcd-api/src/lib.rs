@@ -8,12 +8,16 @@
 //!
 //! The crate has no sockets and knows no engine. `kv-service` listens, and implements the traits.
 
+pub mod admin;
 mod backend;
+mod cluster;
 mod convert;
 mod error;
+mod maintenance;
 
 pub use backend::{Client, Need, NodeState, Store};
 pub use error::Error;
+pub use maintenance::bytes_before_trailer;
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";

@@ -26,13 +26,14 @@ use transport_quic::{
 };
 
 use crate::address_update;
-use crate::auth::{Auth, feature_level};
+use crate::auth::Auth;
 use crate::bootstrap;
 use crate::certificates::Certificates;
 use crate::client_api;
 use crate::config::NodeConfig;
 use crate::engines;
 use crate::error::ServiceError;
+use crate::features;
 use crate::first_engine;
 use crate::http::{self, HttpServer, HttpThreads};
 use crate::join;
@@ -80,7 +81,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         return Ok(());
     };
     let (cluster, founders) = found_cluster?;
-    transport.require_feature_level(store.feature_level());
+    transport.require_features(store.required_features());
     transport.set_cluster(cluster, &founders);
 
     let connections = transport.clients();
@@ -125,7 +126,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     tokio::select! {
         _ = async { tokio::join!(stopping, serving, serving_clients) } => {}
         () = metrics::record_history(service.clone()) => {}
-        () = feature_level::watch(&service, store.clone(), &transport) => {}
+        () = features::watch(&service, store.clone(), &transport) => {}
         () = membership_monitor::watch(service.clone(), wants_vote) => {}
         () = space::watch(&service, store.clone().disk()) => {}
         () = outdated_store::watch(&store, &transport, &*service.log, &service.failure) => {}
@@ -333,7 +334,10 @@ fn build_service<S: NodeStore>(
         log: replica.clone(),
         auth: Auth::new(&kv.auth(), transport.clone()),
         kv,
+        peers: transport.clone(),
         snapshots: store.backups(),
+        downloads: Default::default(),
+        defragmenter: Default::default(),
         identity: Identity { cluster_id, first_engine: ident.owner.engine, node: config.node, store: ident.store },
         certificates: certificates.clone(),
         initial: ident.initial,

@@ -16,9 +16,11 @@ use kv_machine::{
 use tokio::sync::watch;
 
 use crate::auth::{Auth, AuthError};
+use crate::backup::Downloads;
 use crate::certificates::Certificates;
+use crate::features::PeerLevels;
 use crate::metrics::{Counts, Observed};
-use crate::space::{NoSpace, Space};
+use crate::space::{Defragmenter, NoSpace, Space};
 use crate::store::Backups;
 use crate::watch::Watches;
 
@@ -47,8 +49,11 @@ pub struct Service<T: Tables> {
     /// Reads the state machine's state.
     pub kv: KvReader<T>,
     pub auth: Auth,
+    pub peers: Arc<dyn PeerLevels>,
     /// Snapshots for download; `None` if the store has none.
     pub snapshots: Option<Arc<dyn Backups>>,
+    pub downloads: Downloads,
+    pub defragmenter: Defragmenter,
     pub identity: Identity,
     pub certificates: Certificates,
     /// The founders of the cluster, for nodes that join it.

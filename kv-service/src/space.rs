@@ -9,6 +9,7 @@
 //! The node that receives a write decides, before it proposes it. So nodes with different quotas and disks apply the same
 //! entries, and writes in flight may exceed the quota.
 
+mod defragment;
 mod reclaim;
 
 use std::sync::Arc;
@@ -21,6 +22,8 @@ use tokio::time::Instant;
 use crate::error::ServiceError;
 use crate::service::Service;
 use crate::store::{Disk, DiskSpace};
+
+pub use defragment::Defragmenter;
 
 const WARNING_PERCENT: u64 = 80;
 /// A warning is repeated this often while its cause lasts.

@@ -120,11 +120,11 @@ pub trait NodeStore: Store + Sized {
     /// Makes sure that the store is never opened again: a peer has seen a later start of it.
     fn mark_outdated(&self) -> Result<(), ServiceError>;
 
-    /// The feature level that a build needs to open the store.
-    fn feature_level(&self) -> u8;
+    /// The set of [features](crate::features) that a build needs to open the store.
+    fn required_features(&self) -> u8;
 
-    /// Raises that level, if the store outlives the process.
-    fn raise_feature_level(&self, level: u8) -> Result<(), ServiceError>;
+    /// Adds to that set, if the store outlives the process.
+    fn require_features(&self, features: u8) -> Result<(), ServiceError>;
 
     /// Lets one function pointer start an engine on every store.
     fn into_parts(parts: PartsOn<Self>) -> NodeParts;
@@ -223,11 +223,11 @@ impl NodeStore for MemoryStore {
         Ok(())
     }
 
-    fn feature_level(&self) -> u8 {
+    fn required_features(&self) -> u8 {
         0
     }
 
-    fn raise_feature_level(&self, _: u8) -> Result<(), ServiceError> {
+    fn require_features(&self, _: u8) -> Result<(), ServiceError> {
         Ok(())
     }
 
@@ -293,12 +293,12 @@ mod rocks {
             RocksStore::mark_outdated(self).map_err(ServiceError::storage)
         }
 
-        fn feature_level(&self) -> u8 {
-            RocksStore::feature_level(self)
+        fn required_features(&self) -> u8 {
+            RocksStore::required_features(self)
         }
 
-        fn raise_feature_level(&self, level: u8) -> Result<(), ServiceError> {
-            RocksStore::raise_feature_level(self, level).map_err(ServiceError::storage)
+        fn require_features(&self, features: u8) -> Result<(), ServiceError> {
+            RocksStore::require_features(self, features).map_err(ServiceError::storage)
         }
 
         fn into_parts(parts: PartsOn<RocksStore>) -> NodeParts {

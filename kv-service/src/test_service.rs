@@ -17,8 +17,9 @@ use consensus_api::{
 use kv_machine::{Batch, KvLimits, KvMachine, batch_in};
 use storage_memory::MemoryTables;
 
-use crate::auth::{Auth, PeerLevels, Principal};
+use crate::auth::{Auth, Principal};
 use crate::caller::Caller;
+use crate::features::{Feature, PeerLevels};
 use crate::metrics::Counts;
 use crate::service::{Identity, Service};
 use crate::watch::Watches;
@@ -48,7 +49,7 @@ pub(crate) struct FakeLog {
     pub(crate) timeouts: Mutex<Vec<Duration>>,
     /// The number of requests in each batch.
     pub(crate) batches: Mutex<Vec<usize>>,
-    /// The feature level of each connected peer, and the level that they require.
+    /// The feature level of each connected peer, and the set of features that they require.
     pub(crate) levels: Mutex<(BTreeMap<NodeId, u8>, u8)>,
     /// Committed entries that the node applies only before its next write or read barrier.
     pub(crate) unapplied: Mutex<Vec<Bytes>>,
@@ -112,7 +113,10 @@ pub(crate) fn service(limits: KvLimits, members: Membership) -> (Arc<FakeLog>, S
         log: log.clone(),
         auth: Auth::new(&kv.auth(), log.clone()),
         kv,
+        peers: log.clone(),
         snapshots: None,
+        downloads: Default::default(),
+        defragmenter: Default::default(),
         identity: Identity {
             cluster_id: ClusterId(0xc1),
             first_engine: engine_name,
@@ -163,8 +167,8 @@ impl PeerLevels for FakeLog {
         self.levels.lock().unwrap().0.get(&node).copied()
     }
 
-    fn required(&self) -> u8 {
-        self.levels.lock().unwrap().1
+    fn is_required(&self, feature: Feature) -> bool {
+        self.levels.lock().unwrap().1 & feature.bit() != 0
     }
 }
 

@@ -15,11 +15,12 @@ use crate::record::decode;
 /// The data format that this build reads and writes. It covers everything in the directory, including the state
 /// machine's encoding.
 pub const FORMAT: u32 = 8;
-/// The highest feature level that this build reads. Each level adds 100 to the stored format, so older builds refuse it.
-pub(crate) const FEATURE_LEVEL_MAX: u8 = 1;
+/// The set of all features that this build reads. A directory adds 100 times its set to the stored format, so older builds
+/// refuse it.
+pub(crate) const KNOWN_FEATURES: u8 = 0b11;
 
-fn format_at(feature_level: u8) -> u32 {
-    FORMAT + 100 * u32::from(feature_level)
+fn format_at(features: u8) -> u32 {
+    FORMAT + 100 * u32::from(features)
 }
 
 /// Checks that the directory belongs to this node and engine.
@@ -39,23 +40,23 @@ pub(crate) fn check_owner(ident: &StoreIdent, path: &Path, expected: StoreOwner)
 
 /// The format number stands outside of the encoded identity, so that a build which cannot read the identity can still
 /// name the format.
-pub(crate) fn to_stored(ident: &StoreIdent, feature_level: u8) -> Result<(u32, Data), StorageError> {
+pub(crate) fn to_stored(ident: &StoreIdent, features: u8) -> Result<(u32, Data), StorageError> {
     let bytes = codec::encode(ident);
     let bytes = bytes.map_err(|source| StorageError::NotEncodable { what: "the identity".into(), source })?;
-    Ok((format_at(feature_level), Data(bytes)))
+    Ok((format_at(features), Data(bytes)))
 }
 
 pub(crate) fn from_stored(path: &Path, bytes: &[u8]) -> Result<StoreIdent, StorageError> {
-    Ok(with_feature_level(path, bytes)?.0)
+    Ok(with_features(path, bytes)?.0)
 }
 
-/// The stored identity, and the feature level of its directory.
-pub(crate) fn with_feature_level(path: &Path, bytes: &[u8]) -> Result<(StoreIdent, u8), StorageError> {
+/// The stored identity, and the features that its directory requires.
+pub(crate) fn with_features(path: &Path, bytes: &[u8]) -> Result<(StoreIdent, u8), StorageError> {
     let (found, ident): (u32, Data) = decode("the identity", bytes)?;
-    let Some(level) = (0..=FEATURE_LEVEL_MAX).find(|level| format_at(*level) == found) else {
+    let Some(features) = (0..=KNOWN_FEATURES).find(|features| format_at(*features) == found) else {
         return Err(StorageError::OtherFormat { path: path.to_owned(), found, expected: FORMAT });
     };
-    Ok((decode("the identity", &ident.0)?, level))
+    Ok((decode("the identity", &ident.0)?, features))
 }
 
 /// A store id from the system's random source.

@@ -38,7 +38,7 @@ pub struct StoreOptions<'a> {
     pub memory_bytes: usize,
 }
 
-/// The identity and the feature level, which share a record.
+/// The identity and the required features, which share a record.
 type StoredIdent = (StoreIdent, u8);
 
 /// A [`Store`] in a data directory. The directory stays locked until the store and all its parts are dropped.
@@ -76,7 +76,7 @@ impl RocksStore {
                 found: "tables without their log".into(),
             });
         }
-        let (mut ident, feature_level) = match ident {
+        let (mut ident, features) = match ident {
             Some(ident) => ident,
             None => (StoreIdent::new(identity::random_store_id()?, owner), 0),
         };
@@ -84,7 +84,7 @@ impl RocksStore {
         directory::sync_names(path)?;
         manifest_repair::record_length(&log_path, &length_record)?;
         ident.boots += 1;
-        write_ident(&database, &ident, feature_level)?;
+        write_ident(&database, &ident, features)?;
         database.last_run = Some(LastRun::begin(path, &lock)?);
         let log = Arc::new(RocksLog::open(database, ident.store)?);
         let tables = Arc::new(RocksTables::new(tables));
@@ -96,7 +96,7 @@ impl RocksStore {
         let snapshots = RocksSnapshots { generations, retained, damaged, tables, log, taking, applied };
         Ok(RocksStore {
             snapshots: Arc::new(snapshots),
-            ident: Mutex::new((ident, feature_level)),
+            ident: Mutex::new((ident, features)),
             path: path.to_owned(),
             reserve,
             _lock: lock,
@@ -120,21 +120,21 @@ impl RocksStore {
         files::write_note(&self.path.join(directory::PEER_STARTS), starts)
     }
 
-    /// The feature level that a build needs to open this directory.
-    pub fn feature_level(&self) -> u8 {
+    /// The features that a build needs to open this directory: bit 0 for that of feature level 1, and so on.
+    pub fn required_features(&self) -> u8 {
         self.ident.lock().unwrap_or_else(PoisonError::into_inner).1
     }
 
-    /// Raises that level durably.
+    /// Adds to that set durably.
     ///
     /// # Panics
     /// If this build could not open the directory again.
-    pub fn raise_feature_level(&self, level: u8) -> Result<(), StorageError> {
-        assert!(level <= identity::FEATURE_LEVEL_MAX, "feature level {level} is unknown");
-        let (ident, feature_level) = &mut *self.ident.lock().unwrap_or_else(PoisonError::into_inner);
-        if level > *feature_level {
-            write_ident(self.log().database(), ident, level)?;
-            *feature_level = level;
+    pub fn require_features(&self, added: u8) -> Result<(), StorageError> {
+        assert!(added <= identity::KNOWN_FEATURES, "the features {added:#b} are unknown");
+        let (ident, features) = &mut *self.ident.lock().unwrap_or_else(PoisonError::into_inner);
+        if added & !*features != 0 {
+            write_ident(self.log().database(), ident, *features | added)?;
+            *features |= added;
         }
         Ok(())
     }
@@ -151,10 +151,10 @@ impl RocksStore {
         &self,
         change: impl FnOnce(&StoreIdent) -> Result<StoreIdent, StorageError>,
     ) -> Result<(), StorageError> {
-        let (ident, feature_level) = &mut *self.ident.lock().unwrap_or_else(PoisonError::into_inner);
+        let (ident, features) = &mut *self.ident.lock().unwrap_or_else(PoisonError::into_inner);
         let next = change(ident)?;
         if next != *ident {
-            write_ident(self.log().database(), &next, *feature_level)?;
+            write_ident(self.log().database(), &next, *features)?;
             *ident = next;
         }
         Ok(())
@@ -203,7 +203,7 @@ impl Store for RocksStore {
 
 /// Returns the store's identity and the number of the log's last batch, or why the store must not be opened.
 fn check_log(path: &Path, log: &ReadOnlyLog, owner: StoreOwner) -> Result<(Option<StoredIdent>, u64), StorageError> {
-    let ident = preflight::get(&log.db, IDENT_KEY, |bytes| identity::with_feature_level(path, bytes))?;
+    let ident = preflight::get(&log.db, IDENT_KEY, |bytes| identity::with_features(path, bytes))?;
     if let Some((ident, _)) = &ident {
         identity::check_owner(ident, path, owner)?;
     }
@@ -221,7 +221,7 @@ fn check_log(path: &Path, log: &ReadOnlyLog, owner: StoreOwner) -> Result<(Optio
     Ok((ident, last_batch))
 }
 
-fn write_ident(database: &Database, ident: &StoreIdent, feature_level: u8) -> Result<(), StorageError> {
-    let stored = identity::to_stored(ident, feature_level)?;
+fn write_ident(database: &Database, ident: &StoreIdent, features: u8) -> Result<(), StorageError> {
+    let stored = identity::to_stored(ident, features)?;
     database.commit(stored.1.0.len(), None, Durability::Synced, |batch| batch.put(IDENT_KEY, &stored))
 }

@@ -8,14 +8,16 @@ use crate::frame::PROTOCOL_VERSION;
 use crate::handshake::HandshakeRejection;
 
 /// The highest feature level that this build supports. The service defines what each level contains.
-pub const FEATURE_LEVEL: u8 = 1;
+pub const FEATURE_LEVEL: u8 = 2;
+const _: () = assert!(FEATURE_LEVEL <= 4, "the set of required features has four bits");
 
 /// The levels of a node, each below 16. They travel in a byte of the hello's prefix that builds of level 0 set to zero and
 /// ignore, and add nothing to the hello's body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FeatureLevels {
     pub(crate) supported: u8,
-    /// The level that the cluster uses, as far as the node knows. It never decreases.
+    /// The features that the cluster uses, as far as the node knows: bit 0 for that of level 1, and so on. No bit is ever
+    /// cleared. Builds of level 1 read the set as a level, and so reject every set with a later feature too.
     pub(crate) required: u8,
 }
 
@@ -33,13 +35,18 @@ impl FeatureLevels {
     /// Rejects a peer if one of the two lacks a level that the other requires. The rejection is one that every build can
     /// report: each level counts as 100 protocol versions.
     pub(crate) fn check(self, remote: FeatureLevels) -> Result<(), HandshakeRejection> {
-        let (required, supported) = (self.required.max(remote.required), self.supported.min(remote.supported));
+        let (required, supported) = (level_of(self.required | remote.required), self.supported.min(remote.supported));
         if supported >= required {
             return Ok(());
         }
         let version = |level: u8| level.saturating_mul(100).saturating_add(PROTOCOL_VERSION);
         Err(HandshakeRejection::OtherProtocol { expected: version(required), found: version(supported) })
     }
+}
+
+/// The lowest level that supports this set of features.
+fn level_of(features: u8) -> u8 {
+    (1..=8).rfind(|level| features >> (level - 1) != 0).unwrap_or(0)
 }
 
 impl Encode for FeatureLevels {
@@ -67,5 +74,15 @@ mod tests {
         assert_eq!([ours.check(older), raised.check(ours), ours.check(raised)], [Ok(()), Ok(()), Ok(())]);
         let rejected = HandshakeRejection::OtherProtocol { expected: 100 + PROTOCOL_VERSION, found: PROTOCOL_VERSION };
         assert_eq!(raised.check(older), Err(rejected));
+    }
+
+    #[test]
+    fn the_latest_feature_in_use_decides_which_builds_are_accepted() {
+        for (required, level) in [(0b00, 0), (0b01, 1), (0b10, 2), (0b11, 2)] {
+            let ours = FeatureLevels { required, ..FeatureLevels::OF_THIS_BUILD };
+            for supported in 0..=2 {
+                assert_eq!(ours.check(FeatureLevels { supported, required: 0 }).is_ok(), supported >= level);
+            }
+        }
     }
 }

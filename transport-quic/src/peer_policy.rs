@@ -87,9 +87,9 @@ impl PeerPolicy {
         &self.known
     }
 
-    /// Raises the feature level that peers need.
-    pub(crate) fn require_level(&mut self, level: u8) {
-        self.local.levels.required = self.local.levels.required.max(level);
+    /// Adds to the features that peers need.
+    pub(crate) fn require_features(&mut self, features: u8) {
+        self.local.levels.required |= features;
     }
 
     /// Binds this node to a cluster. This cannot be changed.

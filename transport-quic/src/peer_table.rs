@@ -51,10 +51,10 @@ impl PeerTable {
         self.close_rejected_links();
     }
 
-    /// Raises the feature level that peers need, also those that are connected.
-    pub(crate) fn require_level(&mut self, level: u8) {
-        if level > self.policy.hello().levels.required {
-            self.policy.require_level(level);
+    /// Adds to the features that peers need, also those that are connected.
+    pub(crate) fn require_features(&mut self, features: u8) {
+        if features & !self.policy.hello().levels.required != 0 {
+            self.policy.require_features(features);
             self.close_rejected_links();
         }
     }
@@ -115,8 +115,8 @@ impl PeerTable {
         }
         context.peer_starts.check(&link.hello)?;
         context.peer_starts.record(&link.hello);
-        // Messages arrive only over this connection, so the node knows the level before it gets any entry.
-        self.require_level(link.hello.levels.required);
+        // Messages arrive only over this connection, so the node knows the features before it gets any entry.
+        self.require_features(link.hello.levels.required);
         let address = || link.connection.remote_address().to_string();
         let peer = self.peers.entry(node).or_insert_with(|| Peer::start(context, node, address()));
         if let Some(earlier) = peer.set_incoming(link.clone()) {

@@ -175,13 +175,14 @@ impl QuicTransport {
         read(&self.context.peers).peers.get(&node)?.links().map(|link| link.hello.levels.supported).min()
     }
 
-    /// Rejects peers below this feature level from now on. Peers that connect later adopt it.
-    pub fn require_feature_level(&self, level: u8) {
-        write(&self.context.peers).require_level(level);
+    /// Rejects peers that lack one of these features from now on: bit 0 is the feature of level 1, and so on. Peers that
+    /// connect later adopt them.
+    pub fn require_features(&self, features: u8) {
+        write(&self.context.peers).require_features(features);
     }
 
-    /// The highest feature level that this node or one of its peers has required.
-    pub fn required_feature_level(&self) -> u8 {
+    /// The set of features that this node or one of its peers has required.
+    pub fn required_features(&self) -> u8 {
         read(&self.context.peers).policy.hello().levels.required
     }
 

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 
 use super::permissions::{Enforcement, is_cluster_admin};
 use super::principal::{ADMIN, new_token, token_hash};
-use super::{ATTEMPTS_MAX, Auth, AuthError, Need, Permissions, Principal, feature_level};
+use super::{ATTEMPTS_MAX, Auth, AuthError, Need, Permissions, Principal};
+use crate::features::Feature;
 use crate::service::{Service, SubmitError};
 
 pub(super) const USERS_MAX: usize = 1024;
@@ -51,8 +52,7 @@ impl<T: Tables> Service<T> {
                 return Ok(AuthChangeReply { version: state.version, token: None });
             }
             if state.version == 0 {
-                let members = self.log.status().engine.membership;
-                feature_level::check_members(&*self.auth.peers, self.identity.node, &members)?;
+                self.check_members(Feature::Users).map_err(AuthError::NotReady)?;
             }
             let entry = state.encode_change(&change).map_err(SubmitError::Encode)?;
             check_lock_out(principal, &state, change)?;

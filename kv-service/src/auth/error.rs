@@ -1,6 +1,8 @@
-use consensus_api::{NodeId, RequestError};
+use consensus_api::RequestError;
 use kv_client::protocol::ErrorCode;
 use kv_machine::Grant;
+
+use crate::features;
 
 /// Why a request is denied, or a change of the users rejected. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,10 +47,8 @@ pub enum AuthError {
     LocksOutCaller,
     #[error("this would lock out the last admin; give another user the role admin on '' and a password or token first")]
     LocksOutAll,
-    #[error("node {node} runs an older build, which has no users; upgrade every node first")]
-    OlderMember { node: NodeId },
-    #[error("node {node} is not connected, and may run a build without users; start it or remove it first")]
-    AbsentMember { node: NodeId },
+    #[error(transparent)]
+    NotReady(features::NotReady),
     #[error("cannot read the present users: {0}")]
     Unavailable(RequestError),
 }
@@ -64,7 +64,7 @@ impl AuthError {
             Invalid { .. } => ErrorCode::BadInput,
             NotFound(_) => ErrorCode::NotFound,
             NameInUse { .. } | TooMany { .. } | LocksOutCaller | LocksOutAll => ErrorCode::AuthConflict,
-            OlderMember { .. } | AbsentMember { .. } => ErrorCode::MemberNotReady,
+            NotReady(_) => ErrorCode::MemberNotReady,
         }
     }
 }

@@ -17,7 +17,6 @@
 mod audit;
 mod changes;
 mod error;
-pub(crate) mod feature_level;
 mod passwords;
 mod permissions;
 mod principal;
@@ -33,13 +32,13 @@ use kv_machine::AuthState;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::features::{Feature, PeerLevels};
 use crate::service::Service;
 use passwords::Passwords;
 use permissions::Enforcement;
 
 pub use audit::AuditLine;
 pub use error::AuthError;
-pub use feature_level::PeerLevels;
 pub use permissions::{Need, Permissions};
 pub use principal::Principal;
 
@@ -73,8 +72,8 @@ impl Auth {
     }
 
     /// Whether the cluster has ever had users, even if this node has not applied that yet.
-    fn is_in_use(&self, state: &AuthState) -> bool {
-        state.version > 0 || self.peers.required() >= feature_level::USERS
+    pub(crate) fn is_in_use(&self, state: &AuthState) -> bool {
+        state.version > 0 || self.peers.is_required(Feature::Users)
     }
 }
 
@@ -140,7 +139,7 @@ impl<T: Tables> Service<T> {
 
     /// Waits until this node has applied all acknowledged changes, and returns whether it has. All callers share one read
     /// barrier at a time, because clients without credentials can cause them.
-    async fn catch_up(&self) -> bool {
+    pub(crate) async fn catch_up(&self) -> bool {
         let since = Instant::now();
         let shared = async {
             let mut last = self.auth.last_barrier.lock().await;

@@ -8,7 +8,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, BufReader, Write as _};
+use std::io::{self, BufReader, Read as _, Take, Write as _};
 use std::num::NonZeroUsize;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -247,10 +247,15 @@ fn bad_file(file: &Path, error: &dyn std::fmt::Display) -> ServiceError {
     ServiceError::Failed(format!("{}: {error}", file.display()))
 }
 
-/// Reads a snapshot file. An error of its contents names the file.
-fn in_file<R>(file: &Path, read: impl FnOnce(BufReader<File>) -> Result<R, StorageError>) -> Result<R, ServiceError> {
-    let opened = File::open(file).map_err(ServiceError::io(format!("cannot open {}", file.display())))?;
-    read(BufReader::new(opened)).map_err(|source| match source {
+/// Reads a snapshot file, also one that `etcdctl` has saved. An error of its contents names the file.
+fn in_file<R>(
+    file: &Path,
+    read: impl FnOnce(BufReader<Take<File>>) -> Result<R, StorageError>,
+) -> Result<R, ServiceError> {
+    let mut opened = File::open(file).map_err(ServiceError::io(format!("cannot open {}", file.display())))?;
+    let bytes = opened.metadata().and_then(|metadata| etcd_api::bytes_before_trailer(&mut opened, metadata.len()));
+    let bytes = bytes.map_err(|error| bad_file(file, &error))?.unwrap_or(u64::MAX);
+    read(BufReader::new(opened.take(bytes))).map_err(|source| match source {
         StorageError::BadExport { .. } | StorageError::BadManifest { .. } | StorageError::ExportIo { .. } => {
             bad_file(file, &source)
         }

@@ -8,10 +8,11 @@ use serde_json::json;
 use super::access::audit_detail;
 use super::context::{ApiResult, SharedContext, read_answer, write_answer};
 use super::errors::ApiError;
-use super::members::{member_id, members_of};
+use super::members::members_of;
 use super::query::Query;
 use super::quorum::{check_election_quorum, quorums_of};
 use super::redirect;
+use crate::members::member_id;
 
 /// `GET /v1/status`.
 pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {

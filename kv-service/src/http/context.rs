@@ -14,7 +14,6 @@ use hyper::header::{CONTENT_TYPE, EXPECT, HeaderValue};
 use kv_client::protocol::{CONSISTENCY_PARAMETER, Consistency, ErrorCode, REDIRECT_PARAMETER};
 use kv_machine::{Command, KvError, Reply, Request as KvRequest, SessionTag};
 use serde::Serialize;
-use tokio::sync::Semaphore;
 
 use super::errors::ApiError;
 use super::health::Probes;
@@ -25,8 +24,6 @@ use crate::service::Service;
 
 /// The most bytes of a rejected body that are read before the connection is closed.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
-/// The most snapshot downloads at a time. Each prevents the deletion of a snapshot.
-const DOWNLOADS_MAX: usize = 2;
 
 pub(super) type SharedContext<T> = State<Arc<Context<T>>>;
 pub(super) type ApiResult = Result<Response, ApiError>;
@@ -36,14 +33,11 @@ pub(super) struct Context<T: Tables> {
     pub(super) probes: Probes,
     /// The room for large bodies.
     pub(super) memory: BodyMemory,
-    /// One permit for each snapshot download.
-    pub(super) downloads: Arc<Semaphore>,
 }
 
 impl<T: Tables> Context<T> {
     pub(super) fn new(service: Arc<Service<T>>) -> Context<T> {
-        let downloads = Arc::new(Semaphore::new(DOWNLOADS_MAX));
-        Context { service, probes: Probes::default(), memory: BodyMemory::default(), downloads }
+        Context { service, probes: Probes::default(), memory: BodyMemory::default() }
     }
 
     /// The leader, as this node knows it.

@@ -73,7 +73,7 @@ impl ApiError {
         ApiError::new(ErrorCode::BadInput, message)
     }
 
-    pub(super) fn no_such_member(node: NodeId) -> ApiError {
+    pub(crate) fn no_such_member(node: NodeId) -> ApiError {
         ApiError::new(
             ErrorCode::NotFound,
             format!("node {node} is not a member; list the members with GET /v1/members"),

@@ -1,37 +1,29 @@
 //! Reads and changes the membership.
 //!
-//! A request describes the wanted membership, not a step, so it can be repeated if the answer is lost. A change first
-//! waits until the present membership is stable, and is answered when the new one is in force at this node.
+//! A request describes the wanted membership, not a step, so it can be repeated if the answer is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, Request, State};
-use consensus_api::membership_change::check;
-use consensus_api::{
-    AppliedMembership, EngineStatus, LogIndex, Member, Membership, NodeId, Rejection, ReplicaStatus, RequestError,
-    Tables,
-};
+use consensus_api::{EngineStatus, Member, NodeId, Tables};
 use kv_client::protocol::{
     FounderReply, MemberAddedReply, MemberReply, MemberRequest, MembersReply, REDIRECT_PARAMETER, TIMEOUT_PARAMETER,
 };
 use tokio::time::Instant;
 
-use super::access::audit_detail;
+use super::access::{audit_detail, principal};
 use super::context::{ApiResult, Context, SharedContext, read_answer, write_answer};
 use super::errors::ApiError;
-use super::member_request::MemberChange;
 use super::query::Query;
 use super::quorum::check_write_quorum;
 use super::redirect;
-use crate::auth::Need;
+use crate::members::{MemberChange, change, drop_member, member_id};
 use crate::service::{Identity, Service};
 
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// The longest timeout of a change. A new node may need to receive a snapshot first.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
-/// How often the node's status is checked. It is usually a moment behind the applied entries.
-const STATUS_INTERVAL: Duration = Duration::from_millis(2);
 
 /// `GET /v1/members`.
 pub(super) async fn members<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
@@ -53,7 +45,9 @@ pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Re
     check_engine(&context.service.identity, request.engine.as_deref())?;
     check_write_quorum(context.service.initial.write_quorum, request.write_quorum)?;
     let (expect_version, wanted) = (request.expect_version, MemberChange::of(request)?);
-    change(&context, expect_version, deadline, |present, applied| wanted.target(present, applied)).await?;
+    let principal = principal()?;
+    change(&context.service, &principal, expect_version, deadline, |present, applied| wanted.target(present, applied))
+        .await?;
     let initial = &context.service.initial;
     let founder = |(node, member): &(NodeId, Member)| FounderReply {
         id: node.0,
@@ -76,16 +70,13 @@ pub(super) async fn remove<T: Tables>(
 ) -> ApiResult {
     let deadline = deadline(&context, &request)?;
     let node = member_id(id.parse().unwrap_or(0))?;
-    change(&context, None, deadline, |present, _| {
+    let principal = principal()?;
+    change(&context.service, &principal, None, deadline, |present, _| {
         let mut target = present.clone();
         if drop_member(&mut target, node) { Ok(target) } else { Err(ApiError::no_such_member(node)) }
     })
     .await?;
     write_answer(&reply(&context))
-}
-
-pub(super) fn member_id(id: u64) -> Result<NodeId, ApiError> {
-    if id == 0 { Err(ApiError::bad_input("invalid node id; use a whole number from 1 on")) } else { Ok(NodeId(id)) }
 }
 
 /// The members and their progress, as this node knows them. A node that was removed is not among them, even if it has not
@@ -132,71 +123,6 @@ fn deadline<T: Tables>(context: &Arc<Context<T>>, request: &Request) -> Result<I
         Some(millis) => Duration::from_millis(millis).min(TIMEOUT_MAX),
     };
     Ok(Instant::now() + timeout)
-}
-
-/// Changes the membership to what `wanted` returns for the present one and the nodes that have ever voted.
-async fn change<T: Tables>(
-    context: &Context<T>,
-    expect_version: Option<u64>,
-    deadline: Instant,
-    wanted: impl FnOnce(&Membership, &AppliedMembership) -> Result<Membership, ApiError>,
-) -> Result<(), ApiError> {
-    let log = &context.service.log;
-    let of_log = |error: RequestError| context.explain(ApiError::for_write(error, context.leader()));
-    let left = || deadline.saturating_duration_since(Instant::now());
-    // Without the barrier, a node that lags would base the change on an old membership.
-    let read = log.read_barrier(context.service.reads, left().min(context.service.request_timeout)).await;
-    let index = read.map_err(|error| context.explain(ApiError::for_read(&error, context.leader())))?;
-    let (present, applied) = stable_membership(context, index, deadline).await?;
-    // Again, because the request may have waited for minutes.
-    context.authorize(Need::CLUSTER_ADMIN).await?;
-    let target = wanted(&present, &applied)?;
-    if target.same_members(&present) {
-        return Ok(());
-    }
-    if let Some(asked) = expect_version.filter(|asked| *asked != present.version) {
-        return Err(of_log(Rejection::MembershipChanged { expected: asked, present: present.version }.into()));
-    }
-    check(&present, &target).map_err(|rejection| of_log(rejection.into()))?;
-    let index = log.change_membership(Arc::new(target), left()).await.map_err(of_log)?;
-    wait_until_applied(context, index, deadline).await;
-    Ok(())
-}
-
-/// Waits until no membership change is in progress, and returns the membership. One that is not committed yet could
-/// still be overwritten by a new leader.
-async fn stable_membership<T: Tables>(
-    context: &Context<T>,
-    index: LogIndex,
-    deadline: Instant,
-) -> Result<(Arc<Membership>, AppliedMembership), ApiError> {
-    loop {
-        let ReplicaStatus { engine, applied_index, .. } = context.service.log.status();
-        if applied_index >= index && !engine.is_changing {
-            let applied = context.service.applied_members();
-            if applied.latest.version >= engine.membership.version {
-                return Ok((engine.membership, applied));
-            }
-        }
-        if Instant::now() >= deadline {
-            return Err(ApiError::for_write(RequestError::from(Rejection::ChangePending), context.leader()));
-        }
-        tokio::time::sleep(STATUS_INTERVAL).await;
-    }
-}
-
-/// Waits until the node's status includes `index`.
-async fn wait_until_applied<T: Tables>(context: &Context<T>, index: LogIndex, deadline: Instant) {
-    while context.service.log.status().applied_index < index && Instant::now() < deadline {
-        tokio::time::sleep(STATUS_INTERVAL).await;
-    }
-}
-
-/// Returns whether the node was a member.
-pub(super) fn drop_member(membership: &mut Membership, node: NodeId) -> bool {
-    membership.voters.remove(&node);
-    membership.learners.remove(&node);
-    membership.members.remove(&node).is_some()
 }
 
 fn check_engine(identity: &Identity, engine: Option<&str>) -> Result<(), ApiError> {

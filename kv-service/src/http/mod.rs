@@ -24,7 +24,6 @@ mod headers;
 mod health;
 mod json_body;
 mod kv;
-mod member_request;
 mod members;
 mod memory;
 mod metrics;
@@ -62,7 +61,7 @@ use context::Context;
 
 pub(crate) use engine::not_ready;
 pub(crate) use errors::ApiError;
-pub(crate) use quorum::missing_quorum;
+pub(crate) use quorum::{explain, missing_quorum};
 pub use server::HttpServer;
 pub(crate) use sessions::log_rejected_session;
 pub use threads::HttpThreads;

@@ -35,7 +35,7 @@ pub(super) fn check_election_quorum<T: Tables>(service: &Service<T>) -> Result<(
 }
 
 /// Replaces the reason of a request that was rejected without a leader or a quorum by its cause, if this node sees one.
-pub(super) fn explain<T: Tables>(service: &Service<T>, error: ApiError) -> ApiError {
+pub(crate) fn explain<T: Tables>(service: &Service<T>, error: ApiError) -> ApiError {
     if !matches!(error.code, ErrorCode::NoLeader | ErrorCode::NoQuorum) {
         return error;
     }

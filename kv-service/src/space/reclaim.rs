@@ -8,7 +8,7 @@ use std::time::Duration;
 use consensus_api::{EngineStatus, LogIndex, NodeId, ReadMode, ReplicatedLog, Tables};
 use tokio::time::{Instant, sleep};
 
-use super::{Warning, on_disk};
+use super::{Warning, defragment, on_disk};
 use crate::error::ServiceError;
 use crate::service::Service;
 use crate::store::{Disk, DiskSpace};
@@ -53,12 +53,19 @@ impl Schedule {
     }
 }
 
-/// Keeps the reserve allocated, and reclaims space whenever the disk is nearly full and there may be some to gain.
+/// Keeps the reserve allocated, and reclaims space whenever the disk is nearly full and there may be some to gain. It
+/// also defragments, so that only one compaction runs at a time.
 pub(super) async fn run<T: Tables>(service: &Service<T>, disk: &Arc<dyn Disk>) {
     let mut measurements = service.space.subscribe();
     let (mut no_reserve, mut failure) = (Warning::default(), Warning::default());
     let (mut trimmed_at_bytes, mut schedule, mut lagging) = (0, Schedule::default(), Lagging::new());
-    while measurements.changed().await.is_ok() {
+    let mut requests = service.defragmenter.requests().await;
+    loop {
+        tokio::select! {
+            Ok(()) = measurements.changed() => {}
+            Some(request) = requests.recv() => defragment::serve(service, disk, request).await,
+            else => return,
+        }
         if let Err(error) = on_disk(disk, |disk| disk.allocate_reserve()).await
             && no_reserve.is_due()
         {
@@ -96,16 +103,21 @@ async fn compact<T: Tables>(
     service.kv.request_purge();
     // This needs a quorum and room for a snapshot. The rest may make that room for the next round.
     let trimmed = trim_log(&*service.log, disk, lagging).await;
-    let live_bytes = service.kv.items_bytes();
+    compact_tables(disk, service.kv.items_bytes()).await?;
+    trimmed?;
+    service.log.snapshot().await?;
+    tracing::info!("disk space reclaimed");
+    Ok(())
+}
+
+/// Deletes the snapshots too.
+pub(super) async fn compact_tables(disk: &Arc<dyn Disk>, live_bytes: u64) -> Result<(), ServiceError> {
     on_disk(disk, move |disk| disk.compact_tables(live_bytes)).await?;
     for _ in 0..STEPS_MAX {
         if !on_disk(disk, |disk| disk.rewrite_values()).await? {
             break;
         }
     }
-    trimmed?;
-    service.log.snapshot().await?;
-    tracing::info!("disk space reclaimed");
     Ok(())
 }
 

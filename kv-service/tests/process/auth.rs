@@ -27,14 +27,14 @@ impl Cluster {
     }
 
     /// Adds a user, and returns its token.
-    fn add_user(&self, admin: &str, name: &str, roles_and_prefix: &str) -> String {
+    pub fn add_user(&self, admin: &str, name: &str, roles_and_prefix: &str) -> String {
         self.kv_as(admin, &format!("user add {name}")).ok();
         self.kv_as(admin, &format!("user grant {name} {roles_and_prefix}")).ok();
         self.kv_as(admin, &format!("user token {name}")).ok().trim().to_owned()
     }
 
     /// Returns the admin's token.
-    async fn enable_auth(&self) -> String {
+    pub async fn enable_auth(&self) -> String {
         self.wait_until_connected().await;
         let root = self.add_user("", "root", "admin ''");
         self.kv_as(&root, "auth enable").ok();

@@ -112,11 +112,11 @@ fn an_unknown_table_is_rejected() {
 }
 
 #[test]
-fn the_feature_level_survives_restarts_and_never_decreases() {
+fn required_features_survive_restarts_and_are_never_removed() {
     let disk = Disk::default();
-    for (before, requested) in [(0, 1), (1, 0), (1, 1)] {
+    for (before, requested) in [(0, 1), (1, 0), (1, 1), (1, 2), (3, 0)] {
         let store = disk.open_store().unwrap();
-        assert_eq!(store.feature_level(), before);
-        store.raise_feature_level(requested).unwrap();
+        assert_eq!(store.required_features(), before);
+        store.require_features(requested).unwrap();
     }
 }

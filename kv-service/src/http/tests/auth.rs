@@ -238,6 +238,17 @@ async fn a_joining_or_restarted_node_is_not_open_before_it_has_caught_up() {
 }
 
 #[tokio::test]
+async fn only_users_and_no_other_feature_close_a_node_that_has_not_caught_up() {
+    use crate::features::Feature::{Mvcc, Users};
+    for (features, expected) in [(Mvcc.bit(), 200), (Mvcc.bit() | Users.bit(), 503)] {
+        let node = Node::new();
+        node.log.levels.lock().unwrap().1 = features;
+        node.change_status(|status| status.engine.leader = None);
+        assert_eq!(node.anonymous().status("GET /v1/kv?consistency=stale").await, expected);
+    }
+}
+
+#[tokio::test]
 async fn no_change_locks_out_the_admins() {
     let node = Node::new();
     node.anonymous().change(json!({"action": "enable"})).await.is_error(409, ErrorCode::AuthConflict);

@@ -12,7 +12,7 @@ async fn the_status_has_every_field() {
     let expected = json!({
         "engine": "raft",
         "era": 0,
-        "feature_level": 1,
+        "feature_level": 2,
         "certificate_expires_unix_s": node.service.certificates.expires_unix_s(),
         "node_id": 1,
         "cluster_id": "000000000000000000000000000000c1",

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use consensus_api::{AppliedMembership, Member, Membership, NodeId, StoreId};
 use kv_client::protocol::{ErrorCode, MemberRequest};
 
-use super::errors::ApiError;
-use super::members::{drop_member, member_id};
+use super::{NO_STORE, drop_member, member_id};
 use crate::address;
+use crate::http::ApiError;
 
 #[derive(Debug)]
-pub(super) struct MemberChange {
+pub(crate) struct MemberChange {
     node: NodeId,
     address: Option<String>,
     store: Option<StoreId>,
@@ -21,7 +21,7 @@ pub(super) struct MemberChange {
 
 impl MemberChange {
     /// Checks everything that does not depend on the current members.
-    pub(super) fn of(request: MemberRequest) -> Result<MemberChange, ApiError> {
+    pub(crate) fn of(request: MemberRequest) -> Result<MemberChange, ApiError> {
         let node = member_id(request.id)?;
         let store = request.store.as_deref().map(parse_store).transpose()?;
         if let Some(address) = &request.address {
@@ -35,7 +35,7 @@ impl MemberChange {
     }
 
     /// The new membership.
-    pub(super) fn target(&self, present: &Membership, applied: &AppliedMembership) -> Result<Membership, ApiError> {
+    pub(crate) fn target(&self, present: &Membership, applied: &AppliedMembership) -> Result<Membership, ApiError> {
         let node = self.node;
         let member = self.member(present, applied)?;
         // A new address alone does not make a learner a voter.
@@ -60,7 +60,7 @@ impl MemberChange {
         Ok(target)
     }
 
-    /// The member with its address and store, which must be the one that it has always had.
+    /// The member with its address and store, which must be the one that it has always had, if any.
     fn member(&self, present: &Membership, applied: &AppliedMembership) -> Result<Member, ApiError> {
         let node = self.node;
         let known = present.members.get(&node);
@@ -88,7 +88,7 @@ impl MemberChange {
             return Err(ApiError::new(ErrorCode::IdInUse, message));
         }
         match known {
-            Some(known) if known.store != member.store => {
+            Some(known) if known.store != member.store && known.store != NO_STORE => {
                 let message = format!(
                     "node {node} is a learner at {} with store {}, but the request has store {}; if its disk was replaced, \
                      remove the member first with DELETE /v1/members/{node}, otherwise use another node id",

@@ -1,0 +1,141 @@
+//! The Maintenance service. Each call is about the node that receives it, except MoveLeader.
+
+mod trailer;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use etcd_proto::maintenance_server::Maintenance;
+use etcd_proto::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
+    HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse, ResponseHeader,
+    SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
+};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use tonic::{Request, Response, Result, Status};
+
+use crate::admin::{Backup, KeysHash};
+use crate::backend::split;
+use crate::convert::{enum_value, header, signed};
+use crate::{ETCD_VERSION, Error, Store};
+use trailer::Trailer;
+
+pub use trailer::bytes_before_trailer;
+
+pub(crate) struct MaintenanceService {
+    store: Arc<dyn Store>,
+}
+
+impl MaintenanceService {
+    pub(crate) fn new(store: Arc<dyn Store>) -> MaintenanceService {
+        MaintenanceService { store }
+    }
+
+    fn header(&self) -> Option<ResponseHeader> {
+        header(&*self.store, self.store.revision())
+    }
+}
+
+#[async_trait]
+impl Maintenance for MaintenanceService {
+    type SnapshotStream = BoxStream<'static, Result<SnapshotResponse>>;
+
+    async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>> {
+        let (client, _) = split(request);
+        let (status, node) = (client.admin()?.status().await?, self.store.node());
+        let no_leader = node.leader.is_none().then(|| Error::NoLeader.to_string());
+        let no_space = status.is_full.then(|| format!("memberID:{} alarm:NOSPACE ", node.member_id));
+        // Never zero, as in etcd: clients divide by it.
+        let db_size = signed(status.used_bytes.max(1));
+        Ok(Response::new(StatusResponse {
+            header: self.header(),
+            version: ETCD_VERSION.to_owned(),
+            db_size,
+            db_size_in_use: db_size,
+            leader: node.leader.unwrap_or(0),
+            raft_index: status.commit_index,
+            raft_term: node.term,
+            raft_applied_index: status.applied_index,
+            errors: no_leader.into_iter().chain(no_space).collect(),
+            is_learner: status.is_learner,
+        }))
+    }
+
+    async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>> {
+        let (client, request) = split(request);
+        let kind: AlarmType = enum_value("alarm", request.alarm)?;
+        let is_listed = match enum_value("action", request.action)? {
+            AlarmAction::Get => client.admin()?.status().await?.is_full && kind != AlarmType::Corrupt,
+            AlarmAction::Deactivate => client.admin()?.disarm().await.map(|()| false)?,
+            AlarmAction::Activate => {
+                let text = "the alarm action ACTIVATE is not supported; to reject puts, lower --quota-mb";
+                return Err(Error::Unimplemented(text.to_owned()).into());
+            }
+        };
+        let alarm = AlarmMember { member_id: self.store.node().member_id, alarm: AlarmType::Nospace.into() };
+        Ok(Response::new(AlarmResponse { header: self.header(), alarms: Vec::from_iter(is_listed.then_some(alarm)) }))
+    }
+
+    async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>> {
+        let (client, _) = split(request);
+        let hash = client.admin()?.hash().await?;
+        Ok(Response::new(HashResponse { header: self.header(), hash }))
+    }
+
+    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>> {
+        let (client, request) = split(request);
+        let present = self.store.revision();
+        let revision = if request.revision > 0 { request.revision.unsigned_abs() } else { present };
+        let KeysHash { hash, compacted } = client.admin()?.hash_keys(revision).await?;
+        let header = header(&*self.store, present.max(revision));
+        Ok(Response::new(HashKvResponse { header, hash, compact_revision: compacted.map_or(-1, signed) }))
+    }
+
+    async fn defragment(&self, request: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>> {
+        let (client, _) = split(request);
+        client.admin()?.defragment().await?;
+        Ok(Response::new(DefragmentResponse { header: self.header() }))
+    }
+
+    async fn snapshot(&self, request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>> {
+        let (client, _) = split(request);
+        Ok(Response::new(messages(client.admin()?.backup().await?)))
+    }
+
+    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>> {
+        let (client, request) = split(request);
+        client.admin()?.move_leader(request.target_id).await?;
+        Ok(Response::new(MoveLeaderResponse { header: self.header() }))
+    }
+}
+
+/// The backup, and its trailer if it was complete. `remaining_bytes` is zero only in the last message: some clients stop there.
+fn messages(backup: Backup) -> BoxStream<'static, Result<SnapshotResponse>> {
+    let messages = stream::unfold(Some((backup, Trailer::default())), |state| async move {
+        let (mut backup, mut trailer) = state?;
+        Some(match backup.chunks.next().await {
+            Some(Ok(blob)) => {
+                trailer.update(&blob);
+                let remaining_bytes = backup.bytes.saturating_sub(trailer.backup_bytes()).max(1);
+                (Ok(SnapshotResponse { header: None, remaining_bytes, blob }), Some((backup, trailer)))
+            }
+            Some(Err(error)) => (Err(Status::internal(format!("the backup broke off: {error}; save it again"))), None),
+            None => (Ok(SnapshotResponse { header: None, remaining_bytes: 0, blob: trailer.finish().into() }), None),
+        })
+    });
+    messages.boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_backup_that_breaks_off_ends_with_an_error_and_has_no_trailer() {
+        let chunks = stream::iter([Ok(Bytes::from("part")), Err(std::io::Error::other("bad disk"))]).boxed();
+        let sent: Vec<_> = messages(Backup { bytes: 4, chunks }).collect().await;
+        assert!(matches!(&sent[..], [Ok(part), Err(_)] if part.remaining_bytes > 0), "{sent:?}");
+    }
+}

@@ -1,0 +1,91 @@
+//! Tells the cluster where this node serves etcd's API. The first such entry begins the use of [`Feature::Mvcc`].
+
+use std::time::Duration;
+
+use consensus_api::Tables;
+use etcd_api::Error;
+use kv_client::protocol::Consistency;
+use kv_machine::mvcc::Command;
+use tokio::time::{Instant, sleep};
+
+use crate::features::Feature;
+use crate::service::Service;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The published URL is checked again, because a node that catches up may apply an entry of its previous start.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Nodes that start together connect within this time, so a shorter wait is not logged.
+const WARNING_DELAY: Duration = Duration::from_secs(2);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Keeps `client_url` published. With `None` it only withdraws the URL of an earlier start. Runs until it is dropped.
+pub(crate) async fn run<T: Tables>(service: &Service<T>, client_url: Option<String>) {
+    let mut warn_at = None;
+    loop {
+        if service.kv.client_urls().get(&service.identity.node) == client_url.as_ref() {
+            warn_at = None;
+            sleep(CHECK_INTERVAL).await;
+            continue;
+        }
+        let status = service.log.status().engine;
+        if status.leader.is_some()
+            && service.identity.is_in(&status.membership)
+            && let Err(error) = publish(service, client_url.clone()).await
+            && Instant::now() >= *warn_at.get_or_insert(Instant::now() + WARNING_DELAY)
+        {
+            tracing::warn!(%error, "the client URL for etcd's API is not published yet");
+            warn_at = Some(Instant::now() + WARNING_INTERVAL);
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn publish<T: Tables>(service: &Service<T>, client_url: Option<String>) -> Result<(), Error> {
+    // The first check spares the cluster the read barriers while an older node remains.
+    check_members(service)?;
+    let barrier = service.wait_until_consistent(Consistency::Linearizable, service.request_timeout).await;
+    barrier.map_err(|error| Error::Unavailable(error.to_string()))?;
+    check_members(service)?;
+    service.propose_mvcc(Command::Publish { node: service.identity.node, client_url }).await.map(drop)
+}
+
+/// Names the member that keeps the cluster from using etcd's API, if there is one.
+pub(super) fn check_members<T: Tables>(service: &Service<T>) -> Result<(), Error> {
+    if service.uses(Feature::Mvcc) {
+        return Ok(());
+    }
+    service.check_members(Feature::Mvcc).map_err(|error| Error::Unavailable(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use consensus_api::{Member, Membership, NodeId, StoreId};
+    use kv_machine::KvLimits;
+
+    use super::*;
+    use crate::test_service::service;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_url_waits_for_all_members_and_a_node_without_one_only_withdraws() {
+        let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6) });
+        let (log, service) = service(KvLimits::default(), Membership::of_voters([1, 2].map(member)));
+        // The peer's level, the wanted URL, the error before, and the URL and the number of entries afterwards.
+        for (level, wanted, error, published, entries) in [
+            (Some(2), None, None, None, 0),
+            (None, Some("a"), Some("node 2 is not connected"), None, 0),
+            (Some(1), Some("a"), Some("node 2 runs an older build"), None, 0),
+            (Some(2), Some("a"), None, Some("a"), 1),
+            (None, Some("b"), None, Some("b"), 2),
+            (None, None, None, None, 3),
+        ] {
+            log.levels.lock().unwrap().0 = level.map(|level| (NodeId(2), level)).into_iter().collect();
+            let found = check_members(&service).err().map(|error| error.to_string());
+            assert_eq!(found.as_deref().and_then(|text| text.split(',').next()), error);
+            tokio::time::timeout(3 * CHECK_INTERVAL, run(&service, wanted.map(str::to_owned))).await.unwrap_err();
+            assert_eq!(service.kv.client_urls().get(&NodeId(1)).map(String::as_str), published);
+            assert_eq!(service.log.status().applied_index.0, entries);
+        }
+    }
+}

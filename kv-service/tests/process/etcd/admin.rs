@@ -1,0 +1,213 @@
+//! The Cluster and Maintenance services, and what `--etcd` changes for a cluster.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use super::{Endpoint, base64, has_etcdctl};
+use crate::backup::{restore, start_restored};
+use crate::cli::run;
+use crate::harness::{Cluster, wait_for};
+use crate::raw_http::ask;
+
+/// A busy machine causes neither an election nor a timeout.
+const PATIENT: [&str; 2] = ["--election-timeout-ms=10000", "--request-timeout-ms=30000"];
+
+fn ctl_command(node: Endpoint, line: &str) -> Command {
+    let mut command = node.etcdctl_command();
+    command.args(line.split(' '));
+    command
+}
+
+#[track_caller]
+fn ctl(node: Endpoint, line: &str) -> String {
+    run(&mut ctl_command(node, line)).ok()
+}
+
+#[track_caller]
+fn ctl_fails(node: Endpoint, line: &str, words: &str) {
+    let ended = run(&mut ctl_command(node, line));
+    assert!(ended.status != Some(0) && ended.stderr.contains(words), "{line}: {ended:?}");
+}
+
+#[track_caller]
+fn assert_error(node: Endpoint, path: &str, body: &Value, code: u8, words: &str) {
+    let error = node.post(&format!("/v3/{path}"), body).json();
+    assert!(error["code"] == code && error["message"].as_str().unwrap().contains(words), "{path} {body}: {error}");
+}
+
+fn members(node: Endpoint) -> Value {
+    node.call("/v3/cluster/member/list", &json!({"linearizable": true}))["members"].take()
+}
+
+fn status(node: Endpoint) -> Value {
+    node.call("/v3/maintenance/status", &json!({}))
+}
+
+fn hash_at(node: Endpoint, revision: i64) -> u64 {
+    let reply = run(&mut ctl_command(node, &format!("endpoint hashkv --rev={revision} -w json"))).json();
+    reply[0]["HashKV"]["hash"].as_u64().unwrap()
+}
+
+async fn etcdctl_replaces_a_member(engine: &'static str) {
+    if !has_etcdctl() {
+        return;
+    }
+    let mut cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    cluster.add_joining_node(2, 1, &["--learner"]);
+    cluster.enable_etcd();
+    let (one, two) = (cluster.etcd(1), cluster.etcd(2));
+    let url = format!("https://127.0.0.1:{}", cluster.node(2).listen);
+    ctl(one, "member add two --learner --peer-urls=http://127.0.0.1:9");
+    ctl(one, &format!("member update 2 --peer-urls={url}"));
+    assert!(ctl(one, "member list").contains(&format!("2, unstarted, , {url}, , true")));
+    ctl_fails(one, &format!("member add again --peer-urls={url}"), "Peer URLs already exists");
+    ctl_fails(one, "member promote 2", "in sync with leader");
+    ask(&cluster.http(1), "POST", "/v1/members", &[], r#"{"id": 2}"#).into_error(409, "learner_lags");
+    let revision = one.put("k", "v").await.unwrap();
+
+    cluster.run(2);
+    wait_for("the node has joined", async || members(one)[1].get("clientURLs").map(drop)).await;
+    let expected = json!({"ID": "2", "name": "node2", "peerURLs": [url], "clientURLs": [two.url()], "isLearner": true});
+    assert_eq!((&members(two)[1], &status(two)["isLearner"]), (&expected, &json!(true)));
+    assert_eq!(hash_at(one, revision), hash_at(two, revision));
+    ctl_fails(one, "move-leader 2", "bad leader transferee");
+    ctl(one, "member promote 2");
+    ctl(one, "move-leader 2");
+    assert_eq!(status(one)["leader"], "2");
+    ctl(two, "member remove 1");
+    cluster.kill(1);
+    assert_eq!(ctl(two, "get k"), "k\nv\n");
+    assert_eq!(ctl(two, "member list"), format!("2, started, node2, {url}, {}, false\n", two.url()));
+    let added = two.call("/v3/cluster/member/add", &json!({"peerURLs": ["http://127.0.0.1:9"]}));
+    assert_eq!(added["member"]["ID"], "3", "a voter's id is never used again");
+}
+
+async fn invalid_administration_gets_the_errors_of_etcd(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    for (path, body, code, words) in [
+        ("cluster/member/add", json!({}), 3, "given member URLs are invalid"),
+        ("cluster/member/add", json!({"peerURLs": ["http://no-port"]}), 3, "given member URLs are invalid"),
+        ("cluster/member/add", json!({"peerURLs": ["http://a:1", "http://b:1"]}), 12, "several peerURLs"),
+        ("cluster/member/promote", json!({"ID": 1}), 9, "can only promote a learner member"),
+        ("cluster/member/promote", json!({"ID": 7}), 5, "member not found"),
+        ("cluster/member/update", json!({"ID": 7, "peerURLs": ["http://a:1"]}), 5, "member not found"),
+        ("cluster/member/remove", json!({}), 5, "member not found"),
+        ("cluster/member/remove", json!({"ID": 1}), 9, "the last voter cannot be removed"),
+        ("maintenance/transfer-leadership", json!({}), 9, "bad leader transferee"),
+        ("maintenance/alarm", json!({"action": "ACTIVATE"}), 12, "ACTIVATE"),
+    ] {
+        assert_error(cluster.etcd(1), path, &body, code, words);
+    }
+}
+
+async fn etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored(engine: &'static str) {
+    if !has_etcdctl() {
+        return;
+    }
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    let node = cluster.etcd(1);
+    ctl(node, "endpoint hashkv");
+    let first = node.put("k", "old").await.unwrap();
+    let hash = hash_at(node, 0);
+    let second = node.put("k", "new").await.unwrap();
+    ctl(node, "defrag");
+    assert_eq!(ctl(node, &format!("get k --rev={first}")), "k\nold\n");
+    assert!(hash_at(node, first) == hash && hash_at(node, second) != hash);
+    ctl_fails(node, "endpoint hashkv --rev=99", "future revision");
+    assert!(ctl(node, "endpoint status").contains(", 1, 3.5."));
+
+    let file = cluster.directory.path().join("backup");
+    run(ctl_command(node, "snapshot save").arg(&file)).ok();
+    let restored = start_restored(&file, engine, 1).await;
+    assert_eq!(restored.http_client(&[1]).get("k").await.unwrap().as_deref(), Some("new"));
+    let mut bytes = std::fs::read(&file).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    std::fs::write(&file, bytes).unwrap();
+    restore(&file, &cluster.directory.path().join("damaged"), engine, 1).fails(1, &["checksum does not match"]);
+}
+
+async fn without_space_there_is_an_alarm_and_only_growth_is_rejected(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &[PATIENT[1], "--quota-mb=1"]).await;
+    let node = cluster.etcd(1);
+    let alarms = || node.call("/v3/maintenance/alarm", &json!({}))["alarms"].take();
+    let (key, disarm) = (json!({"key": base64("small")}), json!({"action": "DEACTIVATE", "alarm": "NOSPACE"}));
+    for (key, bytes) in [("small", 1), ("a", 600_000), ("b", 600_000)] {
+        assert_eq!(alarms(), Value::Null);
+        node.put(key, &"v".repeat(bytes)).await.unwrap();
+    }
+    assert_eq!(alarms(), json!([{"memberID": "1", "alarm": "NOSPACE"}]));
+    assert_eq!(status(node)["errors"], json!(["memberID:1 alarm:NOSPACE "]));
+    let untaken_put = json!({"failure": [{"request_put": key}]});
+    for (path, body) in [
+        ("kv/put", &key),
+        ("kv/txn", &untaken_put),
+        ("kv/txn", &json!({"success": [{"request_txn": untaken_put}]})),
+        ("lease/grant", &json!({"TTL": 60})),
+    ] {
+        assert_error(node, path, body, 8, "etcdserver: mvcc: database space exceeded");
+    }
+    assert_eq!(node.call("/v3/kv/range", &key)["count"], "1");
+    node.call("/v3/kv/txn", &json!({"success": [{"request_range": key}, {"request_delete_range": key}]}));
+    node.call("/v3/kv/compaction", &json!({"revision": 3}));
+    assert_error(node, "maintenance/alarm", &disarm, 9, "delete keys");
+
+    node.call("/v3/kv/deleterange", &json!({"key": base64("a")}));
+    assert_eq!(alarms(), Value::Null);
+    node.call("/v3/maintenance/alarm", &disarm);
+    node.call("/v3/kv/put", &key);
+}
+
+async fn administration_needs_the_admin_role_and_is_audited(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    let root = cluster.enable_auth().await;
+    let (ada, node) = (cluster.add_user(&root, "ada", "write ''"), cluster.etcd(1));
+    let body = json!({"ID": 2, "targetID": 1, "peerURLs": ["http://127.0.0.1:9"], "action": "DEACTIVATE"}).to_string();
+    let post = |token: &str, path: &str| {
+        ask(&node.address(), "POST", &format!("/v3/{path}"), &[("Authorization", token)], &body)
+    };
+    assert_eq!(members(node)[0]["ID"], "1");
+    assert_error(node, "maintenance/status", &json!({}), 3, "user name is empty");
+    assert_eq!(post(&ada, "maintenance/status").status, 200);
+    for (path, action, outcome) in [
+        ("cluster/member/add", "MemberAdd: 127.0.0.1:9", "ok"),
+        ("cluster/member/update", "MemberUpdate: node 2 at 127.0.0.1:9", "ok"),
+        ("cluster/member/promote", "MemberPromote: node 2", "failed"),
+        ("cluster/member/remove", "MemberRemove: node 2", "ok"),
+        ("maintenance/transfer-leadership", "MoveLeader: to node 1", "ok"),
+        ("maintenance/alarm", "disarm", "ok"),
+        ("maintenance/hash", "Hash", "ok"),
+        ("maintenance/hashkv", "HashKV", "ok"),
+        ("maintenance/defragment", "Defragment", "ok"),
+        ("maintenance/snapshot", "Snapshot", "ok"),
+    ] {
+        assert!(post(&ada, path).body().contains("etcdserver: permission denied"), "{path}");
+        assert_eq!(post(&root, path).status == 200, outcome == "ok", "{path}");
+        for outcome in ["denied", outcome] {
+            cluster.logged(1, &format!(r#"action="etcd {action}" outcome="{outcome}""#)).await;
+        }
+    }
+}
+
+async fn a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum(engine: &'static str) {
+    let mut cluster = Cluster::start_with_etcd(engine, 2, &PATIENT).await;
+    cluster.logged(2, "older builds are refused").await;
+    cluster.kill_all();
+    cluster.node(2).etcd = None;
+    cluster.run(2);
+    cluster.wait_until_up(2).await;
+    assert_eq!(ask(&cluster.http(2), "GET", "/v1/kv?consistency=stale", &[], "").status, 200);
+    cluster.start_all().await;
+    let node = cluster.etcd(1);
+    wait_for("the URL is withdrawn", async || members(node)[1]["clientURLs"].is_null().then_some(())).await;
+    assert_eq!(members(node)[0]["clientURLs"], json!([node.url()]));
+}
+
+with_each_engine!(
+    etcdctl_replaces_a_member,
+    invalid_administration_gets_the_errors_of_etcd,
+    etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored,
+    without_space_there_is_an_alarm_and_only_growth_is_rejected,
+    administration_needs_the_admin_role_and_is_audited,
+    a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum,
+);
