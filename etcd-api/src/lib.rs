@@ -9,15 +9,25 @@
 //! The crate has no sockets and knows no engine. `kv-service` listens, and implements the traits.
 
 pub mod admin;
+mod auth;
 mod backend;
 mod cluster;
+mod concurrency;
 mod convert;
 mod error;
+mod kv;
+mod lease;
 mod maintenance;
+mod server;
+#[cfg(test)]
+mod test_store;
 
+pub use auth::Login;
 pub use backend::{Client, Need, NodeState, Store};
 pub use error::Error;
+pub use lease::Leases;
 pub use maintenance::bytes_before_trailer;
+pub use server::{Server, is_grpc, method_name, rejection};
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";

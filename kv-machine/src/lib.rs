@@ -50,7 +50,9 @@ mod execute;
 mod expiry;
 mod index;
 mod index_key;
+mod leases;
 mod machine;
+pub mod mvcc;
 mod old_format;
 mod overlay;
 mod position;
@@ -74,6 +76,7 @@ pub use digest::digest_of;
 pub use error::KvError;
 /// Commands and replies.
 pub use kv_api::*;
+pub use leases::{LEASE_KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, LeaseExpiry};
 pub use machine::{KvMachine, applied_state, read_applied};
 pub use old_format::count_keys;
 pub use reader::KvReader;

@@ -25,6 +25,7 @@ mod commands;
 mod config;
 pub mod engines;
 mod error;
+mod etcd;
 pub mod features;
 mod file_limit;
 mod first_engine;

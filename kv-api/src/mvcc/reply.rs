@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::{Quantity, ScanItem};
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode)]
 pub struct Reply {
     /// The store's revision afterwards. Within a transaction, it is the old one until the first change.
     pub revision: u64,
@@ -58,4 +58,8 @@ pub enum Rejection {
     LeaseNotFound,
     #[error("the lease exists; choose another id")]
     LeaseExists,
+    #[error("the cluster has {max} leases, which is its limit; revoke some, or let keys share a lease")]
+    TooManyLeases { max: u64 },
+    #[error("the lease has {keys} keys and no room for more; use another lease")]
+    LeaseFull { keys: u64 },
 }

@@ -17,7 +17,11 @@ use crate::service::SubmitError;
 
 impl<T: Tables> EtcdClient<T> {
     /// Runs `work` if the client is an admin, and writes the audit line in any case.
-    async fn audited<R>(&self, action: &str, work: impl Future<Output = Result<R, AdminError>>) -> Result<R, AdminError> {
+    async fn audited<R>(
+        &self,
+        action: &str,
+        work: impl Future<Output = Result<R, AdminError>>,
+    ) -> Result<R, AdminError> {
         let service = &self.store.service;
         let mut line = AuditLine::new(&self.principal, &service.kv.auth(), format!("etcd {action}"));
         if let Err(denial) = service.authorize(&self.principal, Need::CLUSTER_ADMIN).await {

@@ -14,8 +14,8 @@ use crate::service::Service;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The published URL is checked again, because a node that catches up may apply an entry of its previous start.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Nodes that start together connect within this time, so a shorter wait is not logged.
-const WARNING_DELAY: Duration = Duration::from_secs(2);
+/// Nodes that start together connect within this time, so a shorter wait is not reported.
+pub(super) const START_GRACE: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keeps `client_url` published. With `None` it only withdraws the URL of an earlier start. Runs until it is dropped.
@@ -31,7 +31,7 @@ pub(crate) async fn run<T: Tables>(service: &Service<T>, client_url: Option<Stri
         if status.leader.is_some()
             && service.identity.is_in(&status.membership)
             && let Err(error) = publish(service, client_url.clone()).await
-            && Instant::now() >= *warn_at.get_or_insert(Instant::now() + WARNING_DELAY)
+            && Instant::now() >= *warn_at.get_or_insert(Instant::now() + START_GRACE)
         {
             tracing::warn!(%error, "the client URL for etcd's API is not published yet");
             warn_at = Some(Instant::now() + WARNING_INTERVAL);

@@ -1,5 +1,9 @@
 //! Tests of etcd's v3 API, and the helpers that they share.
 
+mod admin;
+mod leases;
+mod server;
+
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
