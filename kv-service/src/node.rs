@@ -27,7 +27,7 @@ use transport_quic::{
 };
 
 use crate::address_update;
-use crate::auth::{Auth, feature_level};
+use crate::auth::Auth;
 use crate::bootstrap;
 use crate::certificates::Certificates;
 use crate::client_api;
@@ -35,6 +35,7 @@ use crate::config::NodeConfig;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::etcd::EtcdServer;
+use crate::features;
 use crate::first_engine;
 use crate::http::{self, HttpServer, HttpThreads};
 use crate::join;
@@ -83,7 +84,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         return Ok(());
     };
     let (cluster, founders) = found_cluster?;
-    transport.require_feature_level(store.feature_level());
+    transport.require_features(store.required_features());
     transport.set_cluster(cluster, &founders);
 
     let connections = transport.clients();
@@ -111,6 +112,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let (outcome, ended) = oneshot::channel();
     let (stopping, stopped) = watch::channel(false);
     let serving_clients = client_api::serve(service.clone(), connections, is_set(stopped.clone()));
+    let client_url = etcd_server.as_ref().map(|etcd| config.advertised_etcd(etcd.local_addr()));
     let serving_etcd = OptionFuture::from(etcd_server.map(|etcd| etcd.spawn(service.clone(), is_set(stopped.clone()))));
     let router = http::router(service.clone());
     let address = server.local_addr();
@@ -129,9 +131,10 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     tokio::select! {
         _ = async { tokio::join!(stopping, serving, serving_clients, serving_etcd) } => {}
         () = metrics::record_history(service.clone()) => {}
-        () = feature_level::watch(&service, store.clone(), &transport) => {}
+        () = features::watch(&service, store.clone(), &transport) => {}
         () = membership_monitor::watch(service.clone(), wants_vote) => {}
         () = space::watch(&service, store.clone().disk()) => {}
+        () = crate::etcd::publish::run(&service, client_url) => {}
         () = crate::etcd::expiry::run(&service) => {}
         () = outdated_store::watch(&store, &transport, &*service.log, &service.failure) => {}
     }
@@ -338,7 +341,10 @@ fn build_service<S: NodeStore>(
         log: replica.clone(),
         auth: Auth::new(&kv.auth(), transport.clone()),
         kv,
+        peers: transport.clone(),
         snapshots: store.backups(),
+        downloads: Default::default(),
+        defragmenter: Default::default(),
         identity: Identity { cluster_id, first_engine: ident.owner.engine, node: config.node, store: ident.store },
         certificates: certificates.clone(),
         initial: ident.initial,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use consensus_api::Tables;
+use etcd_api::admin::Admin;
 use etcd_api::{Client, Error};
 use kv_machine::mvcc::LeaseCommand::{Expire, Grant, Renew, Revoke};
 use kv_machine::{Command, mvcc};
@@ -76,6 +77,10 @@ impl<T: Tables> Client for EtcdClient<T> {
             etcd_api::Need::Op(op) => Need::Op(op),
         };
         self.store.service.authorize(&self.principal, need).await.map_err(errors::of_auth)
+    }
+
+    fn admin(&self) -> Result<&dyn Admin, Error> {
+        Ok(self)
     }
 
     async fn write(&self, command: mvcc::Command) -> Result<mvcc::Reply, Error> {

@@ -5,14 +5,17 @@
 //!   EtcdStore ─▶ shared read barriers, the state machine's reader
 //! ```
 
+mod admin;
 mod barriers;
 mod client;
 mod errors;
 pub(crate) mod expiry;
 mod leases;
 mod login;
+mod members;
 mod metrics;
 mod proposer;
+pub(crate) mod publish;
 mod server;
 mod store;
 mod unsent;

@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::barriers::Barriers;
-use super::errors;
 use super::proposer::Proposer;
+use super::{errors, publish};
 use crate::service::Service;
 use crate::watch::WatchError;
 
@@ -45,9 +45,13 @@ impl<T: Tables> EtcdStore<T> {
 
     /// Waits until all members are known to execute the commands of this API.
     pub(super) async fn wait_until_enabled(&self) -> Result<(), Error> {
-        let deadline = Instant::now() + self.service.request_timeout;
+        let (since, timeout) = (Instant::now(), self.service.request_timeout);
         while !self.service.kv.uses_mvcc() {
-            if Instant::now() >= deadline {
+            // Early, because the client may have the same timeout, and would never see the cause.
+            if since.elapsed() >= publish::START_GRACE.min(timeout) {
+                publish::check_members(&self.service)?;
+            }
+            if since.elapsed() >= timeout {
                 return Err(Error::NoLeader);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -61,6 +65,13 @@ impl<T: Tables> EtcdStore<T> {
         read: impl FnOnce(&KvReader<T>) -> R + Send + 'static,
     ) -> Result<R, Error> {
         self.read_blocking(&self.lease_slots, move |kv| Ok(Ok(read(kv)))).await
+    }
+
+    /// A hash of the keys as they were at this revision.
+    pub(super) async fn hash_at(&self, revision: u64) -> Result<u32, Error> {
+        let revision = revision.try_into().unwrap_or(i64::MAX);
+        // The cast keeps half of a hash.
+        Ok(self.read_blocking(&self.range_slots, move |kv| kv.hash_at(revision)).await? as u32)
     }
 
     /// Reads on a thread that may wait for the disk.

@@ -1,5 +1,6 @@
 //! Tests of etcd's v3 API, and the helpers that they share.
 
+mod admin;
 mod leases;
 mod server;
 
