@@ -27,14 +27,14 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use kv_client::protocol::ErrorCode;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Notify;
 
 use super::errors::ApiError;
 
 const MONITORING_PATHS: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
 /// The requests in progress that a connection may have whatever other clients hold.
 const OWN_REQUESTS: usize = 8;
-/// The most further requests in progress, of all connections.
+/// The most further requests in progress, of all connections. One address may have half of them.
 const SHARED_REQUESTS_MAX: usize = 16_384;
 
 /// The open connections of a server.
@@ -43,7 +43,6 @@ pub(super) struct Connections {
     total_max: usize,
     per_address_max: usize,
     table: Mutex<Table>,
-    shared_requests: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +50,7 @@ struct Table {
     addresses: HashMap<IpAddr, Address>,
     idle: usize,
     busy: usize,
+    shared_requests: usize,
     /// Counts the times that a connection became idle.
     clock: u64,
 }
@@ -60,6 +60,7 @@ struct Address {
     /// How to evict each idle connection, by [`Connection::idle_since`].
     idle: BTreeMap<u64, Arc<Notify>>,
     busy: usize,
+    shared_requests: usize,
 }
 
 /// Counts as open until it is evicted or dropped.
@@ -74,15 +75,11 @@ pub(crate) struct Connection {
 }
 
 /// A request in progress, which protects its connection from eviction.
-pub(crate) struct Busy {
-    connection: Arc<Connection>,
-    _shared: Option<OwnedSemaphorePermit>,
-}
+pub(crate) struct Busy(Arc<Connection>);
 
 impl Connections {
     pub(super) fn new(total_max: usize, per_address_max: usize) -> Arc<Connections> {
-        let shared_requests = Arc::new(Semaphore::new(SHARED_REQUESTS_MAX));
-        Arc::new(Connections { total_max, per_address_max, table: Mutex::default(), shared_requests })
+        Arc::new(Connections { total_max, per_address_max, table: Mutex::default() })
     }
 
     /// Adds a connection, and evicts another one if a limit is reached.
@@ -188,13 +185,24 @@ impl Connection {
 
     fn begin(self: &Arc<Self>) -> Result<Busy, &'static str> {
         let mut requests = self.requests();
-        if *requests == 0 {
-            self.become_busy()?;
+        match *requests {
+            0 => self.become_busy()?,
+            1..OWN_REQUESTS => {}
+            _ => self.add_shared_request()?,
         }
-        let shared = (*requests >= OWN_REQUESTS).then(|| self.all.shared_requests.clone().try_acquire_owned());
-        let shared = shared.transpose().map_err(|_| "the node has too many requests in progress; retry later")?;
         *requests += 1;
-        Ok(Busy { connection: self.clone(), _shared: shared })
+        Ok(Busy(self.clone()))
+    }
+
+    fn add_shared_request(&self) -> Result<(), &'static str> {
+        let table = &mut *self.all.table();
+        let own = table.addresses.entry(self.address).or_default();
+        if table.shared_requests >= SHARED_REQUESTS_MAX || own.shared_requests >= SHARED_REQUESTS_MAX / 2 {
+            return Err("the node has too many requests in progress; retry later");
+        }
+        own.shared_requests += 1;
+        table.shared_requests += 1;
+        Ok(())
     }
 
     fn become_busy(&self) -> Result<(), &'static str> {
@@ -226,7 +234,7 @@ impl Drop for Connection {
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        let connection = &self.connection;
+        let connection = &self.0;
         let mut requests = connection.requests();
         *requests -= 1;
         if *requests == 0 {
@@ -234,6 +242,10 @@ impl Drop for Busy {
             table.busy -= 1;
             table.addresses.entry(connection.address).or_default().busy -= 1;
             table.add_idle(connection);
+        } else if *requests >= OWN_REQUESTS {
+            let mut table = connection.all.table();
+            table.shared_requests -= 1;
+            table.addresses.entry(connection.address).or_default().shared_requests -= 1;
         }
     }
 }
@@ -297,14 +309,17 @@ mod tests {
     #[test]
     fn a_connection_is_busy_until_its_last_request_ends_and_leaves_others_their_first_requests() {
         let all = Connections::new(100, 100);
-        let open = connect(&all, &[1, 2]);
+        let open = connect(&all, &[1, 2, 3]);
         let fill = |at: usize| std::iter::from_fn(|| open[at].begin().ok()).collect::<Vec<_>>();
-        let mut first = fill(0);
-        assert_eq!((first.len(), fill(1).len()), (OWN_REQUESTS + SHARED_REQUESTS_MAX, OWN_REQUESTS));
+        let [mut first, second, third] = [0, 1, 2].map(fill);
+        let most = OWN_REQUESTS + SHARED_REQUESTS_MAX / 2;
+        assert_eq!([first.len(), second.len(), third.len()], [most, most, OWN_REQUESTS]);
+        drop((second, third));
         first.truncate(1);
         assert_eq!(all.table().busy, 1);
         first.clear();
         assert_eq!(all.table().busy, 0);
+        assert_eq!(fill(0).len(), most);
     }
 
     #[test]
