@@ -37,6 +37,13 @@ pub trait Store: Send + Sync {
 
     async fn events(&self, query: EventQuery) -> Result<EventPage, Error>;
 
+    /// Like [`Store::events`], but also before a compaction, while the node has them. A node may apply changes together
+    /// with their compaction, which must not end a watch that is in step.
+    async fn live_events(&self, query: EventQuery) -> Result<EventPage, Error>;
+
+    /// Adds to the number of watches in the node's metrics.
+    fn count_watches(&self, _change: isize) {}
+
     /// Waits until the store has reached this revision. Cancel-safe.
     ///
     /// # Errors

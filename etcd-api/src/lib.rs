@@ -18,6 +18,7 @@ mod lease;
 mod server;
 #[cfg(test)]
 mod test_store;
+mod watch;
 
 pub use auth::Login;
 pub use backend::{Client, Need, NodeState, Store};

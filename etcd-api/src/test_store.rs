@@ -21,6 +21,7 @@ pub(crate) struct TestStore {
     pub(crate) is_denied: AtomicBool,
     pub(crate) log_time_ms: AtomicU64,
     pub(crate) barriers: AtomicU64,
+    pub(crate) event_reads: AtomicU64,
 }
 
 impl TestStore {
@@ -33,6 +34,7 @@ impl TestStore {
             is_denied: AtomicBool::new(false),
             log_time_ms: AtomicU64::new(0),
             barriers: AtomicU64::new(0),
+            event_reads: AtomicU64::new(0),
         })
     }
 
@@ -90,6 +92,11 @@ impl Store for TestStore {
 
     async fn events(&self, query: EventQuery) -> Result<EventPage, Error> {
         Ok(self.kv.events(&query).unwrap()?)
+    }
+
+    async fn live_events(&self, query: EventQuery) -> Result<EventPage, Error> {
+        self.event_reads.fetch_add(1, Ordering::Relaxed);
+        Ok(self.kv.live_events(&query).unwrap()?)
     }
 
     async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {

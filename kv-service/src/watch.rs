@@ -20,6 +20,7 @@ mod pages;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicIsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -88,6 +89,8 @@ struct Signal {
 pub struct Watches {
     signal: watch::Sender<Signal>,
     slots: Arc<Semaphore>,
+    /// The watches of etcd's API, which has its own limits.
+    etcd_watches: AtomicIsize,
     pages: Pages,
     contact: Contact,
 }
@@ -97,6 +100,7 @@ impl Watches {
         Watches {
             signal: watch::Sender::default(),
             slots: Arc::new(Semaphore::new(WATCHERS_MAX)),
+            etcd_watches: AtomicIsize::new(0),
             pages: Pages::default(),
             contact: Contact::new(election_timeout),
         }
@@ -109,7 +113,11 @@ impl Watches {
     }
 
     pub fn count(&self) -> usize {
-        WATCHERS_MAX - self.slots.available_permits()
+        WATCHERS_MAX - self.slots.available_permits() + self.etcd_watches.load(Ordering::Relaxed).unsigned_abs()
+    }
+
+    pub(crate) fn count_etcd(&self, change: isize) {
+        self.etcd_watches.fetch_add(change, Ordering::Relaxed);
     }
 
     /// Ends all watchers. New ones end at once.

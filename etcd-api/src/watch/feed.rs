@@ -115,19 +115,27 @@ async fn read_next(store: &dyn Store, state: &Mutex<State>) -> Result<(), Error>
     let from_revision = lock(state).recent.next_revision();
     store.wait_for_revision(from_revision).await?;
     let (revision, with_previous) = (store.revision(), lock(state).with_previous);
-    let query = EventQuery {
+    let mut query = EventQuery {
         keys: KeyRange::default(),
         from_revision,
         with_previous,
-        with_compacted: true,
         events_max: READ_EVENTS_MAX,
         bytes_max: READ_BYTES_MAX,
     };
-    let page = store.events(query).await?;
+    let page = match store.live_events(query.clone()).await {
+        // The previous items of a large delete must not end the watches that do not want them.
+        Err(Error::Rejected(Rejection::TooLarge { .. })) if with_previous => {
+            query.with_previous = false;
+            store.live_events(query.clone()).await?
+        }
+        page => page?,
+    };
     let has_caught_up = page.next_revision > revision;
-    let woken = lock(state).publish(page, with_previous);
+    let woken = lock(state).publish(page, query.with_previous);
     if has_caught_up {
         tokio::time::sleep((PAUSE_PER_WATCH * woken).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    } else {
+        tokio::task::yield_now().await;
     }
     Ok(())
 }

@@ -23,7 +23,13 @@ pub(super) struct Recent {
 
 impl Recent {
     pub(super) fn new(next_revision: u64) -> Recent {
-        Recent { events: VecDeque::new(), bytes: 0, first_revision: next_revision, next_revision, previous_from: next_revision }
+        Recent {
+            events: VecDeque::new(),
+            bytes: 0,
+            first_revision: next_revision,
+            next_revision,
+            previous_from: next_revision,
+        }
     }
 
     pub(super) fn next_revision(&self) -> u64 {
@@ -50,7 +56,10 @@ impl Recent {
     /// The next page of a watch, or `None` if it must ask the store.
     pub(super) fn read(&self, watcher: &Watcher) -> Option<Page> {
         let from = watcher.next_revision;
-        if watcher.may_be_compacted || from < self.first_revision || (watcher.with_previous && from < self.previous_from) {
+        if watcher.may_be_compacted
+            || from < self.first_revision
+            || (watcher.with_previous && from < self.previous_from)
+        {
             return None;
         }
         let start = self.events.partition_point(|event| event.change.revision < from);

@@ -54,14 +54,25 @@ pub(super) struct WatchStream {
 }
 
 impl WatchStream {
-    pub(super) fn new(store: Arc<dyn Store>, client: Arc<dyn Client>, limits: Arc<Limits>, feed: Subscription, requires_leader: bool) -> WatchStream {
+    pub(super) fn new(
+        store: Arc<dyn Store>,
+        client: Arc<dyn Client>,
+        limits: Arc<Limits>,
+        feed: Subscription,
+        requires_leader: bool,
+    ) -> WatchStream {
         WatchStream {
-            store, client, limits, feed, requires_leader,
+            store,
+            client,
+            limits,
+            feed,
+            requires_leader,
             watchers: HashMap::new(),
             next_id: 0,
             progress_revision: None,
             batch: Batch::default(),
-            header: None, slot: None,
+            header: None,
+            slot: None,
         }
     }
 
@@ -103,7 +114,9 @@ impl WatchStream {
                 () = self.feed.wait_for_revision(self.progress_revision) => {}
             }
             self.fill_batch(request).await.map_err(|error| self.final_error(error))?;
-            if !self.batch.responses.is_empty() { space.send(std::mem::take(&mut self.batch)); }
+            if !self.batch.responses.is_empty() {
+                space.send(std::mem::take(&mut self.batch));
+            }
         }
         Ok(())
     }
@@ -112,7 +125,9 @@ impl WatchStream {
     fn final_error(&self, error: Error) -> Error {
         match error {
             Error::NoLeader if self.requires_leader => error,
-            _ => Error::Unavailable(format!("the watches have ended ({error}); resume them, if possible at another node")),
+            _ => Error::Unavailable(format!(
+                "the watches have ended ({error}); resume them, if possible at another node"
+            )),
         }
     }
 
@@ -123,7 +138,9 @@ impl WatchStream {
                 let response = self.create(&request).await.or_else(|error| self.rejection(error))?;
                 self.batch.responses.push(WatchResponse { created: true, ..response });
             }
-            Some(Request::CancelRequest(request)) => self.cancel(self.response(request.watch_id, self.store.revision())),
+            Some(Request::CancelRequest(request)) => {
+                self.cancel(self.response(request.watch_id, self.store.revision()))
+            }
             Some(Request::ProgressRequest(_)) => {
                 self.client.authorize(Need::User).await?;
                 self.progress_revision = Some(self.store.revision());
@@ -143,7 +160,7 @@ impl WatchStream {
 
     fn response(&self, watch_id: i64, revision: u64) -> WatchResponse {
         let header = self.header.map(|header| ResponseHeader { revision: signed(revision), ..header });
-WatchResponse { header, watch_id, ..WatchResponse::default() }
+        WatchResponse { header, watch_id, ..WatchResponse::default() }
     }
 
     async fn create(&mut self, request: &WatchCreateRequest) -> Result<WatchResponse, Error> {
@@ -173,7 +190,9 @@ WatchResponse { header, watch_id, ..WatchResponse::default() }
         }
         let acquire = |slots: &Arc<Semaphore>, limit: usize, what: &str| {
             slots.clone().try_acquire_owned().map_err(|_| {
-                Error::Invalid(format!("this node has {limit} {what}, which is its limit; end some, or use another node"))
+                Error::Invalid(format!(
+                    "this node has {limit} {what}, which is its limit; end some, or use another node"
+                ))
             })
         };
         if self.slot.is_none() {
@@ -234,6 +253,9 @@ WatchResponse { header, watch_id, ..WatchResponse::default() }
             Err(Error::Rejected(Rejection::Compacted { first_revision })) => {
                 self.cancel(WatchResponse { compact_revision: signed(first_revision), ..self.response(id, 0) });
             }
+            Err(Error::Rejected(rejection)) => {
+                self.cancel(WatchResponse { cancel_reason: rejection.to_string(), ..self.response(id, 0) });
+            }
             Err(error @ Error::PermissionDenied) => {
                 self.cancel(WatchResponse { cancel_reason: denial_reason(&error), ..self.response(id, 0) });
             }
@@ -262,7 +284,10 @@ WatchResponse { header, watch_id, ..WatchResponse::default() }
             Some(page) => page,
             None => {
                 let _permit = self.limits.reads.acquire().await;
-                let page = self.store.events(watcher.query()).await?;
+                let query = watcher.query();
+                let read =
+                    if watcher.may_be_compacted { self.store.events(query) } else { self.store.live_events(query) };
+                let page = read.await?;
                 let events = page.events.iter().filter_map(|event| watcher.select(event)).collect();
                 Page { events, next_revision: page.next_revision }
             }

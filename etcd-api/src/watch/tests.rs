@@ -47,7 +47,9 @@ impl Node {
 
     /// Writes all keys at one revision, and returns it.
     fn put_all(&self, keys: &[&str], bytes: usize) -> i64 {
-        let put = |key: &&str| Op::Put(Put { key: key.to_string().into(), value: Some(vec![7; bytes].into()), ..Put::default() });
+        let put = |key: &&str| {
+            Op::Put(Put { key: key.to_string().into(), value: Some(vec![7; bytes].into()), ..Put::default() })
+        };
         let txn = Txn { then: keys.iter().map(put).collect(), ..Txn::default() };
         self.store.apply(Command::Op(Op::Txn(txn))).unwrap().revision as i64
     }
@@ -92,7 +94,11 @@ impl Stream {
 
     /// The id, the revision and the number of events of each response.
     async fn summary(&mut self) -> Vec<(i64, i64, usize)> {
-        self.drain().await.iter().map(|response| (response.watch_id, revision(response), response.events.len())).collect()
+        self.drain()
+            .await
+            .iter()
+            .map(|response| (response.watch_id, revision(response), response.events.len()))
+            .collect()
     }
 }
 
@@ -135,7 +141,10 @@ async fn ids_skip_those_in_use_and_a_rejection_leaves_the_stream_open() {
         (key(&"a".repeat(5000)), "shorten"),
     ] {
         let response = stream.create(request).await;
-        assert!(response.canceled && response.watch_id == -1 && response.cancel_reason.contains(reason), "{response:?}");
+        assert!(
+            response.canceled && response.watch_id == -1 && response.cancel_reason.contains(reason),
+            "{response:?}"
+        );
     }
     for watch_id in [0, 9] {
         stream.send(Kind::CancelRequest(WatchCancelRequest { watch_id }));

@@ -49,8 +49,14 @@ pub(super) fn checked_keys(request: &WatchCreateRequest) -> Result<KeyRange, Err
 
 impl Watcher {
     /// `revision` is the store's. Unknown filters are ignored, as in etcd.
-    pub(super) fn new(request: &WatchCreateRequest, keys: KeyRange, revision: u64, slot: OwnedSemaphorePermit) -> Watcher {
-        let next_revision = if request.start_revision == 0 { revision + 1 } else { request.start_revision.unsigned_abs() };
+    pub(super) fn new(
+        request: &WatchCreateRequest,
+        keys: KeyRange,
+        revision: u64,
+        slot: OwnedSemaphorePermit,
+    ) -> Watcher {
+        let next_revision =
+            if request.start_revision == 0 { revision + 1 } else { request.start_revision.unsigned_abs() };
         Watcher {
             keys,
             next_revision,
@@ -72,7 +78,6 @@ impl Watcher {
             keys: self.keys.clone(),
             from_revision: self.next_revision,
             with_previous: self.with_previous,
-            with_compacted: !self.may_be_compacted,
             events_max: PAGE_EVENTS_MAX,
             bytes_max: PAGE_BYTES_MAX,
         }
@@ -88,7 +93,10 @@ impl Watcher {
         let with_key = |item: &Item| key_value(ScanItem { key: key.clone(), item: item.clone() });
         let (kind, kv) = match item {
             Some(item) => (EventType::Put, with_key(item)),
-            None => (EventType::Delete, KeyValue { key: key.0.clone(), mod_revision: signed(*revision), ..KeyValue::default() }),
+            None => (
+                EventType::Delete,
+                KeyValue { key: key.0.clone(), mod_revision: signed(*revision), ..KeyValue::default() },
+            ),
         };
         let prev_kv = event.previous.as_ref().filter(|_| self.with_previous).map(with_key);
         Some(Event { r#type: kind.into(), kv: Some(kv), prev_kv })

@@ -126,6 +126,17 @@ impl<T: Tables> Store for EtcdStore<T> {
         self.read_blocking(&self.event_slots, move |kv| kv.events(&query)).await
     }
 
+    async fn live_events(&self, query: EventQuery) -> Result<EventPage, Error> {
+        match self.service.kv.events_recent(&query) {
+            Some(page) => Ok(page),
+            None => self.read_blocking(&self.event_slots, move |kv| kv.live_events(&query)).await,
+        }
+    }
+
+    fn count_watches(&self, change: isize) {
+        self.service.watches.count_etcd(change);
+    }
+
     async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
         loop {
             match self.service.wait_for_revision(revision).await {

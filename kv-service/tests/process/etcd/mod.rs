@@ -2,6 +2,7 @@
 
 mod leases;
 mod server;
+mod watch;
 
 use std::process::Command;
 
