@@ -21,6 +21,7 @@ mod maintenance;
 mod server;
 #[cfg(test)]
 mod test_store;
+mod watch;
 
 pub use auth::Login;
 pub use backend::{Client, Need, NodeState, Store};

@@ -3,6 +3,7 @@
 mod admin;
 mod leases;
 mod server;
+mod watch;
 
 use std::process::Command;
 
