@@ -186,3 +186,42 @@ impl View {
         Ok(())
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::Arc;
+
+    use kv_api::Change;
+    use storage_memory::MemoryTables;
+
+    use super::*;
+
+    fn change(state: &mut State, key: usize, exists: bool) {
+        let (key, revision) = (key.to_be_bytes().to_vec(), state.revision + 1);
+        let before = state.get(&key).map(|present| (present.version + 1, present.create_revision));
+        let (version, create_revision) = before.unwrap_or((1, revision));
+        let item = Item { value: Data::default(), version, create_revision, mod_revision: revision, session: None };
+        if exists || before.is_some() {
+            state.push(Change { revision, key: key.into(), item: exists.then_some(item) }, 0);
+        }
+    }
+
+    #[test]
+    fn a_range_has_each_item_of_its_revision_once_while_keys_change() {
+        const KEYS: usize = 4 * CHUNK_KEYS;
+        let store = Store::open(Arc::new(MemoryTables::new())).unwrap();
+        (0..KEYS).for_each(|key| change(&mut store.write(), 2 * key, true));
+        let (view, mut revisions) = (View::present(&store.read()), Vec::new());
+        let visited = view.for_each(&store, &KeyRange::default(), &mut |_, item| {
+            revisions.push(item.meta().mod_revision);
+            for step in [1237, 4999, 7919] {
+                change(&mut store.write(), revisions.len() * step % (2 * KEYS), step != 4999);
+            }
+            Ok(())
+        });
+        assert!(visited.is_ok() && !revisions.is_sorted());
+        revisions.sort_unstable();
+        assert!(revisions.into_iter().eq(1..=KEYS as u64));
+    }
+}

@@ -10,6 +10,7 @@ mod ephemeral;
 mod log_time;
 mod members;
 mod model;
+mod mvcc;
 mod old_backups;
 mod purge;
 mod quick;

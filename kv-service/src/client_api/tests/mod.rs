@@ -120,6 +120,8 @@ fn an_invalid_request_is_answered_at_once_and_affects_no_other() {
     let mut take = |request| backlog.push(request, TIMEOUT, &limits);
     assert_eq!(rejection_code(take(put(2, (1 << 20) + 1))), ErrorCode::TooLarge);
     assert_eq!(rejection_code(take(get(3, "", Consistency::Stale))), ErrorCode::BadInput);
+    let compact = kv_machine::mvcc::Command::Compact { revision: 1 };
+    assert_eq!(rejection_code(take(write(4, compact.into()))), ErrorCode::BadInput);
     assert_eq!(backlog.next_batch().unwrap().ids, [1]);
 }
 

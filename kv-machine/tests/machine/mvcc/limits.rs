@@ -1,0 +1,108 @@
+//! The bounds on requests, results and work.
+
+use kv_machine::mvcc::{Compare, TXN_PARTS_MAX, Target};
+use kv_machine::{Batch, CommandError, KvLimits, Quantity, Relation, Request};
+
+use super::*;
+
+fn request(op: Op) -> Request {
+    kv_machine::Command::from(Command::Op(op)).into()
+}
+
+fn exceeded<R>(result: Result<R, Rejection>) -> Option<Quantity> {
+    result.err().map(|error| if let Rejection::TooLarge { what, .. } = error { what } else { panic!("{error}") })
+}
+
+fn with_largest_values(keys: usize) -> TestKv {
+    let mut kv = TestKv::new();
+    for key in 0..keys {
+        write(&mut kv, put(&key.to_string(), &"v".repeat(1 << 20)));
+    }
+    kv
+}
+
+#[test]
+fn operations_count_along_each_path_and_in_total() {
+    let reads = |count| txn(vec![range_at(0); count]);
+    let check = |op: Op| exceeded(op.check(&KvLimits::APPLIED));
+    assert_eq!([reads(128), txn([reads(127)]), txn([reads(100), reads(100)])].map(check), [None; 3]);
+    let wide = txn(vec![txn(vec![reads(32); 32]); TXN_PARTS_MAX / 1024]);
+    assert_eq!([reads(129), txn([reads(128)]), wide].map(check), [Some(Quantity::Operations); 3]);
+}
+
+#[test]
+fn an_empty_key_is_rejected_everywhere() {
+    for op in [put("", "v"), delete(KeyRange::key("")), txn([Op::Range(Range::new(KeyRange::default()))])] {
+        assert_eq!(run(&mut TestKv::new(), Command::Op(op)), Err(Rejection::EmptyKey));
+    }
+}
+
+#[test]
+fn the_check_for_clients_rejects_mvcc_commands() {
+    assert_eq!(request(put("k", "v")).command.check(&KvLimits::APPLIED), Err(CommandError::Mvcc));
+}
+
+#[test]
+fn decoding_is_bounded_in_depth_and_memory() {
+    let nest = |depth, inner| (0..depth).fold(inner, |op, _| txn([op]));
+    let mut kv = TestKv::new();
+    assert_eq!(kv.run_batch(vec![request(nest(129, txn([])))]), [kv_machine::Reply::Malformed]);
+    assert_eq!([txn([]), put("k", "v")].map(|inner| write(&mut kv, nest(128, inner)).revision), [1, 2]);
+    let wide = request(txn(vec![txn([]); 10_000]));
+    let small = consensus_api::codec::encode(&vec![&wide; 60]).unwrap();
+    assert!(small.len() < 3 << 20 && Batch::decode(&small).is_err());
+}
+
+#[test]
+fn estimates_are_tight_for_one_key() {
+    let estimate = |op| {
+        let command = request(op).command;
+        (command.result_bytes_max(), command.written_bytes_max(), command.may_create_key())
+    };
+    assert_eq!(estimate(put("k", "v")), (0, 2, true));
+    let get = Op::Range(Range::new(KeyRange::key("0")));
+    let (result_bytes, written_bytes, creates) = estimate(get.clone());
+    assert_eq!(write(&mut with_largest_values(1), get).result_bytes(), result_bytes);
+    assert!(written_bytes < 2 << 20 && !creates);
+}
+
+#[test]
+fn results_are_bounded_for_a_command_a_batch_and_a_read() {
+    let mut kv = with_largest_values(9);
+    let delete = Op::DeleteRange(DeleteRange { keys: all_keys(), returns_previous: true });
+    for op in [delete, range_at(0)] {
+        assert_eq!(exceeded(run(&mut kv, Command::Op(op))), Some(Quantity::ResultBytes));
+    }
+    let read = |count| exceeded(kv.reader().read(&txn(vec![range_at(0); count])).unwrap());
+    assert_eq!([7, 8].map(read), [None, Some(Quantity::ResultBytes)]);
+    let replies = kv.run_batch(vec![request(Op::Range(Range { limit: Some(3), ..Range::new(all_keys()) })); 11]);
+    assert_eq!(replies.iter().position(kv_machine::Reply::is_retryable), Some(10));
+}
+
+#[test]
+fn too_much_work_is_retryable_only_if_the_command_would_fit_alone() {
+    let mut kv = with_largest_values(2);
+    let compare =
+        Compare { keys: KeyRange::between("0", "9"), target: Target::Value(data("")), relation: Relation::Greater };
+    let heavy =
+        |count| Op::Txn(Txn { compare: vec![compare.clone(); count], then: vec![put("k", "v")], otherwise: vec![] });
+    assert_eq!(exceeded(run(&mut kv, Command::Op(heavy(65)))), Some(Quantity::WorkBytes));
+    let replies = kv.run_batch([40, 40, 0].map(heavy).map(request).into());
+    assert!(replies.iter().map(kv_machine::Reply::is_retryable).eq([false, true, true]));
+    assert_eq!(kv.item("k").unwrap().version, 1);
+}
+
+#[test]
+fn a_large_range_is_deleted_at_one_revision() {
+    const KEYS: usize = 20_000;
+    let mut kv = TestKv::with_memory((1 << 20, 1 << 20));
+    for first in (0..KEYS).step_by(4000) {
+        kv.run_batch((first..first + 4000).map(|key| request(put(&key.to_string(), "v"))).collect());
+    }
+    let Reply { revision, outcome } = write(&mut kv, txn([delete(all_keys()), range_at(0)]));
+    let Outcome::Txn { replies, .. } = outcome else { panic!("{outcome:?}") };
+    assert_eq!(replies[0].outcome, Outcome::DeleteRange { deleted: KEYS as u64, previous: vec![] });
+    assert_eq!((pairs(&replies[1]).len(), revision, kv.reader().key_count()), (0, KEYS as u64 + 2, 0));
+    let events = kv.reader().events(&query(revision)).unwrap().unwrap().events;
+    assert!(events.len() == KEYS && events.is_sorted_by_key(|event| &event.change.key.0));
+}
