@@ -20,8 +20,8 @@ use crate::store::Store;
 const READ_RESULT_BYTES_MAX: usize = 64 << 20;
 /// Enough to count some twenty million keys.
 const READ_WORK_BYTES_MAX: usize = 32 * BATCH_WRITTEN_BYTES_MAX;
-/// The work of passing a change on the way to an older revision.
-const CHANGE_WORK_BYTES: usize = 32;
+/// The work of passing a change on the way to an older revision. A read can pass the longest change log four times.
+const CHANGE_WORK_BYTES: usize = 1024;
 
 /// Decides whether a lease can get another key.
 type CheckLease<'a> = &'a dyn Fn(LeaseId) -> Result<(), Rejection>;
@@ -108,7 +108,7 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
     /// Ignores the staged changes.
     fn holds(&self, compare: &Compare) -> Result<bool, OpError> {
         let mut holds = None;
-        self.view.for_each(self.store, &compare.keys, &mut |key, item| {
+        let passed = self.view.for_each(self.store, &compare.keys, &mut |key, item| {
             self.work.spend(KEY_WORK_BYTES + key.len())?;
             holds = Some(match &compare.target {
                 _ if holds == Some(false) => false,
@@ -117,6 +117,7 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
             });
             Ok(())
         })?;
+        self.work.spend(CHANGE_WORK_BYTES * passed)?;
         Ok(holds.unwrap_or_else(|| holds_for_number(compare, ItemMeta::default())))
     }
 
@@ -128,8 +129,6 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
                 return Ok(Outcome::Range { items: Vec::new(), more: false, count: 0 });
             }
             view = view.rewind(self.store, revision)?;
-            // The cast is exact: the change log has an entry in memory for each.
-            self.work.spend(CHANGE_WORK_BYTES * (self.view.next_number - view.next_number) as usize)?;
         }
         self.overlay.index_staged();
         let sorts_values = range.sort_by == SortBy::Value;
@@ -215,13 +214,14 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
                 visit(key, LazyItem::Loaded(item.clone()))?;
             }
         }
-        view.for_each(self.store, keys, &mut |key, item| {
+        let passed = view.for_each(self.store, keys, &mut |key, item| {
             if self.overlay.is_staged(key) {
                 return Ok(());
             }
             self.work.spend(KEY_WORK_BYTES + key.len())?;
             visit(key, item)
-        })
+        })?;
+        Ok(self.work.spend(CHANGE_WORK_BYTES * passed)?)
     }
 
     fn load(&self, key: &[u8], item: LazyItem) -> Result<Item, OpError> {

@@ -76,7 +76,7 @@ pub(super) struct View {
     /// At least 1.
     pub(super) revision: u64,
     /// The number of the first change after it.
-    pub(super) next_number: u64,
+    next_number: u64,
     /// Whether a client has named the revision.
     is_requested: bool,
 }
@@ -109,19 +109,20 @@ impl View {
     }
 
     /// Visits each item of the range once, without a lock. They come in order if the state is still at this revision.
+    /// Returns how many changes it has passed, which is zero in that case.
     pub(super) fn for_each<T: Tables>(
         self,
         store: &Store<T>,
         keys: &KeyRange,
         visit: Visit<'_>,
-    ) -> Result<(), OpError> {
+    ) -> Result<usize, OpError> {
         let chunks = match keys.single_key() {
             Some(key) => {
                 let state = store.read();
                 let (present, next_number) = (state.get(key).cloned(), state.change_log.next_number());
                 drop(state);
                 if let Some(present) = present.filter(|present| present.number < self.next_number) {
-                    return visit(key, LazyItem::Stored(present));
+                    return visit(key, LazyItem::Stored(present)).map(|()| 0);
                 }
                 vec![Chunk { end: None, next_number }]
             }
@@ -165,11 +166,14 @@ impl View {
         keys: &KeyRange,
         chunks: &[Chunk],
         visit: Visit<'_>,
-    ) -> Result<(), OpError> {
+    ) -> Result<usize, OpError> {
         let history = History { store, may_block: true };
         let mut numbers = self.next_number..chunks.last().map_or(0, |chunk| chunk.next_number);
+        let mut passed = 0;
         while !numbers.is_empty() {
-            for change in history.next_chunk(&mut numbers, keys)?.into_iter().filter_map(|(_, change)| change) {
+            let changes = history.next_chunk(&mut numbers, keys)?;
+            passed += changes.len();
+            for change in changes.into_iter().filter_map(|(_, change)| change) {
                 let at = chunks.partition_point(|chunk| chunk.end.as_ref().is_some_and(|end| end.0 <= change.key));
                 let previous = store.read().change_log.previous_of(change.number);
                 if change.number < chunks[at].next_number
@@ -179,11 +183,11 @@ impl View {
                     visit(&change.key, LazyItem::Loaded(item))?;
                 }
                 if keys.single_key().is_some() {
-                    return Ok(());
+                    return Ok(passed);
                 }
             }
         }
-        Ok(())
+        Ok(passed)
     }
 }
 

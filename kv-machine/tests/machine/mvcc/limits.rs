@@ -93,6 +93,18 @@ fn too_much_work_is_retryable_only_if_the_command_would_fit_alone() {
 }
 
 #[test]
+fn a_read_pays_for_the_changes_that_it_passes() {
+    let mut kv = TestKv::with_memory((1 << 20, 1 << 20));
+    write(&mut kv, put("unchanged", "v"));
+    kv.run_batch(vec![request(put("k", "v")); 4000]);
+    let read = |key| {
+        let get = Op::Range(Range { revision: 2, ..Range::new(KeyRange::key(key)) });
+        exceeded(kv.reader().read(&txn(vec![txn(vec![get; 40]); 40])).unwrap())
+    };
+    assert_eq!(["unchanged", "missing"].map(read), [None, Some(Quantity::WorkBytes)]);
+}
+
+#[test]
 fn a_large_range_is_deleted_at_one_revision() {
     const KEYS: usize = 20_000;
     let mut kv = TestKv::with_memory((1 << 20, 1 << 20));
