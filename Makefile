@@ -18,7 +18,9 @@ THROTTLE ?= 1
 PLAN ?= benches/experiments
 AGAINST ?=
 
-# For `make compare-etcd`: how often each system is measured, an older kv-service to compare with, and whether to install etcd.
+# For `make compare-etcd`: the only table to measure (etcd or native), how often each system is measured, an older kv-service to
+# compare with, and whether to install etcd.
+API ?=
 ROUNDS ?= 5
 BASE ?=
 INSTALL ?=
@@ -56,7 +58,7 @@ help:
 	@echo "make switch    puts per second and latency while a cluster switches its engine, and back"
 	@echo "make bench     criterion benches"
 	@echo "make compare [PLAN=benches/experiments/1-loss.toml] [AGAINST=URL-or-FILE]   the engines side by side, with a report"
-	@echo "make compare-etcd [ROUNDS=5] [BASE=/path/to/older/kv-service] [INSTALL=1]   this project beside etcd"
+	@echo "make compare-etcd [API=etcd|native] [ROUNDS=5] [BASE=/path/to/older/kv-service] [INSTALL=1]   this project beside etcd"
 
 deps:
 	@scripts/install-deps
@@ -120,7 +122,7 @@ compare-etcd:
 	@command -v etcd >/dev/null || { echo "etcd is not installed; run: make compare-etcd INSTALL=1" >&2; exit 1; }
 	@$(MAKE) --no-print-directory deps
 	$(BUILD) --bin kv-service --bin compare-etcd
-	target/release/compare-etcd --rounds $(ROUNDS) $(BASE:%=--base %)
+	target/release/compare-etcd --rounds $(ROUNDS) $(API:%=--api %) $(BASE:%=--base %)
 
 switch: deps
 	$(BUILD) --bin kv-service --bin measure

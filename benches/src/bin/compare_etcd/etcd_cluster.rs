@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use benches::BoxError;
 use benches::process_cluster::free_port;
 
-use crate::grpc::EtcdClient;
+use crate::grpc::{EtcdClient, with_timeout};
 
 const MEMBERS: usize = 3;
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -78,7 +78,7 @@ impl EtcdCluster {
                     let log = fs::read_to_string(&member.log).unwrap_or_default();
                     return Err(format!("etcd has ended: {}", log.lines().next_back().unwrap_or("no message")).into());
                 }
-                if member.leads().await.unwrap_or(false) {
+                if with_timeout(member.leads()).await.unwrap_or(false) {
                     return Ok(member.address);
                 }
             }
@@ -93,13 +93,13 @@ impl EtcdCluster {
     }
 }
 
-fn free_address() -> Result<SocketAddr, BoxError> {
+pub(crate) fn free_address() -> Result<SocketAddr, BoxError> {
     Ok((Ipv4Addr::LOCALHOST, free_port()?).into())
 }
 
 impl Member {
     async fn leads(&self) -> Result<bool, BoxError> {
-        EtcdClient::connect(self.address).await?.is_leader().await
+        EtcdClient::connect(self.address, 0).await?.is_leader().await
     }
 }
 

@@ -1,48 +1,112 @@
-//! Loads etcd as `kv-service bench` loads this project: the same keys and values, one request in flight per client, the leader as
-//! target. Latencies are those of operations that start within the measured time; the rate counts those that end in it.
-//!
-//! All clients run on one thread, because the cluster usually shares the machine.
+//! Loads a node through etcd's API as `kv-service bench` loads this project: the same keys and values, and one request in
+//! flight per client. Each client is a task.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::Range;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use benches::BoxError;
 use benches::comparison::closed_loop::{ClosedLoop, Workload};
-use benches::comparison::results::{Latency, Load};
+use benches::comparison::results::Load;
 use benches::comparison::sampling::Sampling;
-use futures_util::future::{join_all, try_join_all};
-use hdrhistogram::Histogram;
+use bytes::Bytes;
+use futures_util::future::try_join_all;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use tokio::task::JoinSet;
 
-use crate::etcd_cluster::EtcdCluster;
-use crate::grpc::EtcdClient;
+use crate::answers::Expected;
+use crate::figures::VALUE_BYTES;
+use crate::grpc::{EtcdClient, TIMEOUT, with_timeout};
+use crate::stats::Stats;
 
 /// As etcd's own performance tests: 1,000 clients share 100 connections.
-const CLIENTS_PER_CONNECTION: u64 = 10;
-const PRELOAD_CLIENTS: u64 = 512;
+pub(crate) const CLIENTS_PER_CONNECTION: u64 = 10;
+pub(crate) const KEYS_MAX: u64 = 10_000_000;
+const PRELOAD_CLIENTS: usize = 512;
 /// Writing the keys ends if one client fails so often: a change of the leader takes a few attempts.
 const FAILURES_MAX: u32 = 100;
-/// Values are slices of this many random bytes, so that they cannot be compressed.
-const NOISE_BYTES: usize = 64 << 10;
-const HOUR_US: u64 = 3_600_000_000;
+/// The number of different values of one size, and the largest size in bytes.
+const VALUES: usize = 64 << 10;
 /// A client's pause after a failure.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Writes this many keys in order.
-pub(crate) async fn preload(keys: u64, value_bytes: u64, cluster: &mut EtcdCluster) -> Result<(), BoxError> {
-    let (next, noise) = (Cell::new(0), noise(value_bytes));
-    let writers = connect(PRELOAD_CLIENTS, cluster).await?.into_iter().map(async |mut connection| {
-        let mut failures = 0;
-        loop {
-            let key = next.replace(next.get() + 1);
-            if key >= keys {
-                return Ok::<(), BoxError>(());
+/// The node that gets a load.
+pub(crate) struct Endpoint {
+    pub address: SocketAddr,
+    /// The number and the process of each node whose costs count.
+    pub processes: Vec<(u64, u32)>,
+}
+
+impl Endpoint {
+    /// Waits until a put succeeds.
+    pub(crate) async fn wait_ready(&self) -> Result<(), BoxError> {
+        let put = async || EtcdClient::connect(self.address, 0).await?.put("bench-ready".into(), Bytes::new()).await;
+        let since = Instant::now();
+        while let Err(error) = with_timeout(put()).await {
+            if since.elapsed() >= TIMEOUT {
+                return Err(format!("{} takes no put within {TIMEOUT:?}: {error}", self.address).into());
             }
-            let start = key as usize % NOISE_BYTES;
-            while let Err(error) = connection.put(&key_name(key), &noise[start..start + value_bytes as usize]).await {
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Returns so many clients, on shared connections.
+    pub(crate) async fn connect(&self, clients: u64, value_bytes: u64) -> Result<Vec<EtcdClient>, BoxError> {
+        let connections =
+            (0..clients.div_ceil(CLIENTS_PER_CONNECTION)).map(|_| EtcdClient::connect(self.address, value_bytes));
+        let connections = with_timeout(try_join_all(connections)).await?;
+        Ok(connections.iter().cycle().take(clients as usize).cloned().collect())
+    }
+
+    /// Waits for the clients of a load. Returns their results, and a `Load` with only the costs of the measured time.
+    /// Fails if one of them fails, or still runs [`TIMEOUT`] after that time.
+    pub(crate) async fn sample<T: 'static>(
+        &self,
+        measured: &Range<Instant>,
+        clients: JoinSet<Result<T, BoxError>>,
+    ) -> Result<(Vec<T>, Load), BoxError> {
+        let Range { start, end } = *measured;
+        let sampling = Sampling::of_processes(self.processes.iter().copied());
+        let results = tokio::time::timeout_at((end + TIMEOUT).into(), join(clients)).await;
+        let results = results.map_err(|_| format!("answers or events are missing {TIMEOUT:?} after the load"))??;
+        let readings = sampling.finish().await?;
+        let (costs, generator_cpu_s) = (readings.costs(start, end), readings.runner_cpu_s(start, end));
+        Ok((results, Load { costs, generator_cpu_s, ..Load::default() }))
+    }
+}
+
+/// The result of a request whose answer was not wrong. Its error is counted, while a wrong answer ends the load.
+type Outcome = Result<(), BoxError>;
+
+/// Runs puts and ranges on one cluster, one load at a time, and checks the answers.
+pub(crate) struct Generator {
+    settings: ClosedLoop,
+    expected: Mutex<Expected>,
+}
+
+impl Generator {
+    pub(crate) fn new(settings: ClosedLoop) -> Arc<Generator> {
+        Arc::new(Generator { settings, expected: Mutex::new(Expected::new(settings.keys as usize)) })
+    }
+
+    /// The number of puts that have succeeded.
+    pub(crate) fn puts(&self) -> u64 {
+        lock(&self.expected).puts
+    }
+
+    /// Writes every key.
+    pub(crate) async fn preload(self: &Arc<Self>, endpoint: &Endpoint) -> Result<(), BoxError> {
+        let clients = (0..).zip(endpoint.connect(PRELOAD_CLIENTS as u64, VALUE_BYTES).await?);
+        join(clients.map(|(first, client)| self.clone().preload_from(first, client)).collect()).await.map(drop)
+    }
+
+    async fn preload_from(self: Arc<Self>, first: usize, mut client: EtcdClient) -> Result<(), BoxError> {
+        let mut failures = 0;
+        for key in (first..self.settings.keys as usize).step_by(PRELOAD_CLIENTS) {
+            while let Err(error) = with_timeout(self.put(&mut client, key, value(key, VALUE_BYTES))).await? {
                 failures += 1;
                 if failures == FAILURES_MAX {
                     return Err(error);
@@ -50,142 +114,96 @@ pub(crate) async fn preload(keys: u64, value_bytes: u64, cluster: &mut EtcdClust
                 tokio::time::sleep(PAUSE).await;
             }
         }
-    });
-    try_join_all(writers).await.map(drop)
-}
+        Ok(())
+    }
 
-/// Returns the load with the members' costs.
-pub(crate) async fn run(
-    settings: &ClosedLoop,
-    workload: Workload,
-    cluster: &mut EtcdCluster,
-) -> Result<Load, BoxError> {
-    let connections = connect(workload.clients, cluster).await?;
-    let sampling = Sampling::of_processes(cluster.processes());
-    let from = Instant::now() + Duration::from_secs(settings.warmup_s.into());
-    let measured = from..from + Duration::from_secs(settings.seconds.into());
-    let shared =
-        Shared { workload, keys: settings.keys, noise: noise(workload.value_bytes), measured, stats: Stats::new()? };
-    join_all((0..).zip(connections).map(|(seed, connection)| shared.run_client(seed, connection))).await;
-    let Range { start, end } = shared.measured;
-    let readings = sampling.finish().await?;
-    let costs = readings.costs(start, end);
-    Ok(Load { costs, generator_cpu_s: readings.runner_cpu_s(start, end), ..shared.stats.into_load(end - start) })
-}
+    /// Returns the load with its costs. Ranges need a `preload` before them.
+    pub(crate) async fn run(self: &Arc<Self>, workload: Workload, endpoint: &Endpoint) -> Result<Load, BoxError> {
+        let clients = endpoint.connect(workload.clients, workload.value_bytes).await?;
+        let (measured, stats) = (measured_time(&self.settings), Arc::new(Mutex::new(Stats::new()?)));
+        let clients = (0..)
+            .zip(clients)
+            .map(|(seed, client)| self.clone().run_client(client, seed, workload, measured.clone(), stats.clone()));
+        let (_, Load { costs, generator_cpu_s, .. }) = endpoint.sample(&measured, clients.collect()).await?;
+        Ok(Load { costs, generator_cpu_s, ..lock(&stats).to_load(measured.end - measured.start) })
+    }
 
-/// A connection for each client.
-async fn connect(clients: u64, cluster: &mut EtcdCluster) -> Result<Vec<EtcdClient>, BoxError> {
-    let leader = cluster.leader().await?;
-    let connections = (0..clients.div_ceil(CLIENTS_PER_CONNECTION)).map(|_| EtcdClient::connect(leader));
-    let connections = try_join_all(connections).await?;
-    Ok(connections.iter().cycle().take(clients as usize).cloned().collect())
-}
-
-fn key_name(key: u64) -> Vec<u8> {
-    format!("bench-{key:08}").into_bytes()
-}
-
-fn noise(value_bytes: u64) -> Vec<u8> {
-    let mut noise = vec![0; NOISE_BYTES + value_bytes as usize];
-    SmallRng::seed_from_u64(0).fill(&mut noise[..]);
-    noise
-}
-
-/// What all clients of a load share.
-struct Shared {
-    workload: Workload,
-    keys: u64,
-    noise: Vec<u8>,
-    measured: Range<Instant>,
-    stats: Stats,
-}
-
-impl Shared {
-    async fn run_client(&self, seed: u64, mut connection: EtcdClient) {
+    async fn run_client(
+        self: Arc<Self>,
+        mut client: EtcdClient,
+        seed: u64,
+        workload: Workload,
+        measured: Range<Instant>,
+        stats: Arc<Mutex<Stats>>,
+    ) -> Result<(), BoxError> {
         let mut rng = SmallRng::seed_from_u64(seed);
         let mut began = Instant::now();
-        while began < self.measured.end {
-            let outcome = self.execute(&mut connection, &mut rng).await;
+        while began < measured.end {
+            let key = rng.random_range(0..self.settings.keys) as usize;
+            let outcome = match workload.gets {
+                true => self.range(&mut client, key).await?,
+                false => self.put(&mut client, key, value(rng.random_range(0..VALUES), workload.value_bytes)).await?,
+            };
             let has_failed = outcome.is_err();
-            self.stats.record(&self.measured, began, outcome);
+            lock(&stats).record(&measured, began, outcome);
             if has_failed {
                 tokio::time::sleep(PAUSE).await;
             }
             began = Instant::now();
         }
+        Ok(())
     }
 
-    async fn execute(&self, connection: &mut EtcdClient, rng: &mut SmallRng) -> Result<(), BoxError> {
-        let key = key_name(rng.random_range(0..self.keys));
-        if self.workload.gets {
-            return connection.get(&key).await.map(drop);
-        }
-        let start = rng.random_range(0..NOISE_BYTES);
-        connection.put(&key, &self.noise[start..start + self.workload.value_bytes as usize]).await
-    }
-}
-
-struct Stats {
-    /// In microseconds.
-    latencies: RefCell<Histogram<u64>>,
-    completed: Cell<u64>,
-    errors: RefCell<BTreeMap<String, u64>>,
-}
-
-impl Stats {
-    fn new() -> Result<Stats, BoxError> {
-        let latencies = RefCell::new(Histogram::new_with_bounds(1, HOUR_US, 3)?);
-        Ok(Stats { latencies, completed: Cell::new(0), errors: RefCell::default() })
-    }
-
-    fn record(&self, measured: &Range<Instant>, began: Instant, outcome: Result<(), BoxError>) {
-        let ended = Instant::now();
+    async fn put(&self, client: &mut EtcdClient, key: usize, value: Bytes) -> Result<Outcome, BoxError> {
+        let before = lock(&self.expected).revision;
+        let outcome = client.put(key_name(key), value.clone()).await;
         match outcome {
-            Ok(()) => {
-                if measured.contains(&ended) {
-                    self.completed.set(self.completed.get() + 1);
-                }
-                if measured.contains(&began) {
-                    self.latencies.borrow_mut().saturating_record((ended - began).as_micros() as u64);
-                }
-            }
-            Err(error) => *self.errors.borrow_mut().entry(error.to_string()).or_default() += 1,
+            Ok(revision) => lock(&self.expected).on_put(key, value, before, revision)?,
+            Err(_) => lock(&self.expected).on_failed_put(key),
         }
+        Ok(outcome.map(drop))
     }
 
-    fn into_load(self, time: Duration) -> Load {
-        let (latencies, seconds) = (self.latencies.into_inner(), time.as_secs_f64());
-        let at = |share| latencies.value_at_quantile(share);
-        Load {
-            seconds,
-            operations: self.completed.get(),
-            rate_per_s: self.completed.get() as f64 / seconds,
-            errors: self.errors.into_inner(),
-            all: Latency { count: latencies.len(), p50_us: at(0.5), p99_us: at(0.99), ..Latency::default() },
-            ..Load::default()
+    async fn range(&self, client: &mut EtcdClient, key: usize) -> Result<Outcome, BoxError> {
+        let name = key_name(key);
+        let outcome = client.range(name.clone()).await;
+        if let Ok(response) = &outcome {
+            lock(&self.expected).check_range(key, &name, response)?;
         }
+        Ok(outcome.map(drop))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
+/// The measured time of a load that begins now.
+pub(crate) fn measured_time(settings: &ClosedLoop) -> Range<Instant> {
+    let from = Instant::now() + Duration::from_secs(settings.warmup_s.into());
+    from..from + Duration::from_secs(settings.seconds.into())
+}
 
-    use super::*;
+/// The value with this number: random bytes, so that it cannot be compressed.
+pub(crate) fn value(number: usize, bytes: u64) -> Bytes {
+    static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let mut noise = vec![0; 2 * VALUES];
+        SmallRng::seed_from_u64(0).fill(&mut noise[..]);
+        noise
+    });
+    Bytes::from_static(&NOISE[number % VALUES..][..bytes as usize])
+}
 
-    #[test]
-    fn latencies_count_from_starts_and_the_rate_from_ends_within_the_measured_time() {
-        let now = Instant::now();
-        let ago = |ms| now.checked_sub(Duration::from_millis(ms)).unwrap();
-        let stats = Stats::new().unwrap();
-        let until_later = ago(500)..now + Duration::from_secs(60);
-        stats.record(&until_later, ago(300), Ok(()));
-        stats.record(&until_later, ago(900), Ok(()));
-        stats.record(&(ago(500)..ago(100)), ago(200), Ok(()));
-        stats.record(&until_later, ago(1), Err("no leader".into()));
-        let load = stats.into_load(Duration::from_secs(2));
-        assert_eq!((load.operations, load.rate_per_s, load.all.count), (2, 1.0, 2));
-        assert!((200..300).contains(&load.all.p50_us.div_euclid(1000)), "{}", load.all.p50_us);
-        assert_eq!(load.errors["no leader"], 1);
+fn key_name(key: usize) -> Bytes {
+    format!("bench-{key:08}").into()
+}
+
+/// Waits for all tasks. The first error ends the others.
+async fn join<T: 'static>(mut tasks: JoinSet<Result<T, BoxError>>) -> Result<Vec<T>, BoxError> {
+    let mut results = Vec::new();
+    while let Some(result) = tasks.join_next().await {
+        results.push(result??);
     }
+    Ok(results)
+}
+
+/// Ignores poisoning: `join` reports the panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

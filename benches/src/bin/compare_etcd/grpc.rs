@@ -1,89 +1,161 @@
-//! A client for the three gRPC calls of etcd that the comparison needs.
+//! A client for the gRPC calls of etcd's API that the comparison needs.
 //!
-//! It speaks HTTP/2 itself: a complete gRPC library would take processor time that etcd needs, and change the features of
-//! crates that `kv-service` is built with. The numbers of fields are those of etcd's `rpc.proto` and `kv.proto`.
+//! It uses `h2` directly, because it shares the processors with the nodes: a call has no task and no timer. Callers limit
+//! the time.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use benches::BoxError;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
+use etcd_proto::{
+    PutRequest, PutResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse, WatchCreateRequest,
+    WatchRequest, WatchResponse, watch_request,
+};
 use h2::client::{self, SendRequest};
-use hyper::header::{CONTENT_TYPE, HeaderMap, TE};
-use hyper::{Request, Uri};
+use h2::{RecvStream, SendStream};
+use hyper::Request;
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
+use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+use crate::socket::{COALESCED_BYTES_MAX, CoalescingSocket};
+
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// What a member may send ahead, per connection and per request.
 const WINDOW_BYTES: u32 = 1 << 20;
 /// Before each message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 
-/// A connection to one member. Clones share it.
+/// A connection to one member, with the headers of each call. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct EtcdClient {
     requests: SendRequest<Bytes>,
-    put: Uri,
-    range: Uri,
-    status: Uri,
+    put: Request<()>,
+    range: Request<()>,
+    watch: Request<()>,
+    status: Request<()>,
 }
 
 impl EtcdClient {
-    pub(crate) async fn connect(member: SocketAddr) -> Result<EtcdClient, BoxError> {
+    /// Opens the kind of connection that takes the fewest system calls to put values of this size.
+    pub(crate) async fn connect(member: SocketAddr, value_bytes: u64) -> Result<EtcdClient, BoxError> {
         let stream = TcpStream::connect(member).await?;
         stream.set_nodelay(true)?;
-        let mut settings = client::Builder::new();
-        settings.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
-        let (requests, connection) = settings.handshake(stream).await?;
-        // Ends with the last clone. If the connection fails, the next request says why.
-        tokio::spawn(connection);
-        let uri = |method: &str| format!("http://{member}/etcdserverpb.{method}").parse();
-        Ok(EtcdClient { requests, put: uri("KV/Put")?, range: uri("KV/Range")?, status: uri("Maintenance/Status")? })
+        let requests = match value_bytes < COALESCED_BYTES_MAX {
+            true => handshake(CoalescingSocket(stream)).await?,
+            false => handshake(stream).await?,
+        };
+        let head = |method: &str| {
+            Request::post(format!("http://{member}/etcdserverpb.{method}"))
+                .header(CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
+                .header(TE, HeaderValue::from_static("trailers"))
+                .body(())
+        };
+        Ok(EtcdClient {
+            requests,
+            put: head("KV/Put")?,
+            range: head("KV/Range")?,
+            watch: head("Watch/Watch")?,
+            status: head("Maintenance/Status")?,
+        })
     }
 
-    pub(crate) async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), BoxError> {
-        self.call(self.put.clone(), request(&[(1, key), (2, value)])).await.map(drop)
+    /// Returns the revision of the put.
+    pub(crate) async fn put(&mut self, key: Bytes, value: Bytes) -> Result<i64, BoxError> {
+        let request = encode(&PutRequest { key, value, ..PutRequest::default() })?;
+        let response = PutResponse::decode(self.unary(self.put.clone(), request).await?)?;
+        Ok(response.header.unwrap_or_default().revision)
     }
 
-    /// A linearizable read. Fails if the key does not exist.
-    pub(crate) async fn get(&mut self, key: &[u8]) -> Result<Bytes, BoxError> {
-        let reply = self.call(self.range.clone(), request(&[(1, key)])).await?;
-        let value = bytes_of(&reply, 2).and_then(|pair| bytes_of(pair, 5));
-        value.map(|value| reply.slice_ref(value)).ok_or_else(|| "a key is missing".into())
+    /// A linearizable read of one key.
+    pub(crate) async fn range(&mut self, key: Bytes) -> Result<RangeResponse, BoxError> {
+        let request = encode(&RangeRequest { key, ..RangeRequest::default() })?;
+        Ok(RangeResponse::decode(self.unary(self.range.clone(), request).await?)?)
+    }
+
+    /// Opens a stream with one watch, and waits until that is created. Its further messages are `WatchResponse`s.
+    pub(crate) async fn watch(&mut self, key: Bytes) -> Result<Call, BoxError> {
+        let create = watch_request::Request::CreateRequest(WatchCreateRequest { key, ..WatchCreateRequest::default() });
+        let request = encode(&WatchRequest { request: Some(create) })?;
+        let mut call = self.start(self.watch.clone(), request, false).await?;
+        match WatchResponse::decode(call.message().await?)? {
+            WatchResponse { created: true, canceled: false, .. } => Ok(call),
+            other => Err(format!("the watch was not created: {other:?}").into()),
+        }
     }
 
     /// Whether this member leads.
     pub(crate) async fn is_leader(&mut self) -> Result<bool, BoxError> {
-        let reply = self.call(self.status.clone(), request(&[])).await?;
-        let member = bytes_of(&reply, 1).and_then(|header| number_of(header, 2));
-        Ok(member.is_some() && number_of(&reply, 4) == member)
+        let status = StatusResponse::decode(self.unary(self.status.clone(), encode(&StatusRequest {})?).await?)?;
+        Ok(status.header.is_some_and(|header| header.member_id == status.leader))
     }
 
-    async fn call(&mut self, method: Uri, message: Bytes) -> Result<Bytes, BoxError> {
-        tokio::time::timeout(TIMEOUT, self.call_without_timeout(method, message))
-            .await
-            .map_err(|_| format!("etcd does not answer within {TIMEOUT:?}"))?
+    async fn unary(&mut self, head: Request<()>, request: Bytes) -> Result<Bytes, BoxError> {
+        let mut call = self.start(head, request, true).await?;
+        let response = call.message().await?;
+        while call.receive().await? {}
+        if call.received.is_empty() { Ok(response) } else { Err("the answer has more than one message".into()) }
     }
 
-    async fn call_without_timeout(&mut self, method: Uri, message: Bytes) -> Result<Bytes, BoxError> {
+    async fn start(&mut self, head: Request<()>, request: Bytes, is_last: bool) -> Result<Call, BoxError> {
         poll_fn(|context| self.requests.poll_ready(context)).await?;
-        let head = Request::post(method).header(CONTENT_TYPE, "application/grpc").header(TE, "trailers").body(())?;
-        let (response, mut request) = self.requests.send_request(head, false)?;
-        request.send_data(message, true)?;
-        let (head, mut body) = response.await?.into_parts();
-        let mut reply = BytesMut::new();
-        while let Some(part) = body.data().await {
-            let part = part?;
-            body.flow_control().release_capacity(part.len())?;
-            reply.extend_from_slice(&part);
+        let (response, mut requests) = self.requests.send_request(head, false)?;
+        requests.send_data(request, is_last)?;
+        let (head, body) = response.await?.into_parts();
+        Ok(Call { _requests: requests, headers: head.headers, body, received: Bytes::new() })
+    }
+}
+
+async fn handshake(
+    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> Result<SendRequest<Bytes>, BoxError> {
+    let mut settings = client::Builder::new();
+    settings.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+    let (requests, connection) = settings.handshake(socket).await?;
+    // Ends with the last clone and call. If the connection fails, the next request says why.
+    tokio::spawn(connection);
+    Ok(requests)
+}
+
+/// Fails after [`TIMEOUT`].
+pub(crate) async fn with_timeout<T>(calls: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
+    tokio::time::timeout(TIMEOUT, calls).await.map_err(|_| format!("no answer within {TIMEOUT:?}"))?
+}
+
+/// A call whose answer has begun. Cancelled when dropped.
+pub(crate) struct Call {
+    _requests: SendStream<Bytes>,
+    headers: HeaderMap,
+    body: RecvStream,
+    received: Bytes,
+}
+
+impl Call {
+    /// Returns the next message. Fails if the answer ends before it.
+    pub(crate) async fn message(&mut self) -> Result<Bytes, BoxError> {
+        loop {
+            if let Some(message) = take_message(&mut self.received) {
+                return Ok(message);
+            }
+            if !self.receive().await? {
+                return Err("the answer has ended before a message".into());
+            }
         }
-        // A failure without a message has its status in the head.
-        check_status(&body.trailers().await?.unwrap_or(head.headers))?;
-        if reply.len() < PREFIX_BYTES {
-            return Err("etcd's answer has no message".into());
-        }
-        Ok(reply.split_off(PREFIX_BYTES).freeze())
+    }
+
+    /// Waits for more bytes. Returns false if the call has ended with success.
+    async fn receive(&mut self) -> Result<bool, BoxError> {
+        let Some(part) = self.body.data().await.transpose()? else {
+            // A failure without a message has its status in the head.
+            check_status(self.body.trailers().await?.as_ref().unwrap_or(&self.headers))?;
+            return Ok(false);
+        };
+        self.body.flow_control().release_capacity(part.len())?;
+        self.received = if self.received.is_empty() { part } else { [&self.received[..], &part[..]].concat().into() };
+        Ok(true)
     }
 }
 
@@ -95,77 +167,23 @@ fn check_status(headers: &HeaderMap) -> Result<(), BoxError> {
     }
 }
 
-/// A message with its prefix. All its fields are bytes or text.
-fn request(fields: &[(u8, &[u8])]) -> Bytes {
-    const LENGTH_DELIMITED: u8 = 2;
-    let mut message = BytesMut::new();
-    message.put_bytes(0, PREFIX_BYTES);
-    for (number, content) in fields {
-        message.put_u8(number << 3 | LENGTH_DELIMITED);
-        let mut length = content.len();
-        while length >= 0x80 {
-            message.put_u8(length as u8 | 0x80);
-            length >>= 7;
-        }
-        message.put_u8(length as u8);
-        message.put_slice(content);
-    }
-    let length = (message.len() - PREFIX_BYTES) as u32;
-    message[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-    message.freeze()
+/// A message with its prefix.
+fn encode(message: &impl Message) -> Result<Bytes, BoxError> {
+    let length = message.encoded_len();
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+    bytes.put_u8(0);
+    bytes.put_u32(length.try_into()?);
+    message.encode(&mut bytes)?;
+    Ok(bytes.into())
 }
 
-/// A field's content, by its type in the message.
-enum Content<'a> {
-    Number(u64),
-    Bytes(&'a [u8]),
-}
-
-fn bytes_of(message: &[u8], field: u64) -> Option<&[u8]> {
-    match find(message, field)? {
-        Content::Bytes(bytes) => Some(bytes),
-        Content::Number(_) => None,
-    }
-}
-
-fn number_of(message: &[u8], field: u64) -> Option<u64> {
-    match find(message, field)? {
-        Content::Number(number) => Some(number),
-        Content::Bytes(_) => None,
-    }
-}
-
-/// Finds the first field with this number. Zeros and empty fields are not sent.
-fn find(mut message: &[u8], field: u64) -> Option<Content<'_>> {
-    while !message.is_empty() {
-        let tag = take_varint(&mut message)?;
-        let content = match tag & 7 {
-            0 => Content::Number(take_varint(&mut message)?),
-            2 => {
-                let length = usize::try_from(take_varint(&mut message)?).ok()?;
-                Content::Bytes(message.split_off(..length)?)
-            }
-            // Numbers of fixed width: the messages used here have none.
-            _ => return None,
-        };
-        if tag >> 3 == field {
-            return Some(content);
-        }
-    }
-    None
-}
-
-/// Seven bits per byte, the lowest first.
-fn take_varint(message: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *message.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
+/// Removes the first message if it is complete, and returns it without its prefix.
+fn take_message(received: &mut Bytes) -> Option<Bytes> {
+    let length = received.get(1..PREFIX_BYTES)?.get_u32() as usize;
+    (received.len() >= PREFIX_BYTES + length).then(|| {
+        received.advance(PREFIX_BYTES);
+        received.split_to(length)
+    })
 }
 
 #[cfg(test)]
@@ -176,28 +194,17 @@ mod tests {
 
     #[test]
     fn a_request_has_its_length_and_its_fields() {
-        assert_eq!(request(&[(1, b"k"), (2, b"vw")])[..], *b"\0\0\0\0\x07\x0a\x01k\x12\x02vw");
-        let long = request(&[(2, &[7; 300])]);
-        assert_eq!(long[..8], *b"\0\0\0\x01\x2f\x12\xac\x02");
-        assert_eq!(bytes_of(&long[PREFIX_BYTES..], 2).unwrap(), [7; 300]);
+        let put = PutRequest { key: "k".into(), value: "vw".into(), ..PutRequest::default() };
+        assert_eq!(encode(&put).unwrap()[..], *b"\0\0\0\0\x07\x0a\x01k\x12\x02vw");
     }
 
-    /// Answers of etcd 3.4.23, after its first put.
-    const HEADER: &[u8] =
-        b"\x0a\x19\x08\xda\xf8\x87\xeb\xf9\xd5\xa8\xad\xac\x01\x10\x81\xfc\xf0\x9b\x8d\x95\xaa\x8d\x15\x18\x02 \x02";
-    const PAIRS: &[u8] = b"\x12\x0d\x0a\x01k\x10\x02\x18\x02 \x01*\x02vw \x01";
-    const STATUS: &[u8] =
-        b"\x12\x063.4.23\x18\x80\xa0\x01 \x81\xfc\xf0\x9b\x8d\x95\xaa\x8d\x15(\x050\x028\x05H\x80\x80\x01";
-
     #[test]
-    fn fields_are_found_in_answers() {
-        let range = [HEADER, PAIRS].concat();
-        assert_eq!(bytes_of(&range, 2).and_then(|pair| bytes_of(pair, 5)).unwrap(), b"vw");
-        assert_eq!((number_of(&range, 4), number_of(&range, 7)), (Some(1), None));
-        assert_eq!(bytes_of(&range[..range.len() - 5], 2), None, "the message is cut off");
-        let status = [HEADER, STATUS].concat();
-        let member = bytes_of(&status, 1).and_then(|header| number_of(header, 2));
-        assert!(member.is_some() && number_of(&status, 4) == member, "this member leads");
+    fn only_complete_messages_are_taken() {
+        let mut received = Bytes::from_static(b"\0\0\0\0\x02ab\0\0\0\0\0\0\0\0\0\x02c");
+        assert_eq!(take_message(&mut received.slice(..4)), None);
+        assert_eq!(take_message(&mut received).unwrap(), "ab");
+        assert_eq!(take_message(&mut received).unwrap(), "");
+        assert_eq!((take_message(&mut received), received.len()), (None, 6));
     }
 
     #[test]

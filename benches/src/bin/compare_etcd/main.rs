@@ -1,49 +1,63 @@
 //! Compares this project with etcd, and with an older build of itself: the same load on three nodes of each.
 //!
 //! ```text
-//!   each round:   etcd ──▶ raft ──▶ paxos ──▶ base     each on a fresh cluster: write all keys, then WORKLOADS ──▶ Run
-//!   at the end:   Runs ──▶ FIGURES: medians, ratios, targets ──▶ table
+//!   each round:   etcd ──▶ raft ──▶ paxos ──▶ base     each on a fresh cluster: write all keys, then the workloads ──▶ Run
+//!   at the end:   Runs ──▶ figures: medians, ratios, targets ──▶ table
 //! ```
+//!
+//! It does so twice: with this project's own protocol, and with etcd's API.
 
+mod answers;
 mod etcd_cluster;
 mod etcd_load;
 mod figures;
 mod grpc;
+mod measure;
+mod single_load;
+mod socket;
+mod stats;
 mod table;
+mod watch_load;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use benches::BoxError;
-use benches::comparison::closed_loop::{self, ClosedLoop};
-use benches::comparison::machine::MachineTime;
+use benches::comparison::closed_loop::ClosedLoop;
 use benches::comparison::results::Conditions;
-use benches::comparison::units::Unit;
-use benches::process_cluster::{self, ClusterConfig, ProcessCluster};
-use clap::Parser;
+use benches::process_cluster;
+use clap::{Parser, Subcommand};
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
-use etcd_cluster::EtcdCluster;
-use figures::{Run, VALUE_BYTES, WORKLOADS};
+use figures::Api;
+use measure::measure;
+use single_load::SingleLoad;
 use table::{ENGINES, Runs, System};
 
-/// Compares kv-service with etcd, and prints a table with targets
+/// Compares kv-service with etcd, and prints tables with targets
 #[derive(Parser)]
+#[command(args_conflicts_with_subcommands = true)]
 struct Arguments {
-    /// The number of rounds; one takes about three minutes, with --base five
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Measure only the table of this API [default: both]
+    #[arg(long)]
+    api: Option<Api>,
+    /// The number of rounds; one takes about three minutes per table, with --base five
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// The measured seconds of each workload; a quarter of them, rounded down, is added to warm up
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: u32,
+    /// The number of keys; each is written once before the workloads
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1_000..=etcd_load::KEYS_MAX))]
+    keys: u64,
     /// The kv-service to measure [default: the one next to this program]
     #[arg(long)]
     program: Option<PathBuf>,
-    /// An older kv-service to compare with, too
+    /// An older kv-service to compare with, too, in the native table
     #[arg(long, value_name = "PROGRAM")]
     base: Option<PathBuf>,
     /// The etcd to compare with
@@ -53,15 +67,21 @@ struct Arguments {
     #[arg(long, default_value = "target/comparison")]
     dir: PathBuf,
     /// Only show that everything works: one round with a second per workload and few keys
-    #[arg(long, conflicts_with_all = ["rounds", "seconds"])]
+    #[arg(long, conflicts_with_all = ["rounds", "seconds", "keys"])]
     quick: bool,
 }
 
-/// On one thread: the load on etcd should take as little processor time as possible.
+#[derive(Subcommand)]
+enum Command {
+    /// Run one load by gRPC on a running node, for example to profile it; overwrites keys that begin with "bench-"
+    Load(SingleLoad),
+}
+
+/// On one thread: the load by gRPC should take as little processor time as possible.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let outcome = tokio::select! {
-        outcome = compare(Arguments::parse()) => outcome,
+        outcome = run(Arguments::parse()) => outcome,
         _ = stop_requested() => Err("interrupted".into()),
     };
     match outcome {
@@ -82,7 +102,17 @@ async fn stop_requested() -> io::Result<()> {
     }
 }
 
-async fn compare(arguments: Arguments) -> Result<(), BoxError> {
+async fn run(arguments: Arguments) -> Result<(), BoxError> {
+    match &arguments.command {
+        Some(Command::Load(load)) => load.run().await,
+        None => compare(&arguments).await,
+    }
+}
+
+async fn compare(arguments: &Arguments) -> Result<(), BoxError> {
+    if arguments.api == Some(Api::Etcd) && arguments.base.is_some() {
+        return Err("only the native table has a base; leave out --base or --api etcd".into());
+    }
     let etcd_version = etcd_cluster::version(&arguments.etcd)?;
     let program = arguments.program.clone().map_or_else(process_cluster::program, Ok)?;
     let mut programs = [Some(&program), arguments.base.as_ref()].into_iter().flatten();
@@ -91,23 +121,45 @@ async fn compare(arguments: Arguments) -> Result<(), BoxError> {
     }
     std::fs::create_dir_all(&arguments.dir)?;
     let machine = Conditions::find(&program, &arguments.dir)?;
-    let (rounds, settings) = match arguments.quick {
-        true => (1, ClosedLoop { keys: 1_000, warmup_s: 0, seconds: 1 }),
-        false => (
-            arguments.rounds,
-            ClosedLoop { keys: 100_000, warmup_s: arguments.seconds / 4, seconds: arguments.seconds },
-        ),
+    let settings = match arguments.quick {
+        true => ClosedLoop { keys: 1_000, warmup_s: 0, seconds: 1 },
+        false => ClosedLoop { keys: arguments.keys, warmup_s: arguments.seconds / 4, seconds: arguments.seconds },
     };
-    let mut systems = vec![(System::Etcd, &arguments.etcd)];
-    systems.extend(ENGINES.map(|engine| (System::Current(engine), &program)));
-    systems.extend(arguments.base.iter().flat_map(|base| ENGINES.map(|engine| (System::Base(engine), base))));
+    let mut failed = 0;
+    for (api, title) in [(Api::Native, "Each system with its own client"), (Api::Etcd, "Both through etcd's API")] {
+        if arguments.api.is_none_or(|only| only == api) {
+            println!("{title}\n");
+            let (runs, failures) = run_rounds(api, arguments, &program, &settings).await?;
+            let conditions = table::conditions(api, &runs, &settings, &machine, &etcd_version);
+            println!("{}\n{conditions}", table::table(api, &runs));
+            failed += failures;
+        }
+    }
+    match failed {
+        0 => Ok(()),
+        _ => Err(format!("{failed} runs failed and are in no figure; the reasons are above").into()),
+    }
+}
 
+/// Returns the runs for one table, and the number of those that failed.
+async fn run_rounds(
+    api: Api,
+    arguments: &Arguments,
+    program: &Path,
+    settings: &ClosedLoop,
+) -> Result<(Runs, u32), BoxError> {
+    let mut systems = vec![(System::Etcd, arguments.etcd.as_path())];
+    systems.extend(ENGINES.map(|engine| (System::Current(engine), program)));
+    if let (Api::Native, Some(base)) = (api, arguments.base.as_deref()) {
+        systems.extend(ENGINES.map(|engine| (System::Base(engine), base)));
+    }
+    let rounds = if arguments.quick { 1 } else { arguments.rounds };
     let (mut runs, mut failed) = (Runs::new(), 0);
     for round in 1..=rounds {
         for (system, program) in &systems {
             eprintln!("round {round} of {rounds}: {system}");
             let directory = TempDir::with_prefix_in("etcd-", &arguments.dir)?;
-            match measure(*system, program, &settings, directory.path()).await {
+            match measure(api, *system, program, settings, directory.path()).await {
                 Ok(run) => runs.entry(*system).or_default().push(run),
                 Err(error) => {
                     failed += 1;
@@ -118,58 +170,5 @@ async fn compare(arguments: Arguments) -> Result<(), BoxError> {
         // Another one begins the next round.
         systems.rotate_left(1);
     }
-    println!("{}\n{}", table::table(&runs), table::conditions(&runs, &settings, &machine, &etcd_version));
-    match failed {
-        0 => Ok(()),
-        _ => Err(format!("{failed} runs failed and are in no figure; the reasons are above").into()),
-    }
-}
-
-/// Runs all workloads on a fresh cluster.
-async fn measure(system: System, program: &Path, settings: &ClosedLoop, directory: &Path) -> Result<Run, BoxError> {
-    let busy_before = MachineTime::share_over(Duration::from_secs(1)).await?;
-    let mut cluster = Cluster::start(system, program, directory).await?;
-    match &mut cluster {
-        Cluster::Etcd(cluster) => etcd_load::preload(settings.keys, VALUE_BYTES, cluster).await?,
-        Cluster::Ours(cluster) => closed_loop::preload(cluster, settings.keys, VALUE_BYTES).await?,
-    }
-    let mut run = Run { busy_before, ..Run::default() };
-    for workload in WORKLOADS {
-        let load = match &mut cluster {
-            Cluster::Etcd(cluster) => etcd_load::run(settings, workload, cluster).await?,
-            Cluster::Ours(cluster) => {
-                let (load, checked) = settings.run(workload, cluster, &directory.join("history.jsonl")).await?;
-                run.checked_operations += checked;
-                load
-            }
-        };
-        let (rate, p99) = (Unit::Rate.show(load.rate_per_s), Unit::Time.show(load.all.p99_us as f64));
-        let kind = if workload.gets { "gets" } else { "puts" };
-        eprintln!("  {kind} of {} B, {} at a time: {rate}, p99 {p99}", workload.value_bytes, workload.clients);
-        run.loads.insert(workload, load);
-    }
-    Ok(run)
-}
-
-enum Cluster {
-    Etcd(EtcdCluster),
-    Ours(Box<ProcessCluster>),
-}
-
-impl Cluster {
-    async fn start(system: System, program: &Path, directory: &Path) -> Result<Cluster, BoxError> {
-        let engine = match system {
-            System::Etcd => return Ok(Cluster::Etcd(EtcdCluster::start(program, directory)?)),
-            System::Current(engine) | System::Base(engine) => engine.to_owned(),
-        };
-        let config = ClusterConfig {
-            program: program.to_owned(),
-            engine,
-            nodes: 3,
-            flags: Vec::new(),
-            node_settings: BTreeMap::new(),
-            relay_seed: None,
-        };
-        Ok(Cluster::Ours(Box::new(ProcessCluster::bootstrap(config, directory).await?)))
-    }
+    Ok((runs, failed))
 }

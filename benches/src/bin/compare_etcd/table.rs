@@ -8,7 +8,9 @@ use benches::comparison::results::Conditions;
 use benches::comparison::stats::Spread;
 use benches::comparison::units::{Unit, percent, ratio, whole};
 
-use crate::figures::{FIGURES, Figure, Run, Target, VALUE_BYTES, puts};
+use crate::etcd_load::CLIENTS_PER_CONNECTION;
+use crate::figures::{Api, Figure, Run, Target, VALUE_BYTES, generator_cpu_us, puts};
+use crate::watch_load::PUTS_AHEAD_MAX;
 
 pub(crate) const ENGINES: [&str; 2] = ["raft", "paxos"];
 /// Above this share of other programs, the figures are doubtful.
@@ -36,33 +38,33 @@ impl fmt::Display for System {
 pub(crate) type Runs = BTreeMap<System, Vec<Run>>;
 
 /// A row for each figure and engine: first against etcd, then against the base if that was measured.
-pub(crate) fn table(runs: &Runs) -> String {
+pub(crate) fn table(api: Api, runs: &Runs) -> String {
     let head =
         ["figure", "engine", "kv-service", "against", "its figure", "ratio", "target", "result"].map(str::to_owned);
-    let against_etcd = rows(runs, |_| System::Etcd, |figure| Some(figure.against_etcd));
-    let against_base = rows(runs, System::Base, |figure| figure.against_base);
-    align(&[vec![head], against_etcd, against_base].concat())
-}
-
-/// The comparisons of each engine with another system, where there is a target.
-fn rows(
-    runs: &Runs,
-    other: impl Fn(&'static str) -> System,
-    target: impl Fn(&Figure) -> Option<Target>,
-) -> Vec<[String; 8]> {
-    let mut rows = Vec::new();
-    for (figure, target) in FIGURES.iter().filter_map(|figure| Some((figure, target(figure)?))) {
-        rows.extend(ENGINES.iter().filter_map(|engine| row(runs, figure, engine, other(engine), target)));
+    let mut rows = vec![head];
+    for figure in api.figures() {
+        rows.extend(ENGINES.iter().filter_map(|engine| row(runs, figure, engine, System::Etcd, figure.against_etcd)));
     }
-    rows
+    for figure in api.figures().iter().filter(|figure| figure.against_base.is_some()) {
+        rows.extend(
+            ENGINES.iter().filter_map(|engine| row(runs, figure, engine, System::Base(engine), figure.against_base)),
+        );
+    }
+    align(&rows)
 }
 
 /// `None` if one of the two was not measured.
-fn row(runs: &Runs, figure: &Figure, engine: &'static str, other: System, target: Target) -> Option<[String; 8]> {
+fn row(
+    runs: &Runs,
+    figure: &Figure,
+    engine: &'static str,
+    other: System,
+    target: Option<Target>,
+) -> Option<[String; 8]> {
     let spread = |system| Spread::of(runs.get(&system)?.iter().map(figure.of));
     let (here, there) = (spread(System::Current(engine))?, spread(other)?);
     let by = here.median / there.median;
-    let bound = match target {
+    let bound = |target| match target {
         Target::AtLeast(bound) => format!("≥ {bound} ×"),
         Target::AtMost(bound) => format!("≤ {bound} ×"),
         Target::Below(bound) => format!("< {bound} ×"),
@@ -74,8 +76,8 @@ fn row(runs: &Runs, figure: &Figure, engine: &'static str, other: System, target
         if other == System::Etcd { "etcd" } else { "base" }.to_owned(),
         show(figure.unit, &there),
         ratio(by),
-        bound,
-        if target.is_met(by) { "met" } else { "short" }.to_owned(),
+        target.map(bound).unwrap_or_default(),
+        target.map_or("", |target| if target.is_met(by) { "met" } else { "short" }).to_owned(),
     ])
 }
 
@@ -95,29 +97,63 @@ fn align(rows: &[[String; 8]]) -> String {
 }
 
 /// How the figures were measured.
-pub(crate) fn conditions(runs: &Runs, settings: &ClosedLoop, machine: &Conditions, etcd_version: &str) -> String {
+pub(crate) fn conditions(
+    api: Api,
+    runs: &Runs,
+    settings: &ClosedLoop,
+    machine: &Conditions,
+    etcd_version: &str,
+) -> String {
     let Conditions { program, commit, processor, cores, disk, fsync_us, .. } = machine;
     let fsync = Unit::Time.show(*fsync_us as f64);
     let rounds = runs.values().map(Vec::len).max().unwrap_or_default();
+    let load = match api {
+        Api::Native => native_load(runs, settings),
+        Api::Etcd => etcd_api_load(settings),
+    };
+    format!(
+        "{program} (commit {commit}) and etcd {etcd_version}. Rounds: {rounds}; figures are medians, with the range in \
+         brackets. In each round the systems ran in turn, each as a fresh cluster of three nodes on loopback of one \
+         machine ({processor}, {cores} cores; {disk}, {fsync} per fsync) with default settings and synced writes. \
+         {load}\n{}",
+        warnings(runs),
+    )
+}
+
+fn native_load(runs: &Runs, settings: &ClosedLoop) -> String {
     let generator = runs.iter().filter_map(|(system, runs)| {
-        let loads = runs.iter().map(|run| &run.loads[&puts(64)]);
-        let spread = Spread::of(loads.map(|load| load.generator_cpu_s * 1e6 / load.operations as f64))?;
+        let spread = Spread::of(runs.iter().map(|run| generator_cpu_us(&run.loads[&puts(64)])))?;
         Some(format!("{} ({system})", Unit::Time.show(spread.median)))
     });
     let generator = generator.collect::<Vec<_>>().join(", ");
-    let mut text = format!(
-        "{program} (commit {commit}) and etcd {etcd_version}. Rounds: {rounds}; figures are medians, with the range in \
-         brackets. In each round the systems ran in turn, each as a fresh cluster of three nodes on loopback of one \
-         machine ({processor}, {cores} cores; {disk}, {fsync} per fsync) with default settings and synced writes. The \
-         load: {} keys, values of {VALUE_BYTES} B unless stated, linearizable gets, and clients with one request in \
+    format!(
+        "The load: {} keys, values of {VALUE_BYTES} B unless stated, linearizable gets, and clients with one request in \
          flight each, to the leader, for {} s. Processor time, memory and bytes written to disk are those of the three \
          nodes together. The load generator ran on the same processors and counts for neither side; with 64 clients a put \
          took it {generator}. In each load on kv-service the operations on {HISTORY_KEYS} keys were recorded, with a last \
-         read of each: all {} were linearizable.\n",
+         read of each: all {} were linearizable.",
         whole(settings.keys),
         settings.seconds,
         whole(runs.values().flatten().map(|run| run.checked_operations).sum()),
-    );
+    )
+}
+
+fn etcd_api_load(settings: &ClosedLoop) -> String {
+    format!(
+        "The same gRPC client loaded each leader, without TLS, from one thread on the same processors: {} keys, values of \
+         {VALUE_BYTES} B, linearizable ranges of one key, one request in flight per client, up to \
+         {CLIENTS_PER_CONNECTION} clients per connection, {} s per load. It requested no compaction. Each watcher was a \
+         client with its own stream; one writer put their key, at most {PUTS_AHEAD_MAX} puts ahead of the average \
+         watcher. Times are processor time per request or delivered event. The nodes' time and resident memory are sums \
+         of all three. In the runs shown every answer was checked, and every watcher got every event in order.",
+        whole(settings.keys),
+        settings.seconds,
+    )
+}
+
+/// A paragraph for each reason to doubt the figures.
+fn warnings(runs: &Runs) -> String {
+    let mut text = String::new();
     let busy = runs.values().flatten().map(|run| run.busy_before).fold(0.0, f64::max);
     if busy > BUSY_MAX {
         text += &format!(
@@ -142,7 +178,7 @@ mod tests {
     use benches::comparison::results::{Cost, Latency, Load};
 
     use super::*;
-    use crate::figures::WORKLOADS;
+    use crate::figures::{FIGURES, WORKLOADS};
 
     /// A run with `speed` times 1,000 operations per second, and costs per operation of 1 / `speed`.
     fn run(speed: u64) -> Run {
@@ -157,6 +193,8 @@ mod tests {
         };
         Run {
             loads: WORKLOADS.iter().map(|workload| (*workload, load.clone())).collect(),
+            watch: load,
+            puts: 5000 * speed,
             busy_before: 0.02,
             checked_operations: 700,
         }
@@ -174,11 +212,14 @@ mod tests {
 
     #[test]
     fn each_figure_of_each_engine_is_compared_with_etcd_by_medians() {
-        let table = table(&runs(&[
-            (System::Etcd, &[1, 1, 2]),
-            (System::Current("raft"), &[9, 8, 10]),
-            (System::Current("paxos"), &[2, 8, 8]),
-        ]));
+        let table = table(
+            Api::Native,
+            &runs(&[
+                (System::Etcd, &[1, 1, 2]),
+                (System::Current("raft"), &[9, 8, 10]),
+                (System::Current("paxos"), &[2, 8, 8]),
+            ]),
+        );
         assert_eq!(table.lines().count(), 2 + 2 * FIGURES.len());
         for (start, expected) in [
             ("puts, 64 clients: rate raft", "9,000/s (8,000–10,000/s) etcd 1,000/s (1,000–2,000/s) 9.00 × ≥ 9 × met"),
@@ -192,9 +233,30 @@ mod tests {
     }
 
     #[test]
+    fn the_table_of_etcds_api_has_its_own_targets_and_needs_only_its_own_loads() {
+        let mut runs = runs(&[(System::Etcd, &[1]), (System::Current("raft"), &[4])]);
+        for run in runs.values_mut().flatten() {
+            run.loads.retain(|workload, _| Api::Etcd.workloads().contains(workload));
+        }
+        let table = table(Api::Etcd, &runs);
+        for (start, expected) in [
+            ("puts, 64 clients: rate raft", "4,000/s etcd 1,000/s 4.00 × ≥ 4 × met"),
+            ("puts, 256 clients: rate raft", "4,000/s etcd 1,000/s 4.00 × ≥ 5 × short"),
+            ("memory after the puts raft", "48 MiB etcd 192 MiB 0.25 × ≤ 0.6 × met"),
+            ("puts taken by then raft", "20,000 etcd 5,000 4.00 ×"),
+            ("nodes' time: events raft", "750 µs etcd 3 ms 0.25 ×"),
+            ("generator's time: events raft", "5 µs etcd 20 µs 0.25 ×"),
+        ] {
+            assert_eq!(cells(&table, start).join(" "), format!("{start} {expected}"));
+        }
+    }
+
+    #[test]
     fn the_base_is_compared_where_it_has_a_target() {
-        let table =
-            table(&runs(&[(System::Etcd, &[1]), (System::Current("raft"), &[4]), (System::Base("raft"), &[2])]));
+        let table = table(
+            Api::Native,
+            &runs(&[(System::Etcd, &[1]), (System::Current("raft"), &[4]), (System::Base("raft"), &[2])]),
+        );
         let rows = FIGURES.len() + FIGURES.iter().filter(|figure| figure.against_base.is_some()).count();
         assert_eq!(table.lines().count(), 2 + rows);
         let last = table.lines().filter(|line| line.contains("base")).map(|line| cells(line, "").join(" ")).next_back();
@@ -206,7 +268,7 @@ mod tests {
     fn the_conditions_name_what_makes_figures_doubtful() {
         let settings = ClosedLoop { keys: 100_000, warmup_s: 1, seconds: 4 };
         let mut runs = runs(&[(System::Etcd, &[1]), (System::Current("raft"), &[2])]);
-        let text = |runs: &Runs| conditions(runs, &settings, &Conditions::default(), "3.4.23");
+        let text = |runs: &Runs| conditions(Api::Native, runs, &settings, &Conditions::default(), "3.4.23");
         assert!(
             text(&runs).contains("100,000 keys") && text(&runs).contains("20 µs (etcd), 10 µs (raft)"),
             "{}",
