@@ -6,7 +6,7 @@
 //!                                  └▶ Client    the sender of the request: permissions, writes
 //! ```
 //!
-//! The crate has no sockets and knows no engine. `kv-service` listens, and implements the traits.
+//! The crate opens no sockets and knows no engine. `kv-service` listens, and implements the traits.
 
 pub mod admin;
 mod auth;
@@ -19,6 +19,7 @@ mod kv;
 mod lease;
 mod maintenance;
 mod server;
+pub mod socket;
 #[cfg(test)]
 mod test_store;
 mod watch;

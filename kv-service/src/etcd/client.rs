@@ -35,6 +35,8 @@ impl<T: Tables> EtcdClient<T> {
 
     async fn submit(&self, command: &mvcc::Command) -> Result<mvcc::Reply, Error> {
         let service = &self.store.service;
+        let is_renewal = matches!(command, mvcc::Command::Lease(mvcc::LeaseCommand::Renew { .. }));
+        let proposer = if is_renewal { &self.store.renewals } else { &self.store.proposer };
         for _ in 0..ATTEMPTS_MAX {
             let check = |permissions: &Permissions| self.check_permissions(permissions, command);
             let permissions = service.permissions_for(&self.principal, &check).await.map_err(errors::of_auth)?;
@@ -47,7 +49,7 @@ impl<T: Tables> EtcdClient<T> {
             if command.may_create_key() && service.kv.index_bytes() > service.index_bytes_max {
                 return Err(Error::NoSpace);
             }
-            match self.store.proposer.write(command, permissions.state, service.request_timeout).await {
+            match proposer.write(command, permissions.state, service.request_timeout).await {
                 Answer::Done(outcome) => return outcome,
                 Answer::UsersChanged => {}
             }

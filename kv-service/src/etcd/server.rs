@@ -144,7 +144,7 @@ async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut st
     });
     let (protocols, shared) = (protocols(), state.clone());
     let service = service_fn(move |request| shared.clone().answer(request));
-    let mut connection = pin!(protocols.serve_connection(TokioIo::new(stream), service));
+    let mut connection = pin!(protocols.serve_connection(TokioIo::new(CoalescingSocket(stream)), service));
     tokio::select! {
         biased;
         outcome = connection.as_mut() => return outcome.unwrap_or_else(|error| tracing::debug!(%error, "connection ended")),

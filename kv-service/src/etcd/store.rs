@@ -24,6 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct EtcdStore<T: Tables> {
     pub(super) service: Arc<Service<T>>,
     pub(super) proposer: Proposer,
+    /// For renewals of leases, which would otherwise expire behind a backlog of writes.
+    pub(super) renewals: Proposer,
     barriers: Barriers,
     range_slots: Arc<Semaphore>,
     event_slots: Arc<Semaphore>,
@@ -35,6 +37,7 @@ impl<T: Tables> EtcdStore<T> {
     pub(crate) fn start(service: Arc<Service<T>>) -> Arc<EtcdStore<T>> {
         Arc::new(EtcdStore {
             proposer: Proposer::start(service.clone()),
+            renewals: Proposer::start(service.clone()),
             barriers: Barriers::start(service.clone()),
             range_slots: Arc::new(Semaphore::new(READS_MAX)),
             event_slots: Arc::new(Semaphore::new(READS_MAX)),

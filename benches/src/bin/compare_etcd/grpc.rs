@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use benches::BoxError;
 use bytes::{Buf, BufMut, Bytes};
+use etcd_api::socket::{COALESCED_BYTES_MAX, CoalescingSocket};
 use etcd_proto::{
     PutRequest, PutResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse, WatchCreateRequest,
     WatchRequest, WatchResponse, watch_request,
@@ -20,8 +21,6 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-
-use crate::socket::{COALESCED_BYTES_MAX, CoalescingSocket};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// What a member may send ahead, per connection and per request.

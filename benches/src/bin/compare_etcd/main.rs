@@ -14,7 +14,6 @@ mod figures;
 mod grpc;
 mod measure;
 mod single_load;
-mod socket;
 mod stats;
 mod table;
 mod watch_load;

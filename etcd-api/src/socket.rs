@@ -1,25 +1,24 @@
-//! A socket on which `h2` sends many requests with one system call.
+//! A socket on which `h2` sends many messages with one system call.
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 /// The size below which `h2` collects messages in its buffer if the socket has no vectored writes.
-pub(crate) const COALESCED_BYTES_MAX: u64 = 1024;
+pub const COALESCED_BYTES_MAX: u64 = 1024;
 
 /// Offers no vectored writes. With them, `h2` writes each message of 256 B or more by itself, to avoid a copy.
-pub(crate) struct CoalescingSocket(pub TcpStream);
+pub struct CoalescingSocket<S>(pub S);
 
-impl AsyncRead for CoalescingSocket {
+impl<S: AsyncRead + Unpin> AsyncRead for CoalescingSocket<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(context, into)
     }
 }
 
-impl AsyncWrite for CoalescingSocket {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingSocket<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(context, bytes)
     }
