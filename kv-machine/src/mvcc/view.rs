@@ -76,7 +76,7 @@ pub(super) struct View {
     /// At least 1.
     pub(super) revision: u64,
     /// The number of the first change after it.
-    pub(super) next_number: u64,
+    next_number: u64,
     /// Whether a client has named the revision.
     is_requested: bool,
 }
@@ -109,19 +109,20 @@ impl View {
     }
 
     /// Visits each item of the range once, without a lock. They come in order if the state is still at this revision.
+    /// Returns how many changes it has passed, which is zero in that case.
     pub(super) fn for_each<T: Tables>(
         self,
         store: &Store<T>,
         keys: &KeyRange,
         visit: Visit<'_>,
-    ) -> Result<(), OpError> {
+    ) -> Result<usize, OpError> {
         let chunks = match keys.single_key() {
             Some(key) => {
                 let state = store.read();
                 let (present, next_number) = (state.get(key).cloned(), state.change_log.next_number());
                 drop(state);
                 if let Some(present) = present.filter(|present| present.number < self.next_number) {
-                    return visit(key, LazyItem::Stored(present));
+                    return visit(key, LazyItem::Stored(present)).map(|()| 0);
                 }
                 vec![Chunk { end: None, next_number }]
             }
@@ -165,11 +166,14 @@ impl View {
         keys: &KeyRange,
         chunks: &[Chunk],
         visit: Visit<'_>,
-    ) -> Result<(), OpError> {
+    ) -> Result<usize, OpError> {
         let history = History { store, may_block: true };
         let mut numbers = self.next_number..chunks.last().map_or(0, |chunk| chunk.next_number);
+        let mut passed = 0;
         while !numbers.is_empty() {
-            for change in history.next_chunk(&mut numbers, keys)?.into_iter().filter_map(|(_, change)| change) {
+            let changes = history.next_chunk(&mut numbers, keys)?;
+            passed += changes.len();
+            for change in changes.into_iter().filter_map(|(_, change)| change) {
                 let at = chunks.partition_point(|chunk| chunk.end.as_ref().is_some_and(|end| end.0 <= change.key));
                 let previous = store.read().change_log.previous_of(change.number);
                 if change.number < chunks[at].next_number
@@ -179,10 +183,49 @@ impl View {
                     visit(&change.key, LazyItem::Loaded(item))?;
                 }
                 if keys.single_key().is_some() {
-                    return Ok(());
+                    return Ok(passed);
                 }
             }
         }
-        Ok(())
+        Ok(passed)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::Arc;
+
+    use kv_api::Change;
+    use storage_memory::MemoryTables;
+
+    use super::*;
+
+    fn change(state: &mut State, key: usize, exists: bool) {
+        let (key, revision) = (key.to_be_bytes().to_vec(), state.revision + 1);
+        let before = state.get(&key).map(|present| (present.version + 1, present.create_revision));
+        let (version, create_revision) = before.unwrap_or((1, revision));
+        let item = Item { value: Data::default(), version, create_revision, mod_revision: revision, session: None };
+        if exists || before.is_some() {
+            state.push(Change { revision, key: key.into(), item: exists.then_some(item) }, 0);
+        }
+    }
+
+    #[test]
+    fn a_range_has_each_item_of_its_revision_once_while_keys_change() {
+        const KEYS: usize = 4 * CHUNK_KEYS;
+        let store = Store::open(Arc::new(MemoryTables::new())).unwrap();
+        (0..KEYS).for_each(|key| change(&mut store.write(), 2 * key, true));
+        let (view, mut revisions) = (View::present(&store.read()), Vec::new());
+        let visited = view.for_each(&store, &KeyRange::default(), &mut |_, item| {
+            revisions.push(item.meta().mod_revision);
+            for step in [1237, 4999, 7919] {
+                change(&mut store.write(), revisions.len() * step % (2 * KEYS), step != 4999);
+            }
+            Ok(())
+        });
+        assert!(visited.is_ok() && !revisions.is_sorted());
+        revisions.sort_unstable();
+        assert!(revisions.into_iter().eq(1..=KEYS as u64));
     }
 }

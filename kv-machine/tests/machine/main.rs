@@ -11,6 +11,7 @@ mod leases;
 mod log_time;
 mod members;
 mod model;
+mod mvcc;
 mod old_backups;
 mod purge;
 mod quick;
