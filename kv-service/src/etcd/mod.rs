@@ -6,6 +6,7 @@
 //! ```
 
 mod admin;
+mod authority;
 mod barriers;
 mod client;
 mod errors;

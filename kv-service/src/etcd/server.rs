@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 use tonic::body::Body;
 
+use super::authority::AuthorityRepair;
 use super::login::{self, Identify};
 use super::metrics;
 use super::store::EtcdStore;
@@ -135,6 +136,7 @@ fn protocols() -> auto::Builder<TokioExecutor> {
 }
 
 async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut stopped }: Accepted) {
+    let stream = AuthorityRepair::new(stream);
     let state = Arc::new(ConnectionState {
         context,
         caller,
