@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use consensus_api::Tables;
+use etcd_api::socket::CoalescingSocket;
 use etcd_api::{Error, Login};
 use http_body_util::BodyExt;
 use hyper::body::{Frame, Incoming};
