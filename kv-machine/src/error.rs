@@ -14,7 +14,7 @@ pub enum KvError {
     )]
     Damaged { what: String, reason: String },
     /// The read can be repeated.
-    #[error("a snapshot is replacing the state of this node; retry, or ask another node")]
+    #[error("a snapshot or many writes have replaced the state during the read; retry, or ask another node")]
     BeingReplaced,
     /// The machine has other members, or has applied entries already.
     #[error(
