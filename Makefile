@@ -44,6 +44,7 @@ help:
 	@echo "make test      build and run every test"
 	@echo "make test-upgrade [PREVIOUS=git-ref]   roll this build into a cluster of an earlier one, and back"
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
+	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
 	@echo "make lint      format, clippy, links and words of the documentation"
@@ -73,13 +74,15 @@ cluster: deps
 check:
 	$(TEST) $(PURE:%=--package %)
 
-# The mutants and the documentation tests go first, so that the last thing on the screen is the runner's summary of everything else.
+# The mutants and the documentation tests go first, so that the screen ends with the runner's summary and the skipped tests.
 test: deps
 	$(CARGO) test --release --workspace --doc
 	$(CARGO) run --release --package mutants -- --sample
-	$(TEST) --workspace
+	@mkdir -p target && : >target/skipped-tests
+	SKIPPED_TESTS_FILE="$(CURDIR)/target/skipped-tests" $(TEST) --workspace
+	@sort target/skipped-tests
 
-.PHONY: test-upgrade test-recovery deb
+.PHONY: test-upgrade test-recovery test-etcd deb
 
 # This build comes first, because the previous one links its RocksDB.
 test-upgrade: deps
@@ -89,6 +92,11 @@ test-upgrade: deps
 
 test-recovery: deps
 	$(CARGO) test --release --workspace --test process -- --ignored recover::
+
+# One test at a time, because `etcdctl check perf` judges latency.
+test-etcd: deps
+	scripts/install-etcd-clients
+	$(CARGO) test --release --workspace --test process -- --include-ignored --test-threads=1 --nocapture etcd::
 
 deb: deps
 	@$(CARGO) deb --version >/dev/null 2>&1 || { echo "cargo-deb is not installed; run: cargo install cargo-deb" >&2; exit 1; }

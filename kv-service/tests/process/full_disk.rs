@@ -37,8 +37,7 @@ fn run_on_small_disks(test: &str) {
         command
     };
     if !in_namespace().arg("true").output().is_ok_and(|output| output.status.success()) {
-        // Not captured, unlike `eprintln!`.
-        std::io::stderr().write_all(format!("skipped {test}: cannot mount; run it as root\n").as_bytes()).unwrap();
+        crate::tools::report_skipped("be root, because it mounts file systems");
         return;
     }
     let output = in_namespace().arg(std::env::current_exe().unwrap()).args(["--exact", test]).output().unwrap();

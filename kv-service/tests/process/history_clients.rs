@@ -30,7 +30,7 @@ pub struct HistoryClients {
     tasks: Vec<JoinHandle<()>>,
 }
 
-struct Shared {
+pub struct Shared {
     started: Instant,
     history: Mutex<Vec<Operation>>,
     stop: AtomicBool,
@@ -42,6 +42,21 @@ struct Shared {
 impl HistoryClients {
     /// Starts `count` clients with these endpoints, each in another order.
     pub async fn start(cluster: &Cluster, count: u64, nodes: &[u64]) -> HistoryClients {
+        let mut clients = Vec::new();
+        for number in 0..count {
+            let mut nodes = nodes.to_vec();
+            let first = number as usize % nodes.len();
+            nodes.rotate_left(first);
+            clients.push(cluster.client_with_timeout(&nodes, REQUEST_TIMEOUT).await);
+        }
+        HistoryClients::spawn(count, |number, shared| run_client(number, clients[number as usize].clone(), shared))
+    }
+
+    /// Starts `count` clients of any interface. `run` gets the number of each.
+    pub fn spawn<F: Future<Output = ()> + Send + 'static>(
+        count: u64,
+        run: impl Fn(u64, Arc<Shared>) -> F,
+    ) -> HistoryClients {
         let shared = Arc::new(Shared {
             started: Instant::now(),
             history: Mutex::default(),
@@ -49,14 +64,7 @@ impl HistoryClients {
             values: AtomicU64::new(0),
             last_success: (0..count).map(|_| AtomicU64::new(0)).collect(),
         });
-        let mut tasks = Vec::new();
-        for number in 0..count {
-            let mut nodes = nodes.to_vec();
-            let first = number as usize % nodes.len();
-            nodes.rotate_left(first);
-            let client = cluster.client_with_timeout(&nodes, REQUEST_TIMEOUT).await;
-            tasks.push(tokio::spawn(run_client(number, client, shared.clone())));
-        }
+        let tasks = (0..count).map(|number| tokio::spawn(run(number, shared.clone()))).collect();
         HistoryClients { shared, tasks }
     }
 
@@ -94,8 +102,24 @@ impl HistoryClients {
 }
 
 impl Shared {
-    fn now(&self) -> u64 {
+    pub fn now(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_nanos()).unwrap()
+    }
+
+    /// Pauses, and returns a key and a unique value for the next operation; `None` once the clients must stop.
+    pub async fn next_input(&self, random: &mut SeededRandom) -> Option<(String, String)> {
+        tokio::time::sleep(Duration::from_millis(random.below(PAUSE_MS_MAX))).await;
+        let value = format!("{}.", self.values.fetch_add(1, Ordering::SeqCst));
+        (!self.stop.load(Ordering::SeqCst)).then(|| (self.key(random.below(KEYS)), value))
+    }
+
+    /// Adds an operation that has just ended to the history.
+    pub fn record(&self, client: u64, action: Action, call: u64, outcome: Outcome) {
+        let returned = (outcome != Outcome::Unknown).then(|| self.now());
+        if outcome == Outcome::Ok {
+            self.last_success[client as usize].store(call, Ordering::SeqCst);
+        }
+        self.history.lock().unwrap().push(Operation { client, action, call, returned, outcome });
     }
 
     /// One of the keys that are in use now.
@@ -150,17 +174,14 @@ fn key_of(action: &Action) -> &str {
     }
 }
 
-fn text(value: &[u8]) -> String {
+pub fn text(value: &[u8]) -> String {
     String::from_utf8(value.to_vec()).unwrap()
 }
 
 async fn run_client(number: u64, client: Client, shared: Arc<Shared>) {
     let mut random = SeededRandom::new(number);
     let mut last_read: Option<(String, Option<String>)> = None;
-    while !shared.stop.load(Ordering::SeqCst) {
-        tokio::time::sleep(Duration::from_millis(random.below(PAUSE_MS_MAX))).await;
-        let key = shared.key(random.below(KEYS));
-        let value = format!("{}.", shared.values.fetch_add(1, Ordering::SeqCst));
+    while let Some((key, value)) = shared.next_input(&mut random).await {
         let bytes = Bytes::from(value.clone());
         let call = shared.now();
         let (action, outcome) = match random.below(10) {
@@ -200,10 +221,6 @@ async fn run_client(number: u64, client: Client, shared: Arc<Shared>) {
                 (Action::Delete { key }, outcome(&answer))
             }
         };
-        let returned = (outcome != Outcome::Unknown).then(|| shared.now());
-        if outcome == Outcome::Ok {
-            shared.last_success[number as usize].store(call, Ordering::SeqCst);
-        }
-        shared.history.lock().unwrap().push(Operation { client: number, action, call, returned, outcome });
+        shared.record(number, action, call, outcome);
     }
 }

@@ -21,7 +21,7 @@ const FAULTS: u64 = 15;
 const OPERATIONS_BETWEEN_FAULTS: usize = 200;
 
 /// Kills a node, pauses it or cuts its links, and repairs that after a time in which the others can elect a leader.
-async fn inject_fault(cluster: &mut Cluster, number: u64, random: &mut SeededRandom) {
+pub async fn inject_fault(cluster: &mut Cluster, number: u64, random: &mut SeededRandom) {
     let victim = choose_victim(cluster, &[1, 2, 3], random).await;
     let duration = Duration::from_millis(50 + random.below(600));
     match number % 3 {

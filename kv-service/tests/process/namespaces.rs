@@ -4,7 +4,7 @@
 //! names and no link to the real network. Each ends with its last process, so nothing is left to clean up.
 
 use std::ffi::OsStr;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::process::{Child, Command, Stdio};
 
 use tempfile::NamedTempFile;
@@ -102,9 +102,7 @@ impl Drop for Network {
 pub fn succeeds_or_skip(probe: &mut Command, needs: &str) -> bool {
     let succeeds = probe.output().is_ok_and(|output| output.status.success());
     if !succeeds {
-        let line = format!("skipped {}: it needs {needs}\n", std::thread::current().name().unwrap_or("a test"));
-        // The test harness would hide the output of `eprintln`.
-        std::io::stderr().write_all(line.as_bytes()).unwrap();
+        crate::tools::report_skipped(&format!("it needs {needs}"));
     }
     succeeds
 }

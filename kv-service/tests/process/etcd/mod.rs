@@ -1,5 +1,11 @@
 //! Tests of etcd's v3 API, and the helpers that they share.
 
+mod clients;
+mod conformance;
+#[cfg(target_os = "linux")]
+mod history;
+mod same_data;
+
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};

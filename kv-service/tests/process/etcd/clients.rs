@@ -1,0 +1,137 @@
+//! Real clients of etcd, each across a leader failure. `scripts/install-etcd-clients` installs them.
+//!
+//! Each has a program in `tests/etcd-clients`, whose arguments are three client URLs, the leader's first. Halfway it
+//! prints `kill the leader`, and reads `done` when another node leads. Its exit status is the result.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+
+use super::has_etcdctl;
+use crate::harness::{Cluster, TIMEOUT, wait_for};
+use crate::tools::{is_installed, report_skipped, succeeds};
+
+/// Longer than the timeouts within the programs, which say more.
+const PROGRAM_TIMEOUT: Duration = TIMEOUT.saturating_mul(3);
+/// Another Python on the path does not see Debian's modules.
+const DEBIAN_PYTHON: &str = "/usr/bin/python3";
+/// The tests of Patroni use its internal class, whose methods differ between releases.
+const IMPORT_PATRONI: &str = "import patroni.dcs.etcd3, patroni.version as v; assert v.__version__ == '3.0.2'";
+const INSTALL: &str = "scripts/install-etcd-clients";
+
+fn source(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd-clients").join(name)
+}
+
+/// `None` skips the calling test.
+fn installed(name: &str) -> Option<PathBuf> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/etcd-clients").join(name);
+    path.canonicalize().inspect_err(|_| report_skipped(INSTALL)).ok()
+}
+
+pub fn has_python() -> bool {
+    is_installed("python3", &["python3", "--version"])
+}
+
+pub fn python(interpreter: &str, script: &str) -> Command {
+    let mut command = Command::new(interpreter);
+    command.arg("-B").arg(source(script));
+    command
+}
+
+/// Kills a program and its children on drop.
+struct ProcessGroup(Pid);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // They may have ended already.
+        let _ = kill_process_group(self.0, Signal::KILL);
+    }
+}
+
+async fn run_across_a_leader_failure(engine: &'static str, command: Command) {
+    let mut cluster = Cluster::start_with_etcd(engine, 3, &["--request-timeout-ms", "30000"]).await;
+    let leader = cluster.leader().await;
+    let mut command = tokio::process::Command::from(command);
+    command.args([leader].into_iter().chain(cluster.others(leader)).map(|id| cluster.etcd(id).url()));
+    command.current_dir(cluster.directory.path()).env("no_proxy", "127.0.0.1");
+    let mut program = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let _group = ProcessGroup(Pid::from_raw(program.id().unwrap().cast_signed()).unwrap());
+    let mut lines = BufReader::new(program.stdout.take().unwrap()).lines();
+    let run = async {
+        assert_eq!(lines.next_line().await.unwrap().as_deref(), Some("kill the leader"), "{command:?}");
+        kill_as_leader(&mut cluster, leader).await;
+        program.stdin.as_mut().unwrap().write_all(b"done\n").await.unwrap();
+        assert!(program.wait().await.unwrap().success(), "{command:?}");
+    };
+    tokio::time::timeout(PROGRAM_TIMEOUT, run).await.expect("the client ends");
+}
+
+/// On a busy machine, leadership may have moved since the program began.
+async fn kill_as_leader(cluster: &mut Cluster, id: u64) {
+    wait_for("the node leads", async || {
+        (cluster.leader().await == id || cluster.http_client(&[id]).transfer(Some(id)).await.is_ok()).then_some(())
+    })
+    .await;
+    cluster.kill(id);
+    cluster.leader().await;
+}
+
+async fn etcdctl_works_across_a_leader_failure(engine: &'static str) {
+    if has_etcdctl() && has_python() {
+        run_across_a_leader_failure(engine, python("python3", "with_etcdctl.py")).await;
+    }
+}
+
+async fn patroni_works_across_a_leader_failure(engine: &'static str) {
+    if !succeeds(&[DEBIAN_PYTHON, "-c", IMPORT_PATRONI]) {
+        return report_skipped(&format!("{INSTALL}, on Debian 12 (Patroni 3.0.2)"));
+    }
+    run_across_a_leader_failure(engine, python(DEBIAN_PYTHON, "with_patroni.py")).await;
+}
+
+async fn etcd3gw_works_across_a_leader_failure(engine: &'static str) {
+    let Some(package) = installed("python/etcd3gw") else { return };
+    let mut command = python("python3", "with_etcd3gw.py");
+    command.env("PYTHONPATH", package.parent().unwrap());
+    run_across_a_leader_failure(engine, command).await;
+}
+
+async fn etcd3_for_node_works_across_a_leader_failure(engine: &'static str) {
+    // npm writes this file last.
+    let Some(lock_file) = installed("node/node_modules/.package-lock.json") else { return };
+    let mut command = Command::new("node");
+    command.arg(source("node/main.js")).env("NODE_PATH", lock_file.parent().unwrap());
+    run_across_a_leader_failure(engine, command).await;
+}
+
+async fn etcd_client_for_rust_works_across_a_leader_failure(engine: &'static str) {
+    let Some(program) = installed("rust/debug/etcd-client-test") else { return };
+    run_across_a_leader_failure(engine, Command::new(program)).await;
+}
+
+with_each_engine!(
+    etcdctl_works_across_a_leader_failure,
+    patroni_works_across_a_leader_failure,
+    etcd3gw_works_across_a_leader_failure,
+    etcd3_for_node_works_across_a_leader_failure,
+    etcd_client_for_rust_works_across_a_leader_failure,
+);
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes two minutes and judges latency: make test-etcd"]
+async fn etcdctl_check_perf_passes() {
+    if !has_etcdctl() {
+        return;
+    }
+    for engine in ["raft", "paxos"] {
+        let cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
+        let others = [2, 3].map(|id| format!("--endpoints={}", cluster.etcd(id).url()));
+        let output = cluster.etcd(1).etcdctl(&[&others[0], &others[1], "check", "perf", "--load=s"]);
+        assert_eq!(output.lines().last(), Some("PASS"), "{output}");
+        output.lines().filter(|line| line.starts_with("PASS:")).for_each(|line| println!("{engine}: {line}"));
+    }
+}

@@ -1,0 +1,188 @@
+//! A history of gRPC calls, while nodes are killed or paused and links are cut.
+//!
+//! Only the code `Unknown` and a broken connection leave the outcome of a write open. After any other error the write
+//! must never appear, because etcd's clients may send it again.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::{Arc, Mutex};
+
+use consensus_api::random::SeededRandom;
+use etcd_proto::compare::{Operand, Target};
+use etcd_proto::kv_client::KvClient;
+use etcd_proto::request_op::Request;
+use etcd_proto::response_op::Response;
+use etcd_proto::{Compare, DeleteRangeRequest, RangeResponse, RequestOp, TxnRequest};
+use kv_client::{Change, Client};
+use simulator::linearizability::{Action, Operation, Outcome};
+use tonic::{Code, Status};
+
+use super::{Channel, Endpoint, put_request, range_request};
+use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
+use crate::history_clients::{HistoryClients, Shared, check_history, text};
+use crate::linearizable::inject_fault;
+use crate::links::add_relay;
+
+const CLIENTS: u64 = 12;
+const FAULTS: u64 = 12;
+const OPERATIONS_BETWEEN_FAULTS: usize = 150;
+/// An empty store has revision 1.
+const FIRST_REVISION: u64 = 2;
+
+/// A key with its new value; `None` deletes it.
+type Write = (String, Option<String>);
+/// The writes that have changed a key according to their replies, by revision.
+type Acknowledged = BTreeMap<u64, Write>;
+
+fn write_of(action: &Action) -> Option<Write> {
+    match action {
+        Action::Put { key, value } | Action::Cas { key, to: value, .. } => Some((key.clone(), Some(value.clone()))),
+        Action::Delete { key } => Some((key.clone(), None)),
+        _ => None,
+    }
+}
+
+fn value_of(range: &RangeResponse) -> Option<String> {
+    range.kvs.first().map(|item| text(&item.value))
+}
+
+fn compare_and_swap(key: &str, from: Option<String>, to: &str) -> TxnRequest {
+    let (target, operand) = match from {
+        Some(value) => (Target::Value, Operand::Value(value.into())),
+        None => (Target::Version, Operand::Version(0)),
+    };
+    let (target, operand) = (target.into(), Some(operand));
+    TxnRequest {
+        compare: vec![Compare { key: key.to_owned().into(), target, operand, ..Compare::default() }],
+        success: vec![RequestOp { request: Some(Request::RequestPut(put_request(key, to))) }],
+        failure: vec![RequestOp { request: Some(Request::RequestRange(range_request(key))) }],
+    }
+}
+
+/// Completes the action with the value that it reads. Returns the revision of its change, if it makes one.
+async fn execute(client: &mut KvClient<Channel>, action: &mut Action) -> Result<Option<u64>, Status> {
+    let (has_changed, header) = match action.clone() {
+        Action::Get { key, .. } => {
+            let reply = client.range(range_request(&key)).await?.into_inner();
+            *action = Action::Get { key, value: value_of(&reply) };
+            (false, reply.header)
+        }
+        Action::Put { key, value } => (true, client.put(put_request(&key, &value)).await?.into_inner().header),
+        Action::Delete { key } => {
+            let request = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
+            let reply = client.delete_range(request).await?.into_inner();
+            (reply.deleted > 0, reply.header)
+        }
+        Action::Cas { key, from, to } => {
+            let reply = client.txn(compare_and_swap(&key, from.clone(), &to)).await?.into_inner();
+            if let Some(Response::ResponseRange(range)) = &reply.responses[0].response {
+                *action = Action::CasRefused { key, from, to, found: value_of(range) };
+            }
+            (reply.succeeded, reply.header)
+        }
+        other => unreachable!("{other:?}"),
+    };
+    Ok(has_changed.then(|| header.unwrap().revision.cast_unsigned()))
+}
+
+fn is_indefinite(status: &Status) -> bool {
+    // Only errors of the connection have a source. Nothing is sent on a connection that does not open.
+    match status.source() {
+        Some(error) => !error.downcast_ref().is_some_and(hyper_util::client::legacy::Error::is_connect),
+        None => status.code() == Code::Unknown,
+    }
+}
+
+async fn run_client(number: u64, node: Endpoint, shared: Arc<Shared>, acknowledged: Arc<Mutex<Acknowledged>>) {
+    let mut client = node.grpc(KvClient::with_origin);
+    let mut random = SeededRandom::new(number);
+    let mut last_read = None;
+    while let Some((key, value)) = shared.next_input(&mut random).await {
+        let mut action = match (random.below(10), last_read.take()) {
+            (0..=5, Some((key, from))) => Action::Cas { key, from, to: value },
+            (0..=5, None) => Action::Get { key, value: None },
+            (6..=8, _) => Action::Put { key, value },
+            _ => Action::Delete { key },
+        };
+        let call = shared.now();
+        let result = tokio::time::timeout(TIMEOUT, execute(&mut client, &mut action)).await.expect("a call ends");
+        let outcome = match (result, &action) {
+            (Err(_), Action::Get { .. }) | (_, Action::CasRefused { .. }) => Outcome::Fail,
+            (Err(status), _) if is_indefinite(&status) => Outcome::Unknown,
+            (Err(_), _) => Outcome::Fail,
+            (Ok(_), Action::Get { key, value }) => {
+                last_read = Some((key.clone(), value.clone()));
+                Outcome::Ok
+            }
+            (Ok(Some(revision)), _) => {
+                let other = acknowledged.lock().unwrap().insert(revision, write_of(&action).unwrap());
+                assert_eq!(other, None, "{action:?} has the revision of another write");
+                Outcome::Ok
+            }
+            (Ok(None), _) => Outcome::Ok,
+        };
+        shared.record(number, action, call, outcome);
+    }
+}
+
+/// Every change so far; asserts that each revision has one.
+async fn all_changes(client: &Client) -> Vec<Change> {
+    let end = client.put("end", "").await.unwrap().revision;
+    let mut watch = client.watch("", Some(FIRST_REVISION)).await.unwrap();
+    let mut changes = Vec::new();
+    for revision in FIRST_REVISION..end {
+        let change = watch.next().await.unwrap().unwrap();
+        assert_eq!(change.revision, revision);
+        changes.push(change);
+    }
+    changes
+}
+
+/// Each change needs a call of its own: the one that was acknowledged with its revision, or an indefinite one.
+fn assert_applied_once(history: &[Operation], mut acknowledged: Acknowledged, changes: &[Change]) {
+    let indefinite = history.iter().filter(|operation| operation.outcome == Outcome::Unknown);
+    let mut indefinite: Vec<Write> = indefinite.filter_map(|operation| write_of(&operation.action)).collect();
+    let mut versions = BTreeMap::new();
+    for change in changes {
+        let write = (text(&change.key.0), change.item.as_ref().map(|item| text(&item.value.0)));
+        if let Some(expected) = acknowledged.remove(&change.revision) {
+            assert_eq!(write, expected, "at revision {}", change.revision);
+        } else {
+            let call = indefinite.iter().position(|other| *other == write);
+            indefinite.swap_remove(call.unwrap_or_else(|| panic!("applied twice, or despite an error: {change:?}")));
+        }
+        let version = change.item.as_ref().map_or(0, |item| item.version);
+        let previous = versions.insert(write.0, version).unwrap_or(0);
+        assert!(change.item.is_none() || version == previous + 1, "{change:?} follows version {previous}");
+    }
+    assert!(acknowledged.is_empty(), "lost writes: {acknowledged:?}");
+}
+
+async fn a_history_under_faults_is_linearizable_and_has_no_write_twice(engine: &'static str) {
+    // Some requests outlast an election, and some time out.
+    let mut cluster = Cluster::new(engine, 3, &[&QUICK_ELECTIONS[..], &["--request-timeout-ms", "600"]].concat());
+    cluster.enable_etcd();
+    add_relay(&mut cluster).await;
+    cluster.start_all().await;
+    cluster.wait_for_etcd().await;
+    let acknowledged = Arc::new(Mutex::new(Acknowledged::new()));
+    let clients = HistoryClients::spawn(CLIENTS, |number, shared| {
+        run_client(number, cluster.etcd(1 + number % 3), shared, acknowledged.clone())
+    });
+    let seed = u64::from(std::process::id());
+    let mut random = SeededRandom::new(seed);
+    for number in 0..FAULTS {
+        clients.progress(OPERATIONS_BETWEEN_FAULTS).await;
+        inject_fault(&mut cluster, number, &mut random).await;
+        clients.all_succeed().await;
+    }
+    let reader = cluster.client(&[1, 2, 3]).await;
+    let history = clients.finish(&reader).await;
+    check_history(&format!("etcd-{engine}-{seed}"), &history);
+    let changes = all_changes(&reader).await;
+    assert!(changes.len() > OPERATIONS_BETWEEN_FAULTS, "only {} writes were applied", changes.len());
+    assert_applied_once(&history, std::mem::take(&mut acknowledged.lock().unwrap()), &changes);
+    cluster.assert_same_tables().await;
+}
+
+with_each_engine!(a_history_under_faults_is_linearizable_and_has_no_write_twice);
