@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{ClusterId, EngineConfig, Limits, Membership, ReplicatedLog, StateMachine, Tables, Transport};
+use futures_util::future::OptionFuture;
 use kv_machine::{KvMachine, KvReader};
 use replica::{Parts, Replica, ReplicaConfig};
 use tokio::sync::{oneshot, watch};
@@ -26,13 +27,15 @@ use transport_quic::{
 };
 
 use crate::address_update;
-use crate::auth::{Auth, feature_level};
+use crate::auth::Auth;
 use crate::bootstrap;
 use crate::certificates::Certificates;
 use crate::client_api;
 use crate::config::NodeConfig;
 use crate::engines;
 use crate::error::ServiceError;
+use crate::etcd::EtcdServer;
+use crate::features;
 use crate::first_engine;
 use crate::http::{self, HttpServer, HttpThreads};
 use crate::join;
@@ -57,6 +60,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let certificates = Certificates::load(&config)?;
     let names = [&config.http_names[..], certificates.current().node.hosts()].concat();
     let server = Arc::new(server.with_names(&names).with_tls(certificates.clone(), config.requires_https()));
+    let etcd_server = EtcdServer::bind(&config, &server, http_threads.handle()).await?;
     // These tasks end with this function.
     let mut background = JoinSet::new();
     if let Some(directory) = config.tls_dir.clone() {
@@ -80,7 +84,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         return Ok(());
     };
     let (cluster, founders) = found_cluster?;
-    transport.require_feature_level(store.feature_level());
+    transport.require_features(store.required_features());
     transport.set_cluster(cluster, &founders);
 
     let connections = transport.clients();
@@ -108,6 +112,8 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let (outcome, ended) = oneshot::channel();
     let (stopping, stopped) = watch::channel(false);
     let serving_clients = client_api::serve(service.clone(), connections, is_set(stopped.clone()));
+    let client_url = etcd_server.as_ref().map(|etcd| config.advertised_etcd(etcd.local_addr()));
+    let serving_etcd = OptionFuture::from(etcd_server.map(|etcd| etcd.spawn(service.clone(), is_set(stopped.clone()))));
     let router = http::router(service.clone());
     let address = server.local_addr();
     let serving = http_threads.handle().spawn(async move { server.serve(router, is_set(stopped)).await });
@@ -123,11 +129,13 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     tracing::info!(node = config.node.0, %engine, era, %cluster, http = %address, "serving");
     let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);
     tokio::select! {
-        _ = async { tokio::join!(stopping, serving, serving_clients) } => {}
+        _ = async { tokio::join!(stopping, serving, serving_clients, serving_etcd) } => {}
         () = metrics::record_history(service.clone()) => {}
-        () = feature_level::watch(&service, store.clone(), &transport) => {}
+        () = features::watch(&service, store.clone(), &transport) => {}
         () = membership_monitor::watch(service.clone(), wants_vote) => {}
         () = space::watch(&service, store.clone().disk()) => {}
+        () = crate::etcd::publish::run(&service, client_url) => {}
+        () = crate::etcd::expiry::run(&service) => {}
         () = outdated_store::watch(&store, &transport, &*service.log, &service.failure) => {}
     }
     background.shutdown().await;
@@ -333,7 +341,10 @@ fn build_service<S: NodeStore>(
         log: replica.clone(),
         auth: Auth::new(&kv.auth(), transport.clone()),
         kv,
+        peers: transport.clone(),
         snapshots: store.backups(),
+        downloads: Default::default(),
+        defragmenter: Default::default(),
         identity: Identity { cluster_id, first_engine: ident.owner.engine, node: config.node, store: ident.store },
         certificates: certificates.clone(),
         initial: ident.initial,

@@ -20,6 +20,7 @@ mod pages;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicIsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -88,6 +89,8 @@ struct Signal {
 pub struct Watches {
     signal: watch::Sender<Signal>,
     slots: Arc<Semaphore>,
+    /// The watches of etcd's API, which has its own limits.
+    etcd_watches: AtomicIsize,
     pages: Pages,
     contact: Contact,
 }
@@ -97,6 +100,7 @@ impl Watches {
         Watches {
             signal: watch::Sender::default(),
             slots: Arc::new(Semaphore::new(WATCHERS_MAX)),
+            etcd_watches: AtomicIsize::new(0),
             pages: Pages::default(),
             contact: Contact::new(election_timeout),
         }
@@ -109,7 +113,11 @@ impl Watches {
     }
 
     pub fn count(&self) -> usize {
-        WATCHERS_MAX - self.slots.available_permits()
+        WATCHERS_MAX - self.slots.available_permits() + self.etcd_watches.load(Ordering::Relaxed).unsigned_abs()
+    }
+
+    pub(crate) fn count_etcd(&self, change: isize) {
+        self.etcd_watches.fetch_add(change, Ordering::Relaxed);
     }
 
     /// Ends all watchers. New ones end at once.
@@ -218,7 +226,7 @@ impl<T: Tables> Watcher<T> {
             };
             let Some(page) = page else {
                 self.caught_up_at = Some(Instant::now());
-                while !self.wait_for_revision().await? {
+                while !self.service.wait_for_revision(self.position.revision).await? {
                     if self.reported_at.elapsed() >= PROGRESS_INTERVAL {
                         return self.progress();
                     }
@@ -251,17 +259,21 @@ impl<T: Tables> Watcher<T> {
             }
         })
     }
+}
 
-    /// Waits for the next revision. Returns false if there was none for some time, and the node has made sure that there
+impl<T: Tables> Service<T> {
+    /// Waits for the revision `next`. Returns false if there was none for some time, and the node has made sure that there
     /// is none elsewhere.
-    async fn wait_for_revision(&mut self) -> Result<bool, WatchError> {
-        let (watches, next) = (&self.service.watches, self.position.revision);
+    pub(crate) async fn wait_for_revision(&self, next: u64) -> Result<bool, WatchError> {
+        let (watches, mut signal) = (&self.watches, self.watches.signal.subscribe());
+        // The revision that the node has started with was never announced.
+        let is_reached = self.kv.revision() >= next;
         let quiet = async {
             tokio::time::sleep(watches.contact.interval()).await;
-            watches.contact.check(&self.service).await
+            watches.contact.check(self).await
         };
         // Completes at once if a revision was announced since the read.
-        let new_revision = self.signal.wait_for(|signal| signal.stopping || signal.revision >= next);
+        let new_revision = signal.wait_for(|signal| is_reached || signal.stopping || signal.revision >= next);
         tokio::select! {
             signal = new_revision => match signal {
                 Ok(signal) if !signal.stopping => Ok(true),

@@ -1,6 +1,8 @@
-use consensus_api::{NodeId, RequestError};
+use consensus_api::RequestError;
 use kv_client::protocol::ErrorCode;
 use kv_machine::Grant;
+
+use crate::features;
 
 /// Why a request is denied, or a change of the users rejected. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,6 +20,8 @@ pub enum AuthError {
     MissingRole(Grant),
     #[error("permission denied: the range is not within one prefix that the user may read; name such a prefix")]
     RangeNotReadable,
+    #[error("permission denied: the range is not within one prefix that the user may write; name such a prefix")]
+    RangeNotWritable,
     #[error("permission denied: the session belongs to another user; ask an admin to end it")]
     ForeignSession,
     #[error("this node does not know the users yet; retry, or ask another node")]
@@ -45,10 +49,8 @@ pub enum AuthError {
     LocksOutCaller,
     #[error("this would lock out the last admin; give another user the role admin on '' and a password or token first")]
     LocksOutAll,
-    #[error("node {node} runs an older build, which has no users; upgrade every node first")]
-    OlderMember { node: NodeId },
-    #[error("node {node} is not connected, and may run a build without users; start it or remove it first")]
-    AbsentMember { node: NodeId },
+    #[error(transparent)]
+    NotReady(features::NotReady),
     #[error("cannot read the present users: {0}")]
     Unavailable(RequestError),
 }
@@ -58,13 +60,15 @@ impl AuthError {
         use AuthError::*;
         match self {
             Anonymous | CertificateNeeded | WrongCredentials => ErrorCode::Unauthenticated,
-            UnknownCertificate { .. } | MissingRole(_) | RangeNotReadable | ForeignSession => ErrorCode::Forbidden,
+            UnknownCertificate { .. } | MissingRole(_) | RangeNotReadable | RangeNotWritable | ForeignSession => {
+                ErrorCode::Forbidden
+            }
             UsersUnknown | Unconfirmed(_) | Unavailable(_) => ErrorCode::NoLeader,
             Busy | Changing => ErrorCode::TooBusy,
             Invalid { .. } => ErrorCode::BadInput,
             NotFound(_) => ErrorCode::NotFound,
             NameInUse { .. } | TooMany { .. } | LocksOutCaller | LocksOutAll => ErrorCode::AuthConflict,
-            OlderMember { .. } | AbsentMember { .. } => ErrorCode::MemberNotReady,
+            NotReady(_) => ErrorCode::MemberNotReady,
         }
     }
 }

@@ -5,6 +5,10 @@ mod conformance;
 #[cfg(target_os = "linux")]
 mod history;
 mod same_data;
+mod admin;
+mod leases;
+mod server;
+mod watch;
 
 use std::process::Command;
 
