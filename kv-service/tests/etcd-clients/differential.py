@@ -2,7 +2,7 @@
 
     differential.py ETCD_URL QUORATE_URL FIRST_SEED SEEDS
 
-`normalize` names the differences that are ignored, and comments in `Requests` name the requests that are avoided.
+`normalize` and `names_another_fault` ignore known differences. Comments in `Requests` name those that it avoids.
 """
 import base64
 import http.client
@@ -56,6 +56,9 @@ class Requests:
             **self.some(0.3, revision=self.a_revision(), limit=self.pick(-1, 1, 2, 3)),
             **self.some(0.4, sort_order=self.pick(1, 2), sort_target=self.pick(1, 2, 3, 4)),
         }
+        # Without an order, etcd applies the limit before it sorts: findings/etcd-limit-before-sort.sh.
+        if "limit" in request and "sort_target" in request:
+            request.setdefault("sort_order", 1)
         return request
 
     def put(self):
@@ -80,7 +83,11 @@ class Requests:
     def txn(self, depth=0):
         def operation():
             name = self.pick("range", "range", "put", "put", "delete_range", "txn" if depth < 2 else "put")
-            return {f"request_{name}": self.txn(depth + 1) if name == "txn" else getattr(self, name)()}
+            request = self.txn(depth + 1) if name == "txn" else getattr(self, name)()
+            # etcd does not reject a put within a deleted range that has no end. Quorate does.
+            if name == "delete_range" and request.get("range_end") == encode(b"\0"):
+                request["range_end"] = encode(b"\xff\xff")
+            return {f"request_{name}": request}
 
         def several(make, most):
             return [make() for _ in range(self.random.randint(0, most))]
@@ -91,10 +98,11 @@ class Requests:
         return {"ID": self.pick(*LEASES)}
 
     def watch(self):
-        key = self.pick(*KEYS)
+        key, start = self.pick(*KEYS), max(1, self.a_revision())
         return {
             "key": encode(key),
-            "start_revision": max(1, self.a_revision()),
+            # etcd omits deletions at the compaction's revision: findings/etcd-watch-at-compacted-delete.sh.
+            "start_revision": start + 1 if start == self.compacted else start,
             **self.some(0.7, range_end=encode(self.pick(b"\0", key + b"\xff")), prev_kv=True),
             **self.some(0.3, filters=[self.pick("NOPUT", "NODELETE")]),
         }
@@ -160,6 +168,14 @@ class Store:
         return answer
 
 
+def names_another_fault(path, request, expected, found):
+    """Both stores reject a request with two faults, but they check in another order."""
+    etcd, quorate = expected.get("message", ""), found.get("message", "")
+    if path == "kv/put":
+        return "ignore_value" in request and "lease not found" in etcd and "key not found" in quorate
+    return path == "kv/txn" and "not found" in etcd and "required revision" in quorate
+
+
 def fail(seed, path, request, expected, found):
     request, expected, found = (json.dumps(each, sort_keys=True) for each in (request, expected, found))
     sys.exit(f"seed {seed}: {path} {request}\netcd:    {expected}\nQuorate: {found}")
@@ -172,7 +188,7 @@ def main(etcd_url, quorate_url, first_seed, seeds):
         for _ in range(REQUESTS_PER_SEED):
             path, request = requests.next()
             expected, found = (store.call(path, request) for store in stores)
-            if found != expected:
+            if found != expected and not names_another_fault(path, request, expected, found):
                 fail(seed, path, request, expected, found)
             if "header" in expected:
                 requests.revision = int(expected["header"]["revision"])
