@@ -76,7 +76,13 @@ async fn execute(client: &mut KvClient<Channel>, action: &mut Action) -> Result<
         Action::Cas { key, from, to } => {
             let reply = client.txn(compare_and_swap(&key, from.clone(), &to)).await?.into_inner();
             if let Some(Response::ResponseRange(range)) = &reply.responses[0].response {
-                *action = Action::CasRefused { key, from, to, found: value_of(range) };
+                *action = match value_of(range) {
+                    Some(found) => Action::CasRefused { key, from, to, found },
+                    None => {
+                        assert!(from.is_some(), "the comparison of an absent key with version 0 has failed");
+                        Action::Get { key, value: None }
+                    }
+                };
             }
             (reply.succeeded, reply.header)
         }

@@ -1,12 +1,12 @@
 //! Tests of etcd's v3 API, and the helpers that they share.
 
+mod admin;
 mod clients;
 mod conformance;
 #[cfg(target_os = "linux")]
 mod history;
-mod same_data;
-mod admin;
 mod leases;
+mod same_data;
 mod server;
 mod watch;
 
