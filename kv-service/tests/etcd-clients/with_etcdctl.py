@@ -1,7 +1,6 @@
 """etcdctl across a leader failure. It gets all endpoints, and avoids the dead one by itself."""
 import json
 import os
-import signal
 import subprocess
 from subprocess import PIPE
 
@@ -26,8 +25,8 @@ def read(process, lines):
     return " ".join(process.stdout.readline().strip() for _ in range(lines)).strip()
 
 
-def interrupt(process):
-    process.send_signal(signal.SIGINT)
+def stop(process):
+    process.terminate()
     process.wait()
 
 
@@ -68,14 +67,14 @@ assert "keys([k/leased])" in run(f"lease timetolive --keys {lease}")
 run(f"lease revoke {lease}")
 run(f"lease revoke {lease}", error="requested lease not found")
 equal(read(watch, 3), "DELETE k/leased")
-interrupt(watch)
+stop(watch)
 
 equal(waiter.poll(), None)
-interrupt(holder)
+stop(holder)
 equal((read(waiter, 1), waiter.wait()), ("locked", 0))
-interrupt(winner)
+stop(winner)
 assert read(candidate, 2).endswith(" two")
-interrupt(candidate)
+stop(candidate)
 
 run(f"compaction {first + 1}")
 run(f"get k/a --rev={first}", error="required revision has been compacted")
