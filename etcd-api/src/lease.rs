@@ -69,7 +69,8 @@ pub(crate) async fn grant(client: &dyn Client, id: i64, ttl_s: u64) -> Result<(L
 async fn renew(store: Arc<dyn Store>, client: Arc<dyn Client>, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
     let (revision, ttl) = match client.write(Command::Lease(LeaseCommand::Renew { lease: LeaseId(id) })).await {
         Ok(reply) => (reply.revision, ttl_of(&reply)),
-        Err(Error::Rejected(Rejection::LeaseNotFound)) => (store.revision(), 0),
+        // A denial counts as a lost lease: an error would end the stream, and so the renewals of the client's other leases.
+        Err(Error::Rejected(Rejection::LeaseNotFound) | Error::PermissionDenied) => (store.revision(), 0),
         // A second renewal does no harm, and clients reconnect after this code.
         Err(Error::Unknown(_)) => return Err(Status::unavailable("etcdserver: request timed out")),
         Err(error @ Error::Busy) => return Err(Status::unavailable(error.to_string())),

@@ -179,7 +179,7 @@ async fn a_user_needs_roles_on_all_keys_of_a_lease(engine: &'static str) {
         let answer = ask(&address, "POST", &format!("/v3/{path}"), &[("Authorization", &token)], &body.to_string());
         let answer = answer.body();
         assert_ne!(answer.contains("header"), answer.contains("permission denied"), "{path}: {answer}");
-        answer.contains("header")
+        answer.contains(if path == "lease/keepalive" { "TTL" } else { "header" })
     };
     let (lease, keys) = (json!({"ID": 1, "TTL": LONG_S}), json!({"ID": 1, "keys": true}));
     let (put, txn) = (attach(1, "a/k"), json!({"failure": [{"request_put": attach(1, "a/k")}]}));
