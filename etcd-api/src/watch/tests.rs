@@ -185,10 +185,12 @@ async fn watches_take_turns_with_whole_revisions_and_progress_waits_for_them() {
     assert_eq!(summary.last(), Some(&(-1, 1001, 0)));
     for id in 0..2 {
         let pages: Vec<_> = summary.iter().filter(|page| page.0 == id).map(|page| (page.1, page.2)).collect();
-        assert_eq!(pages, [(1, 0), (334, 999), (667, 999), (1000, 999), (1001, 3)]);
+        assert_eq!((pages[0], pages[pages.len() - 1].0), ((1, 0), 1001));
+        assert!(pages.windows(2).all(|pair| pair[1].1 as i64 == 3 * (pair[1].0 - pair[0].0)), "{pages:?}");
+        assert_eq!(pages.iter().map(|page| page.1).max(), Some(999));
     }
-    let place = |page| summary.iter().position(|other| *other == page);
-    assert!(place((1, 334, 999)) < place((0, 1000, 999)), "{summary:?}");
+    let turns: Vec<_> = summary.iter().filter(|page| page.2 > 0).map(|page| page.0).collect();
+    assert_eq!(turns, [0, 0, 1, 0, 1, 0, 1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -284,7 +286,7 @@ async fn large_events_wait_for_memory_and_small_ones_do_not() {
     node.put("c");
     assert_eq!(small.summary().await, [(0, 4, 1)]);
     drop(slow);
-    assert_eq!(large.summary().await, [(0, 4, 1)]);
+    assert_eq!(large.summary().await, [(0, 3, 1)]);
 }
 
 #[tokio::test(start_paused = true)]

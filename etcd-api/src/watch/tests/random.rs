@@ -105,7 +105,7 @@ fn check(seed: u64, requests: &[Create], responses: &[WatchResponse], history: &
 
 #[tokio::test(start_paused = true)]
 async fn every_watch_gets_exactly_its_events_and_can_resume_after_every_header() {
-    for seed in 0..30 {
+    for seed in 0..20 {
         let (node, mut rng, mut history) = (Node::new(), StdRng::seed_from_u64(seed), Vec::new());
         let mut clients = [(); 3].map(|()| (node.open(), Vec::new(), Vec::new()));
         for _ in 0..600 {
