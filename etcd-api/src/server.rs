@@ -19,10 +19,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use etcd_proto::auth_server::AuthServer;
+use etcd_proto::cluster_server::ClusterServer;
 use etcd_proto::election::election_server::ElectionServer;
 use etcd_proto::kv_server::KvServer;
 use etcd_proto::lease_server::LeaseServer;
 use etcd_proto::lock::lock_server::LockServer;
+use etcd_proto::maintenance_server::MaintenanceServer;
 use etcd_proto::watch_server::WatchServer;
 use futures_util::future::BoxFuture;
 use http::header::CONTENT_TYPE;
@@ -34,9 +36,11 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 
 use crate::auth::{AuthService, Login};
+use crate::cluster::ClusterService;
 use crate::concurrency::{ElectionService, LockService};
 use crate::kv::KvService;
 use crate::lease::{LeaseService, Leases};
+use crate::maintenance::MaintenanceService;
 use crate::watch::WatchService;
 use crate::{Client, Error, REQUEST_BYTES_MAX, Store};
 use answer::Answer;
@@ -83,6 +87,8 @@ impl Server {
             route(LeaseServer::new(leases).max_decoding_message_size(STREAMED_BYTES_MAX)),
             route(LockServer::new(LockService::new(store.clone()))),
             route(ElectionServer::new(ElectionService::new(store.clone()))),
+            route(ClusterServer::new(ClusterService::new(store.clone()))),
+            route(MaintenanceServer::new(MaintenanceService::new(store.clone()))),
             route(AuthServer::new(AuthService::new(store.clone()))),
         ];
         let is_stopping = watch::Sender::new(false);
