@@ -123,8 +123,8 @@ async fn read_next(store: &dyn Store, state: &Mutex<State>) -> Result<(), Error>
         bytes_max: READ_BYTES_MAX,
     };
     let page = match store.live_events(query.clone()).await {
-        // The previous items of a large delete must not end the watches that do not want them.
-        Err(Error::Rejected(Rejection::TooLarge { .. })) if with_previous => {
+        // Previous items may be too large, or removed. That must not end the watches that do not want them.
+        Err(Error::Rejected(_)) if with_previous => {
             query.with_previous = false;
             store.live_events(query.clone()).await?
         }

@@ -22,6 +22,8 @@ use crate::{Client, Error, Need, Store};
 
 /// How often a quiet watch with `progress_notify` sends its revision.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+/// A client that is no user gets its rejections, as in etcd, but keeps its stream only this long.
+pub(super) const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The id in a response that belongs to no single watch.
 const NO_WATCH: i64 = -1;
 /// After this many turns the stream looks for requests again.
@@ -83,7 +85,9 @@ impl WatchStream {
     pub(super) fn spawn(mut self, requests: Requests) -> Responses {
         let (sender, mut receiver) = mpsc::channel(1);
         let task = tokio::spawn(async move {
+            let client = self.client.clone();
             tokio::select! {
+                Err(error) = check_user(&*client) => Some(final_error(error, false).into()),
                 end = self.run(requests, &sender) => end.err(),
                 () = sender.closed() => None,
             }
@@ -113,22 +117,12 @@ impl WatchStream {
                 () = self.feed.wait_for_turn() => {}
                 () = self.feed.wait_for_revision(self.progress_revision) => {}
             }
-            self.fill_batch(request).await.map_err(|error| self.final_error(error))?;
+            self.fill_batch(request).await.map_err(|error| final_error(error, self.requires_leader))?;
             if !self.batch.responses.is_empty() {
                 space.send(std::mem::take(&mut self.batch));
             }
         }
         Ok(())
-    }
-
-    /// Clients resume after `Unavailable`, and log in again if they must. Go's gives up if the text is etcd's "no leader".
-    fn final_error(&self, error: Error) -> Error {
-        match error {
-            Error::NoLeader if self.requires_leader => error,
-            _ => Error::Unavailable(format!(
-                "the watches have ended ({error}); resume them, if possible at another node"
-            )),
-        }
     }
 
     async fn fill_batch(&mut self, request: Option<Request>) -> Result<(), Error> {
@@ -351,4 +345,17 @@ impl Drop for WatchStream {
 /// A status as Go prints it. Go's client compares this text to decide whether to log in again.
 fn denial_reason(error: &Error) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code())
+}
+
+/// Clients resume after `Unavailable`, and log in again if they must. Go's gives up if the text is etcd's "no leader".
+fn final_error(error: Error, requires_leader: bool) -> Error {
+    match error {
+        Error::NoLeader if requires_leader => error,
+        _ => Error::Unavailable(format!("the watches have ended ({error}); resume them, if possible at another node")),
+    }
+}
+
+async fn check_user(client: &dyn Client) -> Result<(), Error> {
+    tokio::time::sleep(ANONYMOUS_TIMEOUT).await;
+    client.authorize(Need::User).await
 }
