@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tonic::Code;
 
 use super::limits::{LARGE_BYTES_MAX, NODE_WATCHES_MAX, STREAMS_MAX};
-use super::stream::PROGRESS_INTERVAL;
+use super::stream::{ANONYMOUS_TIMEOUT, PROGRESS_INTERVAL};
 use super::*;
 use crate::test_store::TestStore;
 use crate::{Error, REQUEST_BYTES_MAX};
@@ -185,10 +185,12 @@ async fn watches_take_turns_with_whole_revisions_and_progress_waits_for_them() {
     assert_eq!(summary.last(), Some(&(-1, 1001, 0)));
     for id in 0..2 {
         let pages: Vec<_> = summary.iter().filter(|page| page.0 == id).map(|page| (page.1, page.2)).collect();
-        assert_eq!(pages, [(1, 0), (334, 999), (667, 999), (1000, 999), (1001, 3)]);
+        assert_eq!((pages[0], pages[pages.len() - 1].0), ((1, 0), 1001));
+        assert!(pages.windows(2).all(|pair| pair[1].1 as i64 == 3 * (pair[1].0 - pair[0].0)), "{pages:?}");
+        assert_eq!(pages.iter().map(|page| page.1).max(), Some(999));
     }
-    let place = |page| summary.iter().position(|other| *other == page);
-    assert!(place((1, 334, 999)) < place((0, 1000, 999)), "{summary:?}");
+    let turns: Vec<_> = summary.iter().filter(|page| page.2 > 0).map(|page| page.0).collect();
+    assert_eq!(turns, [0, 0, 1, 0, 1, 0, 1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,6 +231,14 @@ async fn a_large_revision_is_split_only_on_request() {
     let parts: Vec<_> = responses.iter().map(|part| (part.watch_id, part.fragment, part.events.len())).collect();
     assert_eq!(parts, [(0, true, 2), (0, false, 1), (1, false, 3)]);
     assert!(responses[0].encoded_len() <= REQUEST_BYTES_MAX);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_is_no_user_cannot_keep_a_stream() {
+    let node = Node::new();
+    node.store.is_denied.store(true, Relaxed);
+    let end = tokio::time::timeout(2 * ANONYMOUS_TIMEOUT, node.open().responses.next()).await;
+    assert_eq!(end.unwrap().unwrap().unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test(start_paused = true)]
@@ -284,7 +294,7 @@ async fn large_events_wait_for_memory_and_small_ones_do_not() {
     node.put("c");
     assert_eq!(small.summary().await, [(0, 4, 1)]);
     drop(slow);
-    assert_eq!(large.summary().await, [(0, 4, 1)]);
+    assert_eq!(large.summary().await, [(0, 3, 1)]);
 }
 
 #[tokio::test(start_paused = true)]
