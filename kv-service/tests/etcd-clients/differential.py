@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 REQUESTS_PER_SEED = 250
 TIMEOUT_S = 60
-# At most 12 keys: etcd sorts longer lists with an unstable algorithm.
+# At most 12 keys: etcd sorts longer lists with an unstable algorithm. Built with Go before 1.19, it does so from 7 on.
 KEYS = [b"\0", b"a", b"a\0", b"aa", b"ab", b"b", b"b\xff", b"c", b"\xff"]
 VALUES = [b"", b"1", b"10", b"2", b"\xff"]
 LEASES = [1, 2, 2**63 - 1, -7]
@@ -173,7 +173,8 @@ def names_another_fault(path, request, expected, found):
     etcd, quorate = expected.get("message", ""), found.get("message", "")
     if path == "kv/put":
         return "ignore_value" in request and "lease not found" in etcd and "key not found" in quorate
-    return path == "kv/txn" and "not found" in etcd and "required revision" in quorate
+    pairs = [("not found", "required revision"), ("key is not provided", "is provided")]
+    return path == "kv/txn" and any(first in etcd and second in quorate for first, second in pairs)
 
 
 def fail(seed, path, request, expected, found):

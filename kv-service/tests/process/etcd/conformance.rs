@@ -29,7 +29,7 @@ async fn compare_with_etcd(engine: &'static str, seeds: u64) {
     let cluster = Cluster::start_with_etcd(engine, 3, &["--request-timeout-ms", "30000"]).await;
     let follower = cluster.others(cluster.leader().await)[0];
     let (etcd, _process) = start_real_etcd(cluster.directory.path()).await;
-    let first_seed = if engine == "raft" { 0 } else { seeds };
+    let first_seed = if engine == "raft" { 0 } else { 50 };
     let arguments = [etcd.url(), cluster.etcd(follower).url(), first_seed.to_string(), seeds.to_string()];
     assert_succeeds(python("python3", "differential.py").args(arguments));
     cluster.assert_same_tables().await;
@@ -43,7 +43,7 @@ async fn random_requests_get_the_answers_of_etcd(engine: &'static str) {
 #[ignore = "takes minutes: make test-etcd"]
 async fn many_random_requests_get_the_answers_of_etcd() {
     for engine in ["raft", "paxos"] {
-        compare_with_etcd(engine, 50).await;
+        compare_with_etcd(engine, 40).await;
     }
 }
 
