@@ -79,8 +79,8 @@ mod peer_starts;
 mod peer_table;
 mod rejections;
 mod runtime;
-#[allow(clippy::disallowed_methods)] // Files are read before the start, or on a thread that may wait.
 mod signature;
+#[allow(clippy::disallowed_methods)] // Files are read before the start, or on a thread that may wait.
 mod tls;
 mod transport;
 

@@ -1,3 +1,5 @@
+#![allow(clippy::unwrap_used)]
+
 use std::sync::atomic::Ordering;
 
 use etcd_proto::kv_server::Kv;

@@ -240,6 +240,7 @@ impl<T: Tables> Service<T> {
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
     use consensus_api::{Membership, Rejection};
     use futures_util::future::join_all;
