@@ -3,6 +3,8 @@
 //! The protocol fixes the names of packages, services and methods, the numbers of fields and, for JSON, the names of
 //! fields and of enum values. The files have only the calls and fields that `etcd-api` serves.
 
+mod codec;
+
 pub use etcdserverpb::*;
 
 /// An encoded `FileDescriptorSet` of all files.

@@ -146,7 +146,8 @@ async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut st
         unsent: Unsent::default(),
     });
     let (protocols, shared) = (protocols(), state.clone());
-    let service = service_fn(move |request| shared.clone().answer(request));
+    // In a box, because hyper and tokio move the future several times.
+    let service = service_fn(move |request| Box::pin(shared.clone().answer(request)));
     let mut connection = pin!(protocols.serve_connection(TokioIo::new(CoalescingSocket(stream)), service));
     tokio::select! {
         biased;
