@@ -32,6 +32,8 @@ struct NodeKiller {
     random: SeededRandom,
     /// The nodes to kill.
     members: BTreeSet<u64>,
+    /// How many of them may not vote yet.
+    joining: usize,
     /// The killed nodes, and when to restart them.
     stopped: Vec<(u64, Instant)>,
     next_kill: Instant,
@@ -44,6 +46,7 @@ impl NodeKiller {
         NodeKiller {
             random: SeededRandom::new(seed),
             members,
+            joining: 0,
             stopped: Vec::new(),
             next_kill: Instant::now(),
             kills: 0,
@@ -79,7 +82,7 @@ impl NodeKiller {
         if self.next_kill > now {
             return;
         }
-        let pause = if self.members.len() < 3 { PAUSE_OF_ONE_OR_TWO } else { PAUSE_OF_MORE };
+        let pause = if self.members.len() - self.joining < 3 { PAUSE_OF_ONE_OR_TWO } else { PAUSE_OF_MORE };
         self.next_kill = now + self.millis(pause);
         // Keep a quorum of more than two members.
         let stopped_max = if self.members.len() < 5 { 1 } else { 2 };
@@ -139,11 +142,13 @@ async fn members_are_added_and_removed_while_members_are_killed(engine: &'static
             cluster.run(id);
             killer.members.insert(id);
         }
+        killer.joining = new_nodes.len();
         let all_vote = |members: &MembersReply| {
             let voters = voters(members);
             !members.changing && new_nodes.iter().all(|id| voters.contains(id))
         };
         killer.during(&mut cluster, wait_for_members(&client, "the new nodes vote", all_vote)).await;
+        killer.joining = 0;
         println!("{engine}: {new_nodes:?} vote after {:?}", started.elapsed());
     }
 
