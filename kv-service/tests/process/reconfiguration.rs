@@ -82,10 +82,11 @@ impl NodeKiller {
         if self.next_kill > now {
             return;
         }
-        let pause = if self.members.len() - self.joining < 3 { PAUSE_OF_ONE_OR_TWO } else { PAUSE_OF_MORE };
+        let voters = self.members.len() - self.joining;
+        let pause = if voters < 3 { PAUSE_OF_ONE_OR_TWO } else { PAUSE_OF_MORE };
         self.next_kill = now + self.millis(pause);
-        // Keep a quorum of more than two members.
-        let stopped_max = if self.members.len() < 5 { 1 } else { 2 };
+        // Keep a quorum of more than two voters.
+        let stopped_max = if voters < 5 { 1 } else { 2 };
         if self.stopped.len() >= stopped_max {
             return;
         }
