@@ -17,6 +17,8 @@ pub const NOT_A_MEMBER: &str = "this node is not a member of the cluster: it was
                              adds it; stop it, or add it with 'kv-service members' or POST /v1/members";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a learner checks whether it can request its vote. Leaders that keep failing leave it little time.
+const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A node that is not a member counts as removed after this time without a leader.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 /// How long one attempt to become a voter may take. A new node may need to receive a snapshot first.
@@ -70,11 +72,13 @@ async fn become_voter<T: Tables>(service: &Service<T>) {
                     if error != last_error {
                         tracing::info!(%error, "no vote yet, retrying");
                         last_error = error;
+                    } else {
+                        tokio::time::sleep(POLL_INTERVAL).await;
                     }
                 }
             },
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(PROMOTION_POLL_INTERVAL).await;
     }
 }
 
