@@ -78,7 +78,7 @@ fn run(commands: &[&str], directory: &Path) -> String {
 fn the_readmes_commands_work_in_order() {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     let blocks = console_blocks(&readme);
-    let [start, use_it, quickstart, compare, switch] = &blocks[..] else {
+    let [start, use_it, quickstart, etcdctl, compare, switch] = &blocks[..] else {
         panic!("test the new commands, too: {blocks:?}")
     };
 
@@ -86,6 +86,12 @@ fn the_readmes_commands_work_in_order() {
     let _cluster = start_cluster(start[0], directory.path());
     let printed = run(use_it, directory.path());
     assert!(printed.trim_end().ends_with("hello again"), "{printed}");
+
+    if Command::new("etcdctl").arg("version").output().is_ok() {
+        assert_eq!(run(etcdctl, directory.path()), "greeting\nhello again\n");
+    } else {
+        eprintln!("skipped {etcdctl:?}; to run it: scripts/install-etcd-clients");
+    }
 
     let greeting = Command::new(env!("CARGO_BIN_EXE_greeting")).output().unwrap();
     assert!(greeting.status.success(), "{}", String::from_utf8_lossy(&greeting.stderr));
