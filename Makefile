@@ -81,7 +81,7 @@ test: deps
 	$(CARGO) test --release --workspace --doc
 	$(CARGO) run --release --package mutants -- --sample
 	@mkdir -p target && : >target/skipped-tests
-	SKIPPED_TESTS_FILE="$(CURDIR)/target/skipped-tests" $(TEST) --workspace
+	SKIPPED_TESTS_FILE="$(CURDIR)/target/skipped-tests" $(TEST) --workspace --no-fail-fast
 	@sort target/skipped-tests
 
 .PHONY: test-upgrade test-recovery test-etcd deb
