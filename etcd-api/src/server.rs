@@ -7,6 +7,7 @@
 //! The services check permissions; nothing here does.
 
 mod answer;
+mod direct;
 mod gateway;
 mod health;
 mod json;
@@ -18,6 +19,7 @@ mod tests;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use etcd_proto::auth_server::AuthServer;
 use etcd_proto::cluster_server::ClusterServer;
 use etcd_proto::election::election_server::ElectionServer;
@@ -26,9 +28,9 @@ use etcd_proto::lease_server::LeaseServer;
 use etcd_proto::lock::lock_server::LockServer;
 use etcd_proto::maintenance_server::MaintenanceServer;
 use etcd_proto::watch_server::WatchServer;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt, ready};
 use http::header::CONTENT_TYPE;
-use http::{Request, Response, Version};
+use http::{HeaderName, Request, Response, Version};
 use http_body_util::Full;
 use tokio::sync::watch;
 use tonic::Status;
@@ -72,6 +74,7 @@ where
 /// All services of one node.
 pub struct Server {
     store: Arc<dyn Store>,
+    kv: KvService,
     routes: Vec<Route>,
     memory: Memory,
     health: Health,
@@ -92,16 +95,24 @@ impl Server {
             route(AuthServer::new(AuthService::new(store.clone()))),
         ];
         let is_stopping = watch::Sender::new(false);
-        Server { store, routes, memory: Memory::default(), health: Health::default(), is_stopping }
+        let kv = KvService::new(store.clone());
+        Server { store, kv, routes, memory: Memory::default(), health: Health::default(), is_stopping }
     }
 
     /// Answers a request. If a call fails at its start, the extensions of the response have its [`Status`].
-    pub async fn call(&self, request: Request<Body>, sender: Arc<dyn Login>) -> Response<Body> {
-        if is_grpc(&request) {
-            self.call_grpc(request, sender).await.unwrap_or_else(|error| Status::from(error).into_http())
-        } else {
-            // In a box, to keep the futures of gRPC calls small.
-            Box::pin(self.call_json(request, sender)).await
+    pub fn call(&self, request: Request<Body>, sender: Arc<dyn Login>) -> BoxFuture<'_, Response<Body>> {
+        if !is_grpc(&request) {
+            return Box::pin(self.call_json(request, sender));
+        }
+        let respond = |outcome: Result<_, Error>| outcome.unwrap_or_else(|error| Status::from(error).into_http());
+        let path = request.uri().path();
+        match Method::at_grpc_path(path) {
+            None => Box::pin(ready(respond(Err(methods::unimplemented(path))))),
+            Some(method @ Method { name: "Put" | "Range", .. }) if !request.headers().contains_key(ENCODING) => {
+                let needs_leader = needs_leader(&request);
+                Box::pin(self.call_direct(method, needs_leader, request.into_body(), sender).map(respond))
+            }
+            Some(method) => Box::pin(self.call_grpc(method, request, sender).map(respond)),
         }
     }
 
@@ -110,9 +121,50 @@ impl Server {
         self.is_stopping.send_replace(true);
     }
 
-    async fn call_grpc(&self, request: Request<Body>, sender: Arc<dyn Login>) -> Result<Response<Body>, Error> {
-        let path = request.uri().path();
-        let method = Method::at_grpc_path(path).ok_or_else(|| methods::unimplemented(path))?;
+    /// See [`direct`].
+    async fn call_direct(
+        &self,
+        method: Method,
+        needs_leader: bool,
+        body: Body,
+        sender: Arc<dyn Login>,
+    ) -> Result<Response<Body>, Error> {
+        let (message, _room) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX).await?;
+        self.check_leader(needs_leader)?;
+        let answer = if method.name == "Put"
+            && let Some(request) = direct::decode(&message)
+        {
+            direct::encode(&self.kv.on_put(&*sender, request).await?)
+        } else if method.name == "Range"
+            && let Some(request) = direct::decode(&message)
+        {
+            direct::encode(&self.kv.on_range(&*sender, request).await?)
+        } else {
+            return Box::pin(self.dispatch_malformed(method, message, sender)).await;
+        };
+        Ok(direct::success(self.memory.hold(answer, method.kind)?))
+    }
+
+    async fn dispatch_malformed(
+        &self,
+        method: Method,
+        message: Bytes,
+        sender: Arc<dyn Login>,
+    ) -> Result<Response<Body>, Error> {
+        let request = Request::post(format!("/{}/{}", method.service, method.name)).body(Body::new(Full::new(message)));
+        self.dispatch(method, request.unwrap_or_else(|_| unreachable!("a method has a valid path")), sender).await
+    }
+
+    fn check_leader(&self, needs_leader: bool) -> Result<(), Error> {
+        if needs_leader && self.store.node().leader.is_none() { Err(Error::NoLeader) } else { Ok(()) }
+    }
+
+    async fn call_grpc(
+        &self,
+        method: Method,
+        request: Request<Body>,
+        sender: Arc<dyn Login>,
+    ) -> Result<Response<Body>, Error> {
         if method.kind == Kind::Bidirectional {
             return self.dispatch(method, request, sender).await;
         }
@@ -130,10 +182,8 @@ impl Server {
     ) -> Result<Response<Body>, Error> {
         let route = self.routes.iter().find(|route| route.service == method.service);
         let route = route.ok_or_else(|| methods::unimplemented(method.name))?;
-        let needs_leader = request.headers().get(HAS_LEADER).is_some_and(|value| value == "true");
-        if needs_leader && self.store.node().leader.is_none() {
-            return Err(Error::NoLeader);
-        }
+        let needs_leader = needs_leader(&request);
+        self.check_leader(needs_leader)?;
         if method.service == etcd_proto::auth_server::SERVICE_NAME {
             request.extensions_mut().insert(sender.clone());
         }
@@ -148,7 +198,13 @@ impl Server {
 }
 
 /// With this metadata a call fails instead of waiting for a leader.
-const HAS_LEADER: &str = "hasleader";
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+/// Names the compression of messages.
+const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+
+fn needs_leader(request: &Request<Body>) -> bool {
+    request.headers().get(HAS_LEADER).is_some_and(|value| value == "true")
+}
 
 pub fn is_grpc<B>(request: &Request<B>) -> bool {
     request.version() == Version::HTTP_2

@@ -30,6 +30,29 @@ impl KvService {
         KvService { store }
     }
 
+    pub(crate) async fn on_range(
+        &self,
+        client: &dyn Client,
+        mut request: proto::RangeRequest,
+    ) -> Result<proto::RangeResponse, Error> {
+        // Only within a transaction is a negative revision an error.
+        request.revision = request.revision.max(0);
+        let is_serializable = request.serializable;
+        let reply = self.read(client, &requests::range(request)?, is_serializable).await?;
+        let OpResponse::ResponseRange(response) = self.respond(reply) else { unreachable!("not the reply to a range") };
+        Ok(response)
+    }
+
+    pub(crate) async fn on_put(
+        &self,
+        client: &dyn Client,
+        request: proto::PutRequest,
+    ) -> Result<proto::PutResponse, Error> {
+        let reply = client.write(Command::Op(requests::put(request)?)).await?;
+        let OpResponse::ResponsePut(response) = self.respond(reply) else { unreachable!("not the reply to a put") };
+        Ok(response)
+    }
+
     /// Checks an operation, and waits until this node may read for it.
     async fn prepare_read(&self, client: &dyn Client, op: &Op, is_serializable: bool) -> Result<(), Error> {
         op.check(&KvLimits::APPLIED)?;
@@ -116,20 +139,13 @@ fn fill_in(op: &Op, reply: &mut Reply, old: &OldRanges) {
 #[async_trait]
 impl proto::kv_server::Kv for KvService {
     async fn range(&self, request: Request<proto::RangeRequest>) -> Result<Response<proto::RangeResponse>, Status> {
-        let (client, mut request) = split(request);
-        // Only within a transaction is a negative revision an error.
-        request.revision = request.revision.max(0);
-        let is_serializable = request.serializable;
-        let reply = self.read(&*client, &requests::range(request)?, is_serializable).await?;
-        let OpResponse::ResponseRange(response) = self.respond(reply) else { unreachable!("not the reply to a range") };
-        Ok(Response::new(response))
+        let (client, request) = split(request);
+        Ok(Response::new(self.on_range(&*client, request).await?))
     }
 
     async fn put(&self, request: Request<proto::PutRequest>) -> Result<Response<proto::PutResponse>, Status> {
         let (client, request) = split(request);
-        let reply = client.write(Command::Op(requests::put(request)?)).await?;
-        let OpResponse::ResponsePut(response) = self.respond(reply) else { unreachable!("not the reply to a put") };
-        Ok(Response::new(response))
+        Ok(Response::new(self.on_put(&*client, request).await?))
     }
 
     async fn delete_range(

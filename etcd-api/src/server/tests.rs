@@ -182,3 +182,29 @@ async fn health_checks_share_a_read_barrier_and_need_a_leader() {
     assert_eq!(node.json("GET", "/health?serializable=true", "").await.0, 200);
     assert_eq!(node.json("GET", "/version", "").await.1["etcdcluster"], "3.5.0");
 }
+
+#[tokio::test]
+async fn put_and_range_get_the_same_answers_with_and_without_the_generated_server() {
+    let put = etcd_proto::PutRequest { key: "k".into(), value: "v".into(), prev_kv: true, ..Default::default() };
+    let range = etcd_proto::RangeRequest { key: "k".into(), ..Default::default() };
+    let (short, generated, mut successes) = (Node::new(), Node::new(), 0);
+    for (name, valid) in [("Put", direct::encode(&put)), ("Range", direct::encode(&range))] {
+        let (twice, compressed) = (valid.repeat(2), [&[1], &valid[1..]].concat());
+        let (without_key, no_message) = ([0; PREFIX_BYTES], [0, 0, 0, 0, 1, 0]);
+        for body in [&valid[..], &valid, &twice, &compressed, &valid[..valid.len() - 1], &without_key, &no_message, &[]]
+        {
+            let answer = async |node: &Node, request: http::request::Builder| {
+                let request = request.method("POST").uri(format!("/etcdserverpb.KV/{name}")).version(Version::HTTP_2);
+                let request = request.header(CONTENT_TYPE, "application/grpc");
+                let request = request.body(Body::new(Full::new(Bytes::copy_from_slice(body)))).unwrap();
+                let (head, body) = node.server.call(request, node.store.clone()).await.into_parts();
+                let body = body.collect().await.unwrap();
+                (head.headers, body.trailers().cloned(), body.to_bytes())
+            };
+            let expected = answer(&generated, Request::builder().header(ENCODING, "identity")).await;
+            assert_eq!(answer(&short, Request::builder()).await, expected, "{name} {body:?}");
+            successes += usize::from(!expected.2.is_empty());
+        }
+    }
+    assert!(successes >= 4, "{successes}");
+}
