@@ -6,7 +6,7 @@
 //!                └────▶ reader ──▶ HTTP server, client protocol
 //! ```
 //!
-//! Everything but HTTP and the disks runs on the thread that calls [`run`]: see [`HttpThreads`].
+//! Everything but HTTP, gRPC and the disks runs on the thread that calls [`run`]: see [`HttpThreads`].
 //!
 //! The order of the start: bind the ports, open the store, found or join a cluster, start the engine, serve clients.
 //! Until the cluster is known, HTTP requests get a 503 that says what the node waits for. A leader that is asked to
@@ -60,7 +60,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let certificates = Certificates::load(&config)?;
     let names = [&config.http_names[..], certificates.current().node.hosts()].concat();
     let server = Arc::new(server.with_names(&names).with_tls(certificates.clone(), config.requires_https()));
-    let etcd_server = EtcdServer::bind(&config, &server, http_threads.handle()).await?;
+    let etcd_server = EtcdServer::bind(&config, &server).await?;
     // These tasks end with this function.
     let mut background = JoinSet::new();
     if let Some(directory) = config.tls_dir.clone() {

@@ -132,10 +132,10 @@ async fn read_next(store: &dyn Store, state: &Mutex<State>) -> Result<(), Error>
     };
     let has_caught_up = page.next_revision > revision;
     let woken = lock(state).publish(page, query.with_previous);
+    // The pause begins after the turns of the woken watches, which may take longer than it.
+    tokio::task::yield_now().await;
     if has_caught_up {
         tokio::time::sleep((PAUSE_PER_WATCH * woken).clamp(PAUSE_MIN, PAUSE_MAX)).await;
-    } else {
-        tokio::task::yield_now().await;
     }
     Ok(())
 }

@@ -23,9 +23,6 @@ impl Barriers {
             let mut waiting = Vec::new();
             // A read never joins a barrier that has begun: that one may miss a write which was acknowledged since.
             while queue.recv_many(&mut waiting, WAITING_MAX).await > 0 {
-                // The first read has woken this task ahead of the requests that arrived with it.
-                tokio::task::yield_now().await;
-                waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(WAITING_MAX));
                 let passed = service.wait_until_consistent(Consistency::Linearizable, service.request_timeout).await;
                 let passed = passed.map_err(errors::of_read);
                 for read in waiting.drain(..) {

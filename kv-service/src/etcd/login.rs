@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use consensus_api::Tables;
 use etcd_api::{Client, Error, Login, Need, Store};
 use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, HeaderValue};
+use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 
 use super::client::EtcdClient;
 use super::errors;
@@ -19,7 +19,9 @@ pub(super) type Identify = Box<dyn Fn(Caller, Option<&HeaderValue>) -> Arc<dyn L
 
 /// gRPC clients use the first name, JSON clients one of the others.
 pub(super) fn token_in(headers: &HeaderMap) -> Option<&HeaderValue> {
-    headers.get("token").or_else(|| headers.get(AUTHORIZATION)).or_else(|| headers.get("grpc-metadata-token"))
+    static NAMES: [HeaderName; 3] =
+        [HeaderName::from_static("token"), AUTHORIZATION, HeaderName::from_static("grpc-metadata-token")];
+    NAMES.iter().find_map(|name| headers.get(name))
 }
 
 pub(super) fn identify<T: Tables>(store: Arc<EtcdStore<T>>) -> Identify {

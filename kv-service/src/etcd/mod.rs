@@ -19,6 +19,7 @@ mod proposer;
 pub(crate) mod publish;
 mod server;
 mod store;
+mod threads;
 mod unsent;
 
 pub(crate) use server::EtcdServer;

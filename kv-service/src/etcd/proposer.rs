@@ -96,7 +96,7 @@ async fn run<T: Tables>(service: Arc<Service<T>>, mut queue: mpsc::UnboundedRece
                 None => return,
             },
         }
-        // The first write has woken this task ahead of the requests that arrived with it.
+        // So that requests which have arrived meanwhile join the batch.
         tokio::task::yield_now().await;
         waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
         while batches.len() < BATCHES_MAX && !waiting.is_empty() {

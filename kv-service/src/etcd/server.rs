@@ -2,21 +2,22 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus_api::Tables;
 use etcd_api::socket::CoalescingSocket;
 use etcd_api::{Error, Login};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Either};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{HeaderValue, ORIGIN};
 use hyper::service::service_fn;
 use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tonic::Status;
 use tonic::body::Body;
@@ -25,6 +26,7 @@ use super::authority::AuthorityRepair;
 use super::login::{self, Identify};
 use super::metrics;
 use super::store::EtcdStore;
+use super::threads::EtcdThreads;
 use super::unsent::Unsent;
 use crate::caller::Caller;
 use crate::config::NodeConfig;
@@ -48,22 +50,23 @@ const LINGER: Duration = Duration::from_millis(250);
 /// A bound port. Connections wait in its queue until it is served.
 pub(crate) struct EtcdServer {
     listener: HttpServer,
-    runtime: Handle,
+    threads: Arc<EtcdThreads>,
 }
 
 impl EtcdServer {
-    /// Binds the port, if the node has one. All its connections and services will run on `runtime`.
-    pub(crate) async fn bind(
-        config: &NodeConfig,
-        http: &HttpServer,
-        runtime: &Handle,
-    ) -> Result<Option<EtcdServer>, ServiceError> {
+    /// Binds the port, if the node has one, and starts its threads.
+    pub(crate) async fn bind(config: &NodeConfig, http: &HttpServer) -> Result<Option<EtcdServer>, ServiceError> {
         let Some(address) = config.etcd else { return Ok(None) };
-        let bound =
-            runtime.spawn(tokio::net::TcpListener::bind(address)).await.unwrap_or_else(|error| Err(error.into()));
+        let threads = EtcdThreads::start(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN));
+        let threads = Arc::new(threads.map_err(ServiceError::io("cannot start the threads of etcd's API"))?);
+        let bound = threads
+            .first()
+            .spawn(tokio::net::TcpListener::bind(address))
+            .await
+            .unwrap_or_else(|error| Err(error.into()));
         let listener = bound.and_then(|listener| http.with_http2_port(listener, config.requires_tls_on(address)));
         let listener = listener.map_err(|source| ServiceError::EtcdListen { address, source })?;
-        Ok(Some(EtcdServer { listener, runtime: runtime.clone() }))
+        Ok(Some(EtcdServer { listener, threads }))
     }
 
     pub(crate) fn local_addr(&self) -> SocketAddr {
@@ -77,8 +80,8 @@ impl EtcdServer {
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
         tracing::info!(address = %self.local_addr(), "etcd's API is on");
-        let EtcdServer { listener, runtime } = self;
-        runtime.spawn(async move {
+        let EtcdServer { listener, threads } = self;
+        threads.first().clone().spawn(async move {
             let store = EtcdStore::start(service.clone());
             let context = Arc::new(Context {
                 api: etcd_api::Server::new(store.clone(), store.clone()),
@@ -91,7 +94,8 @@ impl EtcdServer {
                 stop.await;
                 context.api.stop();
             };
-            listener.serve_with(Arc::new(move |accepted| Box::pin(serve(shared.clone(), accepted))), stop).await;
+            let handler = move |accepted| threads.run(Box::pin(serve(shared.clone(), accepted)));
+            listener.serve_with(Arc::new(handler), stop).await;
         })
     }
 }
@@ -174,11 +178,14 @@ impl ConnectionState {
         }
     }
 
-    async fn answer(self: Arc<Self>, mut request: Request<Incoming>) -> Result<Response<Answer<Body>>, Infallible> {
+    async fn answer(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = axum::BoxError>>, Infallible> {
         let Context { api, observed, .. } = &*self.context;
         let timer = metrics::operation(request.uri().path()).map(|it| Timer::start(observed, Interface::Etcd, it));
         let is_http2 = request.version() == Version::HTTP_2;
-        let (mut response, busy) = match self.begin(&mut request) {
+        let (response, busy) = match self.begin(&mut request) {
             Ok(busy) => {
                 let sender = self.sender(login::token_in(request.headers()));
                 (api.call(request.map(Body::new), sender).await, busy)
@@ -188,12 +195,10 @@ impl ConnectionState {
         if let Some(timer) = timer {
             timer.stop(metrics::outcome(&response));
         }
-        if is_http2 {
-            let state = self.clone();
-            let track = move |frame: Frame<_>| frame.map_data(|bytes| state.unsent.track(bytes));
-            response = response.map(|body| Body::new(body.map_frame(track)));
-        }
-        Ok(response.map(|body| Answer::new(body, busy)))
+        let state = self.clone();
+        let track = move |frame: Frame<_>| frame.map_data(|bytes| state.unsent.track(bytes));
+        let tracked = |body: Body| if is_http2 { Either::Left(body.map_frame(track)) } else { Either::Right(body) };
+        Ok(response.map(|body| Answer::new(tracked(body), busy)))
     }
 
     /// Rejects the requests of web pages, and those beyond the limits.

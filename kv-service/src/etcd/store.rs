@@ -48,6 +48,11 @@ impl<T: Tables> EtcdStore<T> {
 
     /// Waits until all members are known to execute the commands of this API.
     pub(super) async fn wait_until_enabled(&self) -> Result<(), Error> {
+        // In a box, to keep the futures of writes small.
+        if self.service.kv.uses_mvcc() { Ok(()) } else { Box::pin(self.poll_until_enabled()).await }
+    }
+
+    async fn poll_until_enabled(&self) -> Result<(), Error> {
         let (since, timeout) = (Instant::now(), self.service.request_timeout);
         while !self.service.kv.uses_mvcc() {
             // Early, because the client may have the same timeout, and would never see the cause.
