@@ -67,6 +67,7 @@ mod sessions;
 mod start_scan;
 mod state;
 mod store;
+mod summary;
 mod table_changes;
 
 pub use auth::{AUTH_CHANGED_REPLY, AuthChange, AuthState, PasswordHash, User, batch_in};

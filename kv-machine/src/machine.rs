@@ -238,7 +238,7 @@ impl<T: Tables> KvMachine<T> {
         }
         drop(state);
         self.store.tables.write(batch).map_err(KvError::tables)?;
-        let forgotten = self.store.write().written(progress, self.recent_bytes_max);
+        let forgotten = self.store.write_long(|state| state.written(progress, self.recent_bytes_max));
         drop(forgotten);
         self.unwritten_bytes = 0;
         self.discard_left(bytes)
@@ -263,7 +263,7 @@ impl<T: Tables> KvMachine<T> {
     /// See [`KvReader::request_purge`].
     fn purge(&mut self) -> Result<(), KvError> {
         self.write()?;
-        while self.store.write().change_log.purge() {
+        while self.store.write_long(|state| state.change_log.purge()) {
             self.write()?;
         }
         let log_start = self.store.read().change_log.start().number;
@@ -361,7 +361,9 @@ impl<T: Tables> StateMachine for KvMachine<T> {
 
     /// A few small puts and deletes, unless they could make a write to the tables due.
     fn is_quick(&self, entries: &[SharedEntry]) -> bool {
-        quick::output_bytes_max(entries, &lock(&self.sessions), self.applied.log_time, self.written_mvcc.is_some())
+        // A reader may be listing all leases.
+        let Ok(sessions) = self.sessions.try_lock() else { return false };
+        quick::output_bytes_max(entries, &sessions, self.applied.log_time, self.written_mvcc.is_some())
             .is_some_and(|bytes| self.unwritten_bytes + bytes <= self.unwritten_bytes_max)
     }
 

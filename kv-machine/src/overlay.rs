@@ -12,8 +12,11 @@ use crate::change::change_bytes;
 use crate::error::KvError;
 use crate::scan::{Page, ScanLimits};
 use crate::sessions::Sessions;
-use crate::state::Present;
+use crate::state::{Present, State};
 use crate::store::Store;
+
+/// The most changes of a revision for which the engine's thread may wait. Each takes about a microsecond.
+pub(crate) const SHORT_WRITE_CHANGES_MAX: usize = 256;
 
 /// What most commands need to know of the present item; its value may be on the disk.
 #[derive(Clone, Copy, Debug, Default)]
@@ -141,7 +144,15 @@ impl<'a, T: Tables> Overlay<'a, T> {
             return;
         }
         self.clear_index();
-        let mut state = self.store.write();
+        let store = self.store;
+        if self.staged.len() > SHORT_WRITE_CHANGES_MAX {
+            store.write_long(|state| self.push_staged(state, revision, sessions));
+        } else {
+            self.push_staged(&mut store.write(), revision, sessions);
+        }
+    }
+
+    fn push_staged(&mut self, state: &mut State, revision: u64, sessions: &mut Sessions) {
         for staged in self.staged.drain(..) {
             let (before, after) = (staged.before, staged.after());
             let Staged { key, item, value_hash, .. } = staged;

@@ -1,4 +1,7 @@
 mod leases;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,6 +18,9 @@ use crate::store::Store;
 
 /// Reads the state of a machine while it applies entries. Cheap to clone. Each read sees the state at one moment. Call
 /// [`consensus_api::ReplicatedLog::read_barrier`] first for a linearizable read.
+///
+/// Reads of items, changes, sessions and leases wait while a large revision is applied, unless they say otherwise. The
+/// revision, sizes, members, client URLs and users do not, so the engine's thread may read them.
 ///
 /// After [`KvError::BeingReplaced`] the read can be repeated; after any other error the replica must stop.
 #[derive(Debug)]
@@ -34,10 +40,10 @@ impl<T: Tables> KvReader<T> {
         self.store.get(key)
     }
 
-    /// Like [`get`](KvReader::get), but never waits for a disk.
+    /// Like [`get`](KvReader::get), but never waits for a disk or a large revision.
     ///
     /// # Errors
-    /// If the item is only in the tables, returns the size of its value in bytes.
+    /// If it would have to, returns an upper bound for the size of the value in bytes.
     pub fn get_recent(&self, key: &[u8]) -> Result<Option<Item>, usize> {
         self.store.get_recent(key)
     }
@@ -61,7 +67,7 @@ impl<T: Tables> KvReader<T> {
     }
 
     pub fn key_count(&self) -> usize {
-        self.store.read().key_count()
+        self.store.summary(|summary| summary.key_count)
     }
 
     /// The number of open sessions, or `None` while the state machine uses them. Never waits.
@@ -71,17 +77,17 @@ impl<T: Tables> KvReader<T> {
 
     /// The present revision. A later `get` sees at least the state at that revision.
     pub fn revision(&self) -> u64 {
-        self.store.read().revision
+        self.store.summary(|summary| summary.revision)
     }
 
     /// About how much memory the index of all keys takes.
     pub fn index_bytes(&self) -> usize {
-        self.store.read().index_bytes()
+        self.store.summary(|summary| summary.index_bytes)
     }
 
     /// The size of all keys and values, plus 64 bytes for each key. Equal on all replicas at the same revision.
     pub fn items_bytes(&self) -> u64 {
-        self.store.read().items_bytes
+        self.store.summary(|summary| summary.items_bytes)
     }
 
     /// For a full disk: before its next snapshot the machine cuts the change log to a 64th of its limit, and deletes all
@@ -92,7 +98,7 @@ impl<T: Tables> KvReader<T> {
 
     /// The members as of the last applied entry. `None` before the cluster was founded.
     pub fn membership(&self) -> Option<AppliedMembership> {
-        self.store.read().membership.clone()
+        self.store.summary(|summary| summary.membership.as_deref().cloned())
     }
 
     /// Whether the session has the reply to this request, which another copy of it would get.
@@ -103,7 +109,7 @@ impl<T: Tables> KvReader<T> {
 
     /// The users as of the last applied entry.
     pub fn auth(&self) -> Arc<AuthState> {
-        self.store.read().auth.clone()
+        self.store.summary(|summary| Arc::clone(&summary.auth))
     }
 
     /// The open sessions in the order in which they were opened: the first `limit` of those after `after`.

@@ -3,13 +3,16 @@
 //! A reader looks up an item in memory, releases the lock, and then reads the value from the tables if it is not recent. So
 //! no lock is held while a disk is read. Meanwhile the item may be replaced and its record removed; then the reader looks
 //! it up again.
+//!
+//! The engine's thread reads too, and must not wait long. So a reader holds the lock for a bounded number of items, and a
+//! writer that may take long uses [`Store::write_long`].
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use consensus_api::{Data, Table, Tables};
-use kv_api::{Item, KeyRange, ScanItem};
+use kv_api::{Item, KeyRange, KvLimits, ScanItem};
 
 use crate::change::{StoredChange, StoredValue, is_long};
 use crate::error::KvError;
@@ -17,11 +20,14 @@ use crate::records;
 use crate::scan::{Page, ScanLimits};
 use crate::schema::{CHANGES, ITEMS, PROGRESS_KEY, Progress, VALUES};
 use crate::state::{Present, State};
+use crate::summary::Summary;
 
 #[derive(Debug)]
 pub(crate) struct Store<T> {
     pub(crate) tables: Arc<T>,
     state: RwLock<State>,
+    /// Set during a long write. None begins while a reader holds this lock.
+    before_long_write: RwLock<Option<Summary<'static>>>,
     /// See [`KvReader::request_purge`](crate::KvReader::request_purge).
     pub(crate) wants_purge: AtomicBool,
 }
@@ -47,7 +53,12 @@ pub(crate) struct Removed;
 impl<T: Tables> Store<T> {
     pub(crate) fn open(tables: Arc<T>) -> Result<Store<T>, KvError> {
         let state = State::load(&*tables, &read_progress(&*tables)?)?;
-        Ok(Store { tables, state: RwLock::new(state), wants_purge: AtomicBool::new(false) })
+        Ok(Store {
+            tables,
+            state: RwLock::new(state),
+            before_long_write: RwLock::new(None),
+            wants_purge: AtomicBool::new(false),
+        })
     }
 
     /// Continues with tables that have replaced the present ones.
@@ -69,6 +80,27 @@ impl<T: Tables> Store<T> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// A write for which [`Store::summary`] and [`Store::get_recent`] do not wait. Needs a single writer.
+    pub(crate) fn write_long<R>(&self, write: impl FnOnce(&mut State) -> R) -> R {
+        let set = |summary| *self.before_long_write.write().unwrap_or_else(PoisonError::into_inner) = summary;
+        let before = Summary::copy_of(&self.read());
+        set(Some(before));
+        let mut state = self.write();
+        let result = write(&mut state);
+        // Under the state's lock, or a reader could see the new items and then the old revision.
+        set(None);
+        result
+    }
+
+    /// Reads the small facts of the state: during a long write, those from before it.
+    pub(crate) fn summary<R>(&self, read: impl FnOnce(&Summary<'_>) -> R) -> R {
+        let before = self.before_long_write.read().unwrap_or_else(PoisonError::into_inner);
+        match &*before {
+            Some(before) => read(before),
+            None => read(&Summary::of(&self.read())),
+        }
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Item>, KvError> {
         self.repeat_if_removed(|| {
             let located = {
@@ -80,8 +112,12 @@ impl<T: Tables> Store<T> {
         })
     }
 
-    /// The item or, if it is only in the tables, the size of its value.
+    /// See [`KvReader::get_recent`](crate::KvReader::get_recent).
     pub(crate) fn get_recent(&self, key: &[u8]) -> Result<Option<Item>, usize> {
+        let before = self.before_long_write.read().unwrap_or_else(PoisonError::into_inner);
+        if before.is_some() {
+            return Err(KvLimits::APPLIED.value_bytes_max);
+        }
         let state = self.read();
         let Some(present) = state.get(key) else { return Ok(None) };
         state.recent_item(present).cloned().map(Some).ok_or(present.value_bytes())

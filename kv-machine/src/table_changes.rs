@@ -33,7 +33,7 @@ pub(crate) fn add<T: Tables>(store: &Store<T>, batch: &mut TableBatch) -> Result
     for number in long_values {
         batch.delete(VALUES, writer.number_key(number));
     }
-    let obsolete = store.write().change_log.take_obsolete(batch.changes.len());
+    let obsolete = store.write_long(|state| state.change_log.take_obsolete(batch.changes.len()));
     for Replaced { number, has_long_value } in obsolete {
         let key = writer.number_key(number);
         if has_long_value {

@@ -90,17 +90,17 @@ impl<T: Tables> KvReader<T> {
 
     /// The revision of the last compaction.
     pub fn compacted(&self) -> Option<u64> {
-        self.store.read().compacted()
+        self.store.summary(|summary| summary.mvcc.as_ref()?.compacted)
     }
 
     /// Where the members serve etcd's API.
     pub fn client_urls(&self) -> BTreeMap<NodeId, String> {
-        self.store.read().mvcc.as_ref().map(|mvcc| mvcc.client_urls.clone()).unwrap_or_default()
+        self.store.summary(|summary| summary.mvcc.as_ref().map(|mvcc| mvcc.client_urls.clone())).unwrap_or_default()
     }
 
     /// Whether an mvcc command was ever applied. From then on, builds without these commands refuse the tables.
     pub fn uses_mvcc(&self) -> bool {
-        self.store.read().mvcc.is_some()
+        self.store.summary(|summary| summary.mvcc.is_some())
     }
 
     fn repeat_if_removed<R>(&self, read: impl Fn() -> Result<R, OpError>) -> Result<Result<R, Rejection>, KvError> {

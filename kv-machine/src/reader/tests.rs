@@ -1,0 +1,90 @@
+//! What the engine's thread calls must return while another thread holds a lock.
+
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
+
+use consensus_api::{Ballot, Entry, LogIndex, LogTime, NodeId, Payload, RequestId, SharedEntry, StateMachine};
+use kv_api::{Change, Command, Expect};
+use storage_memory::MemoryTables;
+
+use crate::KvMachine;
+use crate::overlay::{Overlay, SHORT_WRITE_CHANGES_MAX};
+use crate::sessions::Sessions;
+
+/// Runs `call` on another thread. The timeout only turns a deadlock into a failure.
+fn returns<R: Send + 'static>(call: impl FnOnce() -> R + Send + 'static) -> R {
+    let (sender, result) = mpsc::channel();
+    thread::spawn(move || sender.send(call()));
+    result.recv_timeout(Duration::from_secs(60)).unwrap()
+}
+
+fn put(key: usize) -> [SharedEntry; 1] {
+    let command = Command::Put { key: key.to_string().into_bytes().into(), value: "v".into(), expect: Expect::Any };
+    let payload = Payload::Command { id: RequestId::default(), data: command.encode().unwrap().into() };
+    [Arc::new(Entry { index: LogIndex(key as u64 + 1), ballot: Ballot::ZERO, log_time: LogTime::default(), payload })]
+}
+
+fn machine_with(keys: usize) -> KvMachine<MemoryTables> {
+    let mut machine = KvMachine::open(Arc::new(MemoryTables::new())).unwrap();
+    for key in 0..keys {
+        machine.apply(&put(key)).unwrap();
+    }
+    machine
+}
+
+#[test]
+fn halfway_through_a_long_write_a_reader_gets_the_facts_from_before_and_no_item() {
+    let mut machine = machine_with(2);
+    machine.bootstrap(Arc::default()).unwrap();
+    let kv = machine.reader();
+    kv.store.write().use_mvcc().client_urls.insert(NodeId(1), "url".into());
+    let facts = || {
+        let kv = kv.clone();
+        returns(move || {
+            let sizes = (kv.key_count(), kv.index_bytes(), kv.items_bytes());
+            (kv.revision(), sizes, kv.auth(), kv.membership(), kv.uses_mvcc(), kv.client_urls(), kv.compacted())
+        })
+    };
+    let before = facts();
+    kv.store.write_long(|state| {
+        state.push(Change { revision: 3, key: "0".into(), item: None }, 0);
+        assert_eq!(facts(), before);
+        let kv = kv.clone();
+        assert!(returns(move || kv.get_recent(b"0").is_err() && kv.get_recent(b"1").is_err()));
+        state.push(Change { revision: 3, key: "1".into(), item: None }, 0);
+    });
+    assert_eq!((kv.revision(), kv.key_count(), kv.get_recent(b"1")), (3, 0, Ok(None)));
+}
+
+#[test]
+fn a_reader_does_not_queue_behind_a_large_revision() {
+    const KEYS: usize = SHORT_WRITE_CHANGES_MAX + 1;
+    let kv = machine_with(KEYS).reader();
+    let (store, reader) = (kv.store.clone(), kv.clone());
+    // The revision cannot end while this is held.
+    let state = kv.store.read();
+    let applier = thread::spawn(move || {
+        let mut overlay = Overlay::new(&store);
+        (0..KEYS).for_each(|key| overlay.stage(key.to_string().into(), None, None));
+        overlay.keep_staged(KEYS as u64 + 1, &mut Sessions::default());
+    });
+    let keys_meanwhile = returns(move || {
+        while reader.get_recent(b"0").is_ok() {
+            thread::yield_now();
+        }
+        reader.key_count()
+    });
+    drop(state);
+    applier.join().unwrap();
+    assert_eq!((keys_meanwhile, kv.key_count()), (KEYS, 0));
+}
+
+#[test]
+fn a_put_is_not_quick_while_a_reader_has_the_sessions() {
+    let machine = machine_with(0);
+    assert!(machine.is_quick(&put(0)));
+    let kv = machine.reader();
+    let _sessions = kv.sessions.lock().unwrap();
+    assert!(!returns(move || machine.is_quick(&put(0))));
+}

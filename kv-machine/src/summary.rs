@@ -1,0 +1,44 @@
+//! The small facts of the state, which readers get even during a [long write](crate::store::Store::write_long).
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use consensus_api::AppliedMembership;
+
+use crate::auth::AuthState;
+use crate::mvcc::MvccState;
+use crate::state::State;
+
+#[derive(Debug)]
+pub(crate) struct Summary<'a> {
+    pub(crate) revision: u64,
+    pub(crate) key_count: usize,
+    pub(crate) index_bytes: usize,
+    pub(crate) items_bytes: u64,
+    pub(crate) auth: Cow<'a, Arc<AuthState>>,
+    pub(crate) membership: Option<Cow<'a, AppliedMembership>>,
+    pub(crate) mvcc: Option<Cow<'a, MvccState>>,
+}
+
+impl Summary<'_> {
+    // Most callers use one field, and then compute no other.
+    #[inline]
+    pub(crate) fn of(state: &State) -> Summary<'_> {
+        Summary {
+            revision: state.revision,
+            key_count: state.key_count(),
+            index_bytes: state.index_bytes(),
+            items_bytes: state.items_bytes,
+            auth: Cow::Borrowed(&state.auth),
+            membership: state.membership.as_ref().map(Cow::Borrowed),
+            mvcc: state.mvcc.as_ref().map(Cow::Borrowed),
+        }
+    }
+
+    pub(crate) fn copy_of(state: &State) -> Summary<'static> {
+        let Summary { revision, key_count, index_bytes, items_bytes, .. } = Summary::of(state);
+        let auth = Cow::Owned(state.auth.clone());
+        let (membership, mvcc) = (state.membership.clone().map(Cow::Owned), state.mvcc.clone().map(Cow::Owned));
+        Summary { revision, key_count, index_bytes, items_bytes, auth, membership, mvcc }
+    }
+}
