@@ -122,17 +122,22 @@ impl SubmitError {
 
 impl<T: Tables> Service<T> {
     /// Rejects a command that may add data if there is no room. Call it for each command, so that a put does not fail the
-    /// deletes in its batch. A retry of an applied write passes, to get its reply.
-    pub fn check_space(&self, command: &Command, session: Option<SessionTag>) -> Result<(), NoSpace> {
+    /// deletes in its batch. Let the command pass anyway if it [is a duplicate](Service::is_duplicate).
+    pub fn check_space(&self, command: &Command) -> Result<(), NoSpace> {
         if !command.may_create_key() {
             return Ok(());
         }
         let space = *self.space.borrow();
         // Without a quota, spare each put the state's lock.
-        match space.check(space.quota_bytes.map_or(0, |_| self.kv.items_bytes())) {
-            Err(_) if session.is_some_and(|tag| self.kv.has_reply(tag)) => Ok(()),
-            outcome => outcome,
-        }
+        space.check(space.quota_bytes.map_or(0, |_| self.kv.items_bytes()))
+    }
+
+    /// Whether a write was applied before, and would only get its reply. Another thread waits for the state machine.
+    pub async fn is_duplicate(&self, session: Option<SessionTag>) -> bool {
+        let Some(tag) = session else { return false };
+        let kv = self.kv.clone();
+        // The task fails only if the node stops. A rejection would claim that the write was not applied.
+        tokio::task::spawn_blocking(move || kv.has_reply(tag)).await.unwrap_or(true)
     }
 
     /// Proposes a batch that `auth` allows, for [`Service::submit`]. Returns its replies, or `None` if the users have changed

@@ -118,7 +118,7 @@ async fn serve_connection<T: Tables>(shared: Shared<T>, connection: &ClientConne
     loop {
         tokio::select! {
             read = receive.read_chunks(&mut chunks), if reading && state.backlog.has_room() => match read? {
-                Some(count) => state.receive(&chunks[..count])?,
+                Some(count) => chunks[..count].iter().for_each(|chunk| state.frames.push(chunk)),
                 None => reading = false,
             },
             Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
@@ -139,6 +139,7 @@ async fn serve_connection<T: Tables>(shared: Shared<T>, connection: &ClientConne
                 state.answers.extend(rejected);
             }
         }
+        state.receive().await?;
         while let Some(Some(finished)) = state.work.next().now_or_never() {
             state.finish(finished);
         }
@@ -207,10 +208,8 @@ impl<T: Tables> ConnectionState<T> {
         self.backlog.is_empty() && self.work.is_empty() && self.readable.is_empty()
     }
 
-    fn receive(&mut self, chunks: &[Bytes]) -> Result<(), ConnectionError> {
-        for chunk in chunks {
-            self.frames.push(chunk);
-        }
+    /// Moves the requests of all complete frames to the backlog.
+    async fn receive(&mut self) -> Result<(), ConnectionError> {
         while let Some(Requests { timeout_ms, requests }) = self.frames.next_message()? {
             let bytes = requests.iter().map(|numbered| numbered.request.bytes()).sum();
             if requests.len() > FRAME_REQUESTS_MAX || bytes > REQUESTS_BYTES_MAX {
@@ -220,7 +219,8 @@ impl<T: Tables> ConnectionState<T> {
             let timeout = Duration::from_millis(timeout_ms.into()).min(self.service.request_timeout);
             for request in requests {
                 if let Request::Write(write) = &request.request
-                    && let Err(error) = self.service.check_space(&write.command, write.session)
+                    && let Err(error) = self.service.check_space(&write.command)
+                    && !self.service.is_duplicate(write.session).await
                 {
                     self.answers
                         .push(ClientAnswer { id: request.id, answer: Answer::Failed(ApiError::from(error).into()) });
@@ -325,7 +325,8 @@ impl<T: Tables> ConnectionState<T> {
         }
     }
 
-    /// Another thread waits for the disk, once for all of these keys, and only this connection waits for that thread.
+    /// Another thread waits for the disk or a large revision, once for all of these keys. Only this connection waits for
+    /// that thread.
     async fn read_tables(&mut self, keys: Vec<(u64, Data)>) -> Vec<ClientAnswer> {
         self.backlog.complete(keys.len(), keys.iter().map(|(_, key)| key.0.len()).sum());
         let ids: Vec<u64> = keys.iter().map(|(id, _)| *id).collect();

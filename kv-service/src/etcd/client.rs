@@ -44,7 +44,7 @@ impl<T: Tables> EtcdClient<T> {
             self.check_lease_keys(command).await?;
             self.store.wait_until_enabled().await?;
             let command = Command::Mvcc(Box::new(command.clone()));
-            service.check_space(&command, None).map_err(|_| Error::NoSpace)?;
+            service.check_space(&command).map_err(|_| Error::NoSpace)?;
             // Here, so that a put does not fail the deletes and renewals in its batch.
             if command.may_create_key() && service.kv.index_bytes() > service.index_bytes_max {
                 return Err(Error::NoSpace);

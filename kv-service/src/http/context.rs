@@ -53,7 +53,11 @@ impl<T: Tables> Context<T> {
     /// Checks and proposes a command. Returns the reply if it is a success.
     pub(super) async fn write(&self, command: Command, session: Option<SessionTag>) -> Result<Reply, ApiError> {
         command.check(&self.service.limits)?;
-        self.service.check_space(&command, session)?;
+        if let Err(error) = self.service.check_space(&command)
+            && !self.service.is_duplicate(session).await
+        {
+            return Err(error.into());
+        }
         let requests = vec![KvRequest { session, command }];
         let principal = access::principal()?;
         let replies = self.service.submit(&principal, requests, self.timeout()).await;

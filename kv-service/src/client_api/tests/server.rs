@@ -29,6 +29,10 @@ struct Served {
 
 impl Served {
     async fn start() -> Served {
+        Served::with_quota(None).await
+    }
+
+    async fn with_quota(quota_bytes: Option<u64>) -> Served {
         let certificates = TempDir::new().unwrap();
         let transport = QuicTransport::bind(TransportConfig {
             node: NodeId(1),
@@ -51,6 +55,7 @@ impl Served {
         let transport = transport.await.unwrap();
         let member = Member { address: "127.0.0.1:1".into(), store: StoreId(7) };
         let (log, service) = service(KvLimits::default(), Membership::of_voters([(NodeId(1), member)]));
+        service.space.send_modify(|space| space.quota_bytes = quota_bytes);
         let (stop, stopped) = oneshot::channel();
         let server = client_api::serve(Arc::new(service), transport.clients(), async {
             let _ = stopped.await;
@@ -105,6 +110,16 @@ async fn a_write_that_was_applied_without_an_answer_is_not_applied_again() {
     let appended = client.append("k", "once").await.unwrap();
     assert_eq!(appended.version, 2);
     assert_eq!(client.get("k").await.unwrap().unwrap().value.0, "once");
+}
+
+#[tokio::test]
+async fn the_retry_of_a_write_that_has_reached_the_quota_gets_its_reply() {
+    let served = Served::with_quota(Some(100)).await;
+    let client = served.client(PATIENCE).await;
+    client.put("k", "").await.unwrap();
+    served.log.outcomes.lock().unwrap().push_back(Outcome::AppliedUnknown);
+    assert_eq!(client.append("k", "v".repeat(100)).await.unwrap().version, 2);
+    assert!(matches!(client.append("k", "v").await, Err(ClientError::NoSpace { .. })));
 }
 
 #[tokio::test]
