@@ -13,6 +13,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+/// Each takes four open files.
+const THREADS_MAX: usize = 5;
 /// How many tasks run before the thread looks at sockets and timers, and resumes the tasks that have yielded. With tokio's
 /// default of 61, the feed of the watches reads on while most of them still wait, and each response has few events.
 const TASKS_PER_POLL_MAX: u32 = 4096;
@@ -31,20 +33,23 @@ struct Thread {
 impl EtcdThreads {
     /// Starts one thread for two processors. The others are for the engine, the applier and the disk.
     pub(super) fn start(processors: NonZeroUsize) -> io::Result<EtcdThreads> {
-        let threads = (0..processors.get().div_ceil(2)).map(|_| Thread::start()).collect::<io::Result<_>>()?;
+        let threads =
+            (0..processors.get().div_ceil(2).min(THREADS_MAX)).map(|_| Thread::start()).collect::<io::Result<_>>()?;
         Ok(EtcdThreads { threads, connections: AtomicUsize::new(0) })
     }
 
-    /// For the listener, and for the tasks that connections share.
+    /// For what connections share: it polls all sockets, makes the TLS handshakes, and proposes.
     pub(super) fn first(&self) -> &Handle {
         &self.threads[0].runtime
     }
 
     /// Runs a connection on the next thread in turn, until it ends or the result is dropped.
     pub(super) fn run(&self, connection: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let next = self.connections.fetch_add(1, Ordering::Relaxed) % self.threads.len();
+        // On the first thread, a large answer would delay all connections.
+        let threads = if self.threads.len() > 1 { &self.threads[1..] } else { &self.threads };
+        let next = self.connections.fetch_add(1, Ordering::Relaxed) % threads.len();
         let mut task = JoinSet::new();
-        task.spawn_on(connection, &self.threads[next].runtime);
+        task.spawn_on(connection, &threads[next].runtime);
         Box::pin(async move { drop(task.join_next().await) })
     }
 }
@@ -76,7 +81,7 @@ mod tests {
 
     #[tokio::test]
     async fn connections_take_the_threads_in_turn_and_end_with_their_future_or_thread() {
-        let threads = EtcdThreads::start(4.try_into().unwrap()).unwrap();
+        let threads = EtcdThreads::start(6.try_into().unwrap()).unwrap();
         let connect = async || {
             let (sender, mut receiver) = mpsc::unbounded_channel();
             let running = threads.run(Box::pin(async move {
