@@ -40,9 +40,7 @@ pub(crate) fn output_bytes_max(
 }
 
 fn is_quick(request: &Request, sessions: &Sessions, uses_mvcc: bool) -> bool {
-    let is_duplicate = request.session.as_ref().is_some_and(|tag| {
-        sessions.open.get(&tag.session).is_some_and(|session| session.replies.contains_key(&tag.number))
-    });
+    let is_duplicate = request.session.as_ref().is_some_and(|tag| sessions.has_reply(tag));
     !is_duplicate
         && match &request.command {
             Command::Put { .. } | Command::PutEphemeral { .. } | Command::Delete { .. } => true,

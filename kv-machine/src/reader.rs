@@ -103,8 +103,12 @@ impl<T: Tables> KvReader<T> {
 
     /// Whether the session has the reply to this request, which another copy of it would get.
     pub fn has_reply(&self, tag: SessionTag) -> bool {
-        let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        sessions.open.get(&tag.session).is_some_and(|session| session.replies.contains_key(&tag.number))
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner).has_reply(&tag)
+    }
+
+    /// The same, or `None` while the state machine uses the sessions. Never waits.
+    pub fn try_has_reply(&self, tag: SessionTag) -> Option<bool> {
+        Some(self.sessions.try_lock().ok()?.has_reply(&tag))
     }
 
     /// The users as of the last applied entry.

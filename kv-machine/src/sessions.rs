@@ -260,6 +260,10 @@ impl Sessions {
         self.modified.pages.insert((tag.session, tag.number / PAGE_NUMBERS));
     }
 
+    pub(crate) fn has_reply(&self, tag: &SessionTag) -> bool {
+        self.open.get(&tag.session).is_some_and(|session| session.replies.contains_key(&tag.number))
+    }
+
     pub(crate) fn key_count(&self, id: SessionId) -> usize {
         self.open.get(&id).map_or(0, |session| session.keys.len())
     }

@@ -80,7 +80,7 @@ impl<T: Tables> Store<T> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A write for which [`Store::summary`] and [`Store::get_recent`] do not wait. Needs a single writer.
+    /// A write for which [`Store::summary`] and [`Store::try_read`] do not wait. Needs a single writer.
     pub(crate) fn write_long<R>(&self, write: impl FnOnce(&mut State) -> R) -> R {
         let set = |summary| *self.before_long_write.write().unwrap_or_else(PoisonError::into_inner) = summary;
         let before = Summary::copy_of(&self.read());
@@ -90,6 +90,12 @@ impl<T: Tables> Store<T> {
         // Under the state's lock, or a reader could see the new items and then the old revision.
         set(None);
         result
+    }
+
+    /// `None` during a long write.
+    pub(crate) fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
+        let before = self.before_long_write.read().unwrap_or_else(PoisonError::into_inner);
+        before.is_none().then(|| self.read())
     }
 
     /// Reads the small facts of the state: during a long write, those from before it.
@@ -114,11 +120,7 @@ impl<T: Tables> Store<T> {
 
     /// See [`KvReader::get_recent`](crate::KvReader::get_recent).
     pub(crate) fn get_recent(&self, key: &[u8]) -> Result<Option<Item>, usize> {
-        let before = self.before_long_write.read().unwrap_or_else(PoisonError::into_inner);
-        if before.is_some() {
-            return Err(KvLimits::APPLIED.value_bytes_max);
-        }
-        let state = self.read();
+        let state = self.try_read().ok_or(KvLimits::APPLIED.value_bytes_max)?;
         let Some(present) = state.get(key) else { return Ok(None) };
         state.recent_item(present).cloned().map(Some).ok_or(present.value_bytes())
     }

@@ -135,6 +135,9 @@ impl<T: Tables> Service<T> {
     /// Whether a write was applied before, and would only get its reply. Another thread waits for the state machine.
     pub async fn is_duplicate(&self, session: Option<SessionTag>) -> bool {
         let Some(tag) = session else { return false };
+        if let Some(has_reply) = self.kv.try_has_reply(tag) {
+            return has_reply;
+        }
         let kv = self.kv.clone();
         // The task fails only if the node stops. A rejection would claim that the write was not applied.
         tokio::task::spawn_blocking(move || kv.has_reply(tag)).await.unwrap_or(true)

@@ -29,13 +29,13 @@ impl<T: Tables> KvReader<T> {
         })
     }
 
-    /// Like [`read`](KvReader::read) for one key at the present revision, but never waits for a disk. `None` if it would have
-    /// to, and for any other operation.
+    /// Like [`read`](KvReader::read) for one key at the present revision, but never waits for a disk or a large revision.
+    /// `None` if it would have to, and for any other operation.
     pub fn read_recent(&self, op: &Op) -> Option<Reply> {
         let Op::Range(range @ Range { revision: 0, limit: None | Some(1..), .. }) = op else { return None };
         let key = range.keys.single_key()?;
         op.check(&KvLimits::APPLIED).ok()?;
-        let state = self.store.read();
+        let state = self.store.try_read()?;
         let present = state.get(key);
         let item = match present.filter(|present| passes_filters(range, (*present).into())) {
             Some(present) if range.keys_only => Some(present.with_value(Data::default())),
@@ -62,7 +62,7 @@ impl<T: Tables> KvReader<T> {
     /// Like [`events`](KvReader::events), but never waits for a disk. `None` if it would have to, if a revision has thousands
     /// of changes, or if a compaction affects the page.
     pub fn events_recent(&self, query: &EventQuery) -> Option<EventPage> {
-        if self.compacted() >= Some(query.from_revision) {
+        if self.store.try_read()?.compacted() >= Some(query.from_revision) {
             return None;
         }
         events::read(&History { store: &self.store, may_block: false }, query, 0).ok()

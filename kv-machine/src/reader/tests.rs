@@ -5,7 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use consensus_api::{Ballot, Entry, LogIndex, LogTime, NodeId, Payload, RequestId, SharedEntry, StateMachine};
-use kv_api::{Change, Command, Expect};
+use kv_api::mvcc::{Op, Range};
+use kv_api::{Change, Command, Expect, KeyRange};
 use storage_memory::MemoryTables;
 
 use crate::KvMachine;
@@ -50,8 +51,8 @@ fn halfway_through_a_long_write_a_reader_gets_the_facts_from_before_and_no_item(
     kv.store.write_long(|state| {
         state.push(Change { revision: 3, key: "0".into(), item: None }, 0);
         assert_eq!(facts(), before);
-        let kv = kv.clone();
-        assert!(returns(move || kv.get_recent(b"0").is_err() && kv.get_recent(b"1").is_err()));
+        let (kv, range) = (kv.clone(), Op::Range(Range::new(KeyRange::key("1"))));
+        assert!(returns(move || kv.get_recent(b"0").is_err() && kv.read_recent(&range).is_none()));
         state.push(Change { revision: 3, key: "1".into(), item: None }, 0);
     });
     assert_eq!((kv.revision(), kv.key_count(), kv.get_recent(b"1")), (3, 0, Ok(None)));

@@ -11,6 +11,7 @@ mod barriers;
 mod client;
 mod errors;
 pub(crate) mod expiry;
+mod key_reads;
 mod leases;
 mod login;
 mod members;

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::barriers::Barriers;
+use super::key_reads::KeyReads;
 use super::proposer::Proposer;
 use super::{errors, publish};
 use crate::service::Service;
@@ -27,6 +28,7 @@ pub(crate) struct EtcdStore<T: Tables> {
     /// For renewals of leases, which would otherwise expire behind a backlog of writes.
     pub(super) renewals: Proposer,
     barriers: Barriers,
+    key_reads: KeyReads,
     range_slots: Arc<Semaphore>,
     event_slots: Arc<Semaphore>,
     lease_slots: Arc<Semaphore>,
@@ -39,6 +41,7 @@ impl<T: Tables> EtcdStore<T> {
             proposer: Proposer::start(service.clone()),
             renewals: Proposer::start(service.clone()),
             barriers: Barriers::start(service.clone()),
+            key_reads: KeyReads::start(service.clone()),
             range_slots: Arc::new(Semaphore::new(READS_MAX)),
             event_slots: Arc::new(Semaphore::new(READS_MAX)),
             lease_slots: Arc::new(Semaphore::new(READS_MAX)),
@@ -134,8 +137,7 @@ impl<T: Tables> Store for EtcdStore<T> {
             return Ok(reply);
         }
         if matches!(op, Op::Range(range) if range.revision == 0 && range.keys.single_key().is_some()) {
-            // This takes a few microseconds, less than passing it to another thread.
-            return Ok(self.service.kv.read(op).map_err(|error| errors::of_kv(&self.service, error))??);
+            return self.key_reads.read(op).await;
         }
         let op = op.clone();
         Box::pin(self.read_blocking(&self.range_slots, move |kv| kv.read(&op))).await
