@@ -41,7 +41,7 @@ pub(crate) struct Peer {
     node: NodeId,
     pub(crate) address: String,
     pub(crate) lanes: Arc<Lanes>,
-    /// The incarnation in the last hello of an incoming connection; zero before the first one.
+    /// The incarnation in the last accepted hello; zero before the first one. Only incoming connections wake the dialer.
     incarnation_seen: watch::Sender<u64>,
     task: AbortHandle,
     /// The connection that the peer dialed.
@@ -76,6 +76,16 @@ impl Peer {
     pub(crate) fn set_incoming(&mut self, link: Link) -> Option<Link> {
         self.incarnation_seen.send_replace(link.hello.incarnation);
         self.incoming.replace(link)
+    }
+
+    /// Sets the connection that this node dialed. A restarted peer that does not know this node has not dialed it, so
+    /// this hello may be the first of its incarnation.
+    pub(crate) fn set_outgoing(&mut self, link: Link) {
+        self.incarnation_seen.send_if_modified(|seen| {
+            *seen = link.hello.incarnation;
+            false
+        });
+        self.outgoing = Some(link);
     }
 }
 
@@ -186,9 +196,7 @@ impl Dialer {
         debug!(peer = self.node.0, address = %link.connection.remote_address(), "connected");
         let _meter = self.context.counters.meter(&link.connection);
         let incarnation = link.hello.incarnation;
-        let peer_restarted = self
-            .incarnation_seen
-            .wait_for(|incarnation_seen| *incarnation_seen != 0 && *incarnation_seen != incarnation);
+        let peer_restarted = self.incarnation_seen.wait_for(|incarnation_seen| *incarnation_seen != incarnation);
         let is_restarted = tokio::select! {
             Ok(_) = peer_restarted => true,
             () = lanes::write_all(&self.context, &link.connection, &self.lanes) => false,

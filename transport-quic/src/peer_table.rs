@@ -142,7 +142,7 @@ impl PeerTable {
         let peer = self.peers.get_mut(&node).ok_or(HandshakeRejection::UnknownNode { node })?;
         context.peer_starts.check(&link.hello)?;
         context.peer_starts.record(&link.hello);
-        peer.outgoing = Some(link.clone());
+        peer.set_outgoing(link.clone());
         Ok(())
     }
 

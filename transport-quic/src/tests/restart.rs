@@ -36,6 +36,31 @@ fn a_restarted_peer_is_reached_before_its_old_connection_times_out() {
     drop((one, again));
 }
 
+/// A new learner does not know a leader that has joined after the founders, so the leader must dial it.
+#[tokio::test]
+async fn a_restarted_peer_is_reached_although_it_has_not_dialed_this_node() {
+    let cluster = TestCluster::new(2);
+    let (one, two) = (cluster.start(1).await, cluster.start(2).await);
+    reach(&two, NodeId(1), &one).await;
+    drop(two);
+    // With a wrong address it cannot dial back either.
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let wrong = (NodeId(1), silent.local_addr().unwrap().to_string());
+    let again = cluster.bind(2, |config| config.bootstrap_addresses = [wrong.clone()].into()).await;
+    assert_eq!(reach(&one, NodeId(2), &again).await.from, NodeId(1));
+}
+
+#[tokio::test]
+async fn a_restarted_peer_that_does_not_know_this_node_is_reached_and_answers() {
+    let cluster = TestCluster::new(2);
+    let one = cluster.start(1).await;
+    for _ in 0..3 {
+        let two = cluster.bind(2, |config| config.bootstrap_addresses.clear()).await;
+        assert_eq!(reach(&one, NodeId(2), &two).await.from, NodeId(1));
+        assert_eq!(reach(&two, NodeId(1), &one).await.from, NodeId(2));
+    }
+}
+
 /// Start number `boots` of node 2.
 async fn start_two(cluster: &TestCluster, boots: u64) -> QuicTransport {
     let two = cluster.bind(2, |config| config.boots = boots).await;
