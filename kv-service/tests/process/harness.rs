@@ -89,7 +89,8 @@ pub struct Cluster {
     pub nodes: BTreeMap<u64, Node>,
     /// The relay between the nodes, if there is one.
     pub relay: Option<Relay>,
-    flags: Vec<String>,
+    /// The flags of every node.
+    pub flags: Vec<String>,
 }
 
 impl Cluster {
@@ -134,6 +135,31 @@ impl Cluster {
             self.http_client(&[first]).call::<Value>(Method::POST, "/v1/leader/campaign").await.unwrap();
         }
         self.leader().await
+    }
+
+    /// Makes the node with the longest log campaign, and returns the leader once all these nodes follow one of them. For
+    /// tests whose election timeout is too long to wait for.
+    pub async fn elect_one_of(&self, ids: &[u64]) -> u64 {
+        let mut candidate = None;
+        wait_for("the nodes elect one of them", async || {
+            let mut all = Vec::new();
+            for id in ids {
+                all.push(self.status(*id).await?);
+            }
+            if let Some(leader) = all.iter().find_map(|status| status.leader_id.filter(|id| ids.contains(id))) {
+                return all.iter().all(|status| status.leader_id == Some(leader)).then_some(leader);
+            }
+            // The choice changes if an entry of the old leader was still on its way.
+            let best = all.iter().max_by_key(|status| (status.last_index, Some(status.node_id) == candidate))?.node_id;
+            let is_same_round = all.iter().all(|status| status.ballot.round == all[0].ballot.round);
+            if candidate.is_none_or(|id| id != best && is_same_round) {
+                // It is rejected until the node is connected to a quorum.
+                self.http_client(&[best]).call::<Value>(Method::POST, "/v1/leader/campaign").await.ok()?;
+                candidate = Some(best);
+            }
+            None
+        })
+        .await
     }
 
     /// Adds a node that joins through `contact` once it is started.

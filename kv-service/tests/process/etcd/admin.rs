@@ -4,14 +4,11 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{Endpoint, base64, has_etcdctl};
+use super::{Endpoint, PATIENT, base64, has_etcdctl};
 use crate::backup::{restore, start_restored};
 use crate::cli::run;
 use crate::harness::{Cluster, wait_for};
 use crate::raw_http::ask;
-
-/// A busy machine causes neither an election nor a timeout.
-const PATIENT: [&str; 2] = ["--election-timeout-ms=10000", "--request-timeout-ms=30000"];
 
 fn ctl_command(node: Endpoint, line: &str) -> Command {
     let mut command = node.etcdctl_command();

@@ -10,12 +10,14 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-use super::has_etcdctl;
+use super::{PATIENT, has_etcdctl};
 use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::tools::{is_installed, report_skipped, succeeds};
 
 /// Longer than the timeouts within the programs, which say more.
 const PROGRAM_TIMEOUT: Duration = TIMEOUT.saturating_mul(3);
+/// As with the default election timeout. The test starts the election, because a split vote would end the clients' streams.
+const LEADERLESS_TIME: Duration = Duration::from_millis(750);
 /// Another Python on the path does not see Debian's modules.
 const DEBIAN_PYTHON: &str = "/usr/bin/python3";
 /// The tests of Patroni use its internal class, whose methods differ between releases.
@@ -53,7 +55,7 @@ impl Drop for ProcessGroup {
 }
 
 async fn run_across_a_leader_failure(engine: &'static str, command: Command) {
-    let mut cluster = Cluster::start_with_etcd(engine, 3, &["--request-timeout-ms", "30000"]).await;
+    let mut cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
     let leader = cluster.leader().await;
     let mut command = tokio::process::Command::from(command);
     command.args([leader].into_iter().chain(cluster.others(leader)).map(|id| cluster.etcd(id).url()));
@@ -77,7 +79,8 @@ async fn kill_as_leader(cluster: &mut Cluster, id: u64) {
     })
     .await;
     cluster.kill(id);
-    cluster.leader().await;
+    tokio::time::sleep(LEADERLESS_TIME).await;
+    cluster.elect_one_of(&cluster.running()).await;
 }
 
 async fn etcdctl_works_across_a_leader_failure(engine: &'static str) {

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use super::Endpoint;
 use super::clients::{has_python, python};
+use super::{Endpoint, PATIENT};
 use crate::harness::Cluster;
 use crate::ports::free_port;
 use crate::tools::{Background, assert_succeeds, is_installed, report_skipped};
@@ -26,7 +26,7 @@ async fn compare_with_etcd(engine: &'static str, seeds: u64) {
     if !(is_installed("etcd-server", &["etcd", "--version"]) && has_python()) {
         return;
     }
-    let cluster = Cluster::start_with_etcd(engine, 3, &["--request-timeout-ms", "30000"]).await;
+    let cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
     let follower = cluster.others(cluster.leader().await)[0];
     let (etcd, _process) = start_real_etcd(cluster.directory.path()).await;
     let first_seed = if engine == "raft" { 0 } else { 50 };
@@ -53,7 +53,7 @@ async fn recorded_cases_pass_through_each_node(engine: &'static str) {
         return report_skipped("set ETCD_CASES to a directory with run-cases.py");
     };
     for (nodes, id) in [(1, 1), (3, 1), (3, 2), (3, 3)] {
-        let cluster = Cluster::start_with_etcd(engine, nodes, &[]).await;
+        let cluster = Cluster::start_with_etcd(engine, nodes, &PATIENT).await;
         let script = Path::new(&directory).join("run-cases.py");
         let output = Command::new("python3").arg(script).arg(cluster.etcd(id).url()).output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

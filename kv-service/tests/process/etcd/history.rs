@@ -15,6 +15,7 @@ use etcd_proto::response_op::Response;
 use etcd_proto::{Compare, DeleteRangeRequest, RangeResponse, RequestOp, TxnRequest};
 use kv_client::{Change, Client};
 use simulator::linearizability::{Action, Operation, Outcome};
+use tokio::sync::watch;
 use tonic::{Code, Status};
 
 use super::{Channel, Endpoint, put_request, range_request};
@@ -99,7 +100,14 @@ fn is_indefinite(status: &Status) -> bool {
     }
 }
 
-async fn run_client(number: u64, node: Endpoint, shared: Arc<Shared>, acknowledged: Arc<Mutex<Acknowledged>>) {
+/// `pid` is that of the node.
+async fn run_client(
+    number: u64,
+    node: Endpoint,
+    mut pid: watch::Receiver<u32>,
+    shared: Arc<Shared>,
+    acknowledged: Arc<Mutex<Acknowledged>>,
+) {
     let mut client = node.grpc(KvClient::with_origin);
     let mut random = SeededRandom::new(number);
     let mut last_read = None;
@@ -111,7 +119,16 @@ async fn run_client(number: u64, node: Endpoint, shared: Arc<Shared>, acknowledg
             _ => Action::Delete { key },
         };
         let call = shared.now();
-        let result = tokio::time::timeout(TIMEOUT, execute(&mut client, &mut action)).await.expect("a call ends");
+        pid.mark_unchanged();
+        let result = tokio::select! {
+            biased;
+            result = tokio::time::timeout(TIMEOUT, execute(&mut client, &mut action)) => result.expect("a call ends"),
+            // The client library may never end a call that begins just as its connection breaks.
+            Ok(()) = pid.changed() => {
+                client = node.grpc(KvClient::with_origin);
+                Err(Status::unknown("the node was killed"))
+            }
+        };
         let outcome = match (result, &action) {
             (Err(_), Action::Get { .. }) | (_, Action::CasRefused { .. }) => Outcome::Fail,
             (Err(status), _) if is_indefinite(&status) => Outcome::Unknown,
@@ -172,14 +189,19 @@ async fn a_history_under_faults_is_linearizable_and_has_no_write_twice(engine: &
     cluster.start_all().await;
     cluster.wait_for_etcd().await;
     let acknowledged = Arc::new(Mutex::new(Acknowledged::new()));
+    let pids = BTreeMap::from([1, 2, 3].map(|id| (id, watch::Sender::new(cluster.pid(id)))));
     let clients = HistoryClients::spawn(CLIENTS, |number, shared| {
-        run_client(number, cluster.etcd(1 + number % 3), shared, acknowledged.clone())
+        let id = 1 + number % 3;
+        run_client(number, cluster.etcd(id), pids[&id].subscribe(), shared, acknowledged.clone())
     });
     let seed = u64::from(std::process::id());
     let mut random = SeededRandom::new(seed);
     for number in 0..FAULTS {
         clients.progress(OPERATIONS_BETWEEN_FAULTS).await;
         inject_fault(&mut cluster, number, &mut random).await;
+        for (id, pid) in &pids {
+            pid.send_if_modified(|pid| std::mem::replace(pid, cluster.pid(*id)) != *pid);
+        }
         clients.all_succeed().await;
     }
     let reader = cluster.client(&[1, 2, 3]).await;

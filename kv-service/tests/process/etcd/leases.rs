@@ -7,31 +7,32 @@ use etcd_proto::lock::lock_client::LockClient;
 use etcd_proto::lock::{LockRequest, UnlockRequest};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use tonic::Status;
 
-use super::{Endpoint, base64, has_etcdctl};
+use super::{Endpoint, PATIENT, base64, has_etcdctl};
 use crate::cli::Running;
 use crate::harness::{Cluster, poll_every, wait_for};
 use crate::raw_http::ask;
 
 const SHORT_S: u64 = 2;
-const LONG_S: u64 = 600;
+pub const LONG_S: u64 = 600;
 const POLL: Duration = Duration::from_millis(100);
 
 /// Only the test changes the leader.
 async fn start(engine: &'static str) -> Cluster {
-    Cluster::start_with_etcd(engine, 3, &["--election-timeout-ms", "120000"]).await
+    Cluster::start_with_etcd(engine, 3, &PATIENT).await
 }
 
-fn grant(node: Endpoint, id: u64, ttl_s: u64) {
+pub fn grant(node: Endpoint, id: u64, ttl_s: u64) {
     node.call("/v3/lease/grant", &json!({"ID": id, "TTL": ttl_s}));
 }
 
-fn attach(id: u64, key: &str) -> Value {
+pub fn attach(id: u64, key: &str) -> Value {
     json!({"key": base64(key), "lease": id})
 }
 
 /// -1 if the lease has ended.
-async fn remaining_s(node: Endpoint, id: u64) -> f64 {
+pub async fn remaining_s(node: Endpoint, id: u64) -> f64 {
     let answer = wait_for("the node has a leader", async || {
         Some(node.post("/v3/lease/timetolive", &json!({"ID": id}))).filter(|answer| answer.status != 503)
     });
@@ -40,12 +41,12 @@ async fn remaining_s(node: Endpoint, id: u64) -> f64 {
     answer.json()["TTL"].as_str().map_or(0.0, |text| text.parse().unwrap())
 }
 
-async fn wait_for_key(node: Endpoint, key: &str, exists: bool) {
+pub async fn wait_for_key(node: Endpoint, key: &str, exists: bool) {
     wait_for("a key comes or goes", async || (node.get(key).await.unwrap().is_some() == exists).then_some(())).await;
 }
 
 async fn a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api(engine: &'static str) {
-    let mut cluster = Cluster::new(engine, 3, &["--election-timeout-ms", "120000"]);
+    let mut cluster = Cluster::new(engine, 3, &PATIENT);
     cluster.enable_etcd();
     cluster.node(1).etcd = None;
     assert_eq!(cluster.start_all().await, 1);
@@ -71,38 +72,25 @@ async fn a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api(en
     cluster.assert_same_tables().await;
 }
 
-/// Kills the leader, and returns a moment just before the next one leads.
-async fn replace_leader(cluster: &mut Cluster) -> Instant {
-    let mut before = Instant::now();
-    cluster.kill(cluster.leader().await);
-    poll_every(POLL, "another node leads", async || {
-        let now = Instant::now();
-        for id in cluster.running() {
-            if cluster.status(id).await?.leader_id == Some(id) {
-                return Some(before);
-            }
-        }
-        before = now;
-        None
-    })
-    .await
-}
-
 async fn a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart(engine: &'static str) {
-    let mut cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
+    let mut cluster = start(engine).await;
     grant(cluster.etcd(1), 1, LONG_S);
     cluster.etcd(1).call("/v3/kv/put", &attach(1, "k"));
     for step in ["switch", "failover", "restart"] {
         let node = cluster.etcd(cluster.running()[0]);
         poll_every(POLL, "a second passes", async || (remaining_s(node, 1).await < LONG_S as f64 - 1.0).then_some(()))
             .await;
-        let mut since = Instant::now();
+        let since = Instant::now();
         match step {
             "switch" => cluster.switch_to_era(1, &[1]).await,
-            "failover" => since = replace_leader(&mut cluster).await,
+            "failover" => {
+                cluster.kill(cluster.leader().await);
+                cluster.elect_one_of(&cluster.running()).await;
+            }
             _ => {
                 cluster.kill_all();
-                cluster.start_all().await;
+                cluster.run_all();
+                cluster.elect_one_of(&[1, 2, 3]).await;
                 cluster.wait_for_etcd().await;
             }
         }
@@ -117,9 +105,13 @@ async fn a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart(engin
     cluster.assert_same_tables().await;
 }
 
-async fn lock(node: Endpoint, lease: u64) -> Bytes {
+pub async fn lock(node: Endpoint, lease: u64) -> Bytes {
+    try_lock(node, lease).await.unwrap()
+}
+
+pub async fn try_lock(node: Endpoint, lease: u64) -> Result<Bytes, Status> {
     let request = LockRequest { name: "n".into(), lease: lease.cast_signed() };
-    node.grpc(LockClient::with_origin).lock(request).await.unwrap().into_inner().key
+    Ok(node.grpc(LockClient::with_origin).lock(request).await?.into_inner().key)
 }
 
 async fn unlock(node: Endpoint, key: Bytes) {

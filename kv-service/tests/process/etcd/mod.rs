@@ -6,6 +6,7 @@ mod conformance;
 #[cfg(target_os = "linux")]
 mod history;
 mod leases;
+mod recovery;
 mod same_data;
 mod server;
 mod watch;
@@ -28,6 +29,10 @@ use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::ports::free_port;
 use crate::raw_http::{Answer, ask};
 use crate::tools::is_installed;
+
+/// A busy machine causes neither an election nor a timeout. A read that is lost while the nodes connect is repeated after
+/// an election timeout, so the request timeout is longer.
+const PATIENT: [&str; 2] = ["--election-timeout-ms=10000", "--request-timeout-ms=30000"];
 
 /// One HTTP/2 connection. It opens with the first call, and again after it broke.
 pub type Channel = Client<HttpConnector, tonic::body::Body>;

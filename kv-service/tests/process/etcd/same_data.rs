@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::base64;
+use super::{PATIENT, base64};
 use crate::harness::{Cluster, TIMEOUT};
 use crate::raw_http::ask;
 
@@ -24,7 +24,7 @@ async fn assert_all_read(cluster: &Cluster, value: &str, version: u64) {
 
 async fn every_interface_sees_the_writes_of_the_others(engine: &'static str) {
     const VALUES: [&str; 3] = ["etcd", "http", "http, rust"];
-    let cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
+    let cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
     let (etcd, client, key) = (cluster.etcd(2), cluster.client(&[3]).await, base64("k"));
     let mut rust_watch = client.watch("k", None).await.unwrap();
     let mut etcd_watch = etcd.post("/v3/watch", &json!({"create_request": {"key": key, "start_revision": 1}}));

@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::{Endpoint, base64, has_etcdctl};
+use super::{Endpoint, PATIENT, base64, has_etcdctl};
 use crate::certificates::{cert, with_certificates};
 use crate::cli::{run, run_with_input};
 use crate::harness::{Cluster, TIMEOUT};
@@ -31,6 +31,7 @@ fn enable_auth_for_ada(cluster: &Cluster) {
 
 async fn a_login_counts_on_every_node_until_the_password_or_the_user_changes(engine: &'static str) {
     let mut cluster = with_certificates(engine, 3);
+    cluster.flags.extend(PATIENT.map(String::from));
     cluster.enable_etcd();
     cluster.start_all().await;
     cluster.wait_for_etcd().await;
@@ -49,6 +50,8 @@ async fn a_login_counts_on_every_node_until_the_password_or_the_user_changes(eng
     };
     assert_eq!(log_in("ada", "")["error"], "etcdserver: authentication is not enabled");
     enable_auth_for_ada(&cluster);
+    // A login waits for the present users only if the node knows that there are any. A read always does.
+    assert_eq!(cluster.etcd(2).get("ada/k").await.unwrap_err().message(), "etcdserver: user name is empty");
     assert_eq!(log_in("ada", "wrong")["error"], "etcdserver: authentication failed, invalid user ID or password");
     let anonymous: Value = cluster.etcd(3).post("/v3/kv/put", &json!({ "key": base64("ada/k") })).json();
     assert_eq!(anonymous["error"], "etcdserver: user name is empty");
@@ -121,7 +124,7 @@ with_each_engine!(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn web_pages_and_large_requests_are_rejected_and_all_calls_are_counted() {
-    let cluster = Cluster::start_with_etcd("raft", 1, &[]).await;
+    let cluster = Cluster::start_with_etcd("raft", 1, &PATIENT).await;
     let etcd = cluster.etcd(1);
     for header in ["origin: http://evil.example", "host: evil.example"] {
         let request = format!("POST /v3/kv/put HTTP/1.0\r\n{header}\r\n\r\n");

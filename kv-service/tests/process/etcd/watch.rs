@@ -5,19 +5,19 @@ use etcd_proto::watch_request::Request;
 use etcd_proto::{WatchCreateRequest, WatchRequest, WatchResponse};
 use tonic::{Code, Status, Streaming};
 
-use super::Endpoint;
-use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT, wait_for};
+use super::{Endpoint, PATIENT};
+use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::raw_http::ask;
 
 /// A watch of the key `w`, on its own connection.
-struct Watch {
+pub struct Watch {
     responses: Streaming<WatchResponse>,
     /// That of the last header.
     revision: i64,
 }
 
 impl Watch {
-    async fn start(endpoint: Endpoint, start_revision: i64) -> Result<Watch, Status> {
+    pub async fn start(endpoint: Endpoint, start_revision: i64) -> Result<Watch, Status> {
         let create = WatchCreateRequest { key: "w".into(), start_revision, ..WatchCreateRequest::default() };
         let requests = futures_util::stream::iter([WatchRequest { request: Some(Request::CreateRequest(create)) }]);
         let responses = endpoint.grpc(WatchClient::with_origin).watch(requests).await?.into_inner();
@@ -34,7 +34,7 @@ impl Watch {
     }
 
     /// The versions of the key in the events up to this revision.
-    async fn versions_until(&mut self, revision: i64) -> Vec<i64> {
+    pub async fn versions_until(&mut self, revision: i64) -> Vec<i64> {
         let mut versions = Vec::new();
         while self.revision < revision {
             versions.extend(self.next().await.unwrap().events.into_iter().map(|event| event.kv.unwrap().version));
@@ -44,7 +44,8 @@ impl Watch {
 }
 
 async fn a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum(engine: &'static str) {
-    let mut cluster = Cluster::start_with_etcd(engine, 3, &QUICK_ELECTIONS).await;
+    // A watch ends after some election timeouts without a quorum. A slow write must not take that long.
+    let mut cluster = Cluster::start_with_etcd(engine, 3, &["--election-timeout-ms=1000"]).await;
     let (leader, client) = (cluster.leader().await, cluster.client(&[1, 2, 3]).await);
     let others = cluster.others(leader);
     let put = async || client.put("w", "v").await.unwrap().revision as i64;
@@ -62,7 +63,7 @@ async fn a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum(en
 }
 
 async fn a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops(engine: &'static str) {
-    let cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
+    let cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
     let leader = cluster.leader().await;
     let (http, follower) = (cluster.http_client(&[leader]), cluster.others(leader)[0]);
     for round in 0..10 {
@@ -81,7 +82,7 @@ async fn a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_
 }
 
 async fn a_reader_that_takes_nothing_delays_no_other_and_loses_nothing(engine: &'static str) {
-    let cluster = Cluster::start_with_etcd(engine, 1, &[]).await;
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
     let (endpoint, value) = (cluster.etcd(1), "v".repeat(500_000));
     let (mut slow, mut fast) = (Watch::start(endpoint, 0).await.unwrap(), Watch::start(endpoint, 0).await.unwrap());
     // More than the connection's buffers and the node's events in memory together.
