@@ -95,7 +95,8 @@ impl Generation {
         })
     }
 
-    /// A snapshot of an earlier version may lack tables, which then must not be read.
+    /// A missing table reads as empty. A snapshot of an earlier version may lack some, and so may a node that was killed
+    /// during its first start.
     pub(crate) fn open_to_read(path: &Path, names: &Arc<[String]>) -> Result<Generation, StorageError> {
         let mut present = list_tables(path)?;
         present.retain(|name| names.contains(name));

@@ -74,9 +74,16 @@ impl Generation {
         sizes.sum()
     }
 
+    /// `None` only after [`open_to_read`](Generation::open_to_read), which creates no tables.
+    fn existing_family(&self, table: Table) -> Option<&ColumnFamily> {
+        let Some(name) = self.names.get(usize::from(table.0)) else {
+            unreachable!("{table:?} is none of {:?}", self.names)
+        };
+        self.db.cf_handle(name)
+    }
+
     fn family(&self, table: Table) -> &ColumnFamily {
-        let family = self.names.get(usize::from(table.0)).and_then(|name| self.db.cf_handle(name));
-        let Some(family) = family else { unreachable!("{table:?} is none of {:?}", self.names) };
+        let Some(family) = self.existing_family(table) else { unreachable!("{table:?} was not created") };
         family
     }
 
@@ -89,12 +96,14 @@ impl TableRead for Generation {
     type Error = StorageError;
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let value = self.db.get_pinned_cf(self.family(table), key).map_err(StorageError::rocks("read a table"))?;
+        let Some(family) = self.existing_family(table) else { return Ok(None) };
+        let value = self.db.get_pinned_cf(family, key).map_err(StorageError::rocks("read a table"))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn scan(&self, table: Table, start: &[u8], end: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StorageError> {
-        iterate(self.db.raw_iterator_cf_opt(self.family(table), read_until(end)), start, visit)
+        let Some(family) = self.existing_family(table) else { return Ok(()) };
+        iterate(self.db.raw_iterator_cf_opt(family, read_until(end)), start, visit)
     }
 }
 

@@ -15,7 +15,7 @@ use consensus_api::{
 use storage_rocks::StorageError;
 use tempfile::TempDir;
 
-use crate::disk::{Disk, length, truncate};
+use crate::disk::{Disk, OPTIONS, length, truncate};
 use crate::snapshot_disk::{applied, inspect, put_applied};
 
 fn contents(path: &Path, found: &mut BTreeMap<PathBuf, Vec<u8>>) {
@@ -58,6 +58,24 @@ fn inspection_reads_a_stopped_node_and_changes_nothing() {
     assert_eq!(runs, [(3, 4), (5, 5), (8, 8)]);
     assert_eq!(found.tables, ["data", "meta"]);
     assert_eq!(found.last_batch, 3, "boot, write, trim");
+}
+
+/// RocksDB creates the tables one by one. A node with `--join` inspects its directory before it opens it.
+#[test]
+fn a_directory_whose_first_start_has_created_only_some_tables_is_blank() {
+    let disk = Disk::default();
+    let mut options = rocksdb::Options::default();
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    drop(rocksdb::DB::open_cf(&options, disk.path().join("tables"), &OPTIONS.tables[..1]).unwrap());
+    fs::write(disk.path().join("lock"), "").unwrap();
+
+    for found in [inspect(&disk.path()), storage_rocks::inspect_members(&disk.path(), OPTIONS.tables, applied)] {
+        let found = found.unwrap();
+        assert_eq!(found.tables, ["data"]);
+        assert_eq!((found.ident, found.applied, found.damage), (None, LogIndex::ZERO, Vec::new()));
+    }
+    assert_eq!(disk.open_store().unwrap().ident().boots, 1);
 }
 
 /// Nodes 1 and 2 are voters, node 3 is a learner.
