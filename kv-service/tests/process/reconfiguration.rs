@@ -26,6 +26,9 @@ const REMOVED_NODES_WAIT: Duration = Duration::from_millis(900);
 /// time.
 const PAUSE_OF_ONE_OR_TWO: (u64, u64) = (500, 1000);
 const PAUSE_OF_MORE: (u64, u64) = (100, 500);
+/// Each kill of a step makes the pause this much longer. A step needs a restart and an election between two kills, which
+/// on a busy machine take longer than the first pauses.
+const PAUSE_INCREASE: Duration = Duration::from_millis(100);
 
 /// Kills members and restarts them.
 struct NodeKiller {
@@ -37,6 +40,7 @@ struct NodeKiller {
     /// The killed nodes, and when to restart them.
     stopped: Vec<(u64, Instant)>,
     next_kill: Instant,
+    extra_pause: Duration,
     kills: u64,
 }
 
@@ -49,6 +53,7 @@ impl NodeKiller {
             joining: 0,
             stopped: Vec::new(),
             next_kill: Instant::now(),
+            extra_pause: Duration::ZERO,
             kills: 0,
         }
     }
@@ -57,6 +62,7 @@ impl NodeKiller {
     async fn during<R>(&mut self, cluster: &mut Cluster, step: impl Future<Output = R>) -> R {
         let mut step = pin!(step);
         let goal = self.kills + 2;
+        self.extra_pause = Duration::ZERO;
         self.next_kill = Instant::now() + self.millis((0, 300));
         let result = loop {
             tokio::select! {
@@ -84,7 +90,7 @@ impl NodeKiller {
         }
         let voters = self.members.len() - self.joining;
         let pause = if voters < 3 { PAUSE_OF_ONE_OR_TWO } else { PAUSE_OF_MORE };
-        self.next_kill = now + self.millis(pause);
+        self.next_kill = now + self.millis(pause) + self.extra_pause;
         // Keep a quorum of more than two voters.
         let stopped_max = if voters < 5 { 1 } else { 2 };
         if self.stopped.len() >= stopped_max {
@@ -95,6 +101,7 @@ impl NodeKiller {
         let victim = choose_victim(cluster, &running, &mut self.random).await;
         cluster.kill(victim);
         self.kills += 1;
+        self.extra_pause += PAUSE_INCREASE;
         let until = Instant::now() + self.millis((50, 500));
         self.stopped.push((victim, until));
     }
@@ -162,6 +169,7 @@ async fn members_are_added_and_removed_while_members_are_killed(engine: &'static
         killer.during(&mut cluster, client.remove_member_until_ok(gone)).await;
         println!("{engine}: {gone} is removed after {:?}", started.elapsed());
     }
+    killer.during(&mut cluster, clients.progress(300)).await;
     killer.restart(&mut cluster, |_| true);
 
     let members: Vec<u64> = killer.members.iter().copied().collect();
