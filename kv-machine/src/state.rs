@@ -22,6 +22,9 @@ use crate::records;
 use crate::schema::{AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES};
 use crate::start_scan::{self, ScannedChange};
 
+/// The memory of a recent change beyond [`change_bytes`], whose own overhead covers the allocator's. For small values this
+/// is most of it.
+const RECENT_CHANGE_BYTES: usize = size_of::<Change>();
 /// The list of recent changes never shrinks below this.
 const RECENT_CAPACITY_MIN: usize = 1 << 15;
 
@@ -181,7 +184,7 @@ impl State {
         let Change { revision, key, item } = &change;
         let number = self.change_log.next_number();
         let present = item.as_ref().map(|item| Present::new(number, key, item, value_hash, item.value.len()));
-        self.recent_bytes += self.log(*revision, key, present);
+        self.recent_bytes += RECENT_CHANGE_BYTES + self.log(*revision, key, present);
         self.revision = *revision;
         self.recent.push_back(change);
     }
@@ -285,7 +288,8 @@ impl State {
             && (self.recent_bytes > recent_bytes_max || last_revision == Some(change.revision))
         {
             last_revision = Some(change.revision);
-            self.recent_bytes -= change_bytes(&change.key, change.item.as_ref().map_or(0, |item| item.value.len()));
+            let value_bytes = change.item.as_ref().map_or(0, |item| item.value.len());
+            self.recent_bytes -= RECENT_CHANGE_BYTES + change_bytes(&change.key, value_bytes);
             forgotten.extend(self.recent.pop_front());
         }
         // After a large range delete.

@@ -1,4 +1,4 @@
-//! What the engine's thread calls must return while another thread holds a lock.
+//! Reads that never wait: what they find, and that they return while another thread holds a lock.
 
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -88,4 +88,14 @@ fn a_put_is_not_quick_while_a_reader_has_the_sessions() {
     let kv = machine.reader();
     let _sessions = kv.sessions.lock().unwrap();
     assert!(!returns(move || machine.is_quick(&put(0))));
+}
+
+#[test]
+fn small_recent_changes_stay_within_their_memory() {
+    const BYTES_MAX: usize = 10_000;
+    let mut machine = machine_with(1000);
+    machine.limit_recent_changes(BYTES_MAX);
+    machine.write_tables().unwrap();
+    let recent = (0..1000).filter(|key| machine.reader().get_recent(key.to_string().as_bytes()).is_ok()).count();
+    assert!((1..=BYTES_MAX / size_of::<Change>()).contains(&recent), "{recent}");
 }
