@@ -3,10 +3,12 @@
 //! A normal open replays the write-ahead log into files and deletes it. With it would go the evidence that synced
 //! batches are missing.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use rocksdb::{DB, Options};
+use rocksdb::DB;
+use tempfile::TempDir;
 
 use crate::directory;
 use crate::error::StorageError;
@@ -59,13 +61,30 @@ impl ReadOnlyLog {
     /// The last batch that is in table files. To see only these, the database is opened with another directory for the
     /// write-ahead log, in which there is none.
     fn flushed(&self) -> Result<u64, StorageError> {
-        let mut options: Options = settings::log_read_only();
         let path = &self.files.path;
-        options.set_wal_dir(path.parent().unwrap_or(path));
-        let db = DB::open_cf_for_read_only(&options, path, [settings::DEFAULT], false)
+        self.last_batch_with(path.parent().unwrap_or(path)).or_else(|_| {
+            // RocksDB may insist on some of the files. Any other error comes again.
+            let blank = blank_wal(path).map_err(StorageError::io("create files in", std::env::temp_dir()))?;
+            self.last_batch_with(blank.path())
+        })
+    }
+
+    fn last_batch_with(&self, wal_directory: &Path) -> Result<u64, StorageError> {
+        let mut options = settings::log_read_only();
+        options.set_wal_dir(wal_directory);
+        let db = DB::open_cf_for_read_only(&options, &self.files.path, [settings::DEFAULT], false)
             .map_err(StorageError::rocks("read the log's files"))?;
         Ok(last_mark(&db)?.number)
     }
+}
+
+/// Sparse files with the names and lengths of a database's write-ahead log. RocksDB skips their zeros.
+fn blank_wal(database: &Path) -> io::Result<TempDir> {
+    let blank = TempDir::new()?;
+    for file in wal::files(database)? {
+        File::create(blank.path().join(file.file_name().unwrap_or_default()))?.set_len(file.metadata()?.len())?;
+    }
+    Ok(blank)
 }
 
 /// The last batch of a database; number zero if there is none.
@@ -103,4 +122,31 @@ fn exists(path: &Path) -> Result<bool, StorageError> {
         }
     }
     Ok(false)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::database::{Database, Durability};
+
+    #[test]
+    fn a_blank_write_ahead_log_has_the_same_files_and_no_batches() {
+        let root = TempDir::new().unwrap();
+        let path = root.path().join(directory::LOG);
+        let database = Database::open(&path, (true, settings::MEMORY_BYTES_DEFAULT), 0).unwrap();
+        let commit = || database.commit(0, None, Durability::Synced, |_| Ok(())).unwrap();
+        commit();
+        database.db.flush().unwrap();
+        commit();
+        drop(database);
+        let (log, blank) = (ReadOnlyLog::open(root.path()).unwrap().unwrap(), blank_wal(&path).unwrap());
+        let list = |directory: &Path| -> Vec<_> {
+            let files = wal::files(directory).unwrap().into_iter();
+            files.map(|file| (file.file_name().unwrap().to_owned(), file.metadata().unwrap().len())).collect()
+        };
+        assert_eq!(list(blank.path()), list(&path));
+        assert!(log.last_batch_with(&path).unwrap() > 1);
+        assert_eq!((log.last_batch_with(blank.path()).unwrap(), log.flushed().unwrap()), (1, 1));
+    }
 }

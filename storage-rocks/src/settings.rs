@@ -74,15 +74,16 @@ pub(crate) fn log_read_only() -> Options {
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     // `wal` does not read the format of recycled files.
     options.set_recycle_log_file_num(0);
+    options.set_track_and_verify_wals_in_manifest(true);
     options
 }
 
+/// Options that affect recovery belong into [`log_read_only`]: the check must see the database as this open does.
 pub(crate) fn log_open() -> Options {
     let mut options = log_read_only();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_max_total_wal_size(LOG_WAL_BYTES_MAX);
-    options.set_track_and_verify_wals_in_manifest(true);
     options
 }
 

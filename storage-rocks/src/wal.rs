@@ -72,7 +72,7 @@ pub(crate) fn scan(directory: &Path, recovered: u64) -> io::Result<WalScan> {
 }
 
 /// The write-ahead log's files, the oldest first. Sorted by number: as text, `1000000.log` comes before `999999.log`.
-fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files: Vec<(u64, PathBuf)> = Vec::new();
     for item in fs::read_dir(directory)? {
         let path = item?.path();
