@@ -28,6 +28,8 @@ use bincode::{Decode, Encode};
 pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
 const SEGMENTS: u64 = 64;
 const SEGMENT_BYTES_MAX: u64 = 64 << 10;
+/// A segment of this size ends with a large revision.
+const LARGE_SEGMENT_BYTES: u64 = 2 * SEGMENT_BYTES_MAX;
 /// The most changes that leave the log or are removed with a small batch: the state machine waits for it.
 const MOVED_PER_BATCH_MAX: usize = 4096;
 
@@ -225,7 +227,8 @@ impl ChangeLog {
     }
 
     /// Removes the oldest changes if the log is too large, but none from number `keep_from` on, nor the last segment: a
-    /// watch that has read everything before a large slice of entries must be able to go on.
+    /// watch that has read everything before a large slice of entries must be able to go on. A large revision stays until
+    /// half of the log follows it. Otherwise a range delete could leave with the next write, before any watch has read it.
     pub(crate) fn trim(&mut self, keep_from: u64) {
         if self.previous_from < keep_from {
             let middle = self.end.bytes_before.saturating_sub(self.bytes_max / 2);
@@ -233,7 +236,7 @@ impl ChangeLog {
             let newer_from = older.checked_sub(1).map_or(0, |last| self.segments[last].number);
             self.release_previous(newer_from.min(keep_from));
         }
-        self.trim_to(self.bytes_max, keep_from);
+        self.trim_to(self.bytes_max, self.bytes_max / 2, keep_from);
     }
 
     /// One step towards a short log and a table `items` without replaced items. Returns whether it needs a batch; if so,
@@ -241,7 +244,7 @@ impl ChangeLog {
     pub(crate) fn purge(&mut self) -> bool {
         let start = self.start();
         self.release_previous(self.end.number);
-        self.trim_to(self.bytes_max / SEGMENTS, self.end.number);
+        self.trim_to(self.bytes_max / SEGMENTS, 0, self.end.number);
         let has_trimmed = self.start() != start;
         if !has_trimmed {
             // Watches read only the log, and a start finds the replacing change there.
@@ -254,13 +257,15 @@ impl ChangeLog {
         has_trimmed || self.is_removing || !self.left.kept.is_empty()
     }
 
-    fn trim_to(&mut self, bytes_max: u64, keep_from: u64) {
+    fn trim_to(&mut self, bytes_max: u64, after_large_bytes_min: u64, keep_from: u64) {
         // Faster than new ones are added, or the log would stay too large.
         let left_max = (MOVED_PER_BATCH_MAX as u64).max(2 * (self.end.number - keep_from));
         while let [Some(first), Some(second)] = [0, 1].map(|at| self.segments.get(at).copied())
             && second.number <= keep_from
             && (self.left.kept.len() as u64) < left_max
             && self.end.bytes_before - first.bytes_before > bytes_max
+            && (second.bytes_before - first.bytes_before < LARGE_SEGMENT_BYTES
+                || self.end.bytes_before - second.bytes_before >= after_large_bytes_min)
         {
             self.release_previous(second.number);
             self.left_bytes += second.bytes_before - first.bytes_before;
@@ -365,6 +370,19 @@ mod tests {
         log.limit(0);
         log.trim(7);
         assert_eq!(log.start().number, 7, "the last change must stay");
+    }
+
+    #[test]
+    fn a_revision_that_is_larger_than_the_log_stays_until_half_of_the_log_follows_it() {
+        let mut log = of_changes(100_000);
+        (0..20).for_each(|_| log.push(1, 10_000, None, None));
+        for revision in 2..=6 {
+            assert!(log.segment_of(1).is_some(), "before revision {revision}");
+            let number = log.next_number();
+            log.push(revision, 10_000, Some(false), None);
+            log.trim(number);
+        }
+        assert_eq!(log.start().revision, 2);
     }
 
     #[test]
