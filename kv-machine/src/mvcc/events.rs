@@ -22,7 +22,7 @@ pub(super) fn read<T: Tables>(
     if query.from_revision < compacted {
         return Err(Rejection::Compacted { first_revision: compacted }.into());
     }
-    let state = history.store.read();
+    let state = history.state()?;
     let mut revision = query.from_revision.max(state.first_revision());
     let (present, end) = (state.revision, state.change_log.next_number());
     drop(state);

@@ -1,6 +1,7 @@
 //! Reads the change log by number, and the item that a change has replaced. No lock is held while a disk is read.
 
 use std::ops::{ControlFlow, Range};
+use std::sync::RwLockReadGuard;
 
 use bytes::Bytes;
 use consensus_api::Tables;
@@ -53,11 +54,15 @@ impl Record {
 /// In its [`Rejection::Compacted`], `first_revision` is one whose changes can be read.
 pub(super) struct History<'a, T> {
     pub(super) store: &'a Store<T>,
-    /// If not, records that are only in the tables count as [`OpError::Removed`].
+    /// If not, records that are only in the tables count as [`OpError::Removed`], and so do all during a long write.
     pub(super) may_block: bool,
 }
 
 impl<T: Tables> History<'_, T> {
+    pub(super) fn state(&self) -> Result<RwLockReadGuard<'_, State>, OpError> {
+        if self.may_block { Ok(self.store.read()) } else { self.store.try_read().ok_or(OpError::Removed) }
+    }
+
     fn tables(&self) -> Result<&T, OpError> {
         if self.may_block { Ok(&self.store.tables) } else { Err(OpError::Removed) }
     }
@@ -65,7 +70,7 @@ impl<T: Tables> History<'_, T> {
     /// The number of the first change of a revision, which must not be in the future. The revisions that a restored
     /// cluster has skipped count as compacted.
     pub(super) fn seek(&self, revision: u64) -> Result<u64, OpError> {
-        let state = self.store.read();
+        let state = self.state()?;
         let Some(segment) = state.change_log.segment_of(revision) else { return Err(compacted_before(&state, 0)) };
         let (recent_from, mut found) = (state.recent_from(), state.seek_recent(revision));
         drop(state);
@@ -91,7 +96,7 @@ impl<T: Tables> History<'_, T> {
     ) -> Result<Vec<(u64, Option<Record>)>, OpError> {
         let end = numbers.end.min(numbers.start + CHUNK_CHANGES);
         let mut chunk = Vec::new();
-        let state = self.store.read();
+        let state = self.state()?;
         let recent_from = state.recent_from();
         if numbers.start >= recent_from {
             for number in numbers.start..end {
@@ -130,7 +135,7 @@ impl<T: Tables> History<'_, T> {
     }
 
     fn record(&self, number: u64) -> Result<Record, OpError> {
-        if let Some(change) = self.store.read().recent_change(number) {
+        if let Some(change) = self.state()?.recent_change(number) {
             return Ok(Record::of_recent(number, change));
         }
         // In the order in which a record moves.
@@ -144,12 +149,12 @@ impl<T: Tables> History<'_, T> {
 
     /// The item that the key had at the revision before this change.
     pub(super) fn previous(&self, change: &Record) -> Result<Option<Item>, OpError> {
-        self.read_previous(change).map_err(|error| {
-            let state = self.store.read();
+        self.read_previous(change).or_else(|error| {
+            let state = self.state()?;
             let previous_from = state.change_log.previous_from();
             match error {
-                OpError::Removed if change.number < previous_from => compacted_before(&state, previous_from),
-                error => error,
+                OpError::Removed if change.number < previous_from => Err(compacted_before(&state, previous_from)),
+                error => Err(error),
             }
         })
     }
@@ -158,7 +163,7 @@ impl<T: Tables> History<'_, T> {
         if change.creates_key() {
             return Ok(None);
         }
-        let number = self.store.read().change_log.previous_of(change.number).ok_or(OpError::Removed)?;
+        let number = self.state()?.change_log.previous_of(change.number).ok_or(OpError::Removed)?;
         let previous = self.record(number)?;
         if previous.revision == change.revision {
             // A transaction has put the key and then deleted it.
