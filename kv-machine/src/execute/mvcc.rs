@@ -34,7 +34,7 @@ impl<T: Tables> Executor<'_, T> {
         }
         command.check(&KvLimits::APPLIED)?;
         let outcome = match command {
-            Command::Op(op) => return self.stage_op(&op),
+            Command::Op(op) => return self.stage_op(op),
             Command::Compact { revision } => self.compact(revision)?,
             Command::Lease(command) => self.execute_lease(command)??,
             Command::Publish { node, client_url } => self.publish(node, client_url),
@@ -44,7 +44,7 @@ impl<T: Tables> Executor<'_, T> {
 
     /// The operation has its own limits first, so one that fits into no batch is rejected for good. None begins in a
     /// batch that is over its limit. So the work of an entry is at most twice that limit.
-    fn stage_op(&mut self, op: &Op) -> Result<Reply, ExecuteError> {
+    fn stage_op(&mut self, op: Op) -> Result<Reply, ExecuteError> {
         self.charge(0)?;
         let check_lease = |lease| self.sessions.leases.check_attach(lease);
         let mut evaluator = Evaluator::for_command(&mut self.overlay, &check_lease);

@@ -80,23 +80,24 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
         self.work.bytes.get()
     }
 
-    /// The operation must have passed [`Op::check`].
-    pub(crate) fn evaluate(&mut self, op: &Op) -> Result<Reply, OpError> {
+    /// The operation must have passed [`Op::check`]. Its keys and values move into the changes: the first clone of `Bytes`
+    /// allocates.
+    pub(crate) fn evaluate(&mut self, op: Op) -> Result<Reply, OpError> {
         let outcome = match op {
-            Op::Range(range) => self.range(range),
+            Op::Range(range) => self.range(&range),
             Op::Put(put) => self.put(put),
-            Op::DeleteRange(delete) => self.delete(delete),
+            Op::DeleteRange(delete) => self.delete(&delete),
             Op::Txn(txn) => self.txn(txn),
         }?;
         Ok(Reply { revision: self.view.revision + u64::from(self.overlay.has_staged()), outcome })
     }
 
-    fn txn(&mut self, txn: &Txn) -> Result<Outcome, OpError> {
+    fn txn(&mut self, txn: Txn) -> Result<Outcome, OpError> {
         let mut succeeded = true;
         for compare in &txn.compare {
             succeeded = succeeded && self.holds(compare)?;
         }
-        let branch = if succeeded { &txn.then } else { &txn.otherwise };
+        let branch = if succeeded { txn.then } else { txn.otherwise };
         self.result.spend(ITEM_OVERHEAD_BYTES * branch.len())?;
         let mut replies = Vec::with_capacity(branch.len());
         for op in branch {
@@ -157,7 +158,7 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
         Ok(Outcome::Range { items, more: selection.more, count })
     }
 
-    fn put(&mut self, put: &Put) -> Result<Outcome, OpError> {
+    fn put(&mut self, put: Put) -> Result<Outcome, OpError> {
         // By `Op::check`, the key has no staged change.
         let present = self.store.read().get(&put.key).cloned();
         let before = present.as_ref().map(ItemMeta::from);
@@ -172,16 +173,12 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
         self.work.spend(put.key.len() + put.value.as_ref().map_or(0, |value| value.len()))?;
         let previous = present.filter(|_| put.returns_previous || put.value.is_none());
         let previous = previous.map(|present| self.load(&put.key, LazyItem::Stored(present))).transpose()?;
-        let value = put.value.as_ref().or(previous.as_ref().map(|item| &item.value)).cloned().unwrap_or_default();
+        let value = put.value.or_else(|| previous.as_ref().map(|item| item.value.clone())).unwrap_or_default();
         let mod_revision = self.view.revision + 1;
         let (version, create_revision) =
             before.map_or((1, mod_revision), |item| (item.version + 1, item.create_revision));
-        self.overlay.stage(
-            put.key.0.clone(),
-            owner,
-            Some(Item { value, version, create_revision, mod_revision, session }),
-        );
         let previous = previous.filter(|_| put.returns_previous).map(|item| ScanItem { key: put.key.clone(), item });
+        self.overlay.stage(put.key.0, owner, Some(Item { value, version, create_revision, mod_revision, session }));
         self.result.spend(previous.as_ref().map_or(0, ScanItem::bytes))?;
         Ok(Outcome::Put { previous })
     }

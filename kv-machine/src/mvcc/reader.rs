@@ -25,7 +25,7 @@ impl<T: Tables> KvReader<T> {
         assert!(!op.may_write(), "a write must go through the log");
         self.repeat_if_removed(|| {
             op.check(&KvLimits::APPLIED)?;
-            Evaluator::for_read(&mut Overlay::new(&self.store)).evaluate(op)
+            Evaluator::for_read(&mut Overlay::new(&self.store)).evaluate(op.clone())
         })
     }
 
