@@ -16,7 +16,7 @@ use crate::{Client, Error, Need, NodeState, Store};
 pub(crate) struct TestStore {
     machine: Mutex<KvMachine<MemoryTables>>,
     pub(crate) kv: KvReader<MemoryTables>,
-    /// The error of all waits for a revision. It also signals each command.
+    /// The error of all waits for a revision; with `NoLeader`, of writes too. It also signals each command.
     pub(crate) failure: watch::Sender<Option<Error>>,
     pub(crate) is_denied: AtomicBool,
     pub(crate) log_time_ms: AtomicU64,
@@ -114,6 +114,9 @@ impl Client for TestStore {
 
     async fn write(&self, command: Command) -> Result<Reply, Error> {
         self.authorize(Need::User).await?;
+        if *self.failure.borrow() == Some(Error::NoLeader) {
+            return Err(Error::NoLeader);
+        }
         self.apply(command)
     }
 }

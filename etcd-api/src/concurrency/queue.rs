@@ -20,6 +20,7 @@ pub(super) const WAITERS_MAX: usize = 4096;
 /// After changes of other keys, a call pauses this long for each call that waits. So together they look at the store at
 /// most 10,000 times per second, however many writes there are.
 const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);
+const REMOVAL_INTERVAL: Duration = Duration::from_millis(500);
 /// A call without a lease gets one with this time to live, as in etcd.
 const TTL_S_DEFAULT: u64 = 60;
 
@@ -164,11 +165,24 @@ impl Drop for Waiter {
         let (Some(slot), Ok(runtime)) = (self.slot.take(), Handle::try_current()) else { return };
         let (client, removal) = (self.client.clone(), self.removal());
         runtime.spawn(async move {
-            if let Err(error) = client.write(Command::Op(removal)).await {
+            if let Err(error) = remove(&*client, removal).await {
                 tracing::warn!(%error, "the key of a cancelled lock or campaign may stay until its lease ends");
             }
             drop(slot);
         });
+    }
+}
+
+/// Repeats a [`Waiter::removal`] until the cluster answers. A waiter fails when its node is cut off, and so does the first
+/// attempt. Its lease may outlast that, and its key would then hold the lock for a client that was told otherwise.
+async fn remove(client: &dyn Client, removal: Op) -> Result<Reply, Error> {
+    loop {
+        match client.write(Command::Op(removal.clone())).await {
+            Err(Error::NoLeader | Error::Unavailable(_) | Error::Unknown(_) | Error::Busy) => {
+                tokio::time::sleep(REMOVAL_INTERVAL).await;
+            }
+            outcome => return outcome,
+        }
     }
 }
 

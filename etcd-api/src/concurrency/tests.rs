@@ -182,6 +182,19 @@ async fn a_waiter_fails_and_leaves_when_the_node_stops() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiter_that_fails_without_a_quorum_leaves_when_the_quorum_is_back() {
+    let node = Node::new();
+    let [holder, waiter] = [node.lock(1).await, node.lock(2).await];
+    node.store.failure.send_replace(Some(Error::NoLeader));
+    until_idle().await;
+    assert_eq!((ended(waiter).unwrap_err().code(), node.store.kv.key_count()), (Code::Unavailable, 2));
+    node.store.failure.send_replace(None);
+    let next = node.lock(3).await;
+    node.unlock(ended(holder).unwrap()).await;
+    assert_eq!(ended(next).unwrap(), "n/3");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_observer_sees_each_value_of_the_leaders_and_none_of_the_waiters() {
     let node = Node::new();
     let mut values = node.observe().await.unwrap();
