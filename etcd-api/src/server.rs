@@ -129,7 +129,7 @@ impl Server {
         body: Body,
         sender: Arc<dyn Login>,
     ) -> Result<Response<Body>, Error> {
-        let (message, _room) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX).await?;
+        let (message, _room) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &*sender).await?;
         self.check_leader(needs_leader)?;
         let answer = if method.name == "Put"
             && let Some(request) = direct::decode(&message)
@@ -169,7 +169,7 @@ impl Server {
             return self.dispatch(method, request, sender).await;
         }
         let (head, body) = request.into_parts();
-        let (message, _room) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX).await?;
+        let (message, _room) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &*sender).await?;
         self.dispatch(method, Request::from_parts(head, Body::new(Full::new(message))), sender).await
     }
 

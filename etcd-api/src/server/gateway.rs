@@ -36,7 +36,7 @@ impl Server {
             return outcome.unwrap_or_else(|status| failure(status, format));
         }
         // An unread body would end the connection. Its content does not matter.
-        let _ = self.memory.read(body, 0).await;
+        let _ = self.memory.read(body, 0, &*sender).await;
         match (path, verb) {
             ("/version", "GET" | "HEAD") => version(),
             ("/health", "GET" | "HEAD") => self.health(head.uri.query().unwrap_or_default()).await,
@@ -64,7 +64,7 @@ impl Server {
         let (body, _room) = if kind == Kind::Bidirectional {
             (request_stream(descriptor.input(), request.into_body()), None)
         } else {
-            let (text, room) = self.memory.read(request.into_body(), JSON_BYTES_MAX).await?;
+            let (text, room) = self.memory.read(request.into_body(), JSON_BYTES_MAX, &*sender).await?;
             let first = Deserializer::from_slice(&text).into_iter().next().transpose().map_err(json::invalid)?;
             (Body::new(Full::new(json::to_grpc(&descriptor.input(), first.unwrap_or(Value::Null))?)), room)
         };

@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::body::Body;
 
 use super::methods::Kind;
-use crate::Error;
+use crate::{Client, Error, Need};
 
 const BYTES_MAX: usize = 256 << 20;
 /// A request, or a part of an answer, needs no room up to this size.
@@ -35,10 +35,16 @@ impl Memory {
         Memory(Arc::new(Semaphore::new(bytes_max)))
     }
 
-    /// Reads a request's whole body. Keep the room until the request is answered.
-    pub(super) async fn read(&self, mut body: Body, bytes_max: usize) -> Result<(Bytes, Room), Error> {
+    /// Reads a request's whole body. Keep the room until the request is answered. Only users get room, or an
+    /// anonymous client could take all of it.
+    pub(super) async fn read(
+        &self,
+        mut body: Body,
+        bytes_max: usize,
+        sender: &dyn Client,
+    ) -> Result<(Bytes, Room), Error> {
         let reading = async {
-            let outcome = self.collect(&mut body, bytes_max).await;
+            let outcome = self.collect(&mut body, bytes_max, sender).await;
             // A client that cannot send the rest would report a broken connection instead of the error.
             while outcome.is_err() && matches!(body.frame().await, Some(Ok(_))) {}
             outcome
@@ -47,7 +53,7 @@ impl Memory {
         tokio::time::timeout(BODY_TIMEOUT, reading).await.map_err(late)?
     }
 
-    async fn collect(&self, body: &mut Body, bytes_max: usize) -> Result<(Bytes, Room), Error> {
+    async fn collect(&self, body: &mut Body, bytes_max: usize, sender: &dyn Client) -> Result<(Bytes, Room), Error> {
         let (mut bytes, mut room): (_, Room) = (BytesMut::new(), None);
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|_| Error::Invalid("the request is incomplete; send it again".into()))?;
@@ -56,6 +62,9 @@ impl Memory {
                 return Err(Error::RequestTooLarge);
             }
             if bytes.len() + data.len() > FREE_BYTES {
+                if room.is_none() {
+                    sender.authorize(Need::User).await?;
+                }
                 let more = self.reserve(data.len()).ok_or(Error::Busy)?;
                 match &mut room {
                     Some(room) => room.merge(more),

@@ -137,6 +137,18 @@ async fn unread_answers_take_room_and_a_write_without_room_for_its_answer_is_unk
     assert_eq!(node.json("POST", "/v3/kv/put", &large).await.0, 200);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_large_request_of_an_anonymous_client_takes_no_room() {
+    let store = TestStore::new();
+    let memory = Memory::new(50_000);
+    let read = async || memory.read(Body::new("x".repeat(40_000)), 40_000, &*store).await;
+    store.is_denied.store(true, Ordering::Relaxed);
+    assert_eq!(read().await.unwrap_err(), Error::PermissionDenied);
+    store.is_denied.store(false, Ordering::Relaxed);
+    let _held = read().await.unwrap();
+    assert_eq!(read().await.unwrap_err(), Error::Busy);
+}
+
 #[tokio::test]
 async fn a_watch_outlives_its_request_body_and_a_keep_alive_does_not() {
     let node = Node::new();
