@@ -35,11 +35,13 @@ impl<T: Tables> Leases for EtcdStore<T> {
 impl<T: Tables> EtcdClient<T> {
     /// To renew or revoke a lease, or to attach a key to it, a user needs the role write on all its keys. This covers the
     /// keys that were attached before the call, not those that are attached while the command is on its way.
+    /// Each of these calls, and a grant, needs that role on some key, or a reader could use up all leases.
     pub(super) async fn check_lease_keys(&self, command: &Command) -> Result<(), Error> {
         let mut leases = BTreeSet::new();
         match command {
             Command::Op(op) => collect_leases(op, &mut leases),
             Command::Lease(LeaseCommand::Renew { lease } | LeaseCommand::Revoke { lease }) => leases.extend([*lease]),
+            Command::Lease(LeaseCommand::Grant { .. }) => return Box::pin(self.check_keys_of(leases)).await,
             _ => {}
         }
         // In a box, to keep the futures of other writes small.
@@ -54,6 +56,12 @@ impl<T: Tables> EtcdClient<T> {
             Err(AuthError::MissingRole(_)) => writable_prefixes(&permissions),
             outcome => return outcome.map_err(errors::of_auth),
         };
+        if prefixes.is_empty() {
+            return Err(Error::PermissionDenied);
+        }
+        if leases.is_empty() {
+            return Ok(());
+        }
         let is_denied =
             self.store.read_leases(move |kv| leases.iter().any(|id| kv.lease_has_key_outside(*id, &prefixes)));
         if is_denied.await? { Err(Error::PermissionDenied) } else { Ok(()) }
