@@ -1,15 +1,17 @@
 //! Watches on real nodes.
 
+use etcd_proto::kv_client::KvClient;
 use etcd_proto::watch_client::WatchClient;
 use etcd_proto::watch_request::Request;
-use etcd_proto::{WatchCreateRequest, WatchRequest, WatchResponse};
+use etcd_proto::{DeleteRangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use futures_util::{StreamExt, stream};
 use tonic::{Code, Status, Streaming};
 
-use super::{Endpoint, PATIENT};
+use super::{Endpoint, PATIENT, put_request};
 use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::raw_http::ask;
 
-/// A watch of the key `w`, on its own connection.
+/// A watch on its own connection.
 pub struct Watch {
     responses: Streaming<WatchResponse>,
     /// That of the last header.
@@ -17,9 +19,14 @@ pub struct Watch {
 }
 
 impl Watch {
+    /// Watches the key `w`.
     pub async fn start(endpoint: Endpoint, start_revision: i64) -> Result<Watch, Status> {
         let create = WatchCreateRequest { key: "w".into(), start_revision, ..WatchCreateRequest::default() };
-        let requests = futures_util::stream::iter([WatchRequest { request: Some(Request::CreateRequest(create)) }]);
+        Watch::with_requests(endpoint, vec![Request::CreateRequest(create)]).await
+    }
+
+    async fn with_requests(endpoint: Endpoint, requests: Vec<Request>) -> Result<Watch, Status> {
+        let requests = stream::iter(requests).map(|request| WatchRequest { request: Some(request) });
         let responses = endpoint.grpc(WatchClient::with_origin).watch(requests).await?.into_inner();
         let mut watch = Watch { responses, revision: 0 };
         assert!(watch.next().await?.created);
@@ -92,7 +99,53 @@ async fn a_reader_that_takes_nothing_delays_no_other_and_loses_nothing(engine: &
     assert_eq!(slow.versions_until(fast.revision).await, Vec::from_iter(1..=32));
 }
 
+async fn a_large_revision_comes_in_fragments_and_progress_follows_it(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
+    let follower = cluster.etcd(cluster.others(cluster.leader().await)[0]);
+    let (mut kv, value) = (follower.grpc(KvClient::with_origin), "v".repeat(600_000));
+    for key in ["w1", "w2", "w3", "w4", "w5"] {
+        kv.put(put_request(key, &value)).await.unwrap();
+    }
+    let delete = DeleteRangeRequest { key: "w".into(), range_end: "x".into(), prev_kv: false };
+    let start_revision = kv.delete_range(delete.clone()).await.unwrap().into_inner().header.unwrap().revision;
+    let last_revision = follower.put("other", "").await.unwrap();
+
+    let DeleteRangeRequest { key, range_end, .. } = delete;
+    let create =
+        WatchCreateRequest { key, range_end, start_revision, prev_kv: true, fragment: true, ..Default::default() };
+    let requests = vec![Request::CreateRequest(create), Request::ProgressRequest(WatchProgressRequest {})];
+    let mut watch = Watch::with_requests(follower, requests).await.unwrap();
+    for expected in [(2, true), (2, true), (1, false)] {
+        let WatchResponse { events, fragment, .. } = watch.next().await.unwrap();
+        assert_eq!((events.len(), fragment), expected);
+        assert!(events.into_iter().all(|event| event.prev_kv.unwrap().value == value));
+    }
+    let progress = watch.next().await.unwrap();
+    assert_eq!((progress.watch_id, progress.events.len(), watch.revision), (-1, 0, last_revision));
+}
+
+async fn a_range_delete_that_is_larger_than_the_history_reaches_a_watch(engine: &'static str) {
+    // 66 MiB of keys.
+    const KEYS: usize = 17_000;
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    let mut kv = cluster.etcd(1).grpc(KvClient::with_origin);
+    let put = async |key: usize| kv.clone().put(put_request(&format!("{key:04096}"), "")).await.map(drop).unwrap();
+    stream::iter(0..KEYS).for_each_concurrent(200, put).await;
+    let delete = DeleteRangeRequest { key: "0".into(), range_end: "1".into(), prev_kv: false };
+    let deleted = kv.delete_range(delete).await.unwrap().into_inner();
+    assert_eq!(deleted.deleted, KEYS as i64);
+    // Each write trims what was there before it.
+    cluster.etcd(1).put("w", "").await.unwrap();
+
+    let (key, start_revision) = (format!("{:04096}", 0).into(), deleted.header.unwrap().revision);
+    let create = WatchCreateRequest { key, start_revision, ..Default::default() };
+    let mut watch = Watch::with_requests(cluster.etcd(1), vec![Request::CreateRequest(create)]).await.unwrap();
+    assert_eq!(watch.versions_until(start_revision).await, [0]);
+}
+
 with_each_engine!(
+    a_large_revision_comes_in_fragments_and_progress_follows_it,
+    a_range_delete_that_is_larger_than_the_history_reaches_a_watch,
     a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum,
     a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops,
     a_reader_that_takes_nothing_delays_no_other_and_loses_nothing
