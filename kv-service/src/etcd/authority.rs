@@ -3,7 +3,7 @@
 //! For Status, HashKV and Defragment, that client opens a connection with the whole URL as the authority. h2 resets such a
 //! stream as malformed, and has no option against it. So `://` becomes `x--` before h2 reads it. Both have the
 //! same length as text and in HPACK's Huffman code, so frames and the dynamic table keep their sizes. Later requests refer
-//! to that table. gRPC calls do not depend on the authority.
+//! to that table. gRPC calls do not depend on the authority. `findings/etcdctl-authority-h2.sh` shows the reset.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
