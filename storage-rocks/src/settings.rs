@@ -1,8 +1,9 @@
 //! The options of the two RocksDBs, and how they share the store's memory.
 //!
 //! ```text
-//!   log     write buffers 1/2 · blocks that were read 1/16
+//!   log     write buffers 1/4 · blocks that were read 1/16
 //!   tables  write buffers 1/4 · blocks that were read 3/16
+//!   log     1/4 for two more write buffers, while flushes lag
 //! ```
 
 use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, Options};
@@ -93,7 +94,7 @@ pub(crate) fn log_families(memory_bytes: usize) -> [ColumnFamilyDescriptor; 2] {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_size(32 << 10);
     blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes / 16));
-    let mut entries = family(memory_bytes / 2 / BUFFERS);
+    let mut entries = family(memory_bytes / 4 / BUFFERS);
     // Entries are soon trimmed: compression took more time than the longer files.
     entries.set_compression_type(DBCompressionType::None);
     entries.set_block_based_table_factory(&blocks);
