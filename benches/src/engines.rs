@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use consensus_api::{
-    Data, Engine, EngineConfig, EngineError, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId, Payload,
-    Recovered, RequestId, Role, SharedEntry, StoreId, Timing, WriteQuorum,
+    Data, Engine, EngineConfig, EngineError, EngineOptions, Input, Limits, LogIndex, Member, Membership, MonoTime,
+    NodeId, Payload, Recovered, RequestId, Role, SharedEntry, StoreId, Timing, WriteQuorum,
 };
 use replica::core::Core;
 
@@ -46,20 +46,22 @@ pub fn config(node: NodeId, limits: Limits) -> EngineConfig {
         timing: Timing::default(),
         limits,
         write_quorum: WriteQuorum::Majority,
+        options: Default::default(),
     }
 }
 
 impl<E: Engine> Cluster<E> {
     /// Creates `voters` engines. The first one leads.
     pub fn elected(voters: u64) -> Result<Cluster<E>, EngineError> {
-        Cluster::elected_within(voters, &Limits::default())
+        Cluster::elected_within(voters, &Limits::default(), &EngineOptions::default())
     }
 
-    /// Like [`new`](Self::new), with other limits.
-    pub fn elected_within(voters: u64, limits: &Limits) -> Result<Cluster<E>, EngineError> {
+    /// Like [`elected`](Self::elected), with other limits and options.
+    pub fn elected_within(voters: u64, limits: &Limits, options: &EngineOptions) -> Result<Cluster<E>, EngineError> {
         let (membership, now) = (founders(voters), MonoTime::from_micros(1));
         let nodes = (1..=voters).map(NodeId).map(|node| {
-            let engine = E::recover(config(node, limits.clone()), Recovered::blank(membership.clone()), now)?;
+            let config = EngineConfig { options: options.clone(), ..config(node, limits.clone()) };
+            let engine = E::recover(config, Recovered::blank(membership.clone()), now)?;
             Ok(Node { core: Core::new(engine, LogIndex::ZERO), applied_bytes: 0 })
         });
         let mut cluster = Cluster {

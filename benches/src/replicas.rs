@@ -101,6 +101,7 @@ impl Replicas {
             timing: self.settings.timing.clone(),
             limits: Limits::default(),
             write_quorum: WriteQuorum::Majority,
+            options: Default::default(),
         };
         let config = ReplicaConfig {
             engine,

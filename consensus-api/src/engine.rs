@@ -31,6 +31,7 @@ pub use crate::hard_state::{decode_ballot, encode_ballot};
 use crate::ids::{Ballot, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 use crate::log_store::{RecoveredLog, Write};
 use crate::membership::{AppliedMembership, Membership};
+use crate::options::{EngineOption, EngineOptions};
 use crate::reads::ReadMode;
 use crate::store::REPLACE_NODE;
 use crate::time::{LogTime, MonoTime};
@@ -57,6 +58,11 @@ pub trait Engine: Debug + Send + Sized + 'static {
 
     /// Whether quorums follow [`EngineConfig::write_quorum`]. If not, a node starts only with majorities.
     const FLEXIBLE_QUORUMS: bool = false;
+
+    /// The options that the engine reads from [`EngineConfig::options`].
+    fn options() -> Vec<EngineOption> {
+        Vec::new()
+    }
 
     /// The engine that runs in this era.
     fn name_in(_era: Era) -> EngineName {
@@ -98,6 +104,8 @@ pub struct EngineConfig {
     pub limits: Limits,
     /// **Must be the same at every node and never change**: otherwise quorums may not intersect.
     pub write_quorum: WriteQuorum,
+    /// The values of the options that the engine [declares](Engine::options).
+    pub options: EngineOptions,
 }
 
 impl EngineConfig {
@@ -174,10 +182,6 @@ pub struct Limits {
     pub inflight_messages_max: usize,
     /// The maximum number of entries that a leader has proposed and not committed.
     pub uncommitted_entries_max: usize,
-    /// How many slots after its entry a membership change takes effect, in Multi-Paxos (α in "Paxos Made Simple"). Also
-    /// limits the slots in use above the commit index. **Must be the same at every node and never change**: otherwise
-    /// nodes disagree on who votes. Raft ignores it.
-    pub reconfiguration_window: u64,
     /// The maximum size of the entries that a leader has proposed and not committed.
     pub uncommitted_bytes_max: usize,
     /// The maximum size of the cache of recent entries.
@@ -188,10 +192,6 @@ pub struct Limits {
     pub reads_max: usize,
 }
 
-/// The default α. It covers a round trip across an ocean at 40,000 entries per second, and costs an idle cluster at
-/// most 4,096 no-ops per membership change. Raft has the same default limit, so that comparisons are fair.
-pub const RECONFIGURATION_WINDOW: u64 = 4096;
-
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
@@ -199,8 +199,7 @@ impl Default for Limits {
             command_bytes_max: 7 << 20,
             inflight_bytes_max: 16 << 20,
             inflight_messages_max: 1024,
-            uncommitted_entries_max: RECONFIGURATION_WINDOW as usize,
-            reconfiguration_window: RECONFIGURATION_WINDOW,
+            uncommitted_entries_max: 4096,
             uncommitted_bytes_max: 64 << 20,
             cache_bytes_max: 96 << 20,
             unapplied_bytes_max: 32 << 20,

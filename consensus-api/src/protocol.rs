@@ -26,6 +26,7 @@ use crate::entry::{Payload, SharedEntry};
 use crate::ids::{Ballot, EngineName, Era, LogIndex, LogReadId, NodeId, WriteId};
 use crate::log_store::Write;
 use crate::membership::{AppliedMembership, Membership};
+use crate::options::EngineOption;
 use crate::reads::ReadMode;
 use crate::time::{LogTime, MonoTime};
 
@@ -47,6 +48,11 @@ pub trait Protocol: Debug + Send + Sized + 'static {
 
     /// Whether quorums follow [`EngineConfig::write_quorum`]. If not, a node starts only with majorities.
     const FLEXIBLE_QUORUMS: bool = false;
+
+    /// The options that the protocol reads from [`EngineConfig::options`].
+    fn options() -> Vec<EngineOption> {
+        Vec::new()
+    }
 
     /// Restores the protocol's state after a start.
     ///

@@ -41,7 +41,7 @@
 //! - any node may be elected, whatever its log contains: a quorum's promises show what may have been chosen;
 //! - a new leader proposes the open slots again under its own ballot, so a slot's ballot rises while its value stays;
 //! - a ballot belongs to one node, so votes are never split: the higher ballot wins;
-//! - a configuration takes effect α slots after its entry ([`Limits::reconfiguration_window`]), any number of members
+//! - a configuration takes effect α slots after its entry ([`options::RECONFIGURATION_WINDOW`]), any number of members
 //!   may change at once, and one majority decides each slot.
 //!
 //! Limitations: at most α slots are open, and α must be the same at every node for the lifetime of the cluster. A
@@ -51,8 +51,6 @@
 //!
 //! Request forwarding, deduplication, read batching and the apply order are the same for all protocols: see
 //! [`ProtocolEngine`].
-//!
-//! [`Limits::reconfiguration_window`]: consensus_api::Limits::reconfiguration_window
 //!
 //! # Source files
 //!
@@ -71,7 +69,7 @@
 //! transfer.rs            leadership transfer
 //! snapshot.rs            log compaction
 //! recovery.rs            restart
-//! role.rs · log.rs · message.rs
+//! role.rs · log.rs · message.rs · options.rs
 //! ```
 
 mod catch_up;
@@ -81,6 +79,7 @@ mod log;
 mod membership;
 pub mod message;
 mod open_slots;
+pub mod options;
 mod prepare_new_config;
 mod prepare_phase;
 mod promises;
@@ -99,14 +98,16 @@ use consensus_api::detector::FailureDetector;
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::LeaseGrant;
 use consensus_api::{
-    Ballot, EngineConfig, EngineError, EngineName, EngineStatus, LogTime, Membership, MonoTime, NodeId, Outgoing,
-    Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Role, WriteId,
+    Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, LogTime, Membership, MonoTime, NodeId,
+    Outgoing, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Role,
+    WriteId,
 };
 
 use crate::catch_up::{CatchUp, LogReads};
 use crate::log::Log;
 use crate::membership::{ActiveConfigs, RemovedPeer};
 pub use crate::message::Message;
+use crate::options::Options;
 use crate::quorum_reads::QuorumReads;
 use crate::role::{FollowerState, RoleState};
 
@@ -116,6 +117,7 @@ pub type MultiPaxos = ProtocolEngine<MultiPaxosProtocol>;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MultiPaxosProtocol {
     config: EngineConfig,
+    options: Options,
     now: MonoTime,
     // The configurations as of the last `update_membership`.
     active: ActiveConfigs,
@@ -155,6 +157,10 @@ impl Protocol for MultiPaxosProtocol {
 
     const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum];
     const FLEXIBLE_QUORUMS: bool = true;
+
+    fn options() -> Vec<EngineOption> {
+        options::ALL.to_vec()
+    }
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<MultiPaxosProtocol, EngineError> {
         MultiPaxosProtocol::from_recovered(config, recovered, now)

@@ -1,4 +1,4 @@
-//! Configurations, each of which decides the slots from α after its entry on ([`Limits::reconfiguration_window`],
+//! Configurations, each of which decides the slots from α after its entry on ([`RECONFIGURATION_WINDOW`],
 //! Lamport's α; "Paxos Made Simple" §3).
 //!
 //! ```text
@@ -57,7 +57,7 @@
 //! Removed members stay connected until they know of their removal, or for two election timeouts. A node that knows
 //! that it was removed never campaigns.
 //!
-//! [`Limits::reconfiguration_window`]: consensus_api::Limits::reconfiguration_window
+//! [`RECONFIGURATION_WINDOW`]: crate::options::RECONFIGURATION_WINDOW
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -267,7 +267,7 @@ impl MultiPaxosProtocol {
     /// Proposes no-ops while a chosen configuration is not in force, in at most half of the slots that may be open.
     fn propose_noops(&mut self) {
         let limits = &self.config.limits;
-        let open_max = (limits.reconfiguration_window.min(limits.uncommitted_entries_max as u64) / 2).max(1);
+        let open_max = (self.options.reconfiguration_window.min(limits.uncommitted_entries_max as u64) / 2).max(1);
         while let RoleState::Leader(leader) = &self.role
             && leader.open.next() < self.log.effective_from()
             && (leader.open.len() as u64) < open_max

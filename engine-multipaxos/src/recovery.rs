@@ -19,6 +19,7 @@ use crate::MultiPaxosProtocol;
 use crate::catch_up::LogReads;
 use crate::log::Log;
 use crate::membership::ActiveConfigs;
+use crate::options::Options;
 use crate::quorum_reads::QuorumReads;
 use crate::role::{FollowerState, RoleState};
 
@@ -35,7 +36,8 @@ impl MultiPaxosProtocol {
         recovered.log.ballots.trim(recovered.base.index);
         validate(&recovered, ballot, chosen_through).map_err(|reason| EngineError::Log { reason })?;
         let configs = MembershipLog::recovered(recovered.membership, applied, &recovered.log);
-        let configs = (configs, config.limits.reconfiguration_window, config.write_quorum);
+        let options = Options::of(&config.options);
+        let configs = (configs, options.reconfiguration_window, config.write_quorum);
         let log = Log::recovered(recovered.base, recovered.log.ballots, recovered.log.tail, chosen_through, configs);
         let active = ActiveConfigs::of(&log);
         let is_single_voter = active.has_election_quorum(|node| node == config.node);
@@ -61,6 +63,7 @@ impl MultiPaxosProtocol {
             log_reads: LogReads::default(),
             snapshots_requested: Default::default(),
             output: ProtocolOutput::default(),
+            options,
             config,
         };
         protocol.refresh_connected_peers();

@@ -92,7 +92,7 @@ impl MultiPaxosProtocol {
     /// than α above what is chosen, and no earlier one knew more to be chosen than this one inherited, so a report
     /// beyond that is wrong and ignored.
     pub(crate) fn propose_through(&mut self, wanted: LogIndex) {
-        let window = self.config.limits.reconfiguration_window;
+        let window = self.options.reconfiguration_window;
         while let RoleState::Leader(leader) = &self.role {
             let known = self.log.chosen_through().max(leader.inherited_through);
             let is_wrong = wanted.0 > known.0.saturating_add(window);

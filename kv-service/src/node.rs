@@ -317,6 +317,7 @@ fn start_replica<S: NodeStore>(
         timing: config.timing.clone(),
         limits: Limits { cache_bytes_max: config.memory.entry_cache_bytes(), ..Limits::default() },
         write_quorum: ident.initial.write_quorum,
+        options: Default::default(),
     };
     let parts = Parts { log: store.log(), transport, machine, snapshots: store.snapshots() };
     let replica = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots: config.snapshots.clone() };

@@ -16,10 +16,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::random::SeededRandom;
 use consensus_api::{
-    Data, EngineConfig, EngineStatus, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId, RequestId, Role,
-    StateMachine, StoreId, Timing, WriteQuorum,
+    Data, EngineConfig, EngineOptions, EngineStatus, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId,
+    OptionValue, RequestId, Role, StateMachine, StoreId, Timing, WriteQuorum,
 };
 
+use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use replica::SnapshotSettings;
 
 use crate::answers::{Answer, PendingRead};
@@ -46,6 +47,7 @@ pub struct WorldConfig {
     pub seed: u64,
     pub timing: Timing,
     pub limits: Limits,
+    pub options: EngineOptions,
     pub write_quorum: WriteQuorum,
     pub links: LinkFaults,
     pub sync: SpanUs,
@@ -78,6 +80,7 @@ impl Default for WorldConfig {
             seed: 1,
             timing: Timing::default(),
             limits: Limits::default(),
+            options: EngineOptions::default(),
             write_quorum: WriteQuorum::Majority,
             links: LinkFaults::default(),
             sync: SpanUs::default(),
@@ -96,6 +99,12 @@ impl Default for WorldConfig {
 }
 
 impl WorldConfig {
+    /// Sets α, the number of slots after which a membership change takes effect in Multi-Paxos.
+    pub fn with_window(mut self, slots: u64) -> WorldConfig {
+        self.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(slots));
+        self
+    }
+
     pub fn all_nodes(&self) -> u64 {
         self.nodes + self.spare_nodes
     }
@@ -164,7 +173,7 @@ impl<P: Protocol> World<P> {
             nodes: nodes.collect(),
             network: Network::new(config.all_nodes(), config.links),
             queue: EventQueue::new(),
-            checks: Checks::new(P::EPOCHS, config.founders(), config.limits.reconfiguration_window),
+            checks: Checks::new(P::EPOCHS, config.founders(), config.options.number(&RECONFIGURATION_WINDOW)),
             trace: Trace::new(config.trace_max),
             atlas: FaultAtlas::new(config.founders(), config.write_quorum),
             requested_memberships: Vec::new(),
@@ -194,6 +203,7 @@ impl<P: Protocol> World<P> {
             timing: self.config.timing.clone(),
             limits: self.config.limits.clone(),
             write_quorum: self.config.write_quorum,
+            options: self.config.options.clone(),
         };
         let now = self.now;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };

@@ -1,7 +1,8 @@
 //! The engines of this project, in a [`Cluster`].
 
 use benches::Cluster;
-use consensus_api::{Engine, Limits, NodeId};
+use consensus_api::{Engine, EngineOptions, Limits, NodeId, OptionValue};
+use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 
 use super::{Failover, Replicas};
 
@@ -29,12 +30,10 @@ impl<E: Engine> Replicas for Cluster<E> {
 
 impl<E: Engine> Failover for Cluster<E> {
     fn with_open_tail(entries: u64, data: &[u8]) -> Cluster<E> {
-        let limits = Limits {
-            uncommitted_entries_max: OPEN_MAX as usize,
-            reconfiguration_window: OPEN_MAX,
-            ..Limits::default()
-        };
-        let mut cluster = Cluster::elected_within(3, &limits).unwrap();
+        let limits = Limits { uncommitted_entries_max: OPEN_MAX as usize, ..Limits::default() };
+        let mut options = EngineOptions::default();
+        options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(OPEN_MAX));
+        let mut cluster = Cluster::elected_within(3, &limits, &options).unwrap();
         cluster.leave_open(entries, data);
         cluster
     }

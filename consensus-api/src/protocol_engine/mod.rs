@@ -22,6 +22,7 @@ use crate::entry::Payload;
 use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
 use crate::ids::{Ballot, EngineName, Era, LogIndex, NodeId};
 use crate::log_ticker::LogTicker;
+use crate::options::EngineOption;
 use crate::protocol::{Protocol, ProtocolInput, ProtocolOutput};
 use crate::reads::ReadMode;
 use crate::time::{LogTime, MonoTime};
@@ -74,6 +75,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
 
     const READS: &'static [ReadMode] = P::READS;
     const FLEXIBLE_QUORUMS: bool = P::FLEXIBLE_QUORUMS;
+
+    fn options() -> Vec<EngineOption> {
+        P::options()
+    }
 
     fn name_in(era: Era) -> EngineName {
         P::name_in(era)

@@ -25,6 +25,7 @@ use crate::hard_state::decode_ballot;
 use crate::ids::{Ballot, EngineName, Era, LogIndex, NodeId, WriteId};
 use crate::log_store::Write;
 use crate::membership::{AppliedMembership, Membership};
+use crate::options::EngineOption;
 use crate::protocol::{Protocol, ProtocolInput, ProtocolOutput};
 use crate::reads::ReadMode;
 use crate::time::{LogTime, MonoTime};
@@ -68,6 +69,13 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
 
     const READS: &'static [ReadMode] = A::READS;
     const FLEXIBLE_QUORUMS: bool = A::FLEXIBLE_QUORUMS && B::FLEXIBLE_QUORUMS;
+
+    /// The options of both protocols, since either may run after a switch.
+    fn options() -> Vec<EngineOption> {
+        let mut options = A::options();
+        options.extend(B::options().into_iter().filter(|option| !A::options().contains(option)));
+        options
+    }
 
     fn name_in(era: Era) -> EngineName {
         if era.is_even() { A::NAME } else { B::NAME }

@@ -386,6 +386,7 @@ pub fn config(id: u64) -> EngineConfig {
         timing: timing(),
         limits: Limits::default(),
         write_quorum: WriteQuorum::Majority,
+        options: Default::default(),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use consensus_api::OptionValue;
 pub(crate) use consensus_api::testkit::node::{Disk, ballot, config, entry, request, voters};
 use consensus_api::testkit::node::{config_entry, members as members_at};
 use consensus_api::{Ballot, Input, LogIndex, Membership, Role, SharedEntry};
@@ -10,6 +11,7 @@ use engine_multipaxos::MultiPaxosProtocol;
 use engine_multipaxos::message::{
     Accept, Accepted, Heartbeat, HeartbeatReply, LearnRequest, Learned, Message, Prepare, Promise,
 };
+pub(crate) use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 
 pub(crate) type Node = consensus_api::testkit::node::Node<MultiPaxosProtocol>;
 

@@ -171,7 +171,7 @@ fn a_lost_learn_request_for_a_read_is_repeated() {
 #[test]
 fn a_node_that_lags_by_many_pages_learns_all_of_them_and_serves_its_read() {
     let mut settings = config(1);
-    settings.limits.reconfiguration_window = 4;
+    settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(4));
     let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
     read(&mut node, 1);
     [3, 2].into_iter().for_each(|acceptor| node.receive(acceptor, report(1, 20, 20)));
@@ -271,7 +271,7 @@ fn a_repeated_query_contains_the_slot_that_the_read_waits_for() {
 #[test]
 fn a_leader_fills_no_slots_beyond_its_window() {
     let mut settings = config(1);
-    settings.limits.reconfiguration_window = 4;
+    settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(4));
     let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
     elect(&mut node);
     for awaited in [5, u64::MAX] {

@@ -33,7 +33,8 @@ impl<E: Named> Engine for LongTail<E> {
     const READS: &'static [ReadMode] = E::READS;
 
     fn recover(mut config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
-        config.limits.reconfiguration_window = OPEN_ENTRIES_MAX as u64;
+        let window = consensus_api::OptionValue::Number(OPEN_ENTRIES_MAX as u64);
+        config.options.set(&engine_multipaxos::options::RECONFIGURATION_WINDOW, window);
         config.limits.uncommitted_entries_max = OPEN_ENTRIES_MAX;
         config.limits.inflight_messages_max = OPEN_ENTRIES_MAX;
         E::recover(config, recovered, now).map(LongTail)

@@ -39,6 +39,7 @@ fn start<E: Engine>(store: &impl Store) -> Result<Replica, Box<dyn Error>> {
         timing: Timing::default(),
         limits: Limits::default(),
         write_quorum: WriteQuorum::Majority,
+        options: Default::default(),
     };
     let config =
         ReplicaConfig { engine, founders: members, requests_max: 1024, snapshots: SnapshotSettings::on_demand() };

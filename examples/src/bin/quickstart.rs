@@ -45,6 +45,7 @@ fn start(node: NodeId, members: &Membership, network: &MemoryNetwork) -> Result<
         timing,
         limits: Limits::default(),
         write_quorum: WriteQuorum::Majority,
+        options: Default::default(),
     };
     let config = ReplicaConfig {
         engine,

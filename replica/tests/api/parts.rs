@@ -347,6 +347,7 @@ pub fn engine_config(node: NodeId) -> EngineConfig {
         timing: Timing::default(),
         limits: Limits::default(),
         write_quorum: WriteQuorum::Majority,
+        options: Default::default(),
     }
 }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use consensus_api::membership::Member;
 use consensus_api::{
-    AppliedMembership, Ballot, Data, EngineConfig, EngineError, Input, Limits, LogId, LogIndex, LogTime, Membership,
-    MonoTime, NodeId, Outgoing, Recovered, RequestId, Role, StoreId, Timing, Write, WriteQuorum,
+    AppliedMembership, Ballot, Data, EngineConfig, EngineError, Input, LogId, LogIndex, LogTime, Membership, MonoTime,
+    NodeId, Outgoing, Recovered, RequestId, Role, StoreId, Timing, Write, WriteQuorum,
 };
 use replica::core::Core;
 
@@ -131,7 +131,8 @@ fn config(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig {
     };
     let uses_majority = scope.bug == Some(Bug::DisjointQuorums) && node == NodeId(2);
     let write_quorum = WriteQuorum::from_size(scope.write_quorum.filter(|_| !uses_majority));
-    EngineConfig { node, store: None, boot, seed: 0, timing, limits: Limits::default(), write_quorum }
+    let (limits, options) = Default::default();
+    EngineConfig { node, store: None, boot, seed: 0, timing, limits, write_quorum, options }
 }
 
 struct Step<'a, P: Checkable> {

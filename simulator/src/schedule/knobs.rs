@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::engine::RECONFIGURATION_WINDOW;
 use consensus_api::random::SeededRandom;
-use consensus_api::{LeaseTiming, Limits, ReadMode, Timing, WriteQuorum};
+use consensus_api::{EngineOptions, LeaseTiming, Limits, OptionValue, ReadMode, Timing, WriteQuorum};
+use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
 
@@ -26,6 +26,7 @@ pub struct Knobs {
     pub pre_vote: bool,
     pub check_quorum: bool,
     pub limits: Limits,
+    pub options: EngineOptions,
     pub write_quorum: WriteQuorum,
     pub links: LinkFaults,
     pub sync: SpanUs,
@@ -70,6 +71,7 @@ impl Knobs {
             pre_vote: random.below(5) > 0,
             check_quorum: random.below(5) > 0,
             limits: limits(random),
+            options: EngineOptions::default(),
             write_quorum: WriteQuorum::Majority,
             links: links(random),
             sync: one_of(random, [SpanUs::new(0, 0), SpanUs::new(100, 1000), SpanUs::new(100, 20_000)]),
@@ -110,6 +112,10 @@ impl Knobs {
         knobs
     }
 
+    fn set_window(&mut self, slots: u64) {
+        self.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(slots));
+    }
+
     /// A cluster that answers at once without faults, so that the long faults of the stall profile explain every delay.
     fn draw_fast_cluster(&mut self, random: &mut SeededRandom) {
         self.nodes = one_of(random, [1, 3, 3, 5]);
@@ -118,10 +124,11 @@ impl Knobs {
         self.links = LinkFaults { delay: SpanUs::new(100, 2000), in_order: true, ..LinkFaults::default() };
         self.sync = SpanUs::new(100, 1000);
         // A node that is cut off soon lacks more slots than this.
-        self.limits.reconfiguration_window = one_of(random, [4, 16, RECONFIGURATION_WINDOW]);
+        self.set_window(one_of(random, [4, 16, 4096]));
         if random.below(2) == 0 {
             // It then needs many messages to catch up, and no snapshot helps it.
-            (self.limits.reconfiguration_window, self.limits.message_bytes_max) = (4, ONE_ENTRY_BYTES);
+            self.set_window(4);
+            self.limits.message_bytes_max = ONE_ENTRY_BYTES;
             self.limits.uncommitted_entries_max = self.limits.uncommitted_entries_max.min(64);
             self.takes_snapshots = false;
         }
@@ -145,7 +152,7 @@ impl Knobs {
         let least = if self.nodes < 3 { 2 } else { 0 };
         let most = NODES_MAX.saturating_sub(self.nodes);
         self.spare_nodes = (least + random.below(most + 1)).min(most);
-        self.limits.reconfiguration_window = one_of(random, [1, 2, 3, 4, 8, 16]);
+        self.set_window(one_of(random, [1, 2, 3, 4, 8, 16]));
         if let Some(sessions) = &mut self.workload.sessions {
             // A session expires only under a stable leader.
             sessions.sleeps_permille = 0;
@@ -223,6 +230,7 @@ impl Knobs {
                 lease: self.lease,
             },
             limits: self.limits.clone(),
+            options: self.options.clone(),
             write_quorum: self.write_quorum,
             links: self.links,
             sync: self.sync,
@@ -319,7 +327,6 @@ fn limits(random: &mut SeededRandom) -> Limits {
         inflight_bytes_max: one_of(random, [1000, 1 << 20]),
         inflight_messages_max: one_of(random, [1, 4, 64]),
         uncommitted_entries_max: one_of(random, uncommitted_entries_max),
-        reconfiguration_window: RECONFIGURATION_WINDOW,
         uncommitted_bytes_max: one_of(random, [2000, 1 << 20]),
         cache_bytes_max: one_of(random, [0, 1000, 1 << 20]),
         unapplied_bytes_max: one_of(random, [200, 4000, 1 << 20]),

@@ -181,8 +181,10 @@ impl Command {
             lease: lease_ppm.map(|clock_drift_ppm| LeaseTiming { clock_drift_ppm }),
             ..config.timing
         };
+        if let Some(slots) = window {
+            config = config.with_window(*slots);
+        }
         let limits = &mut config.limits;
-        limits.reconfiguration_window = window.unwrap_or(limits.reconfiguration_window);
         limits.cache_bytes_max = window_bytes.unwrap_or(limits.cache_bytes_max);
         limits.message_bytes_max = message_bytes.unwrap_or(limits.message_bytes_max);
         Some(config)

@@ -93,8 +93,8 @@ fn a_member_that_returns_gets_entries_although_no_others_follow() {
 
 /// Node 3 is cut off from the leader alone. It does not even know which configuration decides the next slot.
 fn a_node_that_lags_by_many_pages_reads_without_the_leader() {
-    let limits = Limits { message_bytes_max: 500, reconfiguration_window: 4, ..Limits::default() };
-    let mut sim = Sim::<MultiPaxos>::running_with(WorldConfig { limits, ..WorldConfig::default() });
+    let limits = Limits { message_bytes_max: 500, ..Limits::default() };
+    let mut sim = Sim::<MultiPaxos>::running_with(WorldConfig { limits, ..WorldConfig::default() }.with_window(4));
     sim.campaign(ONE);
     sim.run(1);
     sim.isolate(THREE);

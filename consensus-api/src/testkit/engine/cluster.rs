@@ -114,6 +114,7 @@ impl<E: Engine> Cluster<E> {
             timing,
             limits,
             write_quorum: WriteQuorum::Majority,
+            options: Default::default(),
         };
         self.nodes.insert(node, Node::blank(config, &self.founders));
         self.start(node);

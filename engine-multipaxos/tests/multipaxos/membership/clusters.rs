@@ -3,7 +3,8 @@
 use super::*;
 
 fn cluster(founders: &Membership, count: u64) -> Cluster {
-    let mut cluster = Cluster::of(count, founders, |config| config.limits.reconfiguration_window = WINDOW);
+    let mut cluster =
+        Cluster::of(count, founders, |config| config.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW)));
     cluster.run(60);
     cluster
 }

@@ -26,7 +26,7 @@ const WINDOW: u64 = 4;
 
 fn node_of(id: u64, founders: Membership, disk: Disk) -> Node {
     let mut settings = config(id);
-    settings.limits.reconfiguration_window = WINDOW;
+    settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
     Node::on(settings, founders, disk)
 }
 

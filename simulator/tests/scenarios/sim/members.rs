@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus_api::membership_change::next_step;
-use consensus_api::{Limits, Membership, NodeId, RequestId};
+use consensus_api::{Membership, NodeId, RequestId};
 use simulator::WorldConfig;
 
 use super::{MessageNames, Sim, no_violation};
@@ -14,8 +14,7 @@ const POLLS_MAX: u32 = 2_000;
 
 /// A cluster with spare nodes. In Multi-Paxos a change takes effect after `window` slots.
 pub(crate) fn with_spare_nodes(nodes: u64, spare_nodes: u64, window: u64) -> WorldConfig {
-    let limits = Limits { reconfiguration_window: window, ..Limits::default() };
-    WorldConfig { nodes, spare_nodes, limits, trace_max: 1_000_000, ..WorldConfig::default() }
+    WorldConfig { nodes, spare_nodes, trace_max: 1_000_000, ..WorldConfig::default() }.with_window(window)
 }
 
 impl<P: MessageNames> Sim<P> {

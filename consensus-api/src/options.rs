@@ -1,0 +1,99 @@
+//! Engine options: typed settings that an engine declares, each with a default.
+//!
+//! An engine lists its options in [`Protocol::options`](crate::Protocol::options), and reads their values from
+//! [`EngineConfig::options`](crate::EngineConfig::options) when it starts.
+
+use std::collections::BTreeMap;
+
+/// The declaration of an option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EngineOption {
+    /// The name on the command line and in the configuration file: lower-case words, joined by hyphens.
+    pub name: &'static str,
+    /// One sentence that says what the option does.
+    pub help: &'static str,
+    pub kind: OptionKind,
+    /// Whether safety depends on all members having the same value for the lifetime of the cluster.
+    pub must_agree: bool,
+}
+
+/// The type of an option, with its default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OptionKind {
+    Bool {
+        default: bool,
+    },
+    /// The bounds are inclusive.
+    Number {
+        default: u64,
+        min: u64,
+        max: u64,
+    },
+}
+
+/// The value of an option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum OptionValue {
+    Bool(bool),
+    Number(u64),
+}
+
+/// The options that are set. Every other option has its default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct EngineOptions(BTreeMap<&'static str, OptionValue>);
+
+impl EngineOption {
+    /// Declares an optimisation that is on by default, and that each node may switch off by itself.
+    pub const fn optimisation(name: &'static str, help: &'static str) -> EngineOption {
+        EngineOption { name, help, kind: OptionKind::Bool { default: true }, must_agree: false }
+    }
+
+    pub fn default_value(&self) -> OptionValue {
+        match self.kind {
+            OptionKind::Bool { default } => OptionValue::Bool(default),
+            OptionKind::Number { default, .. } => OptionValue::Number(default),
+        }
+    }
+
+    fn allows(&self, value: OptionValue) -> bool {
+        match (self.kind, value) {
+            (OptionKind::Bool { .. }, OptionValue::Bool(_)) => true,
+            (OptionKind::Number { min, max, .. }, OptionValue::Number(number)) => (min..=max).contains(&number),
+            _ => false,
+        }
+    }
+}
+
+impl EngineOptions {
+    /// Sets an option.
+    ///
+    /// # Panics
+    /// If the value has another type than the option, or is out of its bounds.
+    pub fn set(&mut self, option: &EngineOption, value: OptionValue) {
+        assert!(option.allows(value), "{value:?} is no value of the option {}", option.name);
+        self.0.insert(option.name, value);
+    }
+
+    /// The value that is set, or else the default.
+    pub fn get(&self, option: &EngineOption) -> OptionValue {
+        self.0.get(option.name).copied().unwrap_or_else(|| option.default_value())
+    }
+
+    /// The value of a Boolean option.
+    ///
+    /// # Panics
+    /// If the option is a number.
+    pub fn is_on(&self, option: &EngineOption) -> bool {
+        let OptionValue::Bool(is_on) = self.get(option) else { panic!("the option {} is a number", option.name) };
+        is_on
+    }
+
+    /// The value of a numeric option.
+    ///
+    /// # Panics
+    /// If the option is Boolean.
+    pub fn number(&self, option: &EngineOption) -> u64 {
+        let OptionValue::Number(number) = self.get(option) else { panic!("the option {} is Boolean", option.name) };
+        number
+    }
+}
