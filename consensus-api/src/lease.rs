@@ -46,7 +46,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::engine::Timing;
-use crate::ids::NodeId;
+use crate::ids::{NodeId, WriteId};
 use crate::quorum::Quorums;
 use crate::time::MonoTime;
 
@@ -156,6 +156,8 @@ pub struct LeaseGrant {
     duration: Duration,
     // The longest duration in the hard state.
     longest: Duration,
+    // The write that makes `longest` durable.
+    longest_write: WriteId,
     leader: NodeId,
     expires_at: MonoTime,
     suspended_until: MonoTime,
@@ -169,6 +171,7 @@ impl LeaseGrant {
         LeaseGrant {
             duration: if timing.lease.is_some() { timing.election_timeout } else { Duration::ZERO },
             longest,
+            longest_write: WriteId(0),
             leader: NodeId::NONE,
             expires_at: if is_free { MonoTime::default() } else { now + longest },
             suspended_until: MonoTime::default(),
@@ -189,14 +192,22 @@ impl LeaseGrant {
         self.duration > self.longest
     }
 
-    /// The duration to store with each write of the hard state. A vote thus covers the grant to the new leader, which need
-    /// not wait for a second write before it hears from its voters.
-    pub fn persist(&mut self) -> Duration {
-        self.longest = self.longest.max(self.duration);
+    /// The duration to store with each write of the hard state, here with `write`. A vote thus covers the grant to the new
+    /// leader, which need not wait for a second write before it hears from its voters.
+    pub fn persist(&mut self, write: WriteId) -> Duration {
+        if self.must_persist() {
+            (self.longest, self.longest_write) = (self.duration, write);
+        }
         self.longest
     }
 
-    /// The duration to send in a reply to the leader's message at `now`. Zero if there is no grant.
+    /// The duration to send in a reply that leaves when the write `durable` is complete. It is zero until the grant is
+    /// durable, so that the reply need not wait for a slow disk: the leader would miss its quorum and step down.
+    pub fn durable_duration(&self, now: MonoTime, durable: WriteId) -> Duration {
+        if self.must_persist() || durable < self.longest_write { Duration::ZERO } else { self.duration(now) }
+    }
+
+    /// The duration of the grant for the leader's message at `now`. Zero if there is no grant.
     pub fn duration(&self, now: MonoTime) -> Duration {
         if now < self.suspended_until { Duration::ZERO } else { self.duration }
     }
@@ -385,7 +396,7 @@ mod tests {
     fn a_grant_is_stored_again_only_if_it_is_longer() {
         let mut grant = LeaseGrant::recovered(&timing(), Duration::from_millis(50), false, at(0));
         assert!(grant.must_persist());
-        assert_eq!(grant.persist(), Duration::from_millis(100));
+        assert_eq!(grant.persist(WriteId(1)), Duration::from_millis(100));
         assert!(!grant.must_persist());
     }
 

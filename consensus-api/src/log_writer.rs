@@ -74,9 +74,14 @@ impl LogWriter {
         self.remove_from = Some(self.remove_from.map_or(index, |earlier| earlier.min(index)));
     }
 
+    /// The write that contains the changes made from now on.
+    pub fn next_write(&self) -> WriteId {
+        WriteId(self.last_taken.0 + 1)
+    }
+
     /// The write that makes all changes so far durable. A message that depends on them must wait for it.
     pub fn dependency(&self) -> WriteId {
-        if self.is_pending() { WriteId(self.last_taken.0 + 1) } else { self.last_taken }
+        if self.is_pending() { self.next_write() } else { self.last_taken }
     }
 
     #[inline]

@@ -62,11 +62,10 @@ impl MultiPaxosProtocol {
         self.request_unsent(from);
         if heartbeat.round > self.follower.answered_round {
             self.follower.answered_round = heartbeat.round;
-            let (ballot, round, chosen_through) = (heartbeat.ballot, heartbeat.round, self.log.chosen_through());
-            let lease_grant = self.lease_grant.duration(self.now);
-            self.record_lease_grant();
             self.record_config();
-            // The reply reveals the promise, so it waits until the promise is durable.
+            let (ballot, round, chosen_through) = (heartbeat.ballot, heartbeat.round, self.recorded.chosen_through);
+            let lease_grant = self.record_lease_grant();
+            // The reply reveals the promise, so it waits until the promise is durable. It waits for no other write.
             let reply = HeartbeatReply { ballot, round, chosen_through, lease_grant };
             self.send_after(from, self.ballot_write, Message::HeartbeatReply(reply));
         }
@@ -92,8 +91,8 @@ impl MultiPaxosProtocol {
     /// Acknowledges everything accepted, in one answer for all messages since the last one. The answer waits for the
     /// latest write: a value that was already in the log may not be durable yet.
     pub(crate) fn acknowledge(&mut self) {
+        self.record_config();
         if let Some(slots) = self.follower.ack_pending.take() {
-            self.record_config();
             let reply = Accepted { ballot: self.ballot, slots, chosen_through: self.log.chosen_through() };
             self.send_durable(self.ballot.node, Message::Accepted(reply));
         }

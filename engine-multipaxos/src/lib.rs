@@ -109,7 +109,7 @@ use crate::membership::{ActiveConfigs, RemovedPeer};
 pub use crate::message::Message;
 use crate::options::Options;
 use crate::quorum_reads::QuorumReads;
-use crate::role::{FollowerState, RoleState};
+use crate::role::{FollowerState, RecordedConfig, RoleState};
 
 pub type MultiPaxos = ProtocolEngine<MultiPaxosProtocol>;
 
@@ -121,8 +121,7 @@ pub struct MultiPaxosProtocol {
     now: MonoTime,
     // The configurations as of the last `update_membership`.
     active: ActiveConfigs,
-    // The version of the configuration in force, and the write that makes durable that all earlier slots are chosen.
-    recorded_config: (u64, WriteId),
+    recorded: RecordedConfig,
     removed_peers: BTreeMap<NodeId, RemovedPeer>,
     // The peers that were last reported.
     connected_peers: Arc<Membership>,

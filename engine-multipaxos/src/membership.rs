@@ -52,7 +52,7 @@
 //! old members may know it: until then the leader reports that a change is pending. That knowledge must survive a
 //! crash of all of them. The commit index is stored only along with other writes, and there may be none; so each node
 //! writes to disk when a configuration takes effect, and reports how far it knows the log to be chosen once that write
-//! is durable.
+//! is durable. Until then its heartbeat replies report the earlier commit index: they must not wait for a slow disk.
 //!
 //! Removed members stay connected until they know of their removal, or for two election timeouts. A node that knows
 //! that it was removed never campaigns.
@@ -164,8 +164,7 @@ impl MultiPaxosProtocol {
             RoleState::Leader(leader) if self.log.configs().committed().previous.is_some() => {
                 let through = self.log.effective_from().previous();
                 let knows = |node| leader.peers.get(&node).is_some_and(|progress| progress.chosen_through >= through);
-                let is_recorded = self.persisted >= self.recorded_config.1;
-                let own = |node| node == self.config.node && is_recorded;
+                let own = |node| node == self.config.node && self.recorded.chosen_through >= through;
                 self.latest().quorums().for_writes(self.config.write_quorum).reached(|node| own(node) || knows(node))
             }
             _ => true,

@@ -187,7 +187,7 @@ pub struct HeartbeatReply {
     /// The follower knows everything up to here to be chosen.
     pub chosen_through: LogIndex,
     /// How long the follower promises no other node, by its own clock, from when it received the heartbeat
-    /// ([`consensus_api::lease`]). Zero: no lease. The grant is durable before the first such reply is sent.
+    /// ([`consensus_api::lease`]). Zero: no lease, or the grant is not durable yet.
     pub lease_grant: Duration,
 }
 

@@ -21,7 +21,7 @@ use crate::log::Log;
 use crate::membership::ActiveConfigs;
 use crate::options::Options;
 use crate::quorum_reads::QuorumReads;
-use crate::role::{FollowerState, RoleState};
+use crate::role::{FollowerState, RecordedConfig, RoleState};
 
 impl MultiPaxosProtocol {
     pub(crate) fn from_recovered(
@@ -44,7 +44,7 @@ impl MultiPaxosProtocol {
         let mut protocol = MultiPaxosProtocol {
             now,
             connected_peers: active.current.clone(),
-            recorded_config: (active.current.version, WriteId(0)),
+            recorded: RecordedConfig { version: active.current.version, write: WriteId(0), chosen_through },
             active,
             removed_peers: Default::default(),
             ballot,

@@ -14,6 +14,7 @@
 //! chosen.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use consensus_api::commit_notice::CommitNotice;
 use consensus_api::detector::QuorumActivity;
@@ -21,7 +22,7 @@ use consensus_api::inflights::InFlight;
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::Lease;
 use consensus_api::reads::ReadQueue;
-use consensus_api::{Ballot, HardState, LogIndex, MonoTime, NodeId, Timing, Votes};
+use consensus_api::{Ballot, HardState, LogIndex, MonoTime, NodeId, Timing, Votes, WriteId};
 
 use crate::MultiPaxosProtocol;
 use crate::open_slots::OpenSlots;
@@ -106,6 +107,16 @@ pub(crate) struct FollowerState {
     pub(crate) ack_pending: Option<Vec<(LogIndex, LogIndex)>>,
 }
 
+/// What this node's disk says of the configuration in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RecordedConfig {
+    pub(crate) version: u64,
+    /// The write that makes durable that all slots before this configuration are chosen.
+    pub(crate) write: WriteId,
+    /// The commit index that may be reported without waiting for the disk. It stands still while `write` is in flight.
+    pub(crate) chosen_through: LogIndex,
+}
+
 impl RoleState {
     pub(crate) fn promises(&self) -> Option<&PromiseSet> {
         match self {
@@ -177,29 +188,37 @@ impl MultiPaxosProtocol {
         self.detector.record_ballot(self.now);
         self.round_seen = self.round_seen.max(ballot.round);
         self.follower = FollowerState::default();
-        self.write_hard_state();
+        self.ballot_write = self.write_hard_state();
     }
 
-    fn write_hard_state(&mut self) {
-        let state = HardState { ballot: self.ballot, lease_grant: self.lease_grant.persist() };
+    /// Returns the write that makes the hard state durable.
+    fn write_hard_state(&mut self) -> WriteId {
+        let write = self.log.writer.next_write();
+        let state = HardState { ballot: self.ballot, lease_grant: self.lease_grant.persist(write) };
         self.log.writer.set_hard_state(state.encode());
-        self.ballot_write = self.log.dependency();
+        write
     }
 
-    /// Writes the lease grant to the hard state, if needed, before the first answer that contains it.
-    pub(crate) fn record_lease_grant(&mut self) {
+    /// Writes the lease grant to the hard state, if needed. Returns the grant for a reply that waits for `ballot_write`.
+    pub(crate) fn record_lease_grant(&mut self) -> Duration {
         if self.lease_grant.must_persist() {
             self.write_hard_state();
         }
+        self.lease_grant.durable_duration(self.now, self.persisted.max(self.ballot_write))
     }
 
     /// Makes it durable that another configuration is in force, before any message reports that or this node relies on
-    /// it ([`membership`](crate::membership)).
+    /// it ([`membership`](crate::membership)). A follower tells its leader as soon as the write is complete.
     pub(crate) fn record_config(&mut self) {
         let version = self.current().version;
-        if version != self.recorded_config.0 {
-            self.write_hard_state();
-            self.recorded_config = (version, self.ballot_write);
+        if version != self.recorded.version {
+            (self.recorded.version, self.recorded.write) = (version, self.write_hard_state());
+            if matches!(self.role, RoleState::Follower { leader: Some(_) }) {
+                self.follower.ack_pending.get_or_insert_default();
+            }
+        }
+        if self.persisted >= self.recorded.write {
+            self.recorded.chosen_through = self.log.chosen_through();
         }
     }
 }

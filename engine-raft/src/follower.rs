@@ -69,8 +69,7 @@ impl RaftProtocol {
         if heartbeat.round > self.follower.answered_round {
             self.follower.answered_round = heartbeat.round;
             let (ballot, round) = (heartbeat.ballot, heartbeat.round);
-            let reply = HeartbeatReply { ballot, round, lease_grant: self.lease_grant.duration(self.now) };
-            self.record_lease_grant();
+            let reply = HeartbeatReply { ballot, round, lease_grant: self.record_lease_grant() };
             // The reply reveals the term, so it waits until the term is durable.
             self.send_after(from, self.ballot_write, Message::HeartbeatReply(reply));
         }

@@ -13,6 +13,7 @@
 //! A learner is a follower without a vote. It never campaigns.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use consensus_api::commit_notice::CommitNotice;
 use consensus_api::detector::QuorumActivity;
@@ -20,7 +21,7 @@ use consensus_api::inflights::InFlight;
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::Lease;
 use consensus_api::reads::ReadQueue;
-use consensus_api::{Ballot, HardState, LogIndex, LogReadId, MonoTime, NodeId, Timing, Votes};
+use consensus_api::{Ballot, HardState, LogIndex, LogReadId, MonoTime, NodeId, Timing, Votes, WriteId};
 
 use crate::RaftProtocol;
 use crate::membership::RemovedPeer;
@@ -180,19 +181,22 @@ impl RaftProtocol {
         }
         self.ballot = ballot;
         self.detector.record_ballot(self.now);
-        self.write_hard_state();
+        self.ballot_write = self.write_hard_state();
     }
 
-    /// Writes the lease grant to the hard state, if needed, before the first answer that contains it.
-    pub(crate) fn record_lease_grant(&mut self) {
+    /// Writes the lease grant to the hard state, if needed. Returns the grant for a reply that waits for `ballot_write`.
+    pub(crate) fn record_lease_grant(&mut self) -> Duration {
         if self.lease_grant.must_persist() {
             self.write_hard_state();
         }
+        self.lease_grant.durable_duration(self.now, self.persisted.max(self.ballot_write))
     }
 
-    fn write_hard_state(&mut self) {
-        let state = HardState { ballot: self.ballot, lease_grant: self.lease_grant.persist() };
+    /// Returns the write that makes the hard state durable.
+    fn write_hard_state(&mut self) -> WriteId {
+        let write = self.log.writer.next_write();
+        let state = HardState { ballot: self.ballot, lease_grant: self.lease_grant.persist(write) };
         self.log.writer.set_hard_state(state.encode());
-        self.ballot_write = self.log.dependency();
+        write
     }
 }

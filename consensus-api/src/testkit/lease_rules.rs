@@ -235,9 +235,12 @@ pub fn a_grant_is_durable_before_the_first_reply_and_written_once<M: ProtocolMes
 pub fn a_follower_from_before_leases_were_enabled_writes_its_first_grant<M: ProtocolMessages>() {
     let mut node = Node::<M>::on(leasing(2), voters(&[1, 2, 3]), Disk::of([], LEADER, 0));
     node.receive(1, M::heartbeat(LEADER, 1));
-    assert_eq!(node.sent(), []);
+    node.receive(1, M::heartbeat(LEADER, 2));
+    let without_grant = [1, 2].map(|round| (1, M::heartbeat_reply(LEADER, round, Duration::ZERO)));
+    assert_eq!(node.sent(), without_grant, "replies do not wait for the disk");
     node.sync();
-    assert_eq!(node.sent(), [(1, M::heartbeat_reply(LEADER, 1, GRANT))]);
+    node.receive(1, M::heartbeat(LEADER, 3));
+    assert_eq!(node.sent(), [(1, M::heartbeat_reply(LEADER, 3, GRANT))]);
     assert_eq!(HardState::decode(node.disk.hard_state.as_deref()).unwrap().lease_grant, GRANT);
 }
 

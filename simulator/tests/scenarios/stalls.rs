@@ -16,6 +16,7 @@ scenarios! {
     both {
         a_leader_whose_disk_hangs_is_replaced,
         slow_disks_elect_a_leader_that_stays,
+        a_membership_change_on_slow_disks_causes_no_election,
         a_follower_whose_disk_hangs_gets_each_entry_once,
     }
     raft { a_member_that_returns_gets_entries_although_no_others_follow }
@@ -51,6 +52,20 @@ fn slow_disks_elect_a_leader_that_stays<P: MessageNames>() {
         sim.run(10);
         assert!(sim.acknowledged(id));
     }
+}
+
+/// A sync takes longer than an election timeout, so heartbeat replies must not wait for any write of the change.
+fn a_membership_change_on_slow_disks_causes_no_election<P: MessageNames>() {
+    let sync = SpanUs::new(700_000, 700_000);
+    let mut sim = Sim::<P>::with(WorldConfig { sync, ..WorldConfig::default() });
+    let leader = sim.elects_leader_within(40);
+    sim.run(10);
+    let (ballot, all) = (sim.ballot(leader), [ONE, TWO, THREE]);
+    let demoted = if leader == THREE { TWO } else { THREE };
+    sim.change_members(&all.into_iter().filter(|node| *node != demoted).collect::<Vec<_>>(), &[demoted]);
+    sim.change_members(&all, &[]);
+    sim.run(4);
+    assert!(sim.leads(leader) && sim.ballot(leader) == ballot, "{ballot} became {}", sim.ballot(leader));
 }
 
 /// The number of entries that have arrived at a node, copies included.

@@ -50,10 +50,14 @@ fn a_node_reports_a_new_configuration_once_that_is_durable() {
     node.sync();
     node.sent();
     node.receive(1, heartbeat(ballot(1, 1), 4, 1));
-    assert_eq!((version(&node), node.sent()), (1, vec![]));
+    node.receive(1, heartbeat(ballot(1, 1), 4, 2));
+    let replies = [1, 2].map(|round| (1, heartbeat_reply(ballot(1, 1), round, 0)));
+    assert_eq!((version(&node), node.sent()), (1, replies.to_vec()), "replies do not wait for the disk");
     node.sync();
     assert_eq!(node.disk.commit, LogIndex(4));
-    assert_eq!(node.sent(), [(1, heartbeat_reply(ballot(1, 1), 1, 4))]);
+    assert_eq!(node.sent(), [(1, accepted(ballot(1, 1), &[], 4))], "the leader need not ask again");
+    node.receive(1, heartbeat(ballot(1, 1), 4, 3));
+    assert_eq!(node.sent(), [(1, heartbeat_reply(ballot(1, 1), 3, 4))]);
 }
 
 #[test]
