@@ -33,7 +33,8 @@ struct Node<E: Engine> {
 
 /// The configuration with the voters 1 to `voters`.
 pub fn founders(voters: u64) -> Membership {
-    let member = |node| (NodeId(node), Member { address: format!("node{node}:1"), store: StoreId(node.into()) });
+    let member =
+        |node| (NodeId(node), Member { address: format!("node{node}:1"), store: StoreId(node.into()), priority: 0 });
     Membership::of_voters((1..=voters).map(member))
 }
 

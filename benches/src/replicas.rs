@@ -61,7 +61,7 @@ impl Replicas {
         let mut members = BTreeMap::new();
         for node in (1..=count).map(NodeId) {
             let store = open(&settings, directory, node)?.ident().store;
-            members.insert(node, Member { address: format!("127.0.0.1:{}", free_port()?), store });
+            members.insert(node, Member { address: format!("127.0.0.1:{}", free_port()?), store, priority: 0 });
         }
         let (members, directory) = (Membership::of_voters(members), directory.to_owned());
         let mut replicas = Replicas { settings, directory, members, nodes: BTreeMap::new() };
@@ -154,7 +154,8 @@ impl Replicas {
 pub async fn transport_pair() -> Result<(QuicTransport, QuicTransport), BoxError> {
     let mut members = BTreeMap::new();
     for node in 1..=2 {
-        let member = Member { address: format!("127.0.0.1:{}", free_port()?), store: StoreId(node.into()) };
+        let member =
+            Member { address: format!("127.0.0.1:{}", free_port()?), store: StoreId(node.into()), priority: 0 };
         members.insert(NodeId(node), member);
     }
     let cluster = InitialCluster::new(members.clone(), None).cluster_id();
@@ -170,7 +171,7 @@ pub async fn transport_pair() -> Result<(QuicTransport, QuicTransport), BoxError
 }
 
 fn transport_config(node: NodeId, members: &Membership, engine: EngineName) -> Result<TransportConfig, BoxError> {
-    let Member { address, store } = members.members[&node].clone();
+    let Member { address, store, .. } = members.members[&node].clone();
     Ok(TransportConfig {
         node,
         store,

@@ -51,7 +51,7 @@ impl InitialCluster {
     /// snapshot, since founders that disagree on them would have different tables.
     pub fn cluster_id(&self) -> ClusterId {
         let mut hash = Sha256::new();
-        for (node, Member { address, store }) in &self.founders {
+        for (node, Member { address, store, .. }) in &self.founders {
             hash.update(node.0.to_be_bytes());
             hash.update(store.0.to_be_bytes());
             hash.update((address.len() as u64).to_be_bytes());
@@ -143,7 +143,7 @@ mod tests {
     }
 
     fn founder(node: u64, store: u128) -> (NodeId, Member) {
-        (NodeId(node), Member { address: String::new(), store: StoreId(store) })
+        (NodeId(node), Member { address: String::new(), store: StoreId(store), priority: 0 })
     }
 
     #[test]

@@ -4,19 +4,47 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::de::Decoder;
-use bincode::error::DecodeError;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::ids::{Era, LogIndex, NodeId, StoreId};
 use crate::quorum::Quorums;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+/// A voter or a learner.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Member {
     /// `host:port` of the member's peer endpoint.
     pub address: String,
     /// A member that returns with another store id has lost its promises, and must not vote.
     pub store: StoreId,
+    /// The leader priority. A leader transfers its leadership to a healthy voter whose priority is higher than its own.
+    /// The default is zero.
+    pub priority: u8,
 }
+
+/// Precedes the priority in an encoded [`Member`]. No address contains a null character.
+const PRIORITY_TAG: &str = "\0";
+
+/// The default priority is left out, so backups that were written before members had priorities have the same format.
+impl Encode for Member {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        if self.priority != 0 || self.address == PRIORITY_TAG {
+            (PRIORITY_TAG, self.priority).encode(encoder)?;
+        }
+        (&self.address, self.store).encode(encoder)
+    }
+}
+
+impl<C> Decode<C> for Member {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let first = String::decode(decoder)?;
+        let (priority, address) = if first == PRIORITY_TAG { Decode::decode(decoder)? } else { (0, first) };
+        Ok(Member { address, store: Decode::decode(decoder)?, priority })
+    }
+}
+
+bincode::impl_borrow_decode!(Member);
 
 /// A configuration of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
@@ -69,6 +97,11 @@ impl Membership {
     pub fn peers_of(&self, me: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         let everyone: BTreeSet<NodeId> = self.all_voters().chain(self.learners.iter().copied()).collect();
         everyone.into_iter().filter(move |node| *node != me)
+    }
+
+    /// The node's leader priority; zero if the node is not a member.
+    pub fn priority(&self, node: NodeId) -> u8 {
+        self.members.get(&node).map_or(0, |member| member.priority)
     }
 
     /// Whether both have the same members in the same roles, whatever their versions.
@@ -203,7 +236,7 @@ mod tests {
     use super::*;
 
     fn members(version: u64, voters: &[u64]) -> Arc<Membership> {
-        let member = Member { address: "127.0.0.1:1".to_owned(), store: StoreId(1) };
+        let member = Member { address: "127.0.0.1:1".to_owned(), store: StoreId(1), priority: 0 };
         let members = voters.iter().map(|voter| (NodeId(*voter), member.clone()));
         Arc::new(Membership { version, ..Membership::of_voters(members) })
     }
@@ -226,6 +259,17 @@ mod tests {
         assert_eq!(old.and_then(|old| crate::codec::decode(&old)), Ok(applied.clone()));
         assert!(applied.end_era(LogIndex(5), &members(0, &[1])));
         assert_eq!(crate::codec::encode(&applied).and_then(|new| crate::codec::decode(&new)), Ok(applied));
+    }
+
+    #[test]
+    fn a_member_that_was_encoded_without_a_priority_has_the_default_priority() {
+        let member = Member { address: "127.0.0.1:1".to_owned(), store: StoreId(1), priority: 0 };
+        let old = crate::codec::encode(&(&member.address, member.store));
+        assert_eq!(old, crate::codec::encode(&member));
+        assert_eq!(old.and_then(|old| crate::codec::decode(&old)), Ok(member.clone()));
+        for member in [Member { priority: 255, ..member.clone() }, Member { address: PRIORITY_TAG.into(), ..member }] {
+            assert_eq!(crate::codec::encode(&member).and_then(|new| crate::codec::decode(&new)), Ok(member));
+        }
     }
 
     #[test]

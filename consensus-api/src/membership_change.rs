@@ -187,7 +187,7 @@ mod tests {
     use crate::membership::Member;
 
     fn member(node: u64) -> (NodeId, Member) {
-        (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(node.into()) })
+        (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(node.into()), priority: 0 })
     }
 
     fn of(voters: &[u64], learners: &[u64]) -> Membership {

@@ -74,7 +74,7 @@ pub async fn wait_for_founders(
             let peers = founders.iter().filter(|(node, _)| config.peers.contains_key(node));
             let peers = peers.map(|(node, Founder { address, store, .. })| (*node, address.clone(), *store));
             let all = peers.chain([(config.node, transport.address(), ident.store)]);
-            let all = all.map(|(node, address, store)| (node, Member { address, store }));
+            let all = all.map(|(node, address, store)| (node, Member { address, store, priority: 0 }));
             let initial = InitialCluster::new(all, ident.initial.restored_from);
             let initial = InitialCluster { write_quorum: config.write_quorum, ..initial };
             check_cluster(initial.cluster_id(), founders.values().filter_map(|founder| founder.cluster))?;

@@ -159,7 +159,7 @@ fn initial_cluster(reply: &MemberAddedReply) -> Result<InitialCluster, String> {
     let number =
         |text: &str| u128::from_str_radix(text, 16).map_err(|_| format!("'{text}' is not an id; run the same build"));
     let founder = |founder: &FounderReply| -> Result<(NodeId, Member), String> {
-        let member = Member { address: founder.address.clone(), store: StoreId(number(&founder.store)?) };
+        let member = Member { address: founder.address.clone(), store: StoreId(number(&founder.store)?), priority: 0 };
         Ok((NodeId(founder.id), member))
     };
     let founders = reply.founders.iter().map(founder).collect::<Result<Vec<_>, _>>()?;

@@ -162,7 +162,7 @@ mod tests {
     };
 
     fn member(node: u64, store: u128) -> (NodeId, Member) {
-        (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(store) })
+        (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(store), priority: 0 })
     }
 
     /// A cluster in which node 1 votes and leads, with these learners.

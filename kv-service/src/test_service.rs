@@ -66,7 +66,7 @@ pub(crate) fn service(limits: KvLimits, members: Membership) -> (Arc<FakeLog>, S
     let watches = Watches::new(Duration::from_secs(60));
     machine.on_new_revision(Box::new(watches.announcer()));
     let kv = machine.reader();
-    let founder = Member { address: "127.0.0.1:7001".into(), store: StoreId(7) };
+    let founder = Member { address: "127.0.0.1:7001".into(), store: StoreId(7), priority: 0 };
     let engine = EngineStatus {
         role: Role::Leader,
         leader: Some(NodeId(1)),

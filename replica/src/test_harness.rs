@@ -44,7 +44,7 @@ pub(crate) fn without_leader() -> RoleChange {
 /// Members with a store and an address each.
 pub(crate) fn members(version: u64, voters: &[u64], learners: &[u64]) -> Membership {
     let member = |node: &u64| {
-        (NodeId(*node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(u128::from(*node)) })
+        (NodeId(*node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(u128::from(*node)), priority: 0 })
     };
     let mut members = Membership { version, ..Membership::of_voters(voters.iter().map(member)) };
     members.learners = learners.iter().copied().map(NodeId).collect();

@@ -143,7 +143,8 @@ mod tests {
     fn atlas(nodes: u64) -> FaultAtlas {
         FaultAtlas::new(
             Membership::of_voters(
-                (1..=nodes).map(|node| (NodeId(node), Member { address: String::new(), store: StoreId(1) })),
+                (1..=nodes)
+                    .map(|node| (NodeId(node), Member { address: String::new(), store: StoreId(1), priority: 0 })),
             ),
             WriteQuorum::Majority,
         )

@@ -121,7 +121,7 @@ impl WorldConfig {
 }
 
 pub(crate) fn member(node: NodeId, store: StoreId) -> Member {
-    Member { address: format!("node-{node}:1"), store }
+    Member { address: format!("node-{node}:1"), store, priority: 0 }
 }
 
 pub(crate) fn disks<P: Protocol>(nodes: &BTreeMap<NodeId, Node<P>>) -> Vec<IdentifiedDisk<'_>> {

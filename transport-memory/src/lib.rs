@@ -12,7 +12,7 @@
 //! # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
 //! let network = MemoryNetwork::default();
 //! let (one, two) = (network.connect(NodeId(1)), network.connect(NodeId(2)));
-//! let member = |id: u64| (NodeId(id), Member { address: String::new(), store: StoreId(id.into()) });
+//! let member = |id: u64| (NodeId(id), Member { address: String::new(), store: StoreId(id.into()), priority: 0 });
 //! one.set_membership(&Membership::of_voters([member(1), member(2)]));
 //!
 //! one.send(NodeId(2), Lane::Control, Bytes::from("hello"));

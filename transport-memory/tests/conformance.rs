@@ -21,7 +21,8 @@ impl Testbed for Bed {
     }
 
     fn membership(&self, nodes: &[NodeId]) -> Membership {
-        let member = |node: &NodeId| (*node, Member { address: String::new(), store: StoreId(node.0.into()) });
+        let member =
+            |node: &NodeId| (*node, Member { address: String::new(), store: StoreId(node.0.into()), priority: 0 });
         Membership::of_voters(nodes.iter().map(member))
     }
 

@@ -141,7 +141,9 @@ impl PeerPolicy {
     /// The bootstrap address of a member, if the member is as in the first membership.
     fn bootstrap_address(&self, node: NodeId, member: &Member) -> Option<&String> {
         let initial = self.bootstrap_members.as_ref()?.get(&node)?;
-        self.bootstrap_addresses.get(&node).filter(|_| initial == member)
+        self.bootstrap_addresses
+            .get(&node)
+            .filter(|_| initial.address == member.address && initial.store == member.store)
     }
 
     /// Accepts or rejects a peer with this hello. Its certificate was already checked.
@@ -219,7 +221,7 @@ mod tests {
     }
 
     fn members(version: u64, nodes: &[(u64, u128)]) -> Membership {
-        let member = |store| Member { address: "127.0.0.1:1".to_owned(), store: StoreId(store) };
+        let member = |store| Member { address: "127.0.0.1:1".to_owned(), store: StoreId(store), priority: 0 };
         Membership {
             version,
             ..Membership::of_voters(nodes.iter().map(|(node, store)| (NodeId(*node), member(*store))))
@@ -310,9 +312,11 @@ mod tests {
         let mut policy = PeerPolicy::new(hello(1, None), BTreeMap::from(bootstrap_addresses));
         policy.set_cluster(ClusterId(7));
         let mut moved = members(0, &FOUNDERS);
-        moved.members.insert(NodeId(2), Member { address: "elsewhere:2".to_owned(), store: StoreId(22) });
+        moved.members.insert(NodeId(2), Member { address: "elsewhere:2".to_owned(), store: StoreId(22), priority: 0 });
         let (founders, replaced) = (members(0, &FOUNDERS), members(0, &[(1, 11), (2, 99), (3, 33)]));
         let other = members(0, &[(1, 11), (9, 99)]);
+        let mut preferred = founders.clone();
+        preferred.members.values_mut().for_each(|member| member.priority = 1);
         for (version, members, two, nine) in [
             (0, &founders, Some("bootstrap:2"), None),
             (1, &moved, Some("elsewhere:2"), None),
@@ -321,6 +325,7 @@ mod tests {
             // Node 9 was not a founder.
             (4, &other, None, Some("127.0.0.1:1")),
             (5, &founders, Some("bootstrap:2"), None),
+            (6, &preferred, Some("bootstrap:2"), None),
         ] {
             policy.set_members(&Membership { version, ..members.clone() });
             for (node, address) in [(2, two), (9, nine)] {

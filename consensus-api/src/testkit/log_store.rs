@@ -140,7 +140,7 @@ pub fn a_blank_store_is_empty<F: LogStoreFactory>(factory: &mut F) {
 /// Tests every kind of entry, and the hard state.
 pub fn content_survives_a_restart<F: LogStoreFactory>(factory: &mut F) {
     let id = RequestId { origin: NodeId(3), boot: 9, sequence: u64::MAX };
-    let member = Member { address: "[::1]:7001".into(), store: StoreId(u128::MAX) };
+    let member = Member { address: "[::1]:7001".into(), store: StoreId(u128::MAX), priority: 0 };
     let membership = Arc::new(Membership::of_voters([(NodeId(1), member)]));
     let entries = vec![
         with_payload(1, 1, Payload::Noop),
@@ -243,7 +243,7 @@ pub fn a_read_is_limited_in_bytes_but_returns_at_least_one_entry<F: LogStoreFact
 pub fn recovery_returns_recent_entries_and_all_memberships<F: LogStoreFactory>(factory: &mut F) {
     let id = RequestId { origin: NodeId(1), boot: 1, sequence: 1 };
     let members = |node| {
-        let member = Member { address: "host:1".into(), store: StoreId(5) };
+        let member = Member { address: "host:1".into(), store: StoreId(5), priority: 0 };
         Arc::new(Membership::of_voters([(NodeId(node), member)]))
     };
     let store = factory.open().expect("opens");

@@ -391,7 +391,7 @@ pub fn config(id: u64) -> EngineConfig {
 }
 
 pub fn voters(ids: &[u64]) -> Membership {
-    let member = |id: u64| Member { address: format!("node-{id}:1"), store: StoreId(u128::from(id)) };
+    let member = |id: u64| Member { address: format!("node-{id}:1"), store: StoreId(u128::from(id)), priority: 0 };
     Membership::of_voters(ids.iter().map(|id| (NodeId(*id), member(*id))))
 }
 

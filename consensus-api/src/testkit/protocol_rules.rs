@@ -224,7 +224,7 @@ pub fn a_single_voter_leads_at_once_and_commits_with_its_own_disk<M: ProtocolMes
 
 /// It has lost its promises along with its disk. By the initial members, with which it starts, it would elect itself.
 pub fn a_node_with_another_disk_than_the_members_know_is_no_voter<M: ProtocolMessages>() {
-    let member = Member { address: "127.0.0.1:1".into(), store: StoreId(1) };
+    let member = Member { address: "127.0.0.1:1".into(), store: StoreId(1), priority: 0 };
     let members = Membership::of_voters([(NodeId(1), member)]);
     for (store, role) in
         [(Some(StoreId(1)), Role::Candidate), (None, Role::Candidate), (Some(StoreId(2)), Role::Learner)]

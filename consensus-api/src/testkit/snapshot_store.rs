@@ -102,7 +102,7 @@ pub fn run_all<D: SnapshotDisk>(mut blank: impl FnMut() -> D) {
 
 /// The applied state after batch `number`.
 fn applied(number: u64) -> AppliedState {
-    let member = Member { address: "host:1".into(), store: StoreId(1) };
+    let member = Member { address: "host:1".into(), store: StoreId(1), priority: 0 };
     let members = [(NodeId(1), member.clone()), (NodeId(2 + number / 100), member)];
     AppliedState {
         position: LogId { index: LogIndex(number), ballot: Ballot::new(1 + number / 10, NodeId(1)) },

@@ -16,7 +16,7 @@ pub fn keeps_its_identity<S: Store>(mut reopen: impl FnMut(Option<S>) -> S) {
 
     let store = reopen(Some(store));
     assert_eq!((store.ident().store, store.ident().boots), (first.store, 2));
-    let founder = |node, store| (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store });
+    let founder = |node, store| (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store, priority: 0 });
     let initial = InitialCluster::new([founder(2, StoreId(7)), founder(1, first.store)], Some(SnapshotId(5)));
     for _ in 0..2 {
         assert_eq!(store.bind_cluster(initial.clone()).expect("binds"), initial.cluster_id());

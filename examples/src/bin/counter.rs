@@ -51,7 +51,7 @@ fn start<E: Engine>(store: &impl Store) -> Result<Replica, Box<dyn Error>> {
 async fn run<E: Engine>() -> Result<(), Box<dyn Error>> {
     // For a store on disk use `storage_rocks::RocksStore::open`. Nothing else changes.
     let store = MemoryStore::new(StoreId(1), StoreOwner::new(NODE, E::NAME), |_| Ok(AppliedState::default()));
-    let founder = Member { address: String::new(), store: store.ident().store };
+    let founder = Member { address: String::new(), store: store.ident().store, priority: 0 };
     store.bind_cluster(InitialCluster::new([(NODE, founder)], None))?;
     for _ in 0..2 {
         let node = start::<E>(&store)?;

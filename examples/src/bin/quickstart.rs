@@ -60,7 +60,7 @@ fn start(node: NodeId, members: &Membership, network: &MemoryNetwork) -> Result<
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let network = MemoryNetwork::default();
-    let member = |id: u64| (NodeId(id), Member { address: String::new(), store: StoreId(id.into()) });
+    let member = |id: u64| (NodeId(id), Member { address: String::new(), store: StoreId(id.into()), priority: 0 });
     let members = Membership::of_voters((1..=3).map(member));
     let mut nodes = Vec::new();
     for node in members.voters.iter() {

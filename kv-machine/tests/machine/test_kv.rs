@@ -265,7 +265,7 @@ pub(crate) fn entries(commands: &[Command]) -> Vec<SharedEntry> {
 }
 
 pub(crate) fn voters(nodes: impl IntoIterator<Item = u64>) -> Arc<Membership> {
-    let member = |node| Member { address: format!("node-{node}:7000"), store: StoreId(u128::from(node)) };
+    let member = |node| Member { address: format!("node-{node}:7000"), store: StoreId(u128::from(node)), priority: 0 };
     Arc::new(Membership::of_voters(nodes.into_iter().map(|node| (NodeId(node), member(node)))))
 }
 

@@ -178,7 +178,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_change_that_may_have_been_applied_has_the_code_unknown() {
-        let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6) });
+        let member = |id: u64| {
+            (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6), priority: 0 })
+        };
         let (log, service) = service(KvLimits::default(), Membership::of_voters([1, 2].map(member)));
         let client = EtcdClient { store: EtcdStore::start(Arc::new(service)), principal: anonymous() };
         for (failure, code, status) in [

@@ -44,7 +44,7 @@ pub(super) fn target(
         MemberChange::Add { address } => {
             let node = unused_id(present, applied);
             check_address(present, node, &address)?;
-            target.members.insert(node, Member { address, store: NO_STORE });
+            target.members.insert(node, Member { address, store: NO_STORE, priority: 0 });
             target.learners.insert(node);
         }
         MemberChange::Promote { id } => {
@@ -55,9 +55,9 @@ pub(super) fn target(
             target.voters.insert(NodeId(id));
         }
         MemberChange::Update { id, address } => {
-            let store = member(id)?.store;
+            let known = member(id)?.clone();
             check_address(present, NodeId(id), &address)?;
-            target.members.insert(NodeId(id), Member { address, store });
+            target.members.insert(NodeId(id), Member { address, ..known });
         }
         MemberChange::Remove { id } => {
             member(id)?;

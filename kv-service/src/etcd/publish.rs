@@ -69,7 +69,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_first_url_waits_for_all_members_and_a_node_without_one_only_withdraws() {
-        let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6) });
+        let member = |id: u64| {
+            (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6), priority: 0 })
+        };
         let (log, service) = service(KvLimits::default(), Membership::of_voters([1, 2].map(member)));
         // The peer's level, the wanted URL, the error before, and the URL and the number of entries afterwards.
         for (level, wanted, error, published, entries) in [

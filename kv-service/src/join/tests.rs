@@ -15,7 +15,7 @@ fn founder(id: u64, store: u128) -> FounderReply {
 fn answer(founders: &[FounderReply], restored_from: Option<u128>) -> MemberAddedReply {
     let members = founders.iter().map(|founder| {
         let store = StoreId(u128::from_str_radix(&founder.store, 16).unwrap());
-        (NodeId(founder.id), Member { address: founder.address.clone(), store })
+        (NodeId(founder.id), Member { address: founder.address.clone(), store, priority: 0 })
     });
     let cluster = InitialCluster::new(members, restored_from.map(SnapshotId)).cluster_id();
     MemberAddedReply {

@@ -68,8 +68,9 @@ impl MemberChange {
             (Some(known), address, store) => Member {
                 address: address.clone().unwrap_or_else(|| known.address.clone()),
                 store: store.unwrap_or(known.store),
+                priority: known.priority,
             },
-            (None, Some(address), Some(store)) => Member { address: address.clone(), store },
+            (None, Some(address), Some(store)) => Member { address: address.clone(), store, priority: 0 },
             (None, ..) => {
                 let message = format!(
                     "node {node} is not a member, and a new member needs an address and a store; start the node with --join, \

@@ -28,7 +28,7 @@ impl Node {
     }
 
     fn with_election_timeout(election_timeout: Duration) -> Node {
-        let member = Member { address: "127.0.0.1:7001".into(), store: StoreId(7) };
+        let member = Member { address: "127.0.0.1:7001".into(), store: StoreId(7), priority: 0 };
         let (log, mut service) = service(KvLimits::default(), Membership::of_voters([(NodeId(1), member)]));
         service.watches = Watches::new(election_timeout);
         let mut machine = log.machine.lock().unwrap();

@@ -12,7 +12,8 @@ use crate::parts::{Counter, MemoryLog, Solo, TEST_TIMEOUT, config};
 
 /// Node 1 or 2 of two voters. Each appends to its own log; node 1 is the leader.
 fn start(id: u64, log: &Arc<MemoryLog>, wire: PairedTransport) -> Replica {
-    let member = |id: u64| (NodeId(id), Member { address: format!("nowhere:{id}"), store: StoreId(id.into()) });
+    let member =
+        |id: u64| (NodeId(id), Member { address: format!("nowhere:{id}"), store: StoreId(id.into()), priority: 0 });
     let mut config = config(NodeId(id), 16, SnapshotSettings::on_demand());
     config.founders = Membership::of_voters([member(1), member(2)]);
     let snapshots = Arc::new(NoSnapshots);

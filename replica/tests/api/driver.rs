@@ -414,7 +414,9 @@ async fn a_log_that_lost_applied_entries_is_rejected() {
 
 /// A target membership, in which the replica's node keeps its address and store.
 fn target(replica: &Replica, voters: &[u64], learners: &[u64]) -> Membership {
-    let member = |node| (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(node.into()) });
+    let member = |node| {
+        (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(node.into()), priority: 0 })
+    };
     let mut target = Membership::of_voters(voters.iter().copied().map(member));
     target.learners = learners.iter().copied().map(NodeId).collect();
     target.members.extend(learners.iter().copied().map(member));

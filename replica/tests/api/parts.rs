@@ -353,7 +353,7 @@ pub fn engine_config(node: NodeId) -> EngineConfig {
 
 /// The configuration of a node that is the only member.
 pub fn config(node: NodeId, requests_max: usize, snapshots: SnapshotSettings) -> ReplicaConfig {
-    let member = Member { address: "nowhere:1".into(), store: StoreId(1) };
+    let member = Member { address: "nowhere:1".into(), store: StoreId(1), priority: 0 };
     let founders = Membership::of_voters([(node, member)]);
     ReplicaConfig { engine: engine_config(node), founders, requests_max, snapshots }
 }

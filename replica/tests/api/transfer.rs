@@ -256,7 +256,7 @@ fn a_peer_that_has_left_gets_no_snapshot_and_holds_no_log() {
         manager.send_snapshot(AT_START, SendSnapshot { to: NodeId(peer), at_least: LogIndex(100) });
     }
     assert_eq!(manager.retention_hold(AT_START).sending.len(), 2);
-    let stays = (NodeId(2), Member { address: "127.0.0.1:2".into(), store: StoreId(2) });
+    let stays = (NodeId(2), Member { address: "127.0.0.1:2".into(), store: StoreId(2), priority: 0 });
     manager.retain_peers(&Membership::of_voters([stays]));
     let actions = manager.poll(AT_START);
     assert!(!actions.messages.is_empty() && actions.messages.iter().all(|(to, _)| *to == NodeId(2)));

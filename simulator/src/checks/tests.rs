@@ -65,7 +65,7 @@ fn owner(node: NodeId) -> Identity {
 }
 
 fn founders() -> Membership {
-    let member = |node: NodeId| (node, Member { address: format!("{node}:1"), store: owner(node).1 });
+    let member = |node: NodeId| (node, Member { address: format!("{node}:1"), store: owner(node).1, priority: 0 });
     Membership::of_voters([ONE, TWO, THREE].map(member))
 }
 

@@ -117,7 +117,9 @@ fn is_lowered<P: Checkable>(before: Ballot, after: Ballot) -> bool {
 
 fn founders(scope: &Scope) -> Membership {
     let ids = (1..=u64::from(scope.nodes)).map(NodeId);
-    Membership::of_voters(ids.map(|id| (id, Member { address: String::new(), store: StoreId(u128::from(id.0)) })))
+    Membership::of_voters(
+        ids.map(|id| (id, Member { address: String::new(), store: StoreId(u128::from(id.0)), priority: 0 })),
+    )
 }
 
 /// Timeouts never expire: elections are actions.

@@ -80,7 +80,8 @@ fn a_directory_whose_first_start_has_created_only_some_tables_is_blank() {
 
 /// Nodes 1 and 2 are voters, node 3 is a learner.
 fn members(version: u64) -> Arc<Membership> {
-    let member = |node: u64| (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(1) });
+    let member =
+        |node: u64| (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(1), priority: 0 });
     let mut members = Membership { version, ..Membership::of_voters([member(1), member(2)]) };
     members.learners.insert(NodeId(3));
     members.members.extend([member(3)]);

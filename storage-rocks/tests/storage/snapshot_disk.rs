@@ -121,7 +121,7 @@ pub(crate) fn synchronize(child: &mut std::process::Child, point: &str, act: imp
 pub(crate) fn numbered(number: u64) -> TableBatch {
     let mut batch = TableBatch::default();
     batch.put(Table(0), format!("key {number:05}"), vec![7; 500]);
-    let member = Member { address: "host:1".into(), store: StoreId(1) };
+    let member = Member { address: "host:1".into(), store: StoreId(1), priority: 0 };
     let state = AppliedState {
         position: LogId { index: LogIndex(number), ballot: Ballot::new(1, NodeId(1)) },
         membership: Some(AppliedMembership::initial(Arc::new(Membership::of_voters([(NodeId(1), member)])))),

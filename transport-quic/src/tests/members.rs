@@ -21,7 +21,7 @@ fn membership(cluster: &TestCluster, version: u64, nodes: &[u64]) -> Membership 
 
 /// Adds a member, or changes its address and store.
 fn with_member(mut members: Membership, node: u64, address: &str, store: StoreId) -> Membership {
-    members.members.insert(NodeId(node), Member { address: address.to_owned(), store });
+    members.members.insert(NodeId(node), Member { address: address.to_owned(), store, priority: 0 });
     members.voters.insert(NodeId(node));
     members
 }

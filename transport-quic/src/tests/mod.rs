@@ -123,7 +123,7 @@ fn store_of(node: NodeId) -> StoreId {
 }
 
 fn member(node: NodeId, address: &str) -> Member {
-    Member { address: address.to_owned(), store: store_of(node) }
+    Member { address: address.to_owned(), store: store_of(node), priority: 0 }
 }
 
 /// Binds a transport. Retries while the port is in use, because a closed transport releases it with a delay.

@@ -65,7 +65,8 @@ pub(crate) struct Cluster<E: Engine> {
 }
 
 pub(crate) fn members(ids: impl IntoIterator<Item = u64>) -> Membership {
-    let member = |id: u64| Member { address: format!("127.0.0.1:{}", 7000 + id), store: StoreId(id.into()) };
+    let member =
+        |id: u64| Member { address: format!("127.0.0.1:{}", 7000 + id), store: StoreId(id.into()), priority: 0 };
     Membership::of_voters(ids.into_iter().map(|id| (NodeId(id), member(id))))
 }
 

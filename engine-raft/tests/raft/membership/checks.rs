@@ -73,7 +73,7 @@ fn a_new_voter_must_be_a_learner_with_the_same_disk_but_may_have_moved() {
     let mut node = leader_of(&[1, 2, 3], &[4]);
     let of_four = |address: &str, store| {
         let mut target = members(1, &[1, 2, 3, 4], &[]);
-        target.members.insert(NodeId(4), Member { address: address.into(), store: StoreId(store) });
+        target.members.insert(NodeId(4), Member { address: address.into(), store: StoreId(store), priority: 0 });
         target
     };
     node.change(2, members(1, &[1, 2, 3, 7], &[4]));

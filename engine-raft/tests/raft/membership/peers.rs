@@ -72,7 +72,7 @@ fn a_removed_peer_that_returns_starts_without_progress() {
     for store in [3, 33] {
         let mut node = leader_that_removed_3();
         let mut target = members(2, &[1, 2], &[3]);
-        target.members.insert(NodeId(3), Member { address: "node-3:1".into(), store: StoreId(store) });
+        target.members.insert(NodeId(3), Member { address: "node-3:1".into(), store: StoreId(store), priority: 0 });
         node.change(3, target);
         assert_eq!(node.rejections(), []);
         assert_eq!(node.engine.status().progress[&NodeId(3)], LogIndex::ZERO, "it may have lost its disk in between");
@@ -119,7 +119,7 @@ fn a_learner_that_returns_gets_entries_although_no_others_follow() {
 fn an_answer_from_before_a_change_does_not_count_for_a_new_disk() {
     let mut node = leader_that_removed_3();
     let mut target = members(2, &[1, 2], &[3]);
-    target.members.insert(NodeId(3), Member { address: "node-3:1".into(), store: StoreId(33) });
+    target.members.insert(NodeId(3), Member { address: "node-3:1".into(), store: StoreId(33), priority: 0 });
     node.engine.step(node.now, Input::ChangeMembership { id: request(1, 3), target: Arc::new(target) });
     for answer in [matched(1, 1, 2), heartbeat_reply(1, 1, 1)] {
         node.engine.step(node.now, message_from(3, answer));

@@ -53,7 +53,7 @@ impl Served {
             timing: LinkTiming::default(),
         });
         let transport = transport.await.unwrap();
-        let member = Member { address: "127.0.0.1:1".into(), store: StoreId(7) };
+        let member = Member { address: "127.0.0.1:1".into(), store: StoreId(7), priority: 0 };
         let (log, service) = service(KvLimits::default(), Membership::of_voters([(NodeId(1), member)]));
         service.space.send_modify(|space| space.quota_bytes = quota_bytes);
         let (stop, stopped) = oneshot::channel();

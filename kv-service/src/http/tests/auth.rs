@@ -289,7 +289,8 @@ async fn invalid_changes_are_rejected() {
 
 #[tokio::test]
 async fn the_first_change_needs_every_member_to_support_users() {
-    let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6) });
+    let member =
+        |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6), priority: 0 });
     let node = Node::among(KvLimits::default(), Membership::of_voters([1, 2].map(member)));
     let add = async || node.anonymous().change(json!({"action": "add_user", "user": "ada"})).await;
     for (words, next_level) in [("node 2 is not connected", 0), ("node 2 runs an older build", 1)] {

@@ -23,7 +23,7 @@ async fn a_switch_shows_in_engine_status_and_metrics() {
 
 #[tokio::test]
 async fn members_that_are_not_ready_prevent_a_switch_unless_it_is_forced() {
-    let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()) });
+    let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()), priority: 0 });
     let (log, service) = service(KvLimits::default(), Membership::of_voters([1, 2, 3].map(member)));
     let node = Node::over((log, Service { request_timeout: Duration::from_millis(50), ..service }));
     node.put("/v1/kv/k", "v").await.ok();

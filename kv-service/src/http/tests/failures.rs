@@ -19,7 +19,7 @@ async fn without_a_leader_a_write_is_not_applied() {
 
 #[tokio::test]
 async fn an_error_without_a_leader_names_the_cause_that_the_node_sees() {
-    let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()) });
+    let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()), priority: 0 });
     let members = Membership::of_voters((1..=5).map(member));
     // It is connected to node 2.
     let node = Node::among(KvLimits::default(), members.clone());

@@ -8,7 +8,10 @@ use super::*;
 const FOUR: &str = r#"{"id":4,"address":"127.0.0.1:7004","store":"2c"}"#;
 
 fn member(node: u64) -> (NodeId, Member) {
-    (NodeId(node), Member { address: format!("127.0.0.1:700{node}"), store: StoreId(10 * u128::from(node) + 4) })
+    (
+        NodeId(node),
+        Member { address: format!("127.0.0.1:700{node}"), store: StoreId(10 * u128::from(node) + 4), priority: 0 },
+    )
 }
 
 /// Node 1, the leader of a cluster in which nodes 1 to 3 vote, with these learners.
@@ -177,7 +180,10 @@ async fn a_member_with_a_new_address_keeps_its_vote_and_store() {
     let node = cluster(&[]);
     node.post("/v1/members", r#"{"id":2,"address":"127.0.0.1:9002"}"#).await.ok();
     let members = node.log.status().engine.membership;
-    assert_eq!(members.members[&NodeId(2)], Member { address: "127.0.0.1:9002".into(), store: member(2).1.store });
+    assert_eq!(
+        members.members[&NodeId(2)],
+        Member { address: "127.0.0.1:9002".into(), store: member(2).1.store, priority: 0 }
+    );
     assert_eq!(ids_by_role(&node), (vec![1, 2, 3], vec![]));
 }
 

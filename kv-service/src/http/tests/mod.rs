@@ -86,7 +86,7 @@ impl Node {
     }
 
     fn with(limits: KvLimits) -> Node {
-        let member = Member { address: "127.0.0.1:7001".into(), store: StoreId(7) };
+        let member = Member { address: "127.0.0.1:7001".into(), store: StoreId(7), priority: 0 };
         Node::among(limits, Membership::of_voters([(NodeId(1), member)]))
     }
 

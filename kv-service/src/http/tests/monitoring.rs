@@ -67,7 +67,7 @@ async fn a_request_whose_client_leaves_is_counted() {
 
 #[tokio::test]
 async fn lag_holes_and_a_full_disk_are_in_metrics_and_overview() {
-    let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()) });
+    let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()), priority: 0 });
     let (log, service) = service(KvLimits::default(), Membership::of_voters([1, 2].map(member)));
     let mut counts = Counts::default();
     counts.space.is_disk_full = true;

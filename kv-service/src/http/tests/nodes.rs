@@ -100,7 +100,7 @@ async fn a_node_that_is_not_a_member_is_not_ready() {
     for store in [None, Some(StoreId(8))] {
         node.change_status(|status| {
             let address = "127.0.0.1:7001".to_owned();
-            let members = store.map(|store| (NodeId(1), Member { address, store }));
+            let members = store.map(|store| (NodeId(1), Member { address, store, priority: 0 }));
             status.engine.membership = Arc::new(Membership::of_voters(members));
         });
         let answer = node.get("/health/ready").await;
