@@ -14,9 +14,11 @@ use std::time::Duration;
 
 use crate::engine::Timing;
 use crate::ids::{NodeId, WriteId};
+use crate::membership::Membership;
 use crate::quorum::Quorums;
 use crate::random::SeededRandom;
 use crate::time::MonoTime;
+use crate::write_quorum::WriteQuorum;
 
 /// The election timeout doubles with each campaign from the third on, up to eight times its length. The second one often
 /// follows a split vote, and must not delay a normal failover.
@@ -128,12 +130,24 @@ impl FailureDetector {
 pub struct QuorumActivity {
     since: MonoTime,
     heard_at: BTreeMap<NodeId, MonoTime>,
+    is_suspended: bool,
 }
 
 impl QuorumActivity {
     /// A new leader starts with a full timeout: a quorum has just elected it.
     pub fn new(now: MonoTime) -> QuorumActivity {
-        QuorumActivity { since: now, heard_at: BTreeMap::new() }
+        QuorumActivity { since: now, heard_at: BTreeMap::new(), is_suspended: false }
+    }
+
+    /// Suspends a leader that has lost its quorum, if it might be impossible to replace. Returns false if the leader must
+    /// step down instead. The quorum counts as lost until the leader resumes with a new `QuorumActivity`.
+    pub fn suspend(&mut self, members: &Membership, quorum: WriteQuorum) -> bool {
+        self.is_suspended = members.has_small_write_quorum(quorum);
+        self.is_suspended
+    }
+
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended
     }
 
     /// A voter has answered.
@@ -145,7 +159,7 @@ impl QuorumActivity {
     /// steps down before it answers anything.
     pub fn is_lost(&self, now: MonoTime, timeout: Duration, me: NodeId, quorums: Quorums<'_>) -> bool {
         let heard_at = |node| self.heard_at.get(&node).copied().unwrap_or(self.since);
-        !quorums.reached(|node| node == me || now.since(heard_at(node)) < timeout)
+        self.is_suspended || !quorums.reached(|node| node == me || now.since(heard_at(node)) < timeout)
     }
 }
 

@@ -10,6 +10,7 @@ use bincode::{Decode, Encode};
 
 use crate::ids::{Era, LogIndex, NodeId, StoreId};
 use crate::quorum::Quorums;
+use crate::write_quorum::WriteQuorum;
 
 /// A voter or a learner.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,6 +72,11 @@ impl Membership {
     /// The majorities of the voters. With flexible quorums, add [`Quorums::for_writes`] or [`Quorums::for_elections`].
     pub fn quorums(&self) -> Quorums<'_> {
         Quorums::new(&self.voters, &self.outgoing)
+    }
+
+    /// Whether some voters can commit although they are too few to elect a leader.
+    pub fn has_small_write_quorum(&self, quorum: WriteQuorum) -> bool {
+        [self.voters.len(), self.outgoing.len()].into_iter().any(|it| quorum.write_size(it) < quorum.election_size(it))
     }
 
     /// Whether this is a joint configuration, in which two majorities decide.

@@ -114,6 +114,16 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// whose disk hangs must not campaign, since it could not lead.
     fn set_disk_stalled(&mut self, _is_stalled: bool) {}
 
+    /// Whether this node has lost its quorum, but has kept its ballot and its state as a leader
+    /// ([`QuorumActivity::suspend`](crate::detector::QuorumActivity::suspend)). It then reports the role of a follower
+    /// without a leader, and sends no heartbeats.
+    fn is_suspended_leader(&self) -> bool {
+        false
+    }
+
+    /// At a suspended leader: continues to lead in the same ballot, because a write quorum responds again.
+    fn resume_leadership(&mut self) {}
+
     /// The protocol that runs in this era. Only [`Switchable`](crate::Switchable) has more than one.
     fn name_in(_era: Era) -> EngineName {
         Self::NAME

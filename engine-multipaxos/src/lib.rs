@@ -94,7 +94,7 @@ mod transfer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::detector::FailureDetector;
+use consensus_api::detector::{FailureDetector, QuorumActivity};
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::LeaseGrant;
 use consensus_api::{
@@ -226,10 +226,10 @@ impl Protocol for MultiPaxosProtocol {
 
     fn role(&self) -> Role {
         match &self.role {
-            RoleState::Follower { .. } if self.is_voter() => Role::Follower,
-            RoleState::Follower { .. } => Role::Learner,
+            RoleState::Leader(leader) if !leader.activity.is_suspended() => Role::Leader,
             RoleState::PreCandidate { .. } | RoleState::Candidate(_) => Role::Candidate,
-            RoleState::Leader(_) => Role::Leader,
+            RoleState::Follower { .. } | RoleState::Leader(_) if self.is_voter() => Role::Follower,
+            RoleState::Follower { .. } | RoleState::Leader(_) => Role::Learner,
         }
     }
 
@@ -237,7 +237,7 @@ impl Protocol for MultiPaxosProtocol {
         match &self.role {
             RoleState::Follower { leader } => *leader,
             RoleState::PreCandidate { .. } | RoleState::Candidate(_) => None,
-            RoleState::Leader(_) => Some(self.config.node),
+            RoleState::Leader(leader) => (!leader.activity.is_suspended()).then_some(self.config.node),
         }
     }
 
@@ -247,7 +247,9 @@ impl Protocol for MultiPaxosProtocol {
 
     fn status(&self) -> EngineStatus {
         let progress = match &self.role {
-            RoleState::Leader(leader) => leader.peers.iter().map(|(peer, it)| (*peer, it.chosen_through)).collect(),
+            RoleState::Leader(leader) if !self.is_suspended_leader() => {
+                leader.peers.iter().map(|(peer, it)| (*peer, it.chosen_through)).collect()
+            }
             _ => BTreeMap::new(),
         };
         EngineStatus {
@@ -281,6 +283,16 @@ impl Protocol for MultiPaxosProtocol {
 
     fn set_disk_stalled(&mut self, is_stalled: bool) {
         self.is_disk_stalled = is_stalled;
+    }
+
+    fn is_suspended_leader(&self) -> bool {
+        matches!(&self.role, RoleState::Leader(leader) if leader.activity.is_suspended())
+    }
+
+    fn resume_leadership(&mut self) {
+        if let RoleState::Leader(leader) = &mut self.role {
+            (leader.activity, leader.heartbeat_at) = (QuorumActivity::new(self.now), self.now);
+        }
     }
 
     fn is_removed_leader(&self) -> bool {

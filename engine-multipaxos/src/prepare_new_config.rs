@@ -27,7 +27,7 @@
 //! change: the others may be a quorum without it. But their reports left out the values that were to be learnt from it,
 //! so they are asked again.
 
-use consensus_api::{LogIndex, Membership, NodeId};
+use consensus_api::{LogIndex, Membership, NodeId, Protocol};
 
 use crate::MultiPaxosProtocol;
 use crate::role::{Leader, RoleState};
@@ -65,7 +65,8 @@ impl MultiPaxosProtocol {
             self.forget_lost_source();
             self.finish_new_config();
         }
-        if self.is_preparing_config() {
+        // A Prepare restarts the election timer of its receiver.
+        if self.is_preparing_config() && !self.is_suspended_leader() {
             self.request_promises();
         }
     }

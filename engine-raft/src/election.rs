@@ -33,13 +33,21 @@ use crate::message::{Message, Nack, PreVote, PreVoteReply, RequestVote, Vote};
 use crate::role::{Leader, RoleState};
 
 impl RaftProtocol {
-    /// Steps down if no quorum has answered for an election timeout. Called before an input is processed: a leader that
-    /// was paused may have been replaced, and must not answer anything.
+    /// Steps down, or suspends the leadership, if no quorum has answered for an election timeout. Called before an input is
+    /// processed: a leader that was paused may have been replaced, and must not answer anything.
     pub(crate) fn check_quorum(&mut self) {
         if let RoleState::Leader(leader) = &self.role
             && self.config.timing.checks_quorum()
             && self.has_lost_quorum(leader)
         {
+            self.suspend_or_step_down();
+        }
+    }
+
+    fn suspend_or_step_down(&mut self) {
+        let RoleState::Leader(leader) = &mut self.role else { return };
+        leader.transfer = None;
+        if !leader.activity.suspend(&self.membership, self.config.write_quorum) {
             self.become_follower(None);
         }
     }

@@ -75,7 +75,7 @@ mod transfer;
 
 use std::sync::Arc;
 
-use consensus_api::detector::FailureDetector;
+use consensus_api::detector::{FailureDetector, QuorumActivity};
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::LeaseGrant;
 use consensus_api::{
@@ -188,10 +188,10 @@ impl Protocol for RaftProtocol {
 
     fn role(&self) -> Role {
         match &self.role {
-            RoleState::Follower { .. } if self.is_voter() => Role::Follower,
-            RoleState::Follower { .. } => Role::Learner,
+            RoleState::Leader(leader) if !leader.activity.is_suspended() => Role::Leader,
             RoleState::PreCandidate { .. } | RoleState::Candidate { .. } => Role::Candidate,
-            RoleState::Leader(_) => Role::Leader,
+            RoleState::Follower { .. } | RoleState::Leader(_) if self.is_voter() => Role::Follower,
+            RoleState::Follower { .. } | RoleState::Leader(_) => Role::Learner,
         }
     }
 
@@ -199,7 +199,7 @@ impl Protocol for RaftProtocol {
         match &self.role {
             RoleState::Follower { leader } => *leader,
             RoleState::PreCandidate { .. } | RoleState::Candidate { .. } => None,
-            RoleState::Leader(_) => Some(self.config.node),
+            RoleState::Leader(leader) => (!leader.activity.is_suspended()).then_some(self.config.node),
         }
     }
 
@@ -209,7 +209,9 @@ impl Protocol for RaftProtocol {
 
     fn status(&self) -> EngineStatus {
         let progress = match &self.role {
-            RoleState::Leader(leader) => leader.peers.iter().map(|(peer, it)| (*peer, it.match_index)).collect(),
+            RoleState::Leader(leader) if !self.is_suspended_leader() => {
+                leader.peers.iter().map(|(peer, it)| (*peer, it.match_index)).collect()
+            }
             _ => Default::default(),
         };
         EngineStatus {
@@ -243,6 +245,16 @@ impl Protocol for RaftProtocol {
 
     fn set_disk_stalled(&mut self, is_stalled: bool) {
         self.is_disk_stalled = is_stalled;
+    }
+
+    fn is_suspended_leader(&self) -> bool {
+        matches!(&self.role, RoleState::Leader(leader) if leader.activity.is_suspended())
+    }
+
+    fn resume_leadership(&mut self) {
+        if let RoleState::Leader(leader) = &mut self.role {
+            (leader.activity, leader.heartbeat_at) = (QuorumActivity::new(self.now), self.now);
+        }
     }
 
     fn is_removed_leader(&self) -> bool {

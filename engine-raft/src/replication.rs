@@ -112,6 +112,9 @@ impl RaftProtocol {
         let Some((leader, mut sender)) = self.as_leader() else { return };
         let timing = &sender.config.timing;
         leader.heartbeat_at = sender.now + timing.heartbeat_interval;
+        if leader.activity.is_suspended() {
+            return;
+        }
         leader.heartbeat_due = true;
         let round = leader.reads.start_round();
         leader.lease.round_started(round, sender.now);
@@ -130,6 +133,9 @@ impl RaftProtocol {
     /// a round. An inactive peer gets only the heartbeats that are due; its first answer resumes replication.
     pub(crate) fn replicate(&mut self, write: Option<&Write>) {
         let Some((leader, mut sender)) = self.as_leader() else { return };
+        if leader.activity.is_suspended() {
+            return leader.commit_notice.schedule(false, sender.now, sender.config.timing.heartbeat_interval);
+        }
         let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
         let fits = |entries: &&Entries| size_bytes(entries) <= sender.config.limits.message_bytes_max;
         sender.recent = write.map(|write| &write.entries).filter(fits).cloned();

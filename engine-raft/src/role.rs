@@ -10,6 +10,9 @@
 //!                                            also: no quorum for an election timeout
 //! ```
 //!
+//! With a small write quorum, a leader without a quorum is suspended instead: it keeps its state, but acts like a follower
+//! until it resumes or learns of a higher ballot ([`QuorumActivity::suspend`]).
+//!
 //! A learner is a follower without a vote. It never campaigns.
 
 use std::collections::{BTreeMap, VecDeque};

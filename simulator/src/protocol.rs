@@ -9,6 +9,7 @@ use std::fmt;
 use std::hash::Hash;
 
 use consensus_api::forwarding::{AdminRequest, Forwarded};
+use consensus_api::probe::Probe;
 use consensus_api::{
     Ballot, Engine, EngineMessage, EngineName, Era, LogId, LogIndex, ProtocolEngine, ReadMode, Rejected, RequestId,
     SharedEntry,
@@ -165,13 +166,15 @@ impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
         match message {
             EngineMessage::Protocol(message) => P::describe(message),
             EngineMessage::Forwarded(forwarded) => describe_forwarded(forwarded),
+            EngineMessage::Probe(Probe::Request { .. }) => "Probe".to_owned(),
+            EngineMessage::Probe(Probe::Report(report)) => format!("ProbeReport {}", report.ballot),
         }
     }
 
     fn claims(message: &Self::Message) -> DurableClaims {
         match message {
             EngineMessage::Protocol(message) => P::claims(message),
-            EngineMessage::Forwarded(_) => DurableClaims::nothing(),
+            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => DurableClaims::nothing(),
         }
     }
 
@@ -182,7 +185,7 @@ impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
     fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>> {
         match message {
             EngineMessage::Protocol(message) => P::carried_entries(message),
-            EngineMessage::Forwarded(_) => None,
+            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => None,
         }
     }
 }

@@ -10,6 +10,7 @@
 //! ```
 
 mod admin;
+mod probes;
 mod reads;
 mod requests;
 
@@ -23,11 +24,13 @@ use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
 use crate::ids::{Ballot, EngineName, Era, LogIndex, NodeId};
 use crate::log_ticker::LogTicker;
 use crate::options::EngineOption;
+use crate::probe::{Probe, Reports};
 use crate::protocol::{Protocol, ProtocolInput, ProtocolOutput};
 use crate::reads::ReadMode;
 use crate::time::{LogTime, MonoTime};
 
 use self::admin::Transfers;
+use self::probes::QuorumProbe;
 use self::reads::ReadBatches;
 
 /// The messages between the nodes of an engine.
@@ -36,6 +39,7 @@ pub enum EngineMessage<M> {
     Protocol(M),
     /// A forwarded request or its answer.
     Forwarded(Forwarded),
+    Probe(Probe),
 }
 
 /// A [`Protocol`] with request routing, deduplication, read batching and an apply queue.
@@ -57,6 +61,8 @@ pub struct ProtocolEngine<P: Protocol> {
     reads: ReadBatches,
     reads_repeated_at: MonoTime,
     transfers: Transfers,
+    reports: Reports,
+    quorum_probe: Option<QuorumProbe>,
     disk: DiskActivity,
     ticker: LogTicker,
     apply_queue: ApplyQueue,
@@ -106,6 +112,8 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             reads: ReadBatches::default(),
             reads_repeated_at: now,
             transfers: Transfers::default(),
+            reports: Reports::default(),
+            quorum_probe: None,
             disk: DiskActivity::default(),
             ticker: LogTicker::new(latest, now),
             apply_queue,
@@ -130,6 +138,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
                 }
             }
             Input::Message { from, message: EngineMessage::Forwarded(forwarded) } => self.on_forwarded(from, forwarded),
+            Input::Message { from, message: EngineMessage::Probe(probe) } => self.on_probe(from, probe),
             Input::Propose { id, data } => self.on_propose(id, data),
             Input::Read { id, mode } => self.on_read(id, mode),
             Input::SetTickInterval { every } => self.ticker.set_interval(every),
@@ -138,7 +147,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             }
             Input::TransferLeadership { id, to } => self.on_admin_request(id, AdminRequest::TransferLeadership(to)),
             Input::SwitchEngine { id, to } => self.on_admin_request(id, AdminRequest::SwitchEngine(to)),
-            Input::Campaign => self.step_protocol(ProtocolInput::Campaign),
+            Input::Campaign => self.on_campaign(),
             Input::Persisted { write } => {
                 self.apply_queue.persisted(write);
                 self.disk.record_persisted(write, self.now);
@@ -186,7 +195,11 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     }
 
     fn deadline(&self) -> MonoTime {
-        self.protocol.deadline().min(self.tick_deadline()).min(self.transfer_deadline())
+        self.protocol
+            .deadline()
+            .min(self.tick_deadline())
+            .min(self.transfer_deadline())
+            .min(self.quorum_probe_deadline())
     }
 
     fn status(&self) -> EngineStatus {
@@ -239,11 +252,16 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.leader == Some(self.config.node)
     }
 
+    fn is_disk_stalled(&self) -> bool {
+        self.now >= self.disk.stalls_at(&self.config.timing)
+    }
+
     fn step_protocol(&mut self, input: ProtocolInput<P::Message>) {
         self.stepped_at = self.now;
-        self.protocol.set_disk_stalled(self.now >= self.disk.stalls_at(&self.config.timing));
+        self.protocol.set_disk_stalled(self.is_disk_stalled());
         self.protocol.step(self.now, input);
         self.follow_leadership();
+        self.check_quorum_probe();
         self.check_transfer();
         self.check_tick();
     }
@@ -270,9 +288,12 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.transfers = Transfers::default();
             self.abandon_reads(is_new_era);
         }
-        if self.is_leader() {
+        // A leader that resumes keeps its ballot, so copies of the requests that it has seen may still arrive.
+        if self.is_leader() && self.seen.0 != ballot {
             let seen = std::mem::replace(&mut self.seen, (ballot, RequestDedup::default()));
             self.seen_before_switch = Some(seen).filter(|(led_in, _)| led_in.era() < ballot.era());
+        }
+        if self.is_leader() {
             self.ticker.start_leading();
         }
     }

@@ -192,6 +192,14 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
         either!(&mut self.running, it => it.set_disk_stalled(is_stalled));
     }
 
+    fn is_suspended_leader(&self) -> bool {
+        either!(&self.running, it => it.is_suspended_leader())
+    }
+
+    fn resume_leadership(&mut self) {
+        either!(&mut self.running, it => it.resume_leadership());
+    }
+
     fn is_removed_leader(&self) -> bool {
         either!(&self.running, it => it.is_removed_leader())
     }

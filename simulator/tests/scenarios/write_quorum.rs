@@ -14,6 +14,12 @@ scenarios! {
         a_majority_does_not_commit_below_a_larger_write_quorum,
         a_leader_does_not_hand_over_without_an_election_quorum,
         new_voters_must_be_able_to_elect_and_to_commit,
+        a_paused_leader_resumes_without_an_election_quorum,
+        a_paused_leader_does_not_disturb_its_successor,
+        a_resumed_leader_ignores_a_copy_of_a_forwarded_request,
+        a_suspended_leader_that_can_only_send_is_replaced,
+        a_forced_campaign_without_an_election_quorum_changes_nothing,
+        a_forced_campaign_with_an_election_quorum_replaces_a_working_leader,
     }
     raft { a_leader_does_not_commit_with_a_new_voter_alone }
     multi_paxos { a_quorum_read_needs_an_election_quorum }
@@ -85,6 +91,97 @@ fn new_voters_must_be_able_to_elect_and_to_commit<P: MessageNames>() {
     );
     sim.change_members(&[ONE, TWO], &[]);
     sim.commits_write(TWO);
+}
+
+/// Five voters with a write quorum of two, of which nodes 4 and 5 are down.
+fn without_an_election_quorum<P: MessageNames>() -> Sim<P> {
+    let mut sim = cluster::<P>(2, 5);
+    sim.crash(FOUR);
+    sim.crash(FIVE);
+    sim.commits_write(ONE);
+    sim
+}
+
+/// Pauses node 1 until the others have started pre-votes.
+fn pause_leader<P: MessageNames>(sim: &mut Sim<P>) {
+    sim.world.pause(ONE);
+    sim.run(6);
+    sim.world.resume(ONE);
+}
+
+fn a_paused_leader_resumes_without_an_election_quorum<P: MessageNames>() {
+    let mut sim = without_an_election_quorum::<P>();
+    let ballot = sim.ballot(ONE);
+    pause_leader(&mut sim);
+    sim.run(1);
+    assert!(sim.received(TWO, THREE, "PreVote") > 0);
+    assert!(sim.leads(ONE) && sim.ballot(ONE) == ballot);
+    sim.commits_write(THREE);
+    sim.keeps_leader_for(10);
+}
+
+fn a_paused_leader_does_not_disturb_its_successor<P: MessageNames>() {
+    let mut sim = cluster::<P>(2, 5);
+    sim.world.pause(ONE);
+    sim.run(10);
+    let successor = [TWO, THREE, FOUR, FIVE].into_iter().find(|node| sim.leads(*node)).unwrap();
+    let (ballot, x) = (sim.ballot(successor), sim.append(successor, "k", "x"));
+    sim.run(1);
+    assert!(sim.acknowledged(x));
+    sim.world.resume(ONE);
+    let read = sim.read(ONE, "k");
+    sim.run(5);
+    let is_rejected = sim.rejections().iter().any(|(id, _)| *id == read);
+    assert!(is_rejected || sim.read_value(read).as_deref() == Some("x"));
+    assert!(sim.leads(successor) && sim.ballot(successor) == ballot && !sim.leads(ONE));
+}
+
+fn a_resumed_leader_ignores_a_copy_of_a_forwarded_request<P: MessageNames>() {
+    let mut sim = without_an_election_quorum::<P>();
+    let x = sim.append(TWO, "k", "x");
+    assert_eq!(sim.duplicate(TWO, ONE, "Propose"), 1);
+    let mut copies = sim.take_packets(TWO, ONE, "Propose");
+    let late = copies.split_off(1);
+    sim.deliver_held(copies);
+    sim.run(1);
+    assert!(sim.acknowledged(x));
+    pause_leader(&mut sim);
+    sim.run(1);
+    assert!(sim.leads(ONE));
+    sim.deliver_held(late);
+    sim.run(1);
+    assert_eq!(sim.value(ONE, "k").as_deref(), Some("x"));
+}
+
+fn a_suspended_leader_that_can_only_send_is_replaced<P: MessageNames>() {
+    let mut sim = cluster::<P>(2, 5);
+    for other in [TWO, THREE, FOUR, FIVE] {
+        sim.world.cut(other, ONE);
+    }
+    sim.run(2);
+    assert!(!sim.leads(ONE) && sim.received(ONE, TWO, "Probe") > 0);
+    let leader = sim.elects_leader_within(10);
+    sim.commits_write(leader);
+}
+
+fn a_forced_campaign_without_an_election_quorum_changes_nothing<P: MessageNames>() {
+    let mut sim = without_an_election_quorum::<P>();
+    let ballot = sim.ballot(ONE);
+    sim.campaign(TWO);
+    sim.keeps_leader_for(5);
+    assert!(sim.leads(ONE) && sim.ballot(ONE) == ballot);
+    sim.commits_write(TWO);
+    // The request has expired.
+    sim.restart(FOUR);
+    sim.keeps_leader_for(5);
+}
+
+fn a_forced_campaign_with_an_election_quorum_replaces_a_working_leader<P: MessageNames>() {
+    let mut sim = cluster::<P>(2, 5);
+    sim.crash(FIVE);
+    sim.campaign(TWO);
+    sim.run(1);
+    assert!(sim.leads(TWO));
 }
 
 /// Nodes 1 and 4 are a write quorum of the new voters, and 2 and 3 an election quorum of the old ones.
