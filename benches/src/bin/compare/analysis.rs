@@ -20,7 +20,12 @@ type Series<'a> = (&'a str, &'a str);
 
 impl Experiment {
     pub(crate) fn mean(&self, figure: Figure, of: Series<'_>) -> Option<Estimate> {
-        Estimate::of(&self.rounds.iter().filter_map(|round| value(round, figure, of)).collect::<Vec<_>>())
+        Estimate::of(&self.values(figure, of))
+    }
+
+    /// The value of each round that has this figure.
+    pub(crate) fn values(&self, figure: Figure, of: Series<'_>) -> Vec<f64> {
+        self.rounds.iter().filter_map(|round| value(round, figure, of)).collect()
     }
 
     /// Over the rounds that have both values. `None` if one is zero.

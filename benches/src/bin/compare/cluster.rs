@@ -71,9 +71,11 @@ impl Cluster {
             self.processes.join(case.nodes + 1, true).await?;
             self.processes.wait_in_sync().await?;
         }
-        for LinkFaults { between, faults } in &case.links {
-            self.change_links(faults, |one, other| {
-                between.as_ref().is_none_or(|[here, there]| here.contains(&one) && there.contains(&other))
+        for LinkFaults { between, into, faults } in &case.links {
+            let joins =
+                |one, other| between.as_ref().is_none_or(|[here, there]| here.contains(&one) && there.contains(&other));
+            self.change_directions(faults, |from, to| {
+                (joins(from, to) || joins(to, from)) && into.is_none_or(|node| node == to)
             })?;
         }
         Ok(())
@@ -102,9 +104,13 @@ impl Cluster {
 
     /// Changes both directions between the selected pairs of nodes, as the case names them.
     pub(crate) fn change_links(&self, change: &Change, select: impl Fn(u64, u64) -> bool) -> Result<(), BoxError> {
+        self.change_directions(change, |from, to| select(from, to) || select(to, from))
+    }
+
+    fn change_directions(&self, change: &Change, select: impl Fn(u64, u64) -> bool) -> Result<(), BoxError> {
         let mut patterns = Vec::new();
         for LinkName { from, to } in LinkName::among(&self.ids) {
-            if select(from, to) || select(to, from) {
+            if select(from, to) {
                 patterns.push(LinkName::new(self.id(from)?, self.id(to)?).into());
             }
         }

@@ -3,6 +3,7 @@
 //! ```text
 //!   plan (TOML) ──▶ round ──▶ cluster ─┬─ open_loop, event ─┬─▶ results.json ──▶ estimate, analysis ──▶ report
 //!                                      ├─ batches           │
+//!                                      ├─ failover          │
 //!                                      └─ open_tail ────────┘
 //! ```
 
@@ -11,6 +12,7 @@ mod batches;
 mod cluster;
 mod estimate;
 mod event;
+mod failover;
 mod figure;
 mod metrics;
 mod open_loop;
@@ -45,6 +47,9 @@ struct Arguments {
     /// A plan, or a directory of plans
     #[arg(long, default_value = "benches/experiments")]
     plan: PathBuf,
+    /// Measure only the case with this name; repeat the flag for each [default: all cases]
+    #[arg(long = "case", value_name = "NAME")]
+    cases: Vec<String>,
     /// The directory of results and report
     #[arg(long, default_value = "target/comparison")]
     out: PathBuf,
@@ -87,7 +92,7 @@ async fn run(arguments: &Arguments) -> Result<(), BoxError> {
     let other = arguments.against.as_deref().map(Results::fetch).transpose()?;
     let mut results = Results::open(&arguments.out)?;
     let mut names = Vec::new();
-    for (name, mut plan) in Plan::read_all(&arguments.plan)? {
+    for (name, mut plan) in Plan::select_cases(Plan::read_all(&arguments.plan)?, &arguments.cases)? {
         plan.engines.retain(|engine| !arguments.engines.contains(engine));
         plan.engines.extend_from_slice(&arguments.engines);
         results.set_plan(&name, plan, arguments.fresh)?;

@@ -10,6 +10,7 @@ use udp_fault_proxy::Change;
 
 use crate::estimate;
 use crate::event::Event;
+use crate::failover::Failover;
 use crate::figure::Figure;
 use crate::open_tail::OpenTail;
 
@@ -17,7 +18,7 @@ pub(crate) const RAFT: &str = "raft";
 pub(crate) const PAXOS: &str = "paxos";
 /// Raft once more: the A/A control.
 pub(crate) const CONTROL: &str = "raft-again";
-/// The size of every value.
+/// The size of every value, except the large ones of a [`Failover`].
 pub(crate) const VALUE_BYTES: usize = 256;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -57,7 +58,7 @@ pub(crate) struct Primary {
     pub deviation: f64,
 }
 
-/// One measurement: an open loop, unless `batch` or `open_tail` is set.
+/// One measurement: an open loop, unless `batch`, `open_tail` or `failover` is set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Case {
@@ -85,6 +86,7 @@ pub(crate) struct Case {
     /// A closed loop of so many puts at once.
     pub batch: Option<usize>,
     pub open_tail: Option<OpenTail>,
+    pub failover: Option<Failover>,
 }
 
 const CASE_DEFAULTS: &str = "nodes = 3\nclient = 1\nrate_per_s = 100\nget_every = 10\nwindow_ms = 1000";
@@ -94,6 +96,8 @@ const CASE_DEFAULTS: &str = "nodes = 3\nclient = 1\nrate_per_s = 100\nget_every 
 pub(crate) struct LinkFaults {
     /// Both directions between two groups of nodes; by default all links.
     pub between: Option<[Vec<u64>; 2]>,
+    /// Only the direction towards this node.
+    pub into: Option<u64>,
     pub faults: Change,
 }
 
@@ -134,6 +138,22 @@ impl Plan {
             let name = file.file_stem().unwrap_or_default().display().to_string();
             plans.insert(name, plan.map_err(|error| format!("{}: {error}", file.display()))?);
         }
+        Ok(plans)
+    }
+
+    /// Keeps only the cases with these names, and the plans that have such a case. Without names, keeps everything.
+    pub(crate) fn select_cases(
+        mut plans: BTreeMap<String, Plan>,
+        names: &[String],
+    ) -> Result<BTreeMap<String, Plan>, BoxError> {
+        let known: Vec<&String> = plans.values().flat_map(|plan| &plan.cases).map(|case| &case.name).collect();
+        if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+            return Err(format!("no case is named \"{name}\"; choose from {known:?}").into());
+        }
+        for plan in plans.values_mut() {
+            plan.cases.retain(|case| names.is_empty() || names.contains(&case.name));
+        }
+        plans.retain(|_, plan| !plan.cases.is_empty());
         Ok(plans)
     }
 
@@ -193,7 +213,7 @@ impl Plan {
 impl Case {
     fn check(&self) -> Result<(), &'static str> {
         let is_node = |id: u64| (1..=self.nodes).contains(&id);
-        let kinds = [self.event.is_some(), self.batch.is_some(), self.open_tail.is_some()];
+        let kinds = [self.event.is_some(), self.batch.is_some(), self.open_tail.is_some(), self.failover.is_some()];
         let needs_relay = self.open_tail.is_some() || matches!(self.event, Some(Event::Partition { .. }));
         let needs_leader = self.open_tail.is_some() || self.event == Some(Event::HangDisk);
         let rules = [
@@ -204,7 +224,12 @@ impl Case {
             (self.window_ms > 0 && self.window_ms.max(self.warmup_ms) <= 600_000, "use times from 1 to 600000 ms"),
             (self.batch.is_none_or(|batch| (1..=4096).contains(&batch)), "set batch to 1 to 4096"),
             (self.open_tail.is_none_or(|tail| tail.is_possible()), "open at most 16384 entries, of 1 to 16 puts"),
-            (kinds.iter().filter(|is_set| **is_set).count() <= 1, "choose one of event, batch and open_tail"),
+            (kinds.iter().filter(|is_set| **is_set).count() <= 1, "choose one of event, batch, open_tail and failover"),
+            (
+                self.failover.is_none_or(|failover| failover.is_possible(self)),
+                "fail over after 1 to 10000 puts of at most 1 MiB, with a pause shorter than window_ms",
+            ),
+            (self.failover.is_none() || self.client != self.leader.unwrap_or(1), "set client to a follower"),
             (!needs_relay || !self.links.is_empty(), "set links, so that there is a relay"),
             (!needs_leader || self.leader == Some(1), "set leader to 1"),
         ];
@@ -215,6 +240,7 @@ impl Case {
     pub(crate) fn shares_cluster(&self, next: &Case) -> bool {
         self.event.is_none()
             && self.open_tail.is_none()
+            && self.failover.is_none()
             && self.engine_suffix == next.engine_suffix
             && next.event != Some(Event::HangDisk)
             && (self.nodes, self.links.is_empty()) == (next.nodes, next.links.is_empty())

@@ -84,9 +84,10 @@ impl Round<'_> {
 }
 
 async fn measure_case(case: &Case, cluster: &mut Cluster) -> Result<Figures, BoxError> {
-    match (case.batch, case.open_tail) {
-        (Some(batch), _) => batches::measure(batch, case, &cluster.processes).await,
-        (_, Some(tail)) => tail.measure(case, &mut cluster.processes).await,
+    match (case.batch, case.open_tail, case.failover) {
+        (Some(batch), ..) => batches::measure(batch, case, &cluster.processes).await,
+        (_, Some(tail), _) => tail.measure(case, &mut cluster.processes).await,
+        (.., Some(failover)) => failover.measure(case, cluster).await,
         _ => open_loop::measure(case, cluster).await,
     }
 }

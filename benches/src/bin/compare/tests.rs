@@ -46,9 +46,9 @@ fn results(ratios: &[f64]) -> Results {
 }
 
 #[test]
-fn each_of_the_eight_plans_has_a_prediction_with_a_source_and_a_guess() {
+fn each_of_the_nine_plans_has_a_prediction_with_a_source_and_a_guess() {
     let plans = Plan::read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("experiments")).unwrap();
-    assert_eq!(plans.len(), 8);
+    assert_eq!(plans.len(), 9);
     for (name, plan) in plans {
         assert!(!plan.guesses.is_empty() && !plan.predictions.is_empty(), "{name}");
         assert!(plan.predictions.iter().all(|claim| claim.url.is_some()), "{name}");
@@ -61,11 +61,36 @@ fn a_case_overrides_the_defaults() {
 }
 
 #[test]
+fn chosen_cases_are_kept_and_an_unknown_one_lists_the_names() {
+    let select = |name: &str| {
+        let plans = [PLAN.to_owned(), PLAN.replace("\"b\"", "\"c\"")].map(|text| Plan::parse(&text).unwrap());
+        Plan::select_cases(["1", "2"].map(String::from).into_iter().zip(plans).collect(), &[name.to_owned()])
+    };
+    let chosen = select("c").unwrap();
+    assert_eq!((chosen.len(), chosen["2"].cases.len(), chosen["2"].cases[0].name.as_str()), (1, 1, "c"));
+    assert!(select("d").unwrap_err().to_string().contains("\"b\""));
+}
+
+#[test]
+fn the_summary_has_the_median_and_the_maximum_with_trials_that_never_recovered() {
+    let (mut results, directory) = (results(&[1.0; 3]), TempDir::new().unwrap());
+    let rounds = &mut results.experiments.get_mut("plan").unwrap().rounds;
+    for (round, (pause_us, unrecovered)) in rounds.iter_mut().zip([(1e6, 0.0), (1e7, 1.0), (2e6, 0.0)]) {
+        round[2].figures.extend([(Figure::PauseUs, pause_us), (Figure::Unrecovered, unrecovered)]);
+    }
+    report::write(&results, None, directory.path()).unwrap();
+    let summary = fs::read_to_string(directory.path().join("summary.md")).unwrap();
+    let [median, maximum] = [2e6, 1e7].map(|us| Figure::PauseUs.show(us));
+    assert!(summary.contains(&format!("| a | Multi-Paxos | {median} | {maximum} | 1 of 3 |")), "{summary}");
+}
+
+#[test]
 fn a_wrong_plan_is_rejected_with_the_remedy() {
     for (right, wrong, remedy) in [
         ("nodes = 4", "client = 6", "one of the nodes"),
         ("nodes = 4", "node = 4", "unknown field"),
         ("nodes = 4", "open_tail = { entries = 20000, puts_per_entry = 1 }", "at most 16384"),
+        ("nodes = 4", "failover = { puts = 1, value_bytes = 1 }", "client to a follower"),
         ("\"b\"", "\"a\"", "rename one"),
         ("\"paxos\"", "\"zab\"", "correct the check"),
         (", max = 1", "", "cannot be refuted"),

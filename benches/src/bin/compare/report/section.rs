@@ -1,5 +1,6 @@
 //! The section of one question.
 
+use benches::comparison::stats::Spread;
 use benches::comparison::units::{percent, ratio, whole};
 
 use super::document::{Document, Text};
@@ -28,6 +29,7 @@ impl Question<'_> {
                 self.figure_table(*figure, document);
             });
         }
+        self.failover_table(document);
         plan.predictions.iter().for_each(|claim| self.claim(claim, false, document));
         plan.guesses.iter().for_each(|claim| self.claim(claim, true, document));
         for (prefix, run) in &self.runs {
@@ -69,6 +71,26 @@ impl Question<'_> {
             }
         }
         document.table(&["case"].into_iter().chain(subjects.into_iter().map(title)).collect::<Vec<_>>(), rows);
+    }
+
+    /// Shows the median and the maximum of the failover trials, because a mean hides a rare long pause.
+    fn failover_table(&self, document: &mut Document) {
+        let (figure, mut rows) = (Figure::PauseUs, Vec::new());
+        for case in self.cases_with(Figure::Unrecovered) {
+            for (prefix, run) in &self.runs {
+                for subject in self.plan.subjects() {
+                    let Some(pauses) = Spread::of(run.values(figure, (subject, case))) else { continue };
+                    let (median, max) = (figure.show(pauses.median), figure.show(pauses.max));
+                    let unrecovered = run.values(Figure::Unrecovered, (subject, case)).iter().sum::<f64>() as u64;
+                    let unrecovered = format!("{unrecovered} of {}", pauses.rounds);
+                    let cells = [format!("{prefix}{case}"), title(subject).into(), median, max, unrecovered];
+                    rows.push(cells.iter().map(|cell| Text::new(cell)).collect());
+                }
+            }
+        }
+        if !rows.is_empty() {
+            document.table(&["case", "engine", "median pause", "maximum pause", "trials without recovery"], rows);
+        }
     }
 
     fn claim(&self, claim: &Claim, is_guess: bool, document: &mut Document) {
