@@ -61,6 +61,8 @@ impl OpenTail {
             first => (first?, 1),
         };
         let took = since.elapsed();
+        // The put can be acknowledged while the follower is still learning the tail. Those bytes count too.
+        cluster.wait_in_sync().await?;
         let after = Counters::ask(cluster, cluster.running()).await?;
         if !(1..=puts_max).contains(&written.revision.saturating_sub(revision + self.entries)) {
             return Err(Violation(format!("revision {} follows {revision} and the tail", written.revision)).into());
