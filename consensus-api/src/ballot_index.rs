@@ -8,6 +8,7 @@
 //! A leader's entries share its ballot, so a log of millions of entries has a handful of ranges. Raft looks up terms
 //! here and backs off by whole terms; Multi-Paxos looks up which slots it has accepted.
 
+use crate::engine::LogId;
 use crate::entry::SharedEntry;
 use crate::ids::{Ballot, LogIndex};
 
@@ -81,6 +82,18 @@ impl BallotIndex {
             hole = range.last.next();
         }
         hole
+    }
+
+    /// Whether the entries of a Raft log after `snapshot` follow another entry than the snapshot's last one.
+    ///
+    /// If the log still has its own entry at that index, comparing the two terms is enough. After a trim it does not; then
+    /// decreasing terms show it: if the snapshot ends in 19 at term 3 and the log continues with 20 at term 2, the log's 19
+    /// was another entry.
+    pub fn conflicts_with(&self, snapshot: LogId) -> bool {
+        match self.get(snapshot.index) {
+            Some(own) => own.round != snapshot.ballot.round,
+            None => self.get(snapshot.index.next()).is_some_and(|next| next.round < snapshot.ballot.round),
+        }
     }
 
     /// Adds an entry or replaces the one at `index`.

@@ -94,21 +94,13 @@ fn has_been_single_voter(me: NodeId, log: &Log) -> bool {
 
 /// Whether the node stopped after it had installed a snapshot and before it had removed entries that conflict with it.
 ///
-/// If the log still knows its own entry at the applied index, comparing the two terms is enough. After a trim it does
-/// not; then decreasing terms show it: if the snapshot ends in 19 at term 3 and the log continues with 20 at term 2,
-/// the log's 19 was another entry.
-///
 /// One case remains undetected (figure 8). S1 writes 19 at term 3 to itself alone. S5 leads in term 5 and writes 19 and
 /// 20. S1 returns in term 7 and commits its 19 by committing its 20. S5 installs a snapshot that ends in that 19 and
 /// stops before the removal: its 20 of term 5 stays, after a 19 of term 3. That is harmless. Leaders from the
 /// committing term on have the snapshot's 19 (Leader Completeness), so the suffix is of earlier terms, wins no election
 /// against a quorum that contains a voter of the committing term, and is removed by the first `Append`.
 fn suffix_conflicts(recovered: &Recovered) -> bool {
-    let (applied, runs) = (recovered.applied, &recovered.log.ballots);
-    match runs.get(applied.index) {
-        Some(own) => own.round != applied.ballot.round,
-        None => runs.get(applied.index.next()).is_some_and(|next| next.round < applied.ballot.round),
-    }
+    recovered.log.ballots.conflicts_with(recovered.applied)
 }
 
 /// Checks that Raft can have written this state. Returns the reason if it cannot.

@@ -129,6 +129,12 @@ pub fn in_era(first: EngineName, era: Era) -> EngineName {
     switches_to(first).filter(|_| !era.is_even()).unwrap_or(first)
 }
 
+/// Whether the engine accepts each slot independently of the slots before it, so that its log can mix the values of several
+/// leaders. Engines that another program has added are assumed to keep a prefix of one leader's log, as Raft does.
+pub fn has_independent_slots(name: EngineName) -> bool {
+    name == PaxosFirst::NAME
+}
+
 type RaftFirst = ProtocolEngine<Switchable<engine_raft::RaftProtocol, engine_multipaxos::MultiPaxosProtocol>>;
 type PaxosFirst = ProtocolEngine<Switchable<engine_multipaxos::MultiPaxosProtocol, engine_raft::RaftProtocol>>;
 

@@ -1,4 +1,7 @@
 //! Finds the holes of the durable log, for any engine: indexes without an entry below the last one.
+//!
+//! A running node also replaces the entries that a later leader has overruled. They are not counted here, because it never
+//! applies them: they only hold its commit index back.
 
 use consensus_api::ballot_index::BallotIndex;
 use consensus_api::{LogIndex, Write};

@@ -13,6 +13,7 @@ use kv_machine::{read_applied, schema};
 use serde_json::{Value, json};
 
 use super::display::hex;
+use super::log_tail::LogTail;
 use super::output;
 use crate::engines;
 use crate::error::ServiceError;
@@ -85,6 +86,7 @@ fn text(found: &Inspection) -> String {
     for run in latest_runs(found) {
         lines.push(("  entries", format!("{} to {} under ballot {}", run.first, run.last, run.ballot)));
     }
+    lines.push(("holes", LogTail::of(found).describe_holes()));
     lines.push(("batches", batches(found)));
     lines.push(("tables", if found.tables.is_empty() { "none".into() } else { found.tables.join(", ") }));
     lines.push(("applied", format!("through {}", found.applied)));
@@ -234,6 +236,7 @@ fn object(found: &Inspection) -> Value {
             "sound": snapshot.sound,
         })
     };
+    let tail = LogTail::of(found);
     json!({
         "identity": identity,
         "hard_state": found.hard_state.as_ref().map(|bytes| hex(bytes)),
@@ -242,6 +245,11 @@ fn object(found: &Inspection) -> Value {
         "commit_index": found.commit.0,
         "entries": found.entries,
         "latest_runs": latest_runs(found).iter().map(run).collect::<Vec<_>>(),
+        "holes": {
+            "complete_through": tail.complete_through.0,
+            "missing": tail.missing,
+            "possibly_replaced": tail.possibly_replaced,
+        },
         "last_batch": found.last_batch,
         "torn_batches": found.torn_batches,
         "tables": found.tables,

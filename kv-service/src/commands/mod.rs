@@ -14,6 +14,8 @@ pub(crate) mod flags;
 pub(crate) mod inspect;
 mod keys;
 pub(crate) mod lock;
+#[cfg(feature = "rocksdb")]
+mod log_tail;
 pub(crate) mod members;
 #[cfg(not(feature = "rocksdb"))]
 pub(crate) mod no_disk;

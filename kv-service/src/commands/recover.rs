@@ -14,9 +14,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use consensus_api::{InitialCluster, LogStore, Member, StateMachine, Store, StoreIdent};
+use consensus_api::{InitialCluster, LogIndex, LogStore, Member, StateMachine, Store, StoreIdent};
 use kv_machine::{KvMachine, RESTORED_REVISIONS_SKIPPED, read_applied, schema};
 
+use super::log_tail::LogTail;
 use super::output;
 use crate::error::ServiceError;
 use crate::outdated_store::successor;
@@ -30,7 +31,8 @@ pub(crate) struct RecoverArgs {
     /// Do it: the other members are lost for good. Without this flag the command only shows what the node has
     #[arg(long)]
     confirm: bool,
-    /// Drop the entries after the first one that the log lacks; only a Multi-Paxos log can have such holes
+    /// Drop the entries from the first hole on: an entry that is missing, or that another leader may have replaced. Only a
+    /// Multi-Paxos log can have holes
     #[arg(long)]
     stop_at_hole: bool,
 }
@@ -43,14 +45,15 @@ pub(crate) fn run(arguments: &RecoverArgs) -> Result<(), ServiceError> {
         let dir = dir.display();
         return Err(ServiceError::Failed(format!("{dir} is not the directory of a member; recover another node")));
     };
-    output::line(&describe(&found))?;
+    let tail = LogTail::of(&found);
+    output::line(&describe(&found, &tail))?;
     if !arguments.confirm {
         return output::line("nothing was changed; if the other members are lost for good, add --confirm on one node");
     }
     check_user(dir)?;
     keep_files_private();
     let (node, cluster, engine) = (initial.founders[0].0, initial.cluster_id(), ident.owner.engine);
-    recover(arguments, &ident, initial)?;
+    recover(dir, &ident, initial, if arguments.stop_at_hole { tail.complete_through } else { tail.last })?;
     output::line(&format!(
         "node {node} is the only member of the new cluster {cluster}\n\
          next: start it with --engine {engine}, without --peer and --write-quorum; then add blank nodes with --join\n\
@@ -76,13 +79,10 @@ fn new_cluster(ident: &StoreIdent, found: &Inspection) -> Option<InitialCluster>
 }
 
 /// What an operator needs to choose among several nodes.
-fn describe(found: &Inspection) -> String {
-    let last = found.ballots.last().unwrap_or_default().max(found.applied);
+fn describe(found: &Inspection, tail: &LogTail) -> String {
     let ballot = found.ballot_ranges().map(|range| range.ballot).max().unwrap_or(found.base.ballot);
-    let ranges = found.ballots.iter_from(found.applied.next());
-    let in_log: u64 = ranges.map(|range| range.last.0 - range.first.0 + 1).sum();
-    let holes = last.0 - found.applied.0 - in_log;
-    let summary = format!("ballot {ballot}, last index {last}; {in_log} entries are only in the log, {holes} holes");
+    let (last, in_log, holes) = (tail.last, tail.entries, tail.describe_holes());
+    let summary = format!("ballot {ballot}, last index {last}; {in_log} entries are only in the log, {holes}");
     found.damage.iter().fold(summary, |text, damage| format!("{text}\ndamage: {damage}"))
 }
 
@@ -95,10 +95,11 @@ fn check_user(dir: &Path) -> Result<(), ServiceError> {
     Err(ServiceError::Failed(format!("{} belongs to user {owner}; run this command as that user", dir.display())))
 }
 
-fn recover(arguments: &RecoverArgs, ident: &StoreIdent, initial: InitialCluster) -> Result<(), ServiceError> {
+/// Bootstraps the new cluster with the state after the entry `through`.
+fn recover(dir: &Path, ident: &StoreIdent, initial: InitialCluster, through: LogIndex) -> Result<(), ServiceError> {
     let memory_bytes = disk::MEMORY_BYTES_DEFAULT;
     let options = StoreOptions { sync: true, tables: &schema::TABLES, applied: read_applied, memory_bytes };
-    let store = RocksStore::open(&arguments.dir, ident.owner, options).map_err(ServiceError::storage)?;
+    let store = RocksStore::open(dir, ident.owner, options).map_err(ServiceError::storage)?;
     // Both read everything, so damage is found before the store leaves its cluster.
     store.log().recover(0).map_err(ServiceError::storage)?;
     let mut machine = KvMachine::open(store.tables())?;
@@ -114,8 +115,8 @@ fn recover(arguments: &RecoverArgs, ident: &StoreIdent, initial: InitialCluster)
     store.begin_new_cluster(initial).map_err(ServiceError::storage)?;
     let mut last = applied.position.index;
     // Tables without members are the result of an earlier attempt.
-    if let Some(members) = applied.membership {
-        last = replay::apply_log(&*store.log(), &mut machine, members.era, arguments.stop_at_hole)?;
+    if applied.membership.is_some() {
+        last = replay::apply_log(&*store.log(), &mut machine, through)?;
         machine.flush()?;
         drop(machine);
         kv_machine::strip_cluster_state(store.tables())?;

@@ -1,10 +1,13 @@
 //! `recover`: the way back after the majority is lost for good.
 
 use std::process::Command;
+use std::sync::Arc;
 
+use consensus_api::{Ballot, Entry, LogIndex, LogStore, NodeId, Store, Write};
 use kv_client::Expect;
-use kv_machine::RESTORED_REVISIONS_SKIPPED;
+use kv_machine::{RESTORED_REVISIONS_SKIPPED, read_applied, schema};
 use power_loss::UnsyncedData;
+use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 
 use crate::cli::{program, run};
 use crate::harness::{Cluster, QUICK_ELECTIONS};
@@ -70,7 +73,40 @@ async fn a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns
     cluster.assert_same_tables().await;
 }
 
-with_each_engine!(a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns);
+/// Under Raft, the later leader has kept the first of the two uncommitted entries. Under Multi-Paxos, it may have replaced it.
+async fn stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced(engine: &'static str) {
+    let mut cluster = Cluster::start(engine, 1).await;
+    cluster.http_client(&[1]).append("k", "x".into()).await.unwrap();
+    let last = LogIndex(cluster.wait_until_up(1).await.last_index);
+    cluster.kill(1);
+    repeat_under_two_ballots(&cluster, last);
+
+    let (holes, expected) = if engine == "paxos" { (1, "x") } else { (0, "xxx") };
+    assert_eq!(cluster.inspect(1)["holes"]["possibly_replaced"], holes);
+    let shown = run(recover(&cluster, 1).args(["--confirm", "--stop-at-hole"])).ok();
+    assert!(shown.contains(&format!(" {holes} holes")), "{shown}");
+    cluster.start_all().await;
+    assert_eq!(value(&cluster, 1, "k").await.as_deref(), Some(expected));
+}
+
+/// Adds two uncommitted copies of the last entry to the log of node 1: one under its ballot, and one under a higher ballot.
+fn repeat_under_two_ballots(cluster: &Cluster, last: LogIndex) {
+    let (dir, memory_bytes) = (cluster.data_dir(1), MEMORY_BYTES_DEFAULT);
+    let owner = storage_rocks::read_ident(&dir).unwrap().unwrap().owner;
+    let options = StoreOptions { sync: true, tables: &schema::TABLES, applied: read_applied, memory_bytes };
+    let store = RocksStore::open(&dir, owner, options).unwrap();
+    store.log().recover(0).unwrap();
+    let entry = store.log().read(last..=last, usize::MAX).unwrap().remove(0);
+    let copy = |index, ballot| Arc::new(Entry { index, ballot, ..Entry::clone(&entry) });
+    let higher = Ballot::new(entry.ballot.round + 1, NodeId(2));
+    let entries = vec![copy(last.next(), entry.ballot), copy(last.next().next(), higher)].into();
+    store.log().write(&[Write { entries, commit: Some(last), ..Write::default() }]).unwrap();
+}
+
+with_each_engine!(
+    a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns,
+    stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced,
+);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_power_failure_at_every_seventh_sync_of_a_recovery_loses_and_repeats_nothing() {

@@ -4,20 +4,19 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Entry, Era, LogIndex, LogStore, LogTime, Payload, StateMachine};
+use consensus_api::{Entry, LogIndex, LogStore, LogTime, Payload, StateMachine};
 use kv_machine::KvError;
 
 use crate::error::ServiceError;
 
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// Applies the entries that the machine lacks, and returns the last index. `era` is that of the machine. A hole becomes a
-/// no-op, as it would under a new Multi-Paxos leader, or ends the log if `stop_at_hole` is set.
+/// Applies the entries up to `through` that the machine lacks, and returns the last applied index. A missing entry becomes
+/// a no-op, as it would under a new Multi-Paxos leader.
 pub(super) fn apply_log(
     log: &impl LogStore,
     machine: &mut impl StateMachine<Error = KvError>,
-    era: Era,
-    stop_at_hole: bool,
+    through: LogIndex,
 ) -> Result<LogIndex, ServiceError> {
     let mut last = machine.applied()?.position.index;
     loop {
@@ -26,8 +25,7 @@ pub(super) fn apply_log(
             return Ok(last);
         }
         for entry in entries {
-            // Entries of an earlier era follow a committed StopSign, so they are void.
-            if entry.ballot.era() < era || (stop_at_hole && entry.index != last.next()) {
+            if entry.index > through {
                 return Ok(last);
             }
             let (ballot, log_time) = (entry.ballot, LogTime::default());
@@ -46,7 +44,7 @@ pub(super) fn apply_log(
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use consensus_api::{Ballot, EngineName, NodeId, RequestId, Store, StoreId, StoreOwner, Write};
+    use consensus_api::{Ballot, EngineName, Era, NodeId, RequestId, Store, StoreId, StoreOwner, Write};
     use kv_machine::{KvMachine, read_applied};
     use storage_memory::MemoryStore;
 
@@ -60,12 +58,12 @@ mod tests {
     }
 
     /// The log time, which is the index of the last entry that was not replaced, and the era after the replay.
-    fn replay(entries: &[Arc<Entry>], era: u32, stop_at_hole: bool) -> (u64, u32) {
+    fn replay(entries: &[Arc<Entry>], through: u64) -> (u64, u32) {
         let store = MemoryStore::new(StoreId(1), StoreOwner::new(NodeId(1), ENGINE), read_applied);
         store.log().write(&[Write { entries: entries.to_vec().into(), ..Write::default() }]).unwrap();
         let mut machine = KvMachine::open(store.tables()).unwrap();
         machine.bootstrap(Arc::default()).unwrap();
-        let last = apply_log(&*store.log(), &mut machine, Era(era), stop_at_hole).unwrap();
+        let last = apply_log(&*store.log(), &mut machine, LogIndex(through)).unwrap();
         let applied = machine.applied().unwrap();
         assert_eq!(applied.position.index, last);
         (applied.log_time.millis, applied.membership.unwrap().era.0)
@@ -74,15 +72,14 @@ mod tests {
     #[test]
     fn entries_after_a_hole_are_kept_unless_the_operator_drops_them() {
         let entries = [1, 2, 5, 7].map(|index| entry(index, 0, Payload::Tick));
-        assert_eq!([replay(&entries, 0, false), replay(&entries, 0, true)], [(7, 0), (2, 0)]);
+        assert_eq!([replay(&entries, 7), replay(&entries, 2)], [(7, 0), (2, 0)]);
     }
 
     #[test]
-    fn only_a_stop_sign_in_the_tables_makes_entries_void() {
+    fn a_stop_sign_in_the_log_makes_no_entries_void() {
         let stop_sign = Payload::StopSign { id: RequestId::default(), engine: ENGINE, membership: Arc::default() };
         for era in [0, 1] {
-            assert_eq!(replay(&[entry(1, 0, stop_sign.clone()), entry(2, era, Payload::Tick)], 0, false), (2, 0));
+            assert_eq!(replay(&[entry(1, 0, stop_sign.clone()), entry(2, era, Payload::Tick)], 2), (2, 0));
         }
-        assert_eq!(replay(&[entry(1, 0, Payload::Tick)], 1, false).0, 0);
     }
 }

@@ -1,0 +1,166 @@
+//! Examines the entries of a stopped node's log that its tables have not applied, for `inspect` and `recover`.
+//!
+//! A *hole* is an index at which the log may lack the entry that later entries follow. A Raft log has no holes: it is a
+//! prefix of one leader's log, also above the commit index. A Multi-Paxos log has two kinds:
+//!
+//! ```text
+//!   index    4    5    6    7    8      commit index 4
+//!   ballot  1.1  1.1   ·   2.2  2.2
+//!                 │    ╰─ missing
+//!                 ╰─ possibly replaced: leader 2.2 may have chosen another value, which this node has not received
+//! ```
+//!
+//! Above the commit index, only the values of the highest ballot in the log are known to belong to that leader's sequence.
+//! The position of that ballot does not matter: a value of ballot 1.1 *after* one of 2.2 may depend on a value that 2.2 has
+//! replaced. A value of a lower ballot may also be chosen, and the node cannot tell, because the stored commit index lags.
+//! So such a value counts as a hole, but is not discarded. Up to the commit index, ballots have no meaning.
+
+use consensus_api::{Era, LogIndex};
+
+use crate::engines;
+use crate::store::disk::Inspection;
+
+/// The entries above the applied index, without void ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct LogTail {
+    /// The index of the last entry, or the applied index if there are no entries.
+    pub(super) last: LogIndex,
+    /// The last index before the first hole, or `last` if there are no holes.
+    pub(super) complete_through: LogIndex,
+    pub(super) entries: u64,
+    pub(super) missing: u64,
+    pub(super) possibly_replaced: u64,
+}
+
+impl LogTail {
+    pub(super) fn of(found: &Inspection) -> LogTail {
+        let Some(ident) = &found.ident else { return LogTail::default() };
+        LogTail::with_engines(found, |era| engines::has_independent_slots(engines::in_era(ident.owner.engine, era)))
+    }
+
+    fn with_engines(found: &Inspection, has_independent_slots: impl Fn(Era) -> bool) -> LogTail {
+        let mut tail = LogTail { last: found.applied, complete_through: found.applied, ..LogTail::default() };
+        // The node stopped between the installation of a snapshot and the removal of the entries that it made void.
+        let snapshot = found.installed.filter(|snapshot| snapshot.index == found.applied);
+        if snapshot.is_some_and(|it| !has_independent_slots(it.ballot.era()) && found.ballots.conflicts_with(it)) {
+            return tail;
+        }
+        // Entries of an era before that of the tables follow a committed StopSign, so they are void too.
+        let tables_era = found.members.as_ref().map_or(Era(0), |members| members.era);
+        let ranges = found.ballots.iter_from(found.applied.next()).take_while(|range| range.ballot.era() >= tables_era);
+        let ballots = found.ballot_ranges().map(|range| range.ballot).chain(found.installed.map(|it| it.ballot));
+        let highest = ballots.fold(found.base.ballot, Ord::max);
+        for range in ranges {
+            tail.missing += range.first.0 - tail.last.next().0;
+            tail.entries += range.last.0 - range.first.previous().0;
+            // A node enters an era only when all its entries of earlier eras are committed.
+            let era = range.ballot.era();
+            let is_superseded = range.ballot < highest && era == found.era() && has_independent_slots(era);
+            let sure_through =
+                if is_superseded { found.commit.clamp(range.first.previous(), range.last) } else { range.last };
+            if tail.holes() == 0 {
+                tail.complete_through = sure_through;
+            }
+            tail.possibly_replaced += range.last.0 - sure_through.0;
+            tail.last = range.last;
+        }
+        tail
+    }
+
+    pub(super) fn holes(&self) -> u64 {
+        self.missing + self.possibly_replaced
+    }
+
+    /// For example "3 holes from index 5 on: 1 missing, 2 possibly replaced by another leader".
+    pub(super) fn describe_holes(&self) -> String {
+        let LogTail { complete_through, missing, possibly_replaced, .. } = self;
+        match self.holes() {
+            0 => "0 holes".to_owned(),
+            holes => format!(
+                "{holes} holes from index {} on: {missing} missing, {possibly_replaced} possibly replaced by another leader",
+                complete_through.next()
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use consensus_api::{AppliedMembership, Ballot, HardState, LogId, NodeId};
+
+    use super::*;
+
+    const RAFT: fn(Era) -> bool = |_| false;
+    const PAXOS: fn(Era) -> bool = |_| true;
+
+    /// The tens are the era, and the ones are the round.
+    fn ballot(number: u32) -> Ballot {
+        Ballot::new(Era(number / 10).first_ballot().round + u64::from(number % 10), NodeId(1))
+    }
+
+    /// A log with these ballots from index 1 on, where 0 is a missing entry. The node has promised the highest ballot.
+    fn log(ballots: &[u32], commit: u64) -> Inspection {
+        let mut found = Inspection { commit: LogIndex(commit), ..Inspection::default() };
+        for (index, number) in (1..).zip(ballots).filter(|(_, number)| **number > 0) {
+            found.ballots.set(LogIndex(index), ballot(*number));
+        }
+        promise(found, ballots.iter().copied().max().unwrap_or(0))
+    }
+
+    fn promise(found: Inspection, number: u32) -> Inspection {
+        let hard_state = HardState { ballot: ballot(number), lease_grant: Default::default() };
+        Inspection { hard_state: Some(hard_state.encode()), ..found }
+    }
+
+    /// The last index before a hole, the last index, and the missing and the possibly replaced entries.
+    fn tail(found: &Inspection, engine: fn(Era) -> bool) -> [u64; 4] {
+        let tail = LogTail::with_engines(found, engine);
+        [tail.complete_through.0, tail.last.0, tail.missing, tail.possibly_replaced]
+    }
+
+    #[test]
+    fn an_open_slot_below_the_highest_ballot_is_a_hole() {
+        assert_eq!(tail(&log(&[1, 1, 1, 2], 1), PAXOS), [1, 4, 0, 2]);
+        assert_eq!(tail(&log(&[1, 2, 1], 1), PAXOS), [2, 3, 0, 1]);
+        assert_eq!(tail(&log(&[1, 2, 1], 2), PAXOS), [2, 3, 0, 1]);
+        assert_eq!(tail(&log(&[1, 0, 0, 1, 2], 1), PAXOS), [1, 5, 2, 1]);
+        assert_eq!(tail(&promise(log(&[1, 1, 1], 1), 2), PAXOS), [3, 3, 0, 0], "a promise replaces nothing");
+    }
+
+    #[test]
+    fn chosen_slots_may_have_ballots_in_any_order() {
+        assert_eq!(tail(&log(&[1, 3, 2, 1, 3], 4), PAXOS), [5, 5, 0, 0]);
+        assert_eq!(tail(&Inspection { applied: LogIndex(4), ..log(&[1, 3, 2, 1, 3], 0) }, PAXOS), [5, 5, 0, 0]);
+    }
+
+    #[test]
+    fn an_uncommitted_raft_tail_of_several_terms_has_no_holes() {
+        assert_eq!(tail(&log(&[1, 1, 2, 3], 1), RAFT), [4, 4, 0, 0]);
+    }
+
+    #[test]
+    fn entries_that_conflict_with_an_installed_snapshot_are_void_or_holes() {
+        let installed = |number| Some(LogId { index: LogIndex(2), ballot: ballot(number) });
+        let found = |number| Inspection { applied: LogIndex(2), installed: installed(number), ..log(&[1, 1, 1], 0) };
+        assert_eq!([tail(&found(1), RAFT), tail(&found(2), RAFT)], [[3, 3, 0, 0], [2, 2, 0, 0]]);
+        assert_eq!([tail(&found(1), PAXOS), tail(&found(2), PAXOS)], [[3, 3, 0, 0], [2, 3, 0, 1]]);
+    }
+
+    #[test]
+    fn after_a_switch_only_the_current_era_can_have_replaced_entries() {
+        let switched = log(&[1, 2, 11, 12], 0);
+        assert_eq!(tail(&switched, |era| era.is_even()), [4, 4, 0, 0], "from Multi-Paxos to Raft");
+        assert_eq!(tail(&switched, |era| !era.is_even()), [2, 4, 0, 1], "from Raft to Multi-Paxos");
+        assert_eq!(tail(&promise(log(&[1, 2], 0), 10), PAXOS), [2, 2, 0, 0], "before the new era's first entry");
+    }
+
+    #[test]
+    fn entries_of_an_era_before_that_of_the_tables_are_void() {
+        let members = Some(AppliedMembership { era: Era(1), ..AppliedMembership::initial(Arc::default()) });
+        for engine in [RAFT, PAXOS] {
+            assert_eq!(tail(&Inspection { members: members.clone(), ..log(&[1, 1], 0) }, engine), [0; 4]);
+        }
+    }
+}
