@@ -23,6 +23,10 @@ pub struct AppliedState {
     /// A hash of all applied entries, without their ballots. Replicas compare it: if it differs at one index, a disk has
     /// lost or changed entries.
     pub hash: u64,
+    /// A hash of the state that the entries have produced, or zero if the state machine keeps none. Replicas compare it
+    /// too: if only this hash differs, they have executed an entry differently. It must not depend on how entries were
+    /// batched, on restarts or on snapshots, and every build must compute it in the same way.
+    pub state_hash: u64,
     /// The members as of the last applied entry. `None` before the cluster was founded.
     pub membership: Option<AppliedMembership>,
 }

@@ -59,6 +59,7 @@ const RECENT_BYTES_MAX: usize = 8 << 20;
 pub struct KvMachine<T> {
     store: Arc<Store<T>>,
     sessions: Arc<Mutex<Sessions>>,
+    /// Its `state_hash` is not kept up to date: the store has the current hash of the items.
     applied: AppliedState,
     unwritten_bytes: usize,
     unwritten_bytes_max: usize,
@@ -211,7 +212,7 @@ impl<T: Tables> KvMachine<T> {
         let bytes = self.store.read().change_log.end_bytes();
         self.merge_files(bytes, &mut batch);
         session_store::write_modified(&mut lock(&self.sessions), &mut batch)?;
-        let AppliedState { position, log_time, hash, membership } = &self.applied;
+        let AppliedState { position, log_time, hash, membership, .. } = &self.applied;
         let state = self.store.read();
         let (changes, keys, items_hash) = state.counts();
         let (index, log_time, hash, revision) = (position.index, *log_time, *hash, state.revision);
@@ -291,7 +292,8 @@ impl<T: Tables> StateMachine for KvMachine<T> {
     type Error = KvError;
 
     fn applied(&self) -> Result<AppliedState, KvError> {
-        Ok(self.applied.clone())
+        let (_, _, items_hash) = self.store.read().counts();
+        Ok(AppliedState { state_hash: items_hash, ..self.applied.clone() })
     }
 
     fn persisted(&self) -> Result<LogIndex, KvError> {
@@ -397,7 +399,7 @@ impl<T: Tables> StateMachine for KvMachine<T> {
         self.discarded_at_bytes = self.merged_at_bytes;
         self.unwritten_bytes = 0;
         (self.on_new_revision)(self.revision());
-        Ok(self.applied.clone())
+        self.applied()
     }
 
     fn digest(&mut self) -> Result<DigestTask<KvError>, KvError> {
@@ -414,14 +416,14 @@ impl<T: Tables> StateMachine for KvMachine<T> {
 
 /// The applied state of these tables, which a snapshot of them covers.
 pub fn applied_state(tables: &(impl TableRead + ?Sized)) -> Result<AppliedState, KvError> {
-    let Progress { index, log_time, hash, .. } = crate::old_format::read_progress(tables)?;
+    let Progress { index, log_time, hash, items_hash, .. } = crate::old_format::read_progress(tables)?;
     let position = position::read(tables)?;
     let membership = records::read(tables, MEMBERS_KEY)?;
     if position.index != index {
         let reason = format!("its index is {}, but the progress record has {index}", position.index);
         return Err(KvError::damaged("the applied position", reason));
     }
-    Ok(AppliedState { position, log_time, hash, membership })
+    Ok(AppliedState { position, log_time, hash, state_hash: items_hash, membership })
 }
 
 /// [`applied_state`] as a [`ReadApplied`](consensus_api::ReadApplied) function, for snapshot stores.

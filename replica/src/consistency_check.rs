@@ -1,4 +1,4 @@
-//! Finds replicas that have applied different entries, and stops the one that is wrong.
+//! Finds replicas that have applied different entries or reached different states, and stops the one that is wrong.
 //!
 //! ```text
 //!   applier ── hash after each batch ──▶ recent hashes ── once a second ──▶ all members
@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Replicas apply the same entries, unless a disk has lost writes that it had confirmed, or a node runs on an old copy of
-//! its data. Without this check they would then serve different data forever.
+//! its data. The same entries give the same [state](AppliedState::state_hash), unless two builds execute an entry
+//! differently, or memory is faulty. Without this check the replicas would then serve different data forever.
 //!
 //! A replica knows its [hash](AppliedState::hash) only at the end of a batch, and each replica makes its own batches. So
 //! all of them end a batch at every [`INTERVAL`]th index and remember the hash there. Two replicas that are up to 260,000
@@ -29,16 +30,37 @@ pub(crate) const SEND_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a replica judges what it has received: after every other member has had the time to report.
 pub(crate) const JUDGE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The hash of everything applied up to an index.
+/// The hashes of the entries up to an index, and of the state there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct AppliedHash {
     pub(crate) index: LogIndex,
     pub(crate) hash: u64,
+    pub(crate) state_hash: u64,
+}
+
+/// How another replica differs at an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Difference {
+    Entries(LogIndex),
+    /// The entries are the same.
+    State(LogIndex),
+}
+
+impl AppliedHash {
+    fn compare(&self, other: &AppliedHash) -> Result<(), Difference> {
+        if self.hash != other.hash {
+            Err(Difference::Entries(self.index))
+        } else if self.state_hash != other.state_hash {
+            Err(Difference::State(self.index))
+        } else {
+            Ok(())
+        }
+    }
 }
 
 impl From<&AppliedState> for AppliedHash {
     fn from(state: &AppliedState) -> AppliedHash {
-        AppliedHash { index: state.position.index, hash: state.hash }
+        AppliedHash { index: state.position.index, hash: state.hash, state_hash: state.state_hash }
     }
 }
 
@@ -73,20 +95,18 @@ impl RecentHashes {
         self.0.iter().copied().collect()
     }
 
-    /// The first index at which another replica differs, or `Ok` if none does. `None` without a common index. Before the
+    /// The first difference from another replica, or `Ok` if there is none. `None` without a common index. Before the
     /// first entry all replicas are the same.
-    fn compare(&self, others: &[AppliedHash]) -> Option<Result<(), LogIndex>> {
+    fn compare(&self, others: &[AppliedHash]) -> Option<Result<(), Difference>> {
         let own = |index| self.0.iter().find(|applied| applied.index == index && index > LogIndex::ZERO);
         let common = others.iter().take(HASHES_MAX).filter_map(|other| Some((own(other.index)?, other)));
-        let differs =
-            |(own, other): (&AppliedHash, &AppliedHash)| if own.hash == other.hash { Ok(()) } else { Err(own.index) };
-        common.map(differs).reduce(Result::and)
+        common.map(|(own, other)| own.compare(other)).reduce(Result::and)
     }
 }
 
 /// How each other member compares with this replica, since the last judgement.
 #[derive(Debug, Default)]
-pub(crate) struct Comparisons(BTreeMap<NodeId, Result<(), LogIndex>>);
+pub(crate) struct Comparisons(BTreeMap<NodeId, Result<(), Difference>>);
 
 impl Comparisons {
     /// Adds the hashes of a member.
@@ -103,7 +123,7 @@ impl Comparisons {
     /// The reason to stop: the first index at which it differs, and what to do.
     pub(crate) fn judge(&mut self, leader: Option<NodeId>) -> Result<(), String> {
         let members = std::mem::take(&mut self.0);
-        let differing: BTreeMap<NodeId, LogIndex> =
+        let differing: BTreeMap<NodeId, Difference> =
             members.iter().filter_map(|(member, outcome)| Some((*member, outcome.err()?))).collect();
         let agreeing = 1 + members.len() - differing.len();
         let leader_differs = leader.is_some_and(|leader| differing.contains_key(&leader));
@@ -111,12 +131,19 @@ impl Comparisons {
             return Ok(());
         }
         let nodes: Vec<String> = differing.keys().map(|member| format!("node {member}")).collect();
-        let index = differing.values().min().copied().unwrap_or_default();
-        Err(format!(
-            "this node has applied other entries up to index {index} than {}: its disk has lost or changed entries; \
-             {REPLACE_NODE}",
-            nodes.join(" and ")
-        ))
+        let nodes = nodes.join(" and ");
+        match differing.values().min() {
+            Some(Difference::Entries(index)) => Err(format!(
+                "this node has applied other entries up to index {index} than {nodes}: its disk has lost or changed \
+                 entries; {REPLACE_NODE}"
+            )),
+            Some(Difference::State(index)) => Err(format!(
+                "this node has applied the same entries up to index {index} as {nodes}, but has another state: its build \
+                 executes an entry differently, or its memory is faulty; install the build of the other members, \
+                 {REPLACE_NODE}"
+            )),
+            None => Ok(()),
+        }
     }
 }
 
@@ -126,14 +153,14 @@ mod tests {
 
     /// The hashes of a replica with such batches. From entry `changed` on, its log differs.
     fn after_batches(ends: impl IntoIterator<Item = u64>, changed: u64) -> RecentHashes {
-        let mut recent = RecentHashes::new(AppliedHash { index: LogIndex::ZERO, hash: 0 });
+        let mut recent = RecentHashes::new(AppliedHash { index: LogIndex::ZERO, hash: 0, state_hash: 0 });
         for end in ends {
-            recent.add(AppliedHash { index: LogIndex(end), hash: end + u64::from(end >= changed) });
+            recent.add(AppliedHash { index: LogIndex(end), hash: end + u64::from(end >= changed), state_hash: 0 });
         }
         recent
     }
 
-    fn compare(own: &RecentHashes, other: &RecentHashes) -> Option<Result<(), LogIndex>> {
+    fn compare(own: &RecentHashes, other: &RecentHashes) -> Option<Result<(), Difference>> {
         own.compare(&other.to_vec())
     }
 
@@ -149,14 +176,14 @@ mod tests {
         let other = after_batches([100, 4096, 5000, 8192, 9000], u64::MAX);
         assert_eq!(compare(&after_batches([7, 4096, 8192, 12_288, 12_300], u64::MAX), &other), Some(Ok(())));
         let differs = compare(&after_batches([7, 4096, 8192, 12_288, 12_300], 5000), &other);
-        assert_eq!(differs, Some(Err(LogIndex(8192))));
+        assert_eq!(differs, Some(Err(Difference::Entries(LogIndex(8192)))));
     }
 
     #[test]
     fn an_idle_cluster_is_compared_at_its_last_index() {
         let other = after_batches([5, 9], u64::MAX);
         assert_eq!(compare(&after_batches([9], u64::MAX), &other), Some(Ok(())));
-        assert_eq!(compare(&after_batches([9], 6), &other), Some(Err(LogIndex(9))));
+        assert_eq!(compare(&after_batches([9], 6), &other), Some(Err(Difference::Entries(LogIndex(9)))));
         assert_eq!(compare(&after_batches([8], 6), &other), None, "no common index yet");
     }
 

@@ -42,8 +42,8 @@
 //! ```
 //!
 //! A storage error, a broken invariant or a thread that ends stops the whole replica. It then answers all waiting
-//! requests with the reason, and rejects new ones. A replica that has applied other entries than the leader stops in the
-//! same way (`consistency_check`).
+//! requests with the reason, and rejects new ones. A replica whose entries or state differ from those of most members stops
+//! in the same way (`consistency_check`).
 
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 

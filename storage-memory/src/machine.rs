@@ -20,7 +20,8 @@ pub struct MemoryMachine<F> {
 }
 
 impl<F: FnMut(&[u8]) -> Bytes + Send + 'static> MemoryMachine<F> {
-    /// `execute` must be deterministic, since it runs on every node.
+    /// `execute` must be deterministic, since it runs on every node. A replica whose replies differ from those of most
+    /// other replicas stops.
     pub fn new(founders: &Membership, execute: F) -> MemoryMachine<F> {
         let membership = Some(AppliedMembership::initial(Arc::new(founders.clone())));
         MemoryMachine { execute, applied: AppliedState { membership, ..AppliedState::default() }, digest: [0; 32] }
@@ -30,7 +31,12 @@ impl<F: FnMut(&[u8]) -> Bytes + Send + 'static> MemoryMachine<F> {
         match self.applied.advance(entry) {
             EntryAction::Execute(command) => {
                 self.digest = Sha256::new().chain_update(self.digest).chain_update(command).finalize().into();
-                (self.execute)(command)
+                let reply = (self.execute)(command);
+                // The state is hidden in the function, so the replies stand for it.
+                let hash = Sha256::new().chain_update(self.applied.state_hash.to_le_bytes()).chain_update(&reply);
+                let hash: [u8; 32] = hash.finalize().into();
+                self.applied.state_hash = u64::from_le_bytes(std::array::from_fn(|at| hash[at]));
+                reply
             }
             EntryAction::Reply(reply) => reply,
         }

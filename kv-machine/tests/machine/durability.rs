@@ -30,6 +30,20 @@ fn replay_after_a_power_failure_restores_the_same_tables() {
     }
 }
 
+#[test]
+fn the_state_hash_follows_the_items_at_once_and_survives_a_restart() {
+    let hash = |kv: &TestKv| kv.machine.applied().unwrap().state_hash;
+    let [mut one, other] = ["a", "b"].map(|value| {
+        let mut kv = TestKv::with_memory((usize::MAX, usize::MAX));
+        kv.machine.apply(&entries(&[put("k", value, Expect::Any)])).unwrap();
+        kv
+    });
+    let before = hash(&one);
+    assert_ne!(before, hash(&other));
+    one.machine.flush().unwrap();
+    assert_eq!(hash(&one.restart()), before);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
@@ -66,6 +80,7 @@ proptest! {
         let mut steady = TestKv::new();
         steady.machine.apply(&log).unwrap();
         prop_assert_eq!(kv.digest(), steady.digest());
+        prop_assert_eq!(kv.machine.applied().unwrap(), steady.machine.applied().unwrap());
         kv.machine.flush().unwrap();
         let kv = kv.restart();
         for key in 0..6_u8 {
