@@ -30,6 +30,7 @@ mod tools;
 mod writers;
 
 mod auth;
+mod availability;
 mod backup;
 mod bad_input;
 mod certificates;
