@@ -147,7 +147,7 @@ impl Timing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseTiming {
     /// The maximum drift of a node's clock, in parts per million. Quartz clocks stay below 200; a clock that NTP
-    /// corrects may reach 1,000.
+    /// corrects may reach 1,000. The clock of a paused virtual machine may stop, which exceeds every bound.
     pub clock_drift_ppm: u32,
 }
 

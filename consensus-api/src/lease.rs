@@ -35,6 +35,10 @@
 //! Counted from the start of the round, but without the factor, the lease would still last until 505 ms. With both it
 //! ends at 490 ms of the leader's clock, which is 495 ms of true time.
 //!
+//! **A clock that stops breaks the bound on drift.** A paused process is safe, because its clock advances and each read
+//! checks the lease. But a hypervisor that pauses a virtual machine can stop the guest's clocks. The grants then expire
+//! while the leader's lease does not, and the resumed leader serves stale reads. The guest cannot detect this.
+//!
 //! **Forced elections.** A voter with a valid grant rejects a forced election, but [suspends](LeaseGrant::suspend) its
 //! grants. The candidate retries, and its vote is free once the last grant has expired.
 //!

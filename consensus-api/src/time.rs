@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
-/// A reading of a node's monotonic clock, which also advances while the machine is suspended. Only differences within
-/// one node have a meaning.
+/// A reading of a node's monotonic clock, which also advances while the operating system is suspended, but may stop
+/// while a hypervisor pauses the machine. Only differences within one node have a meaning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonoTime {
     /// Microseconds since an arbitrary start.

@@ -78,7 +78,7 @@ pub enum Consistency {
     #[default]
     Linearizable,
     /// The same guarantee, by the leader's lease instead of a round of messages. Requires that clocks drift within
-    /// their bound.
+    /// their bound, which a paused virtual machine violates.
     Lease,
     /// The read sees what this node has applied.
     Stale,

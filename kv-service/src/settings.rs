@@ -88,7 +88,8 @@ pub(crate) struct Settings {
         value_parser = BoolishValueParser::new()
     )]
     pub(crate) insecure: Option<bool>,
-    /// How linearizable reads work: index (a round to a quorum), lease (no round, needs bounded clock drift), log (one
+    /// How linearizable reads work: index (a round to a quorum), lease (no round; needs bounded clock drift, so it is
+    /// unsafe if a virtual machine is paused), log (one
     /// entry per read), quorum (a round without the leader, paxos only) [default: index]
     #[arg(long, env = "QUORATE_READS", value_name = "HOW")]
     pub(crate) reads: Option<String>,

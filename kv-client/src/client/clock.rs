@@ -1,5 +1,5 @@
 //! Time that the machine was suspended. Sessions expire during that time, but an [`Instant`](std::time::Instant) stands
-//! still.
+//! still. A hypervisor that pauses the machine can stop both clocks; the client then learns of an expiry only from a node.
 
 use std::time::Duration;
 
