@@ -83,6 +83,7 @@ impl Replicas {
                 boots: ident.boots,
                 restored_from: ident.initial.restored_from,
                 write_quorum: ident.initial.write_quorum,
+                options: ident.initial.options.clone(),
                 cluster: ident.cluster,
                 ..transport_config(node, &self.members, self.settings.engine)?
             },
@@ -179,6 +180,7 @@ fn transport_config(node: NodeId, members: &Membership, engine: EngineName) -> R
         peer_starts: BTreeMap::new(),
         restored_from: None,
         write_quorum: Default::default(),
+        options: Default::default(),
         cluster: None,
         engine,
         bootstrap_addresses: BTreeMap::new(),

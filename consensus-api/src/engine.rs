@@ -64,6 +64,11 @@ pub trait Engine: Debug + Send + Sized + 'static {
         Vec::new()
     }
 
+    /// Those of the [options](Engine::options) that have an effect in this era.
+    fn options_in(_era: Era) -> Vec<EngineOption> {
+        Self::options()
+    }
+
     /// The engine that runs in this era.
     fn name_in(_era: Era) -> EngineName {
         Self::NAME

@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::ids::{ClusterId, EngineName, NodeId, StoreId};
 use crate::membership::Member;
+use crate::options::AgreedOptions;
 use crate::snapshot::SnapshotId;
 use crate::write_quorum::WriteQuorum;
 
@@ -34,17 +35,24 @@ pub struct InitialCluster {
     pub restored_from: Option<SnapshotId>,
     /// It holds for the whole life of the cluster.
     pub write_quorum: WriteQuorum,
+    /// They hold for the whole life of the cluster, too.
+    pub options: AgreedOptions,
 }
 
 impl InitialCluster {
-    /// A cluster whose quorums are majorities.
+    /// A cluster whose quorums are majorities, and whose options have their defaults.
     pub fn new(
         founders: impl IntoIterator<Item = (NodeId, Member)>,
         restored_from: Option<SnapshotId>,
     ) -> InitialCluster {
         let mut founders: Vec<_> = founders.into_iter().collect();
         founders.sort_unstable();
-        InitialCluster { founders, restored_from, write_quorum: WriteQuorum::Majority }
+        InitialCluster {
+            founders,
+            restored_from,
+            write_quorum: WriteQuorum::Majority,
+            options: AgreedOptions::default(),
+        }
     }
 
     /// The first half of the SHA-256 of all fields. It is unique because store ids are. It covers addresses and the
@@ -64,6 +72,10 @@ impl InitialCluster {
         if let Some(size) = self.write_quorum.fixed_size() {
             // Nodes that disagree on it must not connect.
             hash.update([size]);
+        }
+        for assignment in self.options.assignments() {
+            hash.update((assignment.len() as u64).to_be_bytes());
+            hash.update(assignment);
         }
         ClusterId(first_half(&hash.finalize().into()))
     }

@@ -86,7 +86,7 @@ pub use identity::{InitialCluster, StoreIdent, StoreOwner};
 pub use ids::{Ballot, ClusterId, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use log_store::{LogStore, RecoveredLog, Write};
 pub use membership::{AppliedMembership, Member, Membership};
-pub use options::{EngineOption, EngineOptions, OptionKind, OptionValue};
+pub use options::{AgreedOptions, EngineOption, EngineOptions, OptionError, OptionKind, OptionValue};
 pub use protocol::{Protocol, ProtocolInput, ProtocolOutput, ReadState};
 pub use protocol_engine::{EngineMessage, ProtocolEngine};
 pub use quorum::{Quorums, VoteResult, Votes};

@@ -1,19 +1,31 @@
 //! Engine options: typed settings that an engine declares, each with a default.
 //!
 //! An engine lists its options in [`Protocol::options`](crate::Protocol::options), and reads their values from
-//! [`EngineConfig::options`](crate::EngineConfig::options) when it starts.
+//! [`EngineConfig::options`](crate::EngineConfig::options) when it starts. [`EngineOptions::parse`] reads what a user
+//! has typed, and [`AgreedOptions`] are the values that a cluster keeps for its lifetime.
+
+mod agreed;
+mod limits;
+mod text;
 
 use std::collections::BTreeMap;
+
+pub use self::agreed::AgreedOptions;
+pub use self::limits::{INFLIGHT_MESSAGES_MAX, UNCOMMITTED_ENTRIES_MAX};
+pub(crate) use self::limits::{LIMITS, limits_with};
+pub use self::text::OptionError;
 
 /// The declaration of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineOption {
-    /// The name on the command line and in the configuration file: lower-case words, joined by hyphens.
+    /// The name on the command line and in the configuration file: lower-case words, joined by hyphens, of at
+    /// most 40 bytes.
     pub name: &'static str,
     /// One sentence that says what the option does.
     pub help: &'static str,
     pub kind: OptionKind,
-    /// Whether safety depends on all members having the same value for the lifetime of the cluster.
+    /// Whether safety depends on all members having the same value for the lifetime of the cluster. An engine has at
+    /// most eight such options.
     pub must_agree: bool,
 }
 
@@ -32,7 +44,7 @@ pub enum OptionKind {
 }
 
 /// The value of an option.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, bincode::Encode, bincode::Decode)]
 pub enum OptionValue {
     Bool(bool),
     Number(u64),
@@ -74,9 +86,14 @@ impl EngineOptions {
         self.0.insert(option.name, value);
     }
 
+    /// The value that is set, if any.
+    pub fn given(&self, option: &EngineOption) -> Option<OptionValue> {
+        self.0.get(option.name).copied()
+    }
+
     /// The value that is set, or else the default.
     pub fn get(&self, option: &EngineOption) -> OptionValue {
-        self.0.get(option.name).copied().unwrap_or_else(|| option.default_value())
+        self.given(option).unwrap_or_else(|| option.default_value())
     }
 
     /// The value of a Boolean option.
@@ -97,3 +114,20 @@ impl EngineOptions {
         number
     }
 }
+
+/// The options of both lists. Two engines that declare an option with the same name share its value.
+///
+/// # Panics
+/// If two options with the same name differ in anything but their help.
+pub(crate) fn union(mut options: Vec<EngineOption>, more: Vec<EngineOption>) -> Vec<EngineOption> {
+    for option in more {
+        match options.iter().find(|known| known.name == option.name) {
+            Some(known) => assert_eq!(EngineOption { help: option.help, ..*known }, option, "rename one option"),
+            None => options.push(option),
+        }
+    }
+    options
+}
+
+#[cfg(test)]
+mod tests;

@@ -54,6 +54,11 @@ pub trait Protocol: Debug + Send + Sized + 'static {
         Vec::new()
     }
 
+    /// Those of the [options](Protocol::options) that have an effect in this era.
+    fn options_in(_era: Era) -> Vec<EngineOption> {
+        Self::options()
+    }
+
     /// Restores the protocol's state after a start.
     ///
     /// # Errors

@@ -18,7 +18,8 @@ pub use auth::{AuthChangeReply, AuthReply, AuthRequest, UserReply, UsersReply};
 pub use engine::{EngineReply, MemberReadiness, SwitchReply, SwitchRequest};
 pub use members::{FounderReply, MemberAddedReply, MemberReply, MemberRequest, MembersReply};
 pub use status::{
-    BallotReply, DigestReply, QuorumReply, QuorumsReply, RoleReply, SnapshotReply, StatusReply, TransferReply,
+    BallotReply, DigestReply, EngineOptionReply, OptionValueReply, QuorumReply, QuorumsReply, RoleReply, SnapshotReply,
+    StatusReply, TransferReply,
 };
 
 /// Answer header: the key's version.

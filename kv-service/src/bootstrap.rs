@@ -16,6 +16,7 @@ use consensus_api::{ClusterId, InitialCluster, Member, Membership, NodeId, Store
 use transport_quic::{Founder, HandshakeRejection, QuicTransport, RejectionCause};
 
 use crate::config::NodeConfig;
+use crate::engine_options;
 use crate::error::ServiceError;
 use crate::outdated_store::is_rejected_as_outdated;
 
@@ -27,12 +28,19 @@ pub fn waiting_for(config: &NodeConfig) -> String {
     }
 }
 
-/// Checks `--write-quorum` against the node's cluster, or against the founders of a new one. The cluster itself checks a node
-/// that joins.
+/// Checks `--write-quorum` and `--engine-option` against the node's cluster, or against the founders of a new one. The cluster
+/// itself checks a node that joins.
 ///
 /// # Errors
 /// [`ServiceError::Usage`].
-pub fn check_write_quorum(config: &NodeConfig, ident: &StoreIdent) -> Result<(), ServiceError> {
+pub fn check_flags(config: &NodeConfig, ident: &StoreIdent) -> Result<(), ServiceError> {
+    if ident.cluster.is_some() {
+        engine_options::of_member(ident.owner.engine, &config.engine_options, &ident.initial.options)?;
+    }
+    check_write_quorum(config, ident)
+}
+
+fn check_write_quorum(config: &NodeConfig, ident: &StoreIdent) -> Result<(), ServiceError> {
     let Some(size) = config.write_quorum.fixed_size() else { return Ok(()) };
     let (stored, founders) = (ident.initial.write_quorum, config.peers.len() + 1);
     match ident.cluster {
@@ -76,7 +84,8 @@ pub async fn wait_for_founders(
             let all = peers.chain([(config.node, transport.address(), ident.store)]);
             let all = all.map(|(node, address, store)| (node, Member { address, store, priority: 0 }));
             let initial = InitialCluster::new(all, ident.initial.restored_from);
-            let initial = InitialCluster { write_quorum: config.write_quorum, ..initial };
+            let options = engine_options::for_new_cluster(ident.owner.engine, &config.engine_options)?;
+            let initial = InitialCluster { write_quorum: config.write_quorum, options, ..initial };
             check_cluster(initial.cluster_id(), founders.values().filter_map(|founder| founder.cluster))?;
             return Ok(initial);
         }
@@ -98,8 +107,9 @@ fn check_cluster(ours: ClusterId, theirs: impl Iterator<Item = ClusterId>) -> Re
         if cluster != ours {
             let reason = format!(
                 "a peer belongs to cluster {cluster}, whose founders are not the nodes named here (they would be {ours}); \
-                 give every node the same --peer list and --write-quorum, restore all of them from the same snapshot file or \
-                 none, let no node change its address while the cluster is founded, and never reuse a data directory"
+                 give every node the same --peer list, --write-quorum and --engine-option, restore all of them from the same \
+                 snapshot file or none, let no node change its address while the cluster is founded, and never \
+                 reuse a data directory"
             );
             return Err(ServiceError::Founding { reason });
         }

@@ -22,6 +22,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 
 use crate::commands::output::paint;
+use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::stop::Stop;
@@ -42,6 +43,9 @@ pub(crate) struct ClusterArgs {
     /// The consensus engine: raft or paxos
     #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE")]
     engine: String,
+    /// Set an option of the engine at every node; repeat the flag for each. 'engine options' lists them
+    #[arg(long = "engine-option", env = "QUORATE_ENGINE_OPTIONS", value_name = "NAME=VALUE", value_delimiter = ',')]
+    engine_options: Vec<String>,
     /// The number of nodes of a new cluster; one whose data is found starts its current members
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
@@ -94,7 +98,7 @@ enum Line {
 
 /// Runs the cluster until Ctrl-C, or until every node has ended.
 pub(crate) async fn run(arguments: ClusterArgs) -> Result<(), ServiceError> {
-    engines::parse(&arguments.engine)?;
+    engine_options::parse(engines::parse(&arguments.engine)?, &arguments.engine_options)?;
     if arguments.is_volatile() && arguments.dir.is_some() {
         return Err(ServiceError::Usage(format!("data in memory has no --dir; leave it out, or use {}", store::DISK)));
     }
@@ -253,6 +257,13 @@ mod tests {
             assert_eq!((config.listen.port(), config.http.port()), (9100 + node, 10_100 + node));
             assert!(config.data_dir.ends_with(format!("node-{node}")));
         }
+    }
+
+    #[test]
+    fn every_node_gets_the_engine_options() {
+        let options = ["reconfiguration-window=8", "inflight-messages-max=2"];
+        let cluster = cluster(&format!("--engine-option {} --engine-option {}", options[0], options[1]));
+        assert!((1..=3).all(|node| config(&cluster, node).engine_options == options));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
 use transport_quic::REPLICATION_STREAMS_MAX;
 
+use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::memory_budget::MemoryBudget;
@@ -26,6 +27,8 @@ use addresses::Addresses;
 pub struct NodeConfig {
     /// The value of `--engine`, which a node that joins may leave out. After a switch another engine may run.
     pub engine: Option<EngineName>,
+    /// The values of `--engine-option`, each `NAME=VALUE`. They are checked as soon as the engine is known.
+    pub engine_options: Vec<String>,
     pub node: NodeId,
     /// The address for peers.
     pub listen: SocketAddr,
@@ -92,6 +95,8 @@ impl NodeConfig {
         if engine.is_none() && settings.join.as_ref().is_none_or(Vec::is_empty) {
             return Err(engines::none_chosen());
         }
+        let engine_options = settings.engine_options.clone().unwrap_or_default();
+        engine.map(|engine| engine_options::parse(engine, &engine_options)).transpose()?;
         let store = settings.store.as_deref().map(StoreKind::parse).transpose()?.unwrap_or_default();
         if store.is_volatile() && settings.data_dir.is_some() {
             return usage(format!("data in memory has no --data-dir; leave it out, or use {}", store::DISK));
@@ -107,6 +112,7 @@ impl NodeConfig {
         let streams = settings.replication_streams.unwrap_or(1);
         Ok(NodeConfig {
             engine,
+            engine_options,
             node,
             listen,
             http,

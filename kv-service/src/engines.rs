@@ -5,7 +5,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consensus_api::{
-    Engine, EngineName, Era, LogStore, ProtocolEngine, ReadMode, SnapshotStore, StateMachine, Switchable, Transport,
+    Engine, EngineName, EngineOption, Era, LogStore, ProtocolEngine, ReadMode, SnapshotStore, StateMachine, Switchable,
+    Transport,
 };
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
 
@@ -31,6 +32,23 @@ macro_rules! engines {
                 return <$engine as Engine>::FLEXIBLE_QUORUMS;
             })*
             external(name).is_some_and(|external| external.has_flexible_quorums)
+        }
+
+        /// The options that a node with this engine accepts. They include those of the engine that it can switch to.
+        pub fn options(name: EngineName) -> Vec<EngineOption> {
+            $(if name == <$engine as Engine>::NAME {
+                return <$engine as Engine>::options();
+            })*
+            external(name).map_or_else(Vec::new, |external| (external.options)())
+        }
+
+        /// Whether the option has an effect while this engine runs.
+        pub fn reads_option(name: EngineName, option: &EngineOption) -> bool {
+            let is_in = |options: Vec<EngineOption>| options.iter().any(|own| own.name == option.name);
+            $(if name == <$engine as Engine>::NAME {
+                return is_in(<$engine as Engine>::options_in(Era(0)));
+            })*
+            external(name).is_some_and(|external| is_in((external.options_in)(Era(0))))
         }
 
         /// Starts a replica with a built-in engine, one of [`NAMES`].
@@ -69,6 +87,8 @@ struct ExternalEngine {
     name: EngineName,
     reads: &'static [ReadMode],
     has_flexible_quorums: bool,
+    options: fn() -> Vec<EngineOption>,
+    options_in: fn(Era) -> Vec<EngineOption>,
     start: fn(NodeParts, ReplicaConfig) -> Result<Replica, ReplicaError>,
 }
 
@@ -87,6 +107,8 @@ pub fn add<E: Engine>() {
         name: E::NAME,
         reads: E::READS,
         has_flexible_quorums: E::FLEXIBLE_QUORUMS,
+        options: E::options,
+        options_in: E::options_in,
         start: NodeParts::start::<E>,
     });
 }
@@ -96,7 +118,7 @@ fn external(name: EngineName) -> Option<&'static ExternalEngine> {
 }
 
 /// The names of all engines.
-fn names() -> impl Iterator<Item = &'static str> {
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     NAMES.iter().copied().chain(externals().clone().into_iter().map(|external| external.name.as_str()))
 }
 

@@ -12,8 +12,10 @@
 use consensus_api::{EngineName, Era};
 use tokio::sync::watch;
 
+use crate::bootstrap;
 use crate::certificates::Certificates;
 use crate::config::{Join, NodeConfig, check_read_mode};
+use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::join;
@@ -26,6 +28,7 @@ pub(crate) async fn open_store<S: NodeStore>(
     certificates: &Certificates,
     waiting_for: &watch::Sender<String>,
 ) -> Result<S, ServiceError> {
+    check_closed_store::<S>(config)?;
     let Some(join) = &config.join else {
         let named = config.engine.ok_or_else(engines::none_chosen)?;
         return S::open(config, named).or_else(|error| match S::stored_engine(config) {
@@ -46,6 +49,14 @@ pub(crate) async fn open_store<S: NodeStore>(
     S::open(config, first)
 }
 
+/// Rejects flags that contradict the store's cluster before the store is opened, which would write to it.
+fn check_closed_store<S: NodeStore>(config: &NodeConfig) -> Result<(), ServiceError> {
+    if config.engine_options.is_empty() && config.write_quorum.fixed_size().is_none() {
+        return Ok(());
+    }
+    S::stored_ident(config).map_or(Ok(()), |ident| bootstrap::check_flags(config, &ident))
+}
+
 /// Whether a cluster that began with `first` and has reached `era` has ever switched to `named`.
 fn is_second(first: EngineName, era: Era, named: EngineName) -> bool {
     era > Era(0) && engines::switches_to(first) == Some(named)
@@ -58,6 +69,11 @@ async fn ask_cluster(
     waiting_for: &watch::Sender<String>,
 ) -> Result<EngineName, ServiceError> {
     let reply = join::engine(join, certificates, waiting_for).await?;
+    if reply.protocol_version != transport_quic::PROTOCOL_VERSION {
+        let reason = "its nodes use another protocol version; join with their build, or, to upgrade the cluster, save a \
+                      backup with the old build and restore it with the new one";
+        return Err(ServiceError::Joining { reason: reason.to_owned() });
+    }
     let first = engines::parse(&reply.first_engine).map_err(|_| {
         let name = reply.first_engine.escape_debug();
         ServiceError::Joining {
@@ -68,7 +84,7 @@ async fn ask_cluster(
     Ok(first)
 }
 
-/// Checks `--engine` and `--reads` of a node with `--join`.
+/// Checks `--engine`, `--engine-option` and `--reads` of a node with `--join`.
 fn check_flags(config: &NodeConfig, first: EngineName, era: Era) -> Result<(), ServiceError> {
     if let Some(named) = config.engine.filter(|named| *named != first && !is_second(first, era, *named)) {
         let present = engines::in_era(first, era);
@@ -76,6 +92,7 @@ fn check_flags(config: &NodeConfig, first: EngineName, era: Era) -> Result<(), S
             format!("it runs {present}, not {named}; start this node with --engine {present}, or without --engine");
         return Err(ServiceError::Joining { reason });
     }
+    engine_options::parse(first, &config.engine_options)?;
     // After a switch, `index` stands in for a mode that the engine lacks.
     if era == Era(0) {
         check_read_mode(config.reads, first)?;

@@ -14,7 +14,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{ClusterId, InitialCluster, Member, NodeId, SnapshotId, StoreId, StoreIdent, WriteQuorum};
+use consensus_api::{
+    AgreedOptions, ClusterId, EngineName, InitialCluster, Member, NodeId, SnapshotId, StoreId, StoreIdent, WriteQuorum,
+};
 use hyper::Method;
 use kv_client::HttpError;
 use kv_client::protocol::{EngineReply, ErrorCode, FounderReply, MemberAddedReply, MemberRequest};
@@ -23,6 +25,7 @@ use tokio::sync::watch;
 
 use crate::certificates::Certificates;
 use crate::config::Join;
+use crate::engine_options;
 use crate::error::ServiceError;
 
 /// How long one member may take before the next one is asked.
@@ -33,7 +36,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const PATH: &str = "/v1/members?timeout_ms=4500";
 
 /// Asks the cluster to add this node at `address`, without a time limit; returns the founders. `waiting_for` receives the
-/// reason of the wait. A fixed `write_quorum` must be that of the cluster.
+/// reason of the wait. A fixed `write_quorum` and the `options` must be those of the cluster.
 ///
 /// # Errors
 /// [`ServiceError::Joining`] if the cluster rejects the node permanently.
@@ -41,14 +44,15 @@ pub async fn join(
     join: &Join,
     certificates: &Certificates,
     ident: &StoreIdent,
-    write_quorum: WriteQuorum,
+    (write_quorum, options): (WriteQuorum, &AgreedOptions),
     address: String,
     waiting_for: &watch::Sender<String>,
 ) -> Result<InitialCluster, ServiceError> {
     refuse_restored(ident)?;
-    let request = MemberRequest { write_quorum: write_quorum.fixed_size(), ..request(ident, address) };
+    let (write_quorum, engine_options) = (write_quorum.fixed_size(), options.assignments());
+    let request = MemberRequest { write_quorum, engine_options, ..request(ident, address) };
     let (endpoint, reply) = ask(join, certificates, &request, waiting_for).await?;
-    let initial = initial_cluster(&reply).map_err(|reason| refused(&endpoint, &reason))?;
+    let initial = initial_cluster(&reply, ident.owner.engine).map_err(|reason| refused(&endpoint, &reason))?;
     tracing::info!(members = reply.members.members.len(), version = reply.members.version, "joined");
     Ok(initial)
 }
@@ -155,7 +159,7 @@ fn refused(endpoint: &str, reason: &str) -> ServiceError {
 }
 
 /// The founders in the reply. Their hash must be the cluster id, since a store never changes its cluster.
-fn initial_cluster(reply: &MemberAddedReply) -> Result<InitialCluster, String> {
+fn initial_cluster(reply: &MemberAddedReply, engine: EngineName) -> Result<InitialCluster, String> {
     let number =
         |text: &str| u128::from_str_radix(text, 16).map_err(|_| format!("'{text}' is not an id; run the same build"));
     let founder = |founder: &FounderReply| -> Result<(NodeId, Member), String> {
@@ -165,7 +169,9 @@ fn initial_cluster(reply: &MemberAddedReply) -> Result<InitialCluster, String> {
     let founders = reply.founders.iter().map(founder).collect::<Result<Vec<_>, _>>()?;
     let restored_from = reply.restored_from.as_deref().map(number).transpose()?.map(SnapshotId);
     let write_quorum = WriteQuorum::from_size(reply.write_quorum);
-    let initial = InitialCluster { write_quorum, ..InitialCluster::new(founders, restored_from) };
+    let options = engine_options::agreed_among(engine, &reply.engine_options)
+        .map_err(|_| format!("it has the engine options {:?}; run the same build", reply.engine_options))?;
+    let initial = InitialCluster { write_quorum, options, ..InitialCluster::new(founders, restored_from) };
     let (said, found) = (ClusterId(number(&reply.members.cluster_id)?), initial.cluster_id());
     if said != found || initial.founders.is_empty() {
         return Err(format!(

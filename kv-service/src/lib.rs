@@ -23,6 +23,7 @@ pub mod client_api;
 mod cluster;
 mod commands;
 mod config;
+mod engine_options;
 pub mod engines;
 mod error;
 mod etcd;

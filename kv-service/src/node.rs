@@ -16,7 +16,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{ClusterId, EngineConfig, Limits, Membership, ReplicatedLog, StateMachine, Tables, Transport};
+use consensus_api::{
+    ClusterId, EngineConfig, EngineOptions, Limits, Membership, ReplicatedLog, StateMachine, Tables, Transport,
+};
 use futures_util::future::OptionFuture;
 use kv_machine::{KvMachine, KvReader};
 use replica::{Parts, Replica, ReplicaConfig};
@@ -32,6 +34,7 @@ use crate::bootstrap;
 use crate::certificates::Certificates;
 use crate::client_api;
 use crate::config::NodeConfig;
+use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::etcd::EtcdServer;
@@ -73,7 +76,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         return Ok(());
     };
     let store = Arc::new(store?);
-    bootstrap::check_write_quorum(&config, &store.ident())?;
+    bootstrap::check_flags(&config, &store.ident())?;
     let tls = certificates.current().node.clone();
     let transport = Arc::new(open_transport(&config, &*store, tls, server.local_addr()).await?);
     background.spawn(certificates.clone().update_transport(transport.clone()));
@@ -89,12 +92,14 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
 
     let connections = transport.clients();
     let watches = Watches::new(config.timing.election_timeout);
-    let (replica, kv) = start_replica(&config, &*store, founders, transport.clone(), &watches)?;
+    let ident = store.ident();
+    let options = engine_options::of_member(ident.owner.engine, &config.engine_options, &ident.initial.options)?;
+    let (replica, kv) = start_replica(&config, &*store, (founders, options.clone()), transport.clone(), &watches)?;
     let replica = Arc::new(replica);
     let service = Arc::new(build_service(
         &config,
         store.clone(),
-        cluster,
+        (cluster, options),
         (replica.clone(), kv),
         (transport.clone(), certificates),
         watches,
@@ -198,7 +203,9 @@ async fn find_cluster(
     let ident = store.ident();
     let initial = match (&config.join, ident.cluster) {
         (Some(join), None) => {
-            join::join(join, certificates, &ident, config.write_quorum, transport.address(), waiting_for).await?
+            let options = engine_options::agreed_among(ident.owner.engine, &config.engine_options)?;
+            join::join(join, certificates, &ident, (config.write_quorum, &options), transport.address(), waiting_for)
+                .await?
         }
         (None, None) => {
             let founded = bootstrap::wait_for_founders(config, &ident, transport).await;
@@ -264,6 +271,7 @@ async fn open_transport(
         peer_starts: store.peer_starts()?,
         restored_from: ident.initial.restored_from,
         write_quorum: config.write_quorum,
+        options: engine_options::for_new_cluster(ident.owner.engine, &config.engine_options)?,
         cluster: ident.cluster,
         engine: ident.owner.engine,
         bootstrap_addresses: config.peers.clone(),
@@ -301,7 +309,7 @@ fn open_machine<T: Tables>(
 fn start_replica<S: NodeStore>(
     config: &NodeConfig,
     store: &S,
-    founders: Membership,
+    (founders, options): (Membership, EngineOptions),
     transport: Arc<QuicTransport>,
     watches: &Watches,
 ) -> Result<(Replica, KvReader<S::Tables>), ServiceError> {
@@ -317,7 +325,7 @@ fn start_replica<S: NodeStore>(
         timing: config.timing.clone(),
         limits: Limits { cache_bytes_max: config.memory.entry_cache_bytes(), ..Limits::default() },
         write_quorum: ident.initial.write_quorum,
-        options: Default::default(),
+        options,
     };
     let parts = Parts { log: store.log(), transport, machine, snapshots: store.snapshots() };
     let replica = ReplicaConfig { engine, founders, requests_max: REQUESTS_MAX, snapshots: config.snapshots.clone() };
@@ -327,7 +335,7 @@ fn start_replica<S: NodeStore>(
 fn build_service<S: NodeStore>(
     config: &NodeConfig,
     store: Arc<S>,
-    cluster_id: ClusterId,
+    (cluster_id, engine_options): (ClusterId, EngineOptions),
     (replica, kv): (Arc<Replica>, KvReader<S::Tables>),
     (transport, certificates): (Arc<QuicTransport>, Certificates),
     watches: Watches,
@@ -349,6 +357,7 @@ fn build_service<S: NodeStore>(
         identity: Identity { cluster_id, first_engine: ident.owner.engine, node: config.node, store: ident.store },
         certificates: certificates.clone(),
         initial: ident.initial,
+        engine_options,
         limits: config.limits,
         index_bytes_max: config.memory.index_bytes_max(),
         space,

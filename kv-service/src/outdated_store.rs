@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{ClusterId, InitialCluster, Member, NodeId, ReplicatedLog, SnapshotId};
+use consensus_api::{AgreedOptions, ClusterId, InitialCluster, Member, NodeId, ReplicatedLog, SnapshotId};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use transport_quic::{HandshakeRejection, QuicTransport, Rejection, RejectionCause};
@@ -55,11 +55,12 @@ async fn stop_if_outdated<S: NodeStore>(
     failure: &watch::Sender<Option<String>>,
 ) {
     let (node, mut rejections) = (store.ident().owner.node, transport.rejections());
+    let options = store.ident().initial.options;
     let reason_of = |rejection: &Rejection| {
         if is_rejected_as_outdated(node, rejection) {
             return Some(rejection.to_string());
         }
-        let member = recovered_member(log, rejection)?;
+        let member = recovered_member(log, &options, rejection)?;
         Some(format!("node {member} was recovered as a new cluster; join that with a blank data directory"))
     };
     let reason = loop {
@@ -79,19 +80,20 @@ async fn stop_if_outdated<S: NodeStore>(
     failure.send_replace(Some(reason));
 }
 
-/// The cluster that `recover` makes of a member of `old`. The other members can compute its id, and so recognise it.
-pub(crate) fn successor(old: ClusterId, node: NodeId, member: Member) -> InitialCluster {
-    InitialCluster::new([(node, member)], Some(SnapshotId(old.0)))
+/// The cluster that `recover` makes of a member of `old`. The other members can compute its id, and so recognise it. It
+/// keeps the old cluster's `options`, so that the node's configuration stays valid.
+pub(crate) fn successor(old: ClusterId, options: &AgreedOptions, node: NodeId, member: Member) -> InitialCluster {
+    InitialCluster { options: options.clone(), ..InitialCluster::new([(node, member)], Some(SnapshotId(old.0))) }
 }
 
 /// The member whose [`successor`] has rejected this node, if that is the cause.
-fn recovered_member(log: &dyn ReplicatedLog, rejection: &Rejection) -> Option<NodeId> {
+fn recovered_member(log: &dyn ReplicatedLog, options: &AgreedOptions, rejection: &Rejection) -> Option<NodeId> {
     let RejectionCause::Hello(HandshakeRejection::OtherCluster { expected, found }) = rejection.cause else {
         return None;
     };
     let (ours, theirs) = if rejection.by_peer { (found, expected) } else { (expected, found) };
     let mut members = log.status().engine.membership.members.clone().into_iter();
-    members.find_map(|(node, member)| (successor(ours, node, member).cluster_id() == theirs).then_some(node))
+    members.find_map(|(node, member)| (successor(ours, options, node, member).cluster_id() == theirs).then_some(node))
 }
 
 /// Marks the store if a peer has rejected this node as outdated, while [`watch`] does not run yet.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use consensus_api::codec::CodecError;
 use consensus_api::{
-    AppliedMembership, ClusterId, EngineName, InitialCluster, Membership, NodeId, ReadMode, ReplicatedLog,
-    RequestError, StoreId, Tables,
+    AppliedMembership, ClusterId, EngineName, EngineOptions, InitialCluster, Membership, NodeId, ReadMode,
+    ReplicatedLog, RequestError, StoreId, Tables,
 };
 use kv_client::protocol::Consistency;
 use kv_machine::{
@@ -58,6 +58,8 @@ pub struct Service<T: Tables> {
     pub certificates: Certificates,
     /// The founders of the cluster, for nodes that join it.
     pub initial: InitialCluster,
+    /// The options with which the engine runs at this node.
+    pub engine_options: EngineOptions,
     /// Checked before a command is proposed.
     pub limits: KvLimits,
     /// The most memory that the index of all keys may take before writes that may create a key are rejected.

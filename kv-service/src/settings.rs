@@ -25,6 +25,9 @@ pub(crate) struct Settings {
     /// The consensus engine: raft or paxos. Not needed with --join. 'engine switch' changes it in a running cluster
     #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE")]
     pub(crate) engine: Option<String>,
+    /// Set an option of the engine; repeat the flag for each. 'engine options' lists them
+    #[arg(long = "engine-option", env = "QUORATE_ENGINE_OPTIONS", value_name = "NAME=VALUE", value_delimiter = ',')]
+    pub(crate) engine_options: Option<Vec<String>>,
     /// The id of this node, unique in its cluster [default: 1]
     #[arg(long, env = "QUORATE_ID", value_name = "ID")]
     pub(crate) id: Option<u64>,
@@ -169,10 +172,13 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Reads a file. Flags and environment override its settings.
+    /// Reads a file. Flags and environment override its settings, and its engine options one by one.
     pub(crate) fn load(file: &Path, matches: &ArgMatches) -> Result<Settings, ServiceError> {
         let mut settings = Settings::from_file(file)?;
+        let from_file = settings.engine_options.take().unwrap_or_default();
         settings.update_from_arg_matches(matches).map_err(|error| ServiceError::Usage(error.to_string()))?;
+        // The later one of two assignments counts.
+        settings.engine_options.get_or_insert_default().splice(..0, from_file);
         Ok(settings)
     }
 
@@ -200,6 +206,18 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+
+    #[test]
+    fn a_flag_overrides_one_engine_option_of_the_file_and_keeps_the_others() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(b"engine_options = [\"a=1\", \"b=1\"]").unwrap();
+        let options = |flags: &[&str]| {
+            let matches = Settings::augment_args(clap::Command::new("kv").no_binary_name(true)).get_matches_from(flags);
+            Settings::load(file.path(), &matches).unwrap().engine_options.unwrap()
+        };
+        assert_eq!(options(&[]), ["a=1", "b=1"]);
+        assert_eq!(options(&["--engine-option", "b=2"]), ["a=1", "b=1", "b=2"]);
+    }
 
     #[test]
     fn an_invalid_file_is_rejected_with_the_line_number() {

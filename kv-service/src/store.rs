@@ -11,7 +11,9 @@ use std::io::Write;
 use std::sync::Arc;
 
 use consensus_api::identity::StoreStart;
-use consensus_api::{Engine, EngineName, Era, NodeId, SnapshotId, SnapshotManifest, Store, StoreId, StoreOwner};
+use consensus_api::{
+    Engine, EngineName, Era, NodeId, SnapshotId, SnapshotManifest, Store, StoreId, StoreIdent, StoreOwner,
+};
 use kv_machine::{KvMachine, read_applied};
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
 use rustix::fs::Mode;
@@ -102,6 +104,9 @@ pub trait NodeStore: Store + Sized {
 
     /// What the node's closed store says about the engine; `None` if it is blank. Fails if it cannot be read.
     fn stored_engine(config: &NodeConfig) -> Result<Option<StoredEngine>, ServiceError>;
+
+    /// The identity of the node's closed store; `None` if it is blank or unreadable, which [`open`](NodeStore::open) reports.
+    fn stored_ident(config: &NodeConfig) -> Option<StoreIdent>;
 
     /// Snapshots that can be downloaded as files, if the store has them.
     fn backups(&self) -> Option<Arc<dyn Backups>>;
@@ -207,6 +212,10 @@ impl NodeStore for MemoryStore {
         Ok(None)
     }
 
+    fn stored_ident(_: &NodeConfig) -> Option<StoreIdent> {
+        None
+    }
+
     fn backups(&self) -> Option<Arc<dyn Backups>> {
         None
     }
@@ -271,6 +280,10 @@ mod rocks {
                 ident => ident,
             };
             Ok(ident.map(|ident| StoredEngine { first: ident.owner.engine, era, is_member }))
+        }
+
+        fn stored_ident(config: &NodeConfig) -> Option<StoreIdent> {
+            disk::read_ident(&config.data_dir).ok().flatten()
         }
 
         fn backups(&self) -> Option<Arc<dyn Backups>> {

@@ -124,6 +124,7 @@ pub(crate) fn service(limits: KvLimits, members: Membership) -> (Arc<FakeLog>, S
             store: StoreId(7),
         },
         initial: InitialCluster::new([(NodeId(1), founder)], None),
+        engine_options: Default::default(),
         limits,
         index_bytes_max: 1 << 30,
         space: Default::default(),

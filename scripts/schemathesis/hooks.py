@@ -25,6 +25,8 @@ RULES = [
     "has the same address as another node",
     "the write quorum of this cluster is",
     "this cluster was founded with",
+    # The options depend on the engine.
+    "engine option",
     # The schema gives only the outline of an address.
     "is not host:port|is not reachable from other nodes",
     # JSON Schema counts 5.0 as an integer; the API does not.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::identity::StoreStart;
-use consensus_api::{ClusterId, EngineName, Lane, NodeId, SnapshotId, StoreId, WriteQuorum};
+use consensus_api::{AgreedOptions, ClusterId, EngineName, Lane, NodeId, SnapshotId, StoreId, WriteQuorum};
 
 use crate::tls::NodeTls;
 
@@ -23,6 +23,8 @@ pub struct TransportConfig {
     pub restored_from: Option<SnapshotId>,
     /// The write quorum that this node wants for a new cluster. Founders must agree on it.
     pub write_quorum: WriteQuorum,
+    /// The engine options that this node wants for a new cluster. Founders must agree on them.
+    pub options: AgreedOptions,
     /// This node's cluster; `None` until it was bootstrapped or joined.
     pub cluster: Option<ClusterId>,
     pub engine: EngineName,

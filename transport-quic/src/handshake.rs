@@ -17,7 +17,7 @@ use bincode::{Decode, Encode};
 use bytes::{BufMut, BytesMut};
 use consensus_api::identity::StoreStart;
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum, codec};
+use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum, codec};
 use quinn::{Connection, RecvStream, SendStream};
 use tracing::debug;
 
@@ -26,8 +26,8 @@ use crate::feature_levels::FeatureLevels;
 use crate::frame::{MAGIC, PROTOCOL_VERSION};
 use crate::link::LinkError;
 
-/// The maximum size of an encoded hello. Only its two addresses have a variable size.
-const HELLO_BYTES_MAX: usize = 1024;
+/// The maximum size of an encoded hello. Only its two addresses and its options have a variable size.
+const HELLO_BYTES_MAX: usize = 1536;
 /// The maximum length of a service address.
 pub const SERVICE_ADDRESS_BYTES_MAX: usize = 300;
 /// Magic, version, feature levels, length.
@@ -52,6 +52,8 @@ pub(crate) struct Hello {
     pub(crate) restored_from: Option<SnapshotId>,
     /// Counts only among founders. Later the cluster id covers it.
     pub(crate) write_quorum: WriteQuorum,
+    /// These count only among founders, too.
+    pub(crate) options: AgreedOptions,
     /// `None` until the node belongs to a cluster.
     pub(crate) cluster: Option<ClusterId>,
     /// The latest membership version that it knows. The node with the higher version is right about members, their
@@ -76,7 +78,8 @@ impl Hello {
 /// node, `found` that of the rejected one.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum HandshakeRejection {
-    #[error("protocol version {found}, but version {expected} is required; run the same build on every node")]
+    /// This variant stays the first one, so that every build can decode it.
+    #[error("protocol version {found}, but version {expected} is required; {}", version_remedy(*.expected, *.found))]
     OtherProtocol { expected: u8, found: u8 },
     #[error("engine {found}, but {expected} is required; start every node with the same engine")]
     OtherEngine { expected: EngineName, found: EngineName },
@@ -118,6 +121,20 @@ pub enum HandshakeRejection {
     StoreWentBack { node: NodeId, known: u64, found: u64 },
     #[error("a message of the handshake is invalid; run the same build on every node")]
     Malformed,
+    #[error(
+        "its engine options are [{found}], but [{expected}] are required; start all founders with the same values of \
+         these options"
+    )]
+    OtherOptions { expected: AgreedOptions, found: AgreedOptions },
+}
+
+/// The hundreds of a version are a [feature level](FeatureLevels::check), which an upgrade of one node can raise.
+fn version_remedy(expected: u8, found: u8) -> &'static str {
+    if expected % 100 == found % 100 {
+        return "run the same build on every node";
+    }
+    "run the same build on every node; to move a cluster to another version, save a backup with the old build and restore \
+     it with the new one"
 }
 
 fn certified(certificate: &Option<CertificateName>) -> String {

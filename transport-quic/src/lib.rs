@@ -12,6 +12,7 @@
 //!     peer_starts: [].into(),
 //!     restored_from: None,
 //!     write_quorum: Default::default(),
+//!     options: Default::default(),
 //!     cluster: Some(ClusterId(7)),
 //!     engine: EngineName::new("fixed"),
 //!     bootstrap_addresses: [(NodeId(2), "127.0.0.1:7002".to_owned())].into(),
@@ -96,6 +97,7 @@ pub use context::Founder;
 pub use counters::{LaneCounts, TransportCounts, WireCounts};
 pub use error::TransportError;
 pub use feature_levels::FEATURE_LEVEL;
+pub use frame::PROTOCOL_VERSION;
 pub use handshake::{HandshakeRejection, SERVICE_ADDRESS_BYTES_MAX};
 /// The streams of a client's connection, and their errors.
 pub use quinn::{ReadError, RecvStream, SendStream, WriteError};

@@ -4,6 +4,7 @@
 //! | ----------------------------------------------------- | ------------------------------------------------- |
 //! | has another engine or cluster                         | rejected                                          |
 //! | has no cluster, like this node, but another snapshot  | rejected                                          |
+//! | likewise, but another write quorum or other options   | rejected                                          |
 //! | knows a later membership, and is not as listed here   | unlisted                                          |
 //! | is listed, with the same store                        | member, even if one of the nodes has no cluster   |
 //! | is listed, with another store                         | rejected: its disk was replaced                   |
@@ -168,6 +169,10 @@ impl PeerPolicy {
             let (expected, found) = (local.write_quorum, remote.write_quorum);
             return Err(HandshakeRejection::OtherWriteQuorum { expected, found });
         }
+        if neither_has_cluster && local.options != remote.options {
+            let (expected, found) = (local.options.clone(), remote.options.clone());
+            return Err(HandshakeRejection::OtherOptions { expected, found });
+        }
         if local.node == node {
             return Err(HandshakeRejection::SameNode { node });
         }
@@ -210,6 +215,7 @@ mod tests {
             service_address: None,
             restored_from: None,
             write_quorum: Default::default(),
+            options: Default::default(),
             cluster: cluster.map(ClusterId),
             members_version: 0,
             levels: Default::default(),

@@ -68,6 +68,7 @@ impl QuicTransport {
             cluster,
             restored_from,
             write_quorum,
+            options,
             tls,
             limits,
             timing,
@@ -88,8 +89,8 @@ impl QuicTransport {
         let (incarnation, members_version) = (random_incarnation()?, 0);
         #[rustfmt::skip]
         let hello = Hello {
-            engine, node, store, boots, incarnation, address, service_address, restored_from, write_quorum, cluster,
-            members_version, levels: FeatureLevels::OF_THIS_BUILD,
+            engine, node, store, boots, incarnation, address, service_address, restored_from, write_quorum, options,
+            cluster, members_version, levels: FeatureLevels::OF_THIS_BUILD,
         };
         let context = Arc::new(Context {
             endpoint,

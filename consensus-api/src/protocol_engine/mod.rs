@@ -23,7 +23,7 @@ use crate::entry::Payload;
 use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
 use crate::ids::{Ballot, EngineName, Era, LogIndex, NodeId};
 use crate::log_ticker::LogTicker;
-use crate::options::EngineOption;
+use crate::options::{self, EngineOption};
 use crate::probe::{Probe, Reports};
 use crate::protocol::{Protocol, ProtocolInput, ProtocolOutput};
 use crate::reads::ReadMode;
@@ -83,7 +83,11 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     const FLEXIBLE_QUORUMS: bool = P::FLEXIBLE_QUORUMS;
 
     fn options() -> Vec<EngineOption> {
-        P::options()
+        options::union(P::options(), options::LIMITS.to_vec())
+    }
+
+    fn options_in(era: Era) -> Vec<EngineOption> {
+        options::union(P::options_in(era), options::LIMITS.to_vec())
     }
 
     fn name_in(era: Era) -> EngineName {
@@ -91,6 +95,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     }
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
+        let config = EngineConfig { limits: options::limits_with(config.limits, &config.options), ..config };
         let (applied, compacted, log) = (recovered.applied.index, recovered.base.index, &recovered.log);
         if P::name_in(Era(1)) == P::NAME && (recovered.membership.era > Era(0) || !log.stop_signs.is_empty()) {
             return Err(EngineError::Switched);

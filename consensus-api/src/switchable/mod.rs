@@ -25,7 +25,7 @@ use crate::hard_state::decode_ballot;
 use crate::ids::{Ballot, EngineName, Era, LogIndex, NodeId, WriteId};
 use crate::log_store::Write;
 use crate::membership::{AppliedMembership, Membership};
-use crate::options::EngineOption;
+use crate::options::{self, EngineOption};
 use crate::protocol::{Protocol, ProtocolInput, ProtocolOutput};
 use crate::reads::ReadMode;
 use crate::time::{LogTime, MonoTime};
@@ -72,9 +72,11 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
 
     /// The options of both protocols, since either may run after a switch.
     fn options() -> Vec<EngineOption> {
-        let mut options = A::options();
-        options.extend(B::options().into_iter().filter(|option| !A::options().contains(option)));
-        options
+        options::union(A::options(), B::options())
+    }
+
+    fn options_in(era: Era) -> Vec<EngineOption> {
+        if era.is_even() { A::options() } else { B::options() }
     }
 
     fn name_in(era: Era) -> EngineName {

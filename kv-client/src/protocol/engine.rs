@@ -13,6 +13,9 @@ pub struct EngineReply {
     pub first_engine: String,
     /// Null if the engine cannot be switched.
     pub can_switch_to: Option<String>,
+    /// The version of the protocol between nodes. Zero from builds whose version is below 8.
+    #[serde(default)]
+    pub protocol_version: u8,
 }
 
 /// The body of `POST /v1/engine`. Repeating a request changes nothing.

@@ -57,6 +57,10 @@ pub struct MemberRequest {
     /// The write quorum that the node expects. If it differs from the cluster's, the request is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_quorum: Option<u8>,
+    /// The engine options that the node expects, each as `NAME=VALUE`. If an option on which the members must agree has
+    /// another value in the cluster, the request is rejected.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub engine_options: Vec<String>,
     /// A member that the same change removes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
@@ -76,7 +80,7 @@ pub struct FounderReply {
 }
 
 /// The answer to `POST /v1/members`: the members, and what a joining node needs to store. The cluster id is a hash over
-/// the founders, `restored_from` and `write_quorum`.
+/// the founders, `restored_from`, `write_quorum` and `engine_options`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberAddedReply {
     #[serde(flatten)]
@@ -88,4 +92,7 @@ pub struct MemberAddedReply {
     /// How many voters must hold a write; missing if that is a majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_quorum: Option<u8>,
+    /// The engine options on which all members must agree, each as `NAME=VALUE`.
+    #[serde(default)]
+    pub engine_options: Vec<String>,
 }

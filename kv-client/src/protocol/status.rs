@@ -61,6 +61,39 @@ pub struct StatusReply {
     /// All zero from older nodes.
     #[serde(default)]
     pub quorums: QuorumsReply,
+    /// Every engine option that this node accepts. Empty from older nodes.
+    #[serde(default)]
+    pub engine_options: Vec<EngineOptionReply>,
+}
+
+/// An engine option at one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EngineOptionReply {
+    pub name: String,
+    /// The value in effect, which may come from the cluster or be the default.
+    pub value: OptionValueReply,
+    pub default: OptionValueReply,
+    /// Whether the running engine reads the option. If not, it takes effect after a switch of engines.
+    pub in_use: bool,
+    /// Whether all members have the same value for the lifetime of the cluster.
+    pub must_agree: bool,
+}
+
+/// The value of an engine option: a Boolean or a number in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum OptionValueReply {
+    Bool(bool),
+    Number(u64),
+}
+
+impl std::fmt::Display for OptionValueReply {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            OptionValueReply::Bool(is_on) => is_on.fmt(f),
+            OptionValueReply::Number(number) => number.fmt(f),
+        }
+    }
 }
 
 /// The quorums of the voters; during a membership change, those of the new ones.

@@ -83,6 +83,7 @@ impl Node {
         ];
         arguments.extend(self.etcd().map(|address| format!("--etcd={address}")));
         arguments.extend(self.peers.iter().map(|(peer, address)| format!("--peer={peer}={address}")));
+        arguments.extend(cluster.engine_options.iter().map(|option| format!("--engine-option={option}")));
         arguments.extend(cluster.no_sync.then(|| "--no-sync".to_owned()));
         arguments
     }

@@ -41,7 +41,7 @@ pub(crate) enum ClientCommand {
     Log,
     /// List the members of the cluster; add, promote, demote, remove, replace one
     Members(MembersArgs),
-    /// Show the consensus engine, or switch to another
+    /// Show the consensus engine, switch to another, or list the engines' options
     Engine(EngineArgs),
     /// Measure the round trip to every endpoint
     Ping,

@@ -146,6 +146,7 @@ mod tests {
             certificate_expires_unix_s: None,
             members: (1..=5).map(member).collect(),
             quorums: Default::default(),
+            engine_options: Vec::new(),
         }
     }
 

@@ -1,10 +1,11 @@
-//! `kv-service engine`: shows and switches the consensus engine of a running cluster.
+//! `kv-service engine`: shows and switches the consensus engine of a running cluster, and lists the engines' options.
 
 use clap::{Args, Subcommand};
 use kv_client::HttpError;
 use kv_client::protocol::{EngineReply, ErrorCode, MemberReadiness, SwitchReply, SwitchRequest};
 
 use super::context::CommandContext;
+use super::options;
 use super::output::{BAD, GOOD, paint, table};
 use crate::error::ServiceError;
 use crate::http::not_ready;
@@ -28,6 +29,11 @@ enum EngineCommand {
         #[arg(long, conflicts_with = "dry_run")]
         force: bool,
     },
+    /// List the options that --engine-option can set; needs no running cluster
+    Options {
+        /// Only those that a node with this engine accepts
+        engine: Option<String>,
+    },
 }
 
 impl EngineArgs {
@@ -40,6 +46,7 @@ impl EngineArgs {
 pub(crate) async fn run(arguments: EngineArgs, context: &CommandContext) -> Result<(), ServiceError> {
     match arguments.command {
         None => show(context).await,
+        Some(EngineCommand::Options { engine }) => options::list(engine.as_deref(), context),
         Some(EngineCommand::Switch { engine, dry_run, force }) => {
             switch(&SwitchRequest { engine, dry_run, force }, context).await
         }
@@ -48,7 +55,7 @@ pub(crate) async fn run(arguments: EngineArgs, context: &CommandContext) -> Resu
 
 async fn show(context: &CommandContext) -> Result<(), ServiceError> {
     let reply = context.client.engine(context.timeout()).await?;
-    let EngineReply { engine, era, first_engine, can_switch_to } = &reply;
+    let EngineReply { engine, era, first_engine, can_switch_to, .. } = &reply;
     context.print(&reply, || match can_switch_to {
         Some(other) => format!("{engine}, era {era}; founded with {first_engine}, can switch to {other}"),
         None => format!("{engine}, era {era}; cannot switch"),

@@ -119,6 +119,7 @@ fn identity(ident: &StoreIdent, era: Era, lines: &mut Vec<(&'static str, String)
     };
     lines.extend(ident.initial.founders.iter().map(founder));
     lines.extend(ident.initial.write_quorum.fixed_size().map(|size| ("write quorum", size.to_string())));
+    lines.extend(ident.initial.options.assignments().into_iter().map(|assignment| ("option", assignment)));
 }
 
 /// The members in the tables, and those before them, which may still be in force.
@@ -202,6 +203,7 @@ fn object(found: &Inspection) -> Value {
             "store": ident.store.to_string(),
             "boots": ident.boots,
             "write_quorum": ident.initial.write_quorum.fixed_size(),
+            "engine_options": ident.initial.options.assignments(),
             "founders": ident.initial.founders.iter().map(founder).collect::<Vec<_>>(),
         })
     });

@@ -20,6 +20,7 @@ pub(crate) mod members;
 #[cfg(not(feature = "rocksdb"))]
 pub(crate) mod no_disk;
 pub(crate) mod nodes;
+mod options;
 pub(crate) mod output;
 mod process_group;
 #[cfg(feature = "rocksdb")]

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::context::{CommandContext, DEFAULT_ENDPOINTS};
 use super::diagnosis::is_member;
+use super::options;
 use super::output::{self, BAD, GOOD, PLAIN, paint, table};
 use crate::certificates::expiry::DaysLeft;
 use crate::error::ServiceError;
@@ -46,7 +47,10 @@ pub(crate) async fn status(context: &CommandContext) -> Result<(), ServiceError>
     if let Some(StatusReply { quorums, .. }) = first {
         output::line(&format!("a write {}, an election {}", describe(quorums.write), describe(quorums.election)))?;
     }
-    for status in answers.iter().filter_map(|answer| answer.status.as_ref().ok()).filter(|_| !context.connection.json) {
+    let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
+    let statuses: Vec<&StatusReply> = statuses.filter(|_| !context.connection.json).collect();
+    options::summary(&statuses).iter().try_for_each(|line| output::line(line))?;
+    for status in statuses {
         if let Some(warning) = days_left(status).and_then(DaysLeft::warning) {
             output::line(&paint(BAD, format!("node {}: {warning}", status.node_id)))?;
         }

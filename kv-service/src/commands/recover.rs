@@ -75,7 +75,7 @@ fn new_cluster(ident: &StoreIdent, found: &Inspection) -> Option<InitialCluster>
         return Some(ident.initial.clone());
     }
     let address = found.own_member().or(founder)?.address.clone();
-    Some(successor(ident.cluster?, node, Member { address, store: ident.store, priority: 0 }))
+    Some(successor(ident.cluster?, &ident.initial.options, node, Member { address, store: ident.store, priority: 0 }))
 }
 
 /// What an operator needs to choose among several nodes.

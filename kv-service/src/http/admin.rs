@@ -12,6 +12,7 @@ use super::members::members_of;
 use super::query::Query;
 use super::quorum::{check_election_quorum, quorums_of};
 use super::redirect;
+use crate::engine_options;
 use crate::members::member_id;
 
 /// `GET /v1/status`.
@@ -37,6 +38,7 @@ pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request:
         certificate_expires_unix_s: Some(context.service.certificates.expires_unix_s()),
         members: members_of(&context.service, &engine),
         quorums: quorums_of(context.service.initial.write_quorum, engine.membership.voters.len()),
+        engine_options: engine_options::reply(engine_name, &context.service.engine_options),
     })
 }
 

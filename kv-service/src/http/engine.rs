@@ -42,6 +42,7 @@ pub(super) async fn engine<T: Tables>(State(context): SharedContext<T>, request:
         era: status.engine.ballot.era().0,
         first_engine: context.service.identity.first_engine.to_string(),
         can_switch_to: engines::switches_to(status.engine_name).map(|name| name.to_string()),
+        protocol_version: transport_quic::PROTOCOL_VERSION,
     })
 }
 

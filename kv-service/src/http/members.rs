@@ -18,6 +18,7 @@ use super::errors::ApiError;
 use super::query::Query;
 use super::quorum::check_write_quorum;
 use super::redirect;
+use crate::engine_options;
 use crate::members::{MemberChange, change, drop_member, member_id};
 use crate::service::{Identity, Service};
 
@@ -44,6 +45,9 @@ pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Re
     audit_detail(&serde_json::to_string(&request).unwrap_or_default());
     check_engine(&context.service.identity, request.engine.as_deref())?;
     check_write_quorum(context.service.initial.write_quorum, request.write_quorum)?;
+    let engine = context.service.identity.first_engine;
+    engine_options::of_member(engine, &request.engine_options, &context.service.initial.options)
+        .map_err(|error| ApiError::bad_input(error.to_string()))?;
     let (expect_version, wanted) = (request.expect_version, MemberChange::of(request)?);
     let principal = principal()?;
     change(&context.service, &principal, expect_version, deadline, |present, applied| wanted.target(present, applied))
@@ -59,6 +63,7 @@ pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Re
         founders: initial.founders.iter().map(founder).collect(),
         restored_from: initial.restored_from.map(|id| id.to_string()),
         write_quorum: initial.write_quorum.fixed_size(),
+        engine_options: initial.options.assignments(),
     })
 }
 

@@ -29,7 +29,12 @@ fn answer(founders: &[FounderReply], restored_from: Option<u128>) -> MemberAdded
         founders: founders.to_vec(),
         restored_from: restored_from.map(|id| format!("{id:032x}")),
         write_quorum: None,
+        engine_options: Vec::new(),
     }
+}
+
+fn paxos_cluster(reply: &MemberAddedReply) -> Result<InitialCluster, String> {
+    initial_cluster(reply, EngineName::new("paxos"))
 }
 
 fn api(code: ErrorCode) -> HttpError {
@@ -41,7 +46,7 @@ fn the_founders_in_a_reply_match_the_cluster_id() {
     let founders = [founder(2, 22), founder(1, 11)];
     for restored_from in [None, Some(5)] {
         let answer = answer(&founders, restored_from);
-        let initial = initial_cluster(&answer).unwrap();
+        let initial = paxos_cluster(&answer).unwrap();
         assert_eq!(initial.cluster_id().to_string(), answer.members.cluster_id);
         assert_eq!(initial.founders.iter().map(|(node, _)| node.0).collect::<Vec<_>>(), [1, 2]);
         assert_eq!(initial.restored_from, restored_from.map(SnapshotId));
@@ -54,15 +59,17 @@ fn founders_that_do_not_match_the_cluster_id_are_rejected() {
     let change = |change: fn(&mut MemberAddedReply)| {
         let mut answer = good.clone();
         change(&mut answer);
-        initial_cluster(&answer).unwrap_err()
+        paxos_cluster(&answer).unwrap_err()
     };
     assert!(change(|answer| answer.founders[1].store = StoreId(23).to_string()).contains("founders"));
     assert!(change(|answer| answer.founders[1].address = "127.0.0.1:9".into()).contains("founders"));
     assert!(change(|answer| drop(answer.founders.pop())).contains("founders"));
     assert!(change(|answer| answer.write_quorum = Some(1)).contains("founders"));
+    assert!(change(|answer| answer.engine_options = vec!["reconfiguration-window=8".into()]).contains("founders"));
+    assert!(change(|answer| answer.engine_options = vec!["later=1".into()]).contains("run the same build"));
     assert!(change(|answer| answer.restored_from = None).contains("founders"));
     assert!(change(|answer| answer.members.cluster_id = "none".into()).contains("'none' is not an id"));
-    assert!(initial_cluster(&answer(&[], None)).is_err(), "a cluster has founders");
+    assert!(paxos_cluster(&answer(&[], None)).is_err(), "a cluster has founders");
 }
 
 #[test]
@@ -97,6 +104,7 @@ fn a_node_joins_as_a_learner_with_its_store_and_address() {
         learner: true,
         engine: Some("paxos".into()),
         write_quorum: None,
+        engine_options: Vec::new(),
         replaces: None,
         expect_version: None,
     };

@@ -38,6 +38,7 @@ mod client;
 mod commands;
 mod connection_limits;
 mod crate_boundaries;
+mod engine_options;
 mod etcd;
 mod failover;
 mod file_limit;

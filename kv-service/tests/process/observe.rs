@@ -132,3 +132,17 @@ pub fn data_files(directory: &Path) -> Vec<PathBuf> {
     found.sort_by_key(|path| std::cmp::Reverse((fs::metadata(path).unwrap().len(), path.clone())));
     found
 }
+
+/// The path, length and time of the last change of every file below `directory`.
+pub fn file_versions(directory: &Path) -> Vec<(PathBuf, u64, std::time::SystemTime)> {
+    let mut versions = Vec::new();
+    for path in file_names(directory).iter().map(|name| directory.join(name)) {
+        let found = path.metadata().unwrap();
+        match found.is_dir() {
+            true => versions.extend(file_versions(&path)),
+            false => versions.push((path, found.len(), found.modified().unwrap())),
+        }
+    }
+    versions.sort();
+    versions
+}

@@ -25,6 +25,7 @@ pub(super) fn hello_of(node: u64) -> Hello {
         service_address: None,
         restored_from: None,
         write_quorum: Default::default(),
+        options: Default::default(),
         cluster: Some(CLUSTER),
         members_version: 0,
         levels: Default::default(),
@@ -140,15 +141,20 @@ async fn a_peer_with_the_same_node_id_is_rejected() {
 }
 
 #[tokio::test]
-async fn the_rejection_of_another_version_names_the_expected_one() {
+async fn the_rejection_of_an_older_or_later_version_names_the_expected_one() {
     let cluster = TestCluster::new(3);
     let one = cluster.start(1).await;
-    let (_endpoint, connection) = cluster.dial(&cluster.tls(2), PEER_ALPN).await.expect("TLS is in order");
-    let (mut stream, _answer) = connection.open_bi().await.expect("a stream");
-    stream.write_all(b"Qr\xff\x00\x00\x00").await.expect("written");
-    let (code, reason) = closed(&connection).await;
-    assert_eq!(code, CLOSE_REJECTED);
-    let reason: HandshakeRejection = codec::decode(&reason).expect("a reason");
-    assert_eq!(reason, HandshakeRejection::OtherProtocol { expected: frame::PROTOCOL_VERSION, found: 255 });
+    for found in [7, 255] {
+        let (_endpoint, connection) = cluster.dial(&cluster.tls(2), PEER_ALPN).await.expect("TLS is in order");
+        let (mut stream, _answer) = connection.open_bi().await.expect("a stream");
+        stream.write_all(&[b'Q', b'r', found, 0, 0, 0]).await.expect("written");
+        let (code, reason) = closed(&connection).await;
+        assert_eq!(code, CLOSE_REJECTED);
+        // This is how builds of every version decode it: the first variant, and two numbers.
+        assert_eq!(codec::decode::<(u32, u8, u8)>(&reason).ok(), Some((0, frame::PROTOCOL_VERSION, found)));
+        let reason: HandshakeRejection = codec::decode(&reason).expect("a reason");
+        assert_eq!(reason, HandshakeRejection::OtherProtocol { expected: frame::PROTOCOL_VERSION, found });
+        assert!(reason.to_string().contains("save a backup with the old build"), "{reason}");
+    }
     assert_serves_node_three(&cluster, &one).await;
 }

@@ -68,6 +68,7 @@ impl TestCluster {
             peer_starts: BTreeMap::new(),
             restored_from: None,
             write_quorum: Default::default(),
+            options: Default::default(),
             cluster: Some(CLUSTER),
             engine: EngineName::new("any"),
             bootstrap_addresses: self.addresses.clone(),

@@ -41,6 +41,7 @@ impl Served {
             peer_starts: Default::default(),
             restored_from: None,
             write_quorum: Default::default(),
+            options: Default::default(),
             cluster: Some(ClusterId(0xc1)),
             engine: EngineName::new("raft"),
             bootstrap_addresses: Default::default(),

@@ -8,7 +8,13 @@ use super::*;
 async fn the_status_has_every_field() {
     let node = Node::new();
     node.put("/v1/kv/k", "v").await.ok();
-    let status = node.get("/v1/status").await.ok().json();
+    let mut status = node.get("/v1/status").await.ok().json();
+    let options = status.as_object_mut().unwrap().remove("engine_options").unwrap();
+    for (name, value, is_shared) in [("uncommitted-entries-max", 4096, true), ("reconfiguration-window", 4096, false)] {
+        let expected =
+            json!({"name": name, "value": value, "default": value, "in_use": is_shared, "must_agree": !is_shared});
+        assert!(options.as_array().unwrap().contains(&expected), "{options}");
+    }
     let expected = json!({
         "engine": "raft",
         "era": 0,

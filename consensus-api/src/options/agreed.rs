@@ -1,0 +1,88 @@
+//! The values of the options on which all members [must agree](EngineOption::must_agree).
+//!
+//! They are part of the [`InitialCluster`](crate::InitialCluster), and so of the cluster id. The founders compare them in
+//! their handshakes. A node that joins or restarts takes them from its cluster.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bincode::de::Decoder;
+use bincode::error::DecodeError;
+use bincode::{Decode, Encode};
+
+use super::{EngineOption, EngineOptions, OptionError, OptionValue};
+
+/// These bounds let two sets of values fit into the packet that rejects a peer.
+const OPTIONS_MAX: usize = 8;
+const NAME_BYTES_MAX: usize = 40;
+
+/// Values of options that must agree, by name. The names are safe to log, even if a peer has sent them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
+pub struct AgreedOptions(BTreeMap<String, OptionValue>);
+
+impl AgreedOptions {
+    /// The values for a new cluster. They include defaults, since a later build may have other defaults.
+    ///
+    /// # Panics
+    /// If the declarations exceed the bounds that [`EngineOption`] states.
+    pub fn for_new_cluster(declared: &[EngineOption], options: &EngineOptions) -> AgreedOptions {
+        AgreedOptions::collect(declared, |option| Some(options.get(option)))
+    }
+
+    /// Only the values that are set.
+    ///
+    /// # Panics
+    /// If the declarations exceed the bounds that [`EngineOption`] states.
+    pub fn given(declared: &[EngineOption], options: &EngineOptions) -> AgreedOptions {
+        AgreedOptions::collect(declared, |option| options.given(option))
+    }
+
+    fn collect(declared: &[EngineOption], value: impl Fn(&EngineOption) -> Option<OptionValue>) -> AgreedOptions {
+        let must_agree = declared.iter().filter(|option| option.must_agree);
+        let values = must_agree.filter_map(|option| Some((option.name.to_owned(), value(option)?)));
+        let agreed = AgreedOptions(values.collect());
+        assert!(agreed.is_valid(), "too many options must agree, or a name is invalid: {agreed}");
+        agreed
+    }
+
+    /// The options of a member of this cluster: the cluster's values, and the member's own for all other options.
+    ///
+    /// # Errors
+    /// [`OptionError::Disagrees`] if the member sets another value than the cluster has.
+    pub fn apply_to(&self, declared: &[EngineOption], mut own: EngineOptions) -> Result<EngineOptions, OptionError> {
+        for option in declared.iter().filter(|option| option.must_agree) {
+            let agreed = self.0.get(option.name).copied().unwrap_or_else(|| option.default_value());
+            if let Some(given) = own.given(option).filter(|given| *given != agreed) {
+                return Err(OptionError::Disagrees { name: option.name, given, agreed });
+            }
+            own.set(option, agreed);
+        }
+        Ok(own)
+    }
+
+    /// The values as [`EngineOptions::parse`] reads them, sorted by name.
+    pub fn assignments(&self) -> Vec<String> {
+        self.0.iter().map(|(name, value)| format!("{name}={value}")).collect()
+    }
+
+    fn is_valid(&self) -> bool {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        self.0.len() <= OPTIONS_MAX
+            && self.0.keys().all(|name| name.len() <= NAME_BYTES_MAX && name.bytes().all(is_allowed))
+    }
+}
+
+impl fmt::Display for AgreedOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() { f.write_str("none") } else { f.write_str(&self.assignments().join(", ")) }
+    }
+}
+
+impl<Context> Decode<Context> for AgreedOptions {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<AgreedOptions, DecodeError> {
+        let options = AgreedOptions(BTreeMap::decode(decoder)?);
+        if options.is_valid() { Ok(options) } else { Err(DecodeError::Other("invalid engine options")) }
+    }
+}
+
+bincode::impl_borrow_decode!(AgreedOptions);

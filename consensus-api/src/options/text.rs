@@ -1,0 +1,80 @@
+//! Reads options that are written as `NAME=VALUE`, and describes them to a user.
+
+use std::fmt;
+
+use super::{EngineOption, EngineOptions, OptionKind, OptionValue};
+
+/// Why a user's options are rejected. Each message is one line.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OptionError {
+    #[error("there is no engine option '{}'; {}", .name.escape_debug(), list(.declared))]
+    Unknown { name: String, declared: Vec<EngineOption> },
+    #[error("the engine option {} has no value; write {}=VALUE, with {}", .option.name, .option.name, .option.kind)]
+    NoValue { option: EngineOption },
+    #[error("the engine option {} is '{}'; it must be {}", .option.name, .found.escape_debug(), .option.kind)]
+    BadValue { option: EngineOption, found: String },
+    #[error(
+        "the engine option {name} is {given}, but this cluster was founded with {agreed}, and all members must agree on it; \
+         leave it out, or restore a backup into a new cluster"
+    )]
+    Disagrees { name: &'static str, given: OptionValue, agreed: OptionValue },
+}
+
+fn list(declared: &[EngineOption]) -> String {
+    if declared.is_empty() {
+        return "this engine has no options".to_owned();
+    }
+    let describe = |option: &EngineOption| {
+        format!("{} ({}, default {}): {}", option.name, option.kind, option.default_value(), option.help)
+    };
+    format!("use one of these. {}", declared.iter().map(describe).collect::<Vec<_>>().join(" | "))
+}
+
+impl EngineOptions {
+    /// Reads assignments of the form `NAME=VALUE`. If an option is assigned twice, the later value counts.
+    ///
+    /// # Errors
+    /// [`OptionError`] for the first assignment that names no `declared` option, or that has no value which it allows.
+    pub fn parse(declared: &[EngineOption], assignments: &[String]) -> Result<EngineOptions, OptionError> {
+        let mut options = EngineOptions::default();
+        for assignment in assignments {
+            let (name, text) = assignment.split_once('=').unwrap_or((assignment, ""));
+            let unknown = || OptionError::Unknown { name: name.to_owned(), declared: declared.to_vec() };
+            let option = declared.iter().find(|option| option.name == name).ok_or_else(unknown)?;
+            options.set(option, option.parse(text)?);
+        }
+        Ok(options)
+    }
+}
+
+impl EngineOption {
+    fn parse(&self, text: &str) -> Result<OptionValue, OptionError> {
+        let value = match text {
+            "" => return Err(OptionError::NoValue { option: *self }),
+            "true" => Some(OptionValue::Bool(true)),
+            "false" => Some(OptionValue::Bool(false)),
+            _ => text.parse().ok().map(OptionValue::Number),
+        };
+        let bad_value = || OptionError::BadValue { option: *self, found: text.to_owned() };
+        value.filter(|value| self.allows(*value)).ok_or_else(bad_value)
+    }
+}
+
+/// Describes the allowed values.
+impl fmt::Display for OptionKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OptionKind::Bool { .. } => f.write_str("true or false"),
+            OptionKind::Number { min, max, .. } => write!(f, "a number from {min} to {max}"),
+        }
+    }
+}
+
+impl fmt::Display for OptionValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OptionValue::Bool(is_on) => is_on.fmt(f),
+            OptionValue::Number(number) => number.fmt(f),
+        }
+    }
+}

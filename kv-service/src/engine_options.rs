@@ -1,0 +1,63 @@
+//! Turns a node's `--engine-option` flags into the options of its engine.
+//!
+//! | the node | an option that must agree | any other option |
+//! | --- | --- | --- |
+//! | bootstraps a cluster | the flag or the default, the same at all founders | the flag or the default |
+//! | joins or restarts | the cluster's value; a flag with another value is an error | the flag or the default |
+//!
+//! The flags stay text until the engine is known, which a node that joins learns from its cluster.
+
+use consensus_api::{AgreedOptions, EngineName, EngineOptions, OptionError, OptionValue};
+use kv_client::protocol::{EngineOptionReply, OptionValueReply};
+
+use crate::engines;
+use crate::error::ServiceError;
+
+impl From<OptionError> for ServiceError {
+    fn from(error: OptionError) -> ServiceError {
+        ServiceError::Usage(error.to_string())
+    }
+}
+
+/// Reads assignments of the form `NAME=VALUE` for a node with this engine.
+pub(crate) fn parse(engine: EngineName, assignments: &[String]) -> Result<EngineOptions, OptionError> {
+    EngineOptions::parse(&engines::options(engine), assignments)
+}
+
+/// The values that a founder with these assignments wants for a new cluster.
+pub(crate) fn for_new_cluster(engine: EngineName, assignments: &[String]) -> Result<AgreedOptions, OptionError> {
+    Ok(AgreedOptions::for_new_cluster(&engines::options(engine), &parse(engine, assignments)?))
+}
+
+/// Those of the assignments on which the members must agree.
+pub(crate) fn agreed_among(engine: EngineName, assignments: &[String]) -> Result<AgreedOptions, OptionError> {
+    Ok(AgreedOptions::given(&engines::options(engine), &parse(engine, assignments)?))
+}
+
+/// The options of a member with these assignments. Fails if they contradict the cluster's values.
+pub(crate) fn of_member(
+    engine: EngineName,
+    assignments: &[String],
+    cluster: &AgreedOptions,
+) -> Result<EngineOptions, OptionError> {
+    cluster.apply_to(&engines::options(engine), parse(engine, assignments)?)
+}
+
+/// Every option of a node at which this engine runs, for its status.
+pub(crate) fn reply(running: EngineName, options: &EngineOptions) -> Vec<EngineOptionReply> {
+    let replies = engines::options(running).into_iter().map(|option| EngineOptionReply {
+        name: option.name.to_owned(),
+        value: value_reply(options.get(&option)),
+        default: value_reply(option.default_value()),
+        in_use: engines::reads_option(running, &option),
+        must_agree: option.must_agree,
+    });
+    replies.collect()
+}
+
+pub(crate) fn value_reply(value: OptionValue) -> OptionValueReply {
+    match value {
+        OptionValue::Bool(is_on) => OptionValueReply::Bool(is_on),
+        OptionValue::Number(number) => OptionValueReply::Number(number),
+    }
+}
