@@ -54,6 +54,18 @@ fn a_whole_comparison_goes_on_after_a_failed_point_opens_an_exact_tail_and_resum
 }
 
 #[test]
+fn a_plan_with_an_option_that_no_engine_has_is_rejected() {
+    let directory = TempDir::new().unwrap();
+    let plan = directory.path().join("plan.toml");
+    std::fs::write(&plan, include_str!("smoke.toml").replace("reconfiguration-window", "alpha")).unwrap();
+    let mut command = Command::new(program());
+    command.arg("--program").arg(program().with_file_name("kv-service")).arg("--plan").arg(plan);
+    let output = command.arg("--out").arg(directory.path().join("out")).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("no engine of the plan has the option alpha"), "{said}");
+}
+
+#[test]
 fn a_recorded_switch_has_a_row_for_each_direction() {
     let arguments = ["switch", "--seconds", "0", "--in-flight", "2"];
     let output = Command::new(env!("CARGO_BIN_EXE_measure")).args(arguments).output().unwrap();

@@ -23,7 +23,7 @@ async fn assert_keeps_data(engine: &str, elects_leaders: bool) {
         program: PROGRAM.into(),
         engine: engine.to_owned(),
         nodes: 3,
-        flags: Vec::new(),
+        flags: vec!["--engine-option=uncommitted-entries-max=100".to_owned()],
         node_settings: BTreeMap::new(),
         relay_seed: None,
     };
@@ -31,6 +31,7 @@ async fn assert_keeps_data(engine: &str, elects_leaders: bool) {
     let leader = cluster.leader().await.unwrap();
     let follower = leader % 3 + 1;
     run(&cluster, follower, &["put", "a", "1"]);
+    assert!(run(&cluster, follower, &["status"]).contains("uncommitted-entries-max=100"));
 
     cluster.kill(leader).unwrap();
     if !elects_leaders {
@@ -63,4 +64,16 @@ fn an_unknown_engine_is_rejected_with_a_list_that_includes_the_added_ones() {
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(error.contains("raft, paxos, fixed, raft-rs, omni"), "{error}");
+}
+
+#[test]
+fn an_added_engine_rejects_the_options_of_other_engines() {
+    let arguments = ["--engine", "raft-rs", "--engine-option", "reconfiguration-window=8"];
+    let output = Command::new(PROGRAM).args(arguments).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(
+        error.contains("no engine option 'reconfiguration-window'") && error.contains("inflight-messages-max"),
+        "{error}"
+    );
 }

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use udp_fault_proxy::{Change, LinkName, LinkPattern};
 
 use crate::event::Event;
+use crate::options;
 use crate::plan::{Case, LinkFaults};
 use crate::round::Round;
 
@@ -42,11 +43,13 @@ impl Cluster {
             settings.environment = environment.map(|(name, value)| (name.into(), value)).into();
             settings.data_dir = Some(disk.root().join("data"));
         }
+        let mut flags = options::flags(round.program, engine, case)?;
+        flags.extend(case.flags.iter().chain(case.engine_flags.get(engine).into_iter().flatten()).cloned());
         let config = ClusterConfig {
             program: round.program.to_owned(),
-            engine: format!("{engine}{}", case.engine_suffix),
+            engine: engine.to_owned(),
             nodes: case.nodes,
-            flags: case.flags.iter().chain(case.engine_flags.get(engine).into_iter().flatten()).cloned().collect(),
+            flags,
             node_settings,
             relay_seed: (!case.links.is_empty()).then_some(round.number as u64),
         };

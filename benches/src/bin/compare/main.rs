@@ -17,6 +17,7 @@ mod figure;
 mod metrics;
 mod open_loop;
 mod open_tail;
+mod options;
 mod plan;
 mod report;
 mod results;
@@ -121,6 +122,9 @@ async fn measure(arguments: &Arguments, names: &[String], results: &mut Results)
     let program = arguments.program.clone().unwrap_or(std::env::current_exe()?.with_file_name("kv-engines"));
     if !program.exists() {
         return Err(format!("{} does not exist; run: make build", program.display()).into());
+    }
+    for (name, experiment) in results.experiments.iter().filter(|(name, _)| names.contains(name)) {
+        options::check(&program, &experiment.plan).map_err(|error| format!("{name}: {error}"))?;
     }
     let (began, conditions) = (Instant::now(), Conditions::find(&program, &arguments.out)?);
     let goal = |plan: &Plan| arguments.rounds.map_or_else(|| plan.rounds(), usize::from);

@@ -27,7 +27,7 @@ use crate::results::Violation;
 
 /// Requests that reach the leader together. They fit in the backlog of its listener.
 const BURST: u64 = 100;
-/// The limit of the engines `raft16k` and `paxos16k`. Others send at most 1,024 messages that are not acknowledged.
+/// The longest tail. By default an engine sends at most 1,024 unacknowledged messages, so a case must raise its options.
 const ENTRIES_MAX: u64 = 16_384;
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -92,8 +92,8 @@ impl OpenTail {
         for id in cluster.running() {
             let arrival = cluster.wait_status(id, |status| status.last_index >= committed + self.entries);
             let status = tokio::time::timeout(ARRIVAL_TIMEOUT, arrival).await;
-            let status =
-                status.map_err(|_| format!("the tail does not reach node {id}; set engine_suffix to 16k"))??;
+            let status = status
+                .map_err(|_| format!("the tail does not reach node {id}; raise the option inflight-messages-max"))??;
             let open = status.last_index - status.commit_index;
             if open != self.entries {
                 return Err(format!("node {id} has {open} open entries instead of {}", self.entries).into());

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use benches::BoxError;
+use kv_client::protocol::OptionValueReply;
 use serde::{Deserialize, Serialize};
 use udp_fault_proxy::Change;
 
@@ -64,8 +65,8 @@ pub(crate) struct Primary {
 pub(crate) struct Case {
     pub name: String,
     pub nodes: u64,
-    /// Selects a variant of each engine: with `16k`, `raft16k` runs for Raft.
-    pub engine_suffix: String,
+    /// Engine options of all nodes. Each engine gets those that it accepts, and runs without the others.
+    pub options: BTreeMap<String, OptionValueReply>,
     /// Flags of all nodes; more by engine; more by node id.
     pub flags: Vec<String>,
     pub engine_flags: BTreeMap<String, Vec<String>>,
@@ -241,7 +242,7 @@ impl Case {
         self.event.is_none()
             && self.open_tail.is_none()
             && self.failover.is_none()
-            && self.engine_suffix == next.engine_suffix
+            && self.options == next.options
             && next.event != Some(Event::HangDisk)
             && (self.nodes, self.links.is_empty()) == (next.nodes, next.links.is_empty())
             && (&self.flags, &self.engine_flags, &self.node_flags)
