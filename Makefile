@@ -27,6 +27,8 @@ INSTALL ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
 PREVIOUS ?= b75405e
+# The last build with data format 8 and protocol version 7, which `make test-old-format` runs.
+OLD_FORMAT ?= c990115
 
 # Cargo compiles a crate again for each set of features that a command asks of it. With the whole workspace and --examples selected
 # (there are none) this is the set of `make test`, which then compiles nothing again.
@@ -45,6 +47,7 @@ help:
 	@echo "make check     test the engines, the simulator and the state machine; needs no RocksDB"
 	@echo "make test      build and run every test"
 	@echo "make test-upgrade [PREVIOUS=git-ref]   roll this build into a cluster of an earlier one, and back"
+	@echo "make test-old-format  check that data and peers of the earlier format are refused, and its backups restored"
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
@@ -84,13 +87,18 @@ test: deps
 	SKIPPED_TESTS_FILE="$(CURDIR)/target/skipped-tests" $(TEST) --workspace --no-fail-fast
 	@sort target/skipped-tests
 
-.PHONY: test-upgrade test-recovery test-etcd deb
+.PHONY: test-upgrade test-old-format test-recovery test-etcd deb
 
 # This build comes first, because the previous one links its RocksDB.
 test-upgrade: deps
 	$(BUILD) --bin kv-service
 	previous=$${PREVIOUS_KV_SERVICE:-$$(scripts/build-previous $(PREVIOUS))} && \
 		PREVIOUS_KV_SERVICE=$$(realpath "$$previous") $(CARGO) test --release --workspace --test process -- --ignored upgrade::
+
+test-old-format: deps
+	$(BUILD) --bin kv-service
+	old=$${OLD_FORMAT_KV_SERVICE:-$$(scripts/build-previous $(OLD_FORMAT))} && \
+		OLD_FORMAT_KV_SERVICE=$$(realpath "$$old") $(CARGO) test --release --workspace --test process -- --ignored old_format::
 
 test-recovery: deps
 	$(CARGO) test --release --workspace --test process -- --ignored recover::

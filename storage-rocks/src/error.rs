@@ -41,7 +41,10 @@ pub enum StorageError {
     TargetNotReplaceable { path: PathBuf, what: &'static str },
     #[error("{path} is in use by another process; stop that process or name another data directory")]
     InUse { path: PathBuf },
-    #[error("{path} has data format {found}, but this build reads format {expected}; run the build that wrote it")]
+    #[error(
+        "{path} has data format {found}, but this build reads format {expected}; run the build that wrote it, or, to \
+         upgrade, save a backup with that build and restore it with this one"
+    )]
     OtherFormat { path: PathBuf, found: u32, expected: u32 },
     #[error(
         "{path} belongs to node {found}, not to node {expected}; start node {found}, or name another data directory"

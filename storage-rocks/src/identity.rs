@@ -14,7 +14,7 @@ use crate::record::decode;
 
 /// The data format that this build reads and writes. It covers everything in the directory, including the state
 /// machine's encoding.
-pub const FORMAT: u32 = 8;
+pub const FORMAT: u32 = 9;
 /// The set of all features that this build reads. A directory adds 100 times its set to the stored format, so older builds
 /// refuse it.
 pub(crate) const KNOWN_FEATURES: u8 = 0b11;
@@ -73,6 +73,34 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+
+    #[test]
+    fn a_directory_of_the_earlier_format_is_refused_without_a_write_to_its_log() {
+        use crate::database::{Database, Durability};
+        use crate::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions, directory, record};
+
+        for features in 0..=u32::from(KNOWN_FEATURES) {
+            let (root, old) = (tempfile::tempdir().unwrap(), FORMAT - 1 + 100 * features);
+            let log = root.path().join(directory::LOG);
+            let database = Database::open(&log, (true, MEMORY_BYTES_DEFAULT), 0).unwrap();
+            let stored = (old, Data::from("unreadable"));
+            database.commit(0, None, Durability::Synced, |batch| batch.put(record::IDENT_KEY, &stored)).unwrap();
+            drop(database);
+            let files = || -> std::collections::BTreeMap<_, _> {
+                let paths = std::fs::read_dir(&log).unwrap().map(|file| file.unwrap().path());
+                paths.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
+            };
+            let before = files();
+
+            let owner = StoreOwner::new(consensus_api::NodeId(1), consensus_api::EngineName::new("any"));
+            let memory_bytes = MEMORY_BYTES_DEFAULT;
+            let options = StoreOptions { sync: true, tables: &[], applied: |_| Ok(Default::default()), memory_bytes };
+            let error = RocksStore::open(root.path(), owner, options).err().unwrap();
+            assert!(matches!(error, StorageError::OtherFormat { found, .. } if found == old), "{error}");
+            assert!(error.to_string().contains("save a backup with that build"), "{error}");
+            assert!(files() == before, "the log has changed");
+        }
+    }
 
     #[test]
     fn another_format_is_rejected_with_both_format_numbers() {

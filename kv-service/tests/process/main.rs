@@ -50,6 +50,7 @@ mod local_cluster;
 mod members;
 mod metrics;
 mod old_copies;
+mod old_format;
 mod quota;
 mod rolling_restart;
 mod sessions;

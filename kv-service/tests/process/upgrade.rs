@@ -1,4 +1,6 @@
 //! The previous build and this one in one cluster. `make test-upgrade` builds the previous one and runs these tests.
+//!
+//! Both builds must have the same data format and protocol version; otherwise see [`old_format`](crate::old_format).
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -94,74 +96,16 @@ async fn paxos_loses_no_write_while_this_build_is_rolled_in_and_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the previous build: make test-upgrade"]
-async fn users_wait_for_the_last_node_without_them_and_then_end_the_way_back() {
-    let mut cluster = Cluster::new("raft", 2, &FLAGS);
-    cluster.node(2).program = previous();
-    cluster.start_all().await;
-    let mut add_user = cluster.kv_at(&[1], &["user", "add", "ada"]);
-    if cluster.wait_until_up(2).await.feature_level > 0 {
-        // The previous build has users, too.
-        run(&mut add_user).ok();
-        cluster.assert_same_tables().await;
-        return;
-    }
-    run(&mut add_user).fails(1, &["node 2 runs an older build"]);
-    cluster.kill(2);
-    cluster.node(2).program = PROGRAM.into();
-    cluster.run(2);
-    cluster.http_client(&[1]).put_until_ok("k", "v").await;
-    run(&mut add_user).ok();
-    cluster.logged(2, "older builds are refused").await;
-
-    cluster.add_joining_node(3, 1, &["--learner"]);
-    cluster.node(3).program = previous();
-    cluster.run(3);
-    cluster.logged(3, "protocol version").await;
-    cluster.kill(2);
-    cluster.node(2).program = previous();
-    run(&mut cluster.command(2, &cluster.data_dir(2))).fails(1, &["has data format", "run the build that wrote it"]);
-}
-
-async fn etcd_waits_for_the_last_node_without_it_and_then_ends_the_way_back(engine: &'static str) {
-    let mut cluster = Cluster::new(engine, 2, &FLAGS);
-    cluster.enable_etcd();
-    (cluster.node(2).program, cluster.node(2).etcd) = (previous(), None);
-    cluster.start_all().await;
-    let written = cluster.etcd(1).put("k", "v").await;
-    cluster.assert_same_tables().await;
-    if cluster.wait_until_up(2).await.feature_level > 1 {
-        // The previous build has etcd's API, too.
-        written.unwrap();
-        return;
-    }
-    assert!(written.unwrap_err().message().contains("node 2 runs an older build"));
-    cluster.logged(1, "node 2 runs an older build").await;
-    cluster.kill(2);
-    cluster.node(2).program = PROGRAM.into();
-    cluster.run(2);
-    for id in [1, 2] {
-        cluster.logged(id, "older builds are refused").await;
-    }
-    cluster.etcd(1).put("k", "v").await.unwrap();
-
-    let backup = cluster.directory.path().join("backup");
-    run(cluster.kv(&["snapshot", "save"]).arg(&backup)).ok();
-    let mut restore = program_at(&previous(), cluster.directory.path());
-    restore.args(["snapshot", "restore", "--engine", engine, "--data-dir"]);
-    run(restore.arg(cluster.directory.path().join("restored")).arg(&backup)).fails(1, &["but this build reads"]);
-    cluster.add_joining_node(3, 1, &["--learner"]);
-    cluster.node(3).program = previous();
-    cluster.run(3);
-    cluster.logged(3, "version 207 is required").await;
-    cluster.kill(2);
-    cluster.node(2).program = previous();
-    run(&mut cluster.command(2, &cluster.data_dir(2))).fails(1, &["has data format 208"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the previous build: make test-upgrade"]
-async fn etcd_needs_this_build_on_every_node_under_either_engine() {
+async fn users_and_etcds_api_work_in_a_cluster_of_both_builds() {
     for engine in ["raft", "paxos"] {
-        etcd_waits_for_the_last_node_without_it_and_then_ends_the_way_back(engine).await;
+        let mut cluster = Cluster::new(engine, 2, &FLAGS);
+        cluster.enable_etcd();
+        cluster.node(2).program = previous();
+        cluster.start_all().await;
+        for id in 1..=2 {
+            cluster.etcd(id).put("k", "v").await.unwrap();
+        }
+        run(&mut cluster.kv_at(&[1], &["user", "add", "ada"])).ok();
+        cluster.assert_same_tables().await;
     }
 }
