@@ -31,8 +31,8 @@ pub struct Entry {
 pub type SharedEntry = Arc<Entry>;
 
 /// Entries in order of index. Never changes, so that a write and the messages to all peers share one list: a clone copies
-/// no entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+/// no entry. It is encoded in [records](crate::record).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Entries(Arc<[SharedEntry]>);
 
 /// The size of these entries that counts towards limits in bytes.
@@ -71,7 +71,8 @@ impl<'a> IntoIterator for &'a Entries {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Payload {
-    /// Does nothing: a new Raft leader's first entry, or a hole that a new Paxos leader filled.
+    /// Does nothing: a new Raft leader's first entry, a hole that a new Paxos leader filled, or a slot before a Paxos
+    /// membership change takes effect.
     Noop,
     /// A command for the state machine.
     Command {

@@ -63,6 +63,7 @@ pub mod protocol_engine;
 pub mod quorum;
 pub mod random;
 pub mod reads;
+pub mod record;
 pub mod replicated_log;
 pub mod sequential_log;
 pub mod snapshot;

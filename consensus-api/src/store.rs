@@ -14,6 +14,7 @@ use crate::ballot_index::BallotIndex;
 use crate::identity::{InitialCluster, StoreIdent};
 use crate::ids::{Ballot, ClusterId, LogIndex};
 use crate::log_store::{LogStore, Write};
+use crate::record::records;
 use crate::snapshot::SnapshotStore;
 use crate::state_machine::AppliedState;
 use crate::tables::{TableRead, Tables};
@@ -71,6 +72,7 @@ pub struct LogCounts {
     pub syncs: u64,
     /// The number of batches.
     pub writes: u64,
+    /// The number of [records](crate::record): a run of no-ops counts once, here and in `rewritten_entries`.
     pub entries: u64,
     /// The size of the entries' payloads.
     pub bytes: u64,
@@ -113,17 +115,16 @@ impl LogCounter {
 
     pub fn add_entries(&self, writes: &[Write]) {
         let Counted { counts, written } = &mut *self.lock();
-        for entry in writes.iter().flat_map(|write| &write.entries) {
-            let bytes = entry.payload_bytes() as u64;
+        for record in writes.iter().flat_map(|write| records(&write.entries)) {
+            let (first, bytes) = (record.first().index, record.first().payload_bytes() as u64);
             counts.entries += 1;
             counts.bytes += bytes;
-            if written.get(entry.index).is_some() {
+            if written.get(first).is_some() {
                 counts.rewritten_entries += 1;
                 counts.rewritten_bytes += bytes;
-            } else {
-                // With one ballot, the index has a single range.
-                written.set(entry.index, Ballot::ZERO);
             }
+            // With one ballot, the index has a single range.
+            (first.0..=record.last_index().0).for_each(|index| written.set(LogIndex(index), Ballot::ZERO));
         }
     }
 
@@ -163,6 +164,15 @@ mod tests {
         assert_eq!(rewrites(&counter, &[9, 3, 10]), [true, true, false]);
         counter.trim(LogIndex(5));
         assert_eq!(rewrites(&counter, &[6, 8, 11]), [true, true, false]);
+    }
+
+    #[test]
+    fn a_run_of_no_ops_counts_once() {
+        let (counter, ballot, log_time) = (LogCounter::default(), Ballot::ZERO, LogTime::default());
+        let noop = |index| Arc::new(Entry { index: LogIndex(index), ballot, log_time, payload: Payload::Noop });
+        counter.add_entries(&[Write { entries: (1..=100).map(noop).collect(), ..Write::default() }]);
+        assert_eq!(counter.read().entries, 1);
+        assert_eq!(rewrites(&counter, &[50, 100, 101]), [true, true, false]);
     }
 
     #[test]

@@ -312,7 +312,7 @@ impl<T: Tables> StateMachine for KvMachine<T> {
         let mut revision = before;
         let mut replies: Vec<Bytes> = Vec::with_capacity(entries.len());
         let mut slice_bytes = 0;
-        for entry in entries {
+        for (at, entry) in entries.iter().enumerate() {
             if slice_bytes > SLICE_BYTES_MAX {
                 break;
             }
@@ -321,6 +321,13 @@ impl<T: Tables> StateMachine for KvMachine<T> {
                 store.write().set_membership(self.applied.membership.clone());
             }
             let mut sessions = lock(&sessions);
+            // The fast path within a run of no-ops: unless a session expires, the last of them does the work for all.
+            let is_in_run = matches!(entry.payload, Payload::Noop)
+                && entries.get(at + 1).is_some_and(|next| matches!(next.payload, Payload::Noop));
+            if is_in_run && sessions.first_expired(self.applied.log_time).is_none() {
+                replies.push(Bytes::new());
+                continue;
+            }
             let mut executor = Executor::new(&store, &mut sessions);
             executor.begin_entry(entry.index, self.applied.log_time);
             replies.push(match action {

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bincode::Encode;
-use consensus_api::{Entry, LogCounter, LogIndex, StoreId};
+use consensus_api::record::Record;
+use consensus_api::{LogCounter, LogIndex, StoreId};
 use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions, properties};
 
 use crate::error::StorageError;
@@ -185,9 +186,9 @@ impl Batch<'_> {
         self.batch.delete(key);
     }
 
-    pub(crate) fn put_entry(&mut self, store: StoreId, entry: &Entry) -> Result<(), StorageError> {
-        encode(|| format!("entry {}", entry.index), &(store, entry), self.buffer)?;
-        self.batch.put_cf(self.entries, entry_key(entry.index), &self.buffer);
+    pub(crate) fn put_record(&mut self, store: StoreId, record: &Record) -> Result<(), StorageError> {
+        encode(|| format!("entry {}", record.last_index()), &(store, record), self.buffer)?;
+        self.batch.put_cf(self.entries, entry_key(record.last_index()), &self.buffer);
         Ok(())
     }
 

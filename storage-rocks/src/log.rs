@@ -6,22 +6,27 @@
 //!   read ───▶ entries in order of key, each checked against the key under which it was found
 //! ```
 //!
-//! Reads start above the base. Entries at or below it may remain in files until compaction.
+//! Reads start above the base. Entries at or below it may remain in files until compaction, or in a run of no-ops that ends
+//! above it.
+//!
+//! Such a run is one [record](consensus_api::record), and records never overlap. So a batch that replaces or removes a
+//! part of a run writes the rest of the run again.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Data, Entry, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, StoreId, Write};
+use consensus_api::record::{RECORD_ENTRIES_MAX, Record, records};
+use consensus_api::{Data, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, StoreId, Write};
 use rocksdb::{ColumnFamily, DB, ReadOptions};
 
 use crate::database::{Batch, Database, Durability};
 use crate::error::StorageError;
 use crate::preflight;
-use crate::record::{BASE_KEY, HARD_STATE_KEY, decode_entry, decode_value, entry_key, key_after};
+use crate::record::{BASE_KEY, HARD_STATE_KEY, decode_record, decode_value, entry_key, key_after, key_index};
 
 /// Up to this many entries are deleted one by one. A range tombstone would slow down every later read; single
 /// tombstones disappear with the next compaction.
@@ -77,22 +82,67 @@ impl RocksLog {
         LogIndex(self.highest.load(Ordering::Acquire))
     }
 
-    /// Adds the entry changes of `write` to the batch. Returns the new upper bound on the indexes.
-    fn put_entries(&self, batch: &mut Batch<'_>, write: &Write, highest: LogIndex) -> Result<LogIndex, StorageError> {
-        let mut highest = highest;
-        if let Some(from) = write.remove_from.filter(|from| *from <= highest) {
-            if highest.0 - from.0 < SINGLE_DELETES_MAX {
-                (from.0..=highest.0).for_each(|index| batch.delete_entry(LogIndex(index)));
-            } else {
-                batch.delete_entries(from, highest);
-            }
-            highest = from.previous();
+    /// Adds the entry changes of `writes` to the batch. Returns the new upper bound on the indexes.
+    fn put_entries(&self, batch: &mut Batch<'_>, writes: &[Write]) -> Result<LogIndex, StorageError> {
+        let mut highest = self.highest();
+        let is_append = |write: &Write| {
+            let mut is_next = |entry: &SharedEntry| std::mem::replace(&mut highest, entry.index) < entry.index;
+            write.remove_from.is_none() && write.entries.iter().all(&mut is_next)
+        };
+        if !writes.iter().all(is_append) {
+            return self.replace_entries(batch, writes);
         }
-        for entry in &write.entries {
-            batch.put_entry(self.store, entry)?;
-            highest = highest.max(entry.index);
+        for record in writes.iter().flat_map(|write| records(&write.entries)) {
+            batch.put_record(self.store, &record)?;
         }
         Ok(highest)
+    }
+
+    /// As [`put_entries`](Self::put_entries), for writes that may remove or replace stored entries.
+    fn replace_entries(&self, batch: &mut Batch<'_>, writes: &[Write]) -> Result<LogIndex, StorageError> {
+        let removed_from = writes.iter().filter_map(|write| write.remove_from).min();
+        let kept_through = removed_from.map_or(self.highest(), |from| from.previous().min(self.highest()));
+        let mut entries = remaining_entries(writes);
+        // A stored run is divided where the removal or a range of new entries begins, or where such a range ends.
+        let is_inner =
+            |index: &LogIndex| entries.contains_key(&index.previous()) && entries.contains_key(&index.next());
+        let edges = entries.keys().copied().filter(|index| *index <= kept_through && !is_inner(index));
+        let edges: Vec<LogIndex> = edges.chain(removed_from).collect();
+        let base = self.base().index;
+        for edge in edges {
+            let stored = self.reader().record_at(edge)?.into_iter().flat_map(Record::into_entries);
+            for entry in stored.filter(|entry| base < entry.index && entry.index <= kept_through) {
+                entries.entry(entry.index).or_insert(entry);
+            }
+        }
+        delete_keys(batch, kept_through.next(), self.highest());
+        let entries: Vec<SharedEntry> = entries.into_values().collect();
+        for record in records(&entries) {
+            delete_keys(batch, record.first().index, record.last_index().previous().min(kept_through));
+            batch.put_record(self.store, &record)?;
+        }
+        Ok(entries.last().map_or(kept_through, |last| last.index.max(kept_through)))
+    }
+}
+
+/// The entries of these writes that none of the later ones replaces or removes.
+fn remaining_entries(writes: &[Write]) -> BTreeMap<LogIndex, SharedEntry> {
+    let mut entries = BTreeMap::new();
+    for write in writes {
+        if let Some(from) = write.remove_from {
+            entries.split_off(&from);
+        }
+        entries.extend(write.entries.iter().map(|entry| (entry.index, entry.clone())));
+    }
+    entries
+}
+
+/// Deletes the records that end in `first..=last`, which may be empty.
+fn delete_keys(batch: &mut Batch<'_>, first: LogIndex, last: LogIndex) {
+    if last.0.saturating_sub(first.0) < SINGLE_DELETES_MAX {
+        (first.0..=last.0).for_each(|index| batch.delete_entry(LogIndex(index)));
+    } else {
+        batch.delete_entries(first, last);
     }
 }
 
@@ -124,14 +174,11 @@ impl LogStore for RocksLog {
         if writes.is_empty() {
             return Ok(());
         }
-        let entries = writes.iter().flat_map(|write| &write.entries);
-        let bytes = entries.map(|entry| entry.size_bytes() + 64).sum();
+        let all_records = writes.iter().flat_map(|write| records(&write.entries));
+        let bytes = all_records.map(|record| record.first().size_bytes() + 64).sum();
         let commit = writes.iter().rev().find_map(|write| write.commit);
         self.database.commit(bytes, commit, Durability::AsOpened, |batch| {
-            let mut highest = self.highest();
-            for write in writes {
-                highest = self.put_entries(batch, write, highest)?;
-            }
+            let highest = self.put_entries(batch, writes)?;
             self.highest.store(highest.0, Ordering::Release);
             match writes.iter().rev().find_map(|write| write.hard_state.clone()) {
                 Some(hard_state) => batch.put(HARD_STATE_KEY, &(self.store, Data(hard_state))),
@@ -156,7 +203,7 @@ impl LogStore for RocksLog {
             if bytes > bytes_max && !entries.is_empty() {
                 return Ok(ControlFlow::Break(()));
             }
-            entries.push(Arc::new(entry));
+            entries.push(entry);
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(entries)
@@ -205,10 +252,10 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
-    pub(crate) fn add(&mut self, entry: Entry) {
+    pub(crate) fn add(&mut self, entry: SharedEntry) {
         self.log.add(&entry);
         self.tail_bytes += entry.size_bytes();
-        self.tail.push_back(Arc::new(entry));
+        self.tail.push_back(entry);
         while self.tail_bytes > self.tail_bytes_max && self.tail.len() > 1 {
             self.tail_bytes -= self.tail.pop_front().map_or(0, |oldest| oldest.size_bytes());
         }
@@ -239,26 +286,59 @@ impl LogReader<'_> {
     fn last_index(&self) -> Result<Option<LogIndex>, StorageError> {
         let mut iterator = self.db.raw_iterator_cf(self.entries);
         iterator.seek_to_last();
-        let index = iterator.key().and_then(|key| key.last_chunk()).map(|index| LogIndex(u64::from_be_bytes(*index)));
+        let index = iterator.key().map(key_index);
         iterator.status().map_err(StorageError::rocks("read the log"))?;
         Ok(index)
+    }
+
+    /// The record that contains this index.
+    fn record_at(&self, index: LogIndex) -> Result<Option<Record>, StorageError> {
+        let mut found = None;
+        self.scan_records(index..=index, |record| {
+            found = Some(record?);
+            Ok(ControlFlow::Break(()))
+        })?;
+        Ok(found)
     }
 
     /// Visits the entries of `range` in order, or the error that prevents reading one, until `visit` breaks.
     pub(crate) fn scan(
         &self,
         range: RangeInclusive<LogIndex>,
-        mut visit: impl FnMut(Result<Entry, StorageError>) -> Result<ControlFlow<()>, StorageError>,
+        mut visit: impl FnMut(Result<SharedEntry, StorageError>) -> Result<ControlFlow<()>, StorageError>,
+    ) -> Result<(), StorageError> {
+        self.scan_records(range.clone(), |record| {
+            let entries = match record {
+                Ok(record) => record.into_entries().take_while(|entry| entry.index <= *range.end()),
+                Err(error) => return visit(Err(error)),
+            };
+            for entry in entries.filter(|entry| entry.index >= *range.start()) {
+                if visit(Ok(entry))?.is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+
+    /// As [`scan`](Self::scan), for the records that contain an entry of `range`.
+    fn scan_records(
+        &self,
+        range: RangeInclusive<LogIndex>,
+        mut visit: impl FnMut(Result<Record, StorageError>) -> Result<ControlFlow<()>, StorageError>,
     ) -> Result<(), StorageError> {
         if range.is_empty() {
             return Ok(());
         }
-        let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(key_after(*range.end()));
+        let (mut options, end) = (ReadOptions::default(), *range.end());
+        // The key of the last record may lie beyond the range.
+        options.set_iterate_upper_bound(key_after(LogIndex(end.0.saturating_add(RECORD_ENTRIES_MAX as u64))));
         let mut iterator = self.db.raw_iterator_cf_opt(self.entries, options);
         iterator.seek(entry_key(*range.start()));
         while let Some((key, value)) = iterator.item() {
-            if visit(decode_entry(self.store, key, value))?.is_break() {
+            let record = decode_record(self.store, key, value);
+            let is_beyond = record.as_ref().is_ok_and(|record| record.first().index > end);
+            if is_beyond || visit(record)?.is_break() || key_index(key) >= end {
                 break;
             }
             iterator.next();

@@ -5,14 +5,17 @@
 //!              "stamp"                  see identity
 //!              "base"                   (store, LogId)
 //!              "hard"                   (store, bytes)
-//!   entries    index                    (store, Entry)             numbers are big endian: keys sort by index
+//!   entries    last index               (store, Record)            numbers are big endian: keys sort by index
 //! ```
+//!
+//! A [`Record`] is an entry or a run of no-ops. Its key is its last index, so a seek finds the record of any index.
 //!
 //! A checksum cannot detect a misplaced record, such as a block written to the wrong sector or a file copied from
 //! another node. So each record contains its store's id and its index, which are checked when it is read.
 
 use bincode::{Decode, Encode};
-use consensus_api::{Entry, LogIndex, StoreId, codec};
+use consensus_api::record::Record;
+use consensus_api::{LogIndex, StoreId, codec};
 
 use crate::error::StorageError;
 
@@ -53,17 +56,22 @@ pub(crate) fn decode_value<T: Decode<()>>(store: StoreId, what: &str, bytes: &[u
     Ok(value)
 }
 
-/// Decodes the entry found under `key`, and checks that it belongs there.
-pub(crate) fn decode_entry(store: StoreId, key: &[u8], bytes: &[u8]) -> Result<Entry, StorageError> {
-    let index = key.last_chunk().copied().map_or(LogIndex::ZERO, |index| LogIndex(u64::from_be_bytes(index)));
+/// The index in a key of the entries.
+pub(crate) fn key_index(key: &[u8]) -> LogIndex {
+    key.last_chunk().map_or(LogIndex::ZERO, |index| LogIndex(u64::from_be_bytes(*index)))
+}
+
+/// Decodes the record of entries found under `key`, and checks that it belongs there.
+pub(crate) fn decode_record(store: StoreId, key: &[u8], bytes: &[u8]) -> Result<Record, StorageError> {
+    let index = key_index(key);
     let what = || format!("entry {index} of the log");
-    let (owner, entry): (StoreId, Entry) =
+    let (owner, record): (StoreId, Record) =
         codec::decode(bytes).map_err(|source| StorageError::DamagedRecord { what: what(), source })?;
-    if owner != store || entry.index != index || key != entry_key(index) {
-        let found = format!("entry {} of store {owner}", entry.index);
+    if owner != store || record.last_index() != index || key != entry_key(index) {
+        let found = format!("entry {} of store {owner}", record.last_index());
         return Err(StorageError::MisplacedRecord { what: what(), found });
     }
-    Ok(entry)
+    Ok(record)
 }
 
 /// Decodes a value without a store's id.
@@ -85,7 +93,7 @@ pub(crate) fn encode<T: Encode>(
 mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-    use consensus_api::{Ballot, LogTime, NodeId, Payload};
+    use consensus_api::{Ballot, Entry, LogTime, NodeId, Payload};
 
     use super::*;
 
@@ -95,14 +103,15 @@ mod tests {
         let ballot = Ballot::new(1, NodeId(1));
         let entry = Entry { index: LogIndex(index), ballot, log_time: LogTime::default(), payload: Payload::Noop };
         let mut bytes = Vec::new();
-        encode(String::new, &(owner, entry), &mut bytes).unwrap();
+        let record = consensus_api::record::records(&[entry.into()]).next().unwrap();
+        encode(String::new, &(owner, record), &mut bytes).unwrap();
         bytes
     }
 
     #[test]
     fn a_record_is_read_under_its_own_key() {
-        let entry = decode_entry(HERE, &entry_key(LogIndex(5)), &encoded(HERE, 5)).unwrap();
-        assert_eq!(entry.index, LogIndex(5));
+        let record = decode_record(HERE, &entry_key(LogIndex(5)), &encoded(HERE, 5)).unwrap();
+        assert_eq!(record.first().index, LogIndex(5));
     }
 
     #[test]
@@ -110,7 +119,7 @@ mod tests {
         let key = entry_key(LogIndex(5));
         let misplaced = [encoded(HERE, 6), encoded(StoreId(8), 5)];
         for record in misplaced {
-            assert!(matches!(decode_entry(HERE, &key, &record), Err(StorageError::MisplacedRecord { .. })));
+            assert!(matches!(decode_record(HERE, &key, &record), Err(StorageError::MisplacedRecord { .. })));
         }
     }
 

@@ -6,6 +6,7 @@
 
 pub mod crashes;
 pub mod model_test;
+pub mod noop_runs;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -60,7 +61,7 @@ pub trait LogStoreFactory {
 }
 
 pub fn run_all<F: LogStoreFactory>(mut blank: impl FnMut() -> F) {
-    let tests: [fn(&mut F); 18] = [
+    let tests: [fn(&mut F); 20] = [
         a_blank_store_is_empty,
         content_survives_a_restart,
         the_last_hard_state_wins,
@@ -76,6 +77,8 @@ pub fn run_all<F: LogStoreFactory>(mut blank: impl FnMut() -> F) {
         a_log_can_be_trimmed_past_its_end,
         reset_keeps_the_hard_state,
         write_ids_restart_with_the_node,
+        noop_runs::each_no_op_of_a_run_is_read_by_itself,
+        noop_runs::a_part_of_a_run_can_be_replaced_removed_or_trimmed,
         crashes::completed_writes_survive_a_crash,
         crashes::a_write_is_atomic,
         crashes::torn_writes_are_discarded,

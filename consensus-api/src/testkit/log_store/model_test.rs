@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{LogStoreFactory, UNLIMITED_BYTES, WrittenPart, entry, put, read_all};
+use super::noop_runs::noops;
+use super::{LogStoreFactory, UNLIMITED_BYTES, WrittenPart, entry, put, range, read_all};
 use crate::ballot_index::BallotIndex;
 use crate::engine::LogId;
 use crate::entry::SharedEntry;
@@ -40,17 +41,24 @@ impl Model {
         let mut ballots = BallotIndex::default();
         entries.values().for_each(|entry| ballots.set(entry.index, entry.ballot));
         assert_eq!(log.ballots, ballots, "the ballots are those of the entries");
+        let middle = range(store.base().index.0 + INDEXES / 4, store.base().index.0 + INDEXES / 2);
+        let read = store.read(middle.clone(), UNLIMITED_BYTES).expect("reads");
+        assert!(read.iter().eq(entries.range(middle).map(|(_, entry)| entry)), "a read returns its range");
         assert!(read_all(store).iter().eq(entries.values()), "reading and recovery return the same entries");
         Model { base: store.base(), hard_state: log.hard_state, entries }
     }
 }
 
-/// A random write above the base, sometimes with a removal or a hard state.
+/// A random write above the base, sometimes with a run of no-ops, a removal or a hard state.
 fn random_write(random: &mut SeededRandom, id: u64, base: LogIndex) -> Write {
     let puts = random.below(6);
     let index = |random: &mut SeededRandom| base.0 + 1 + random.below(INDEXES);
-    let entries: Vec<SharedEntry> =
+    let mut entries: Vec<SharedEntry> =
         (0..puts).map(|_| entry(index(random), 1 + random.below(4), "a random entry")).collect();
+    if random.below(2) == 0 {
+        let first = index(random);
+        entries.extend(noops(first..=first + random.below(INDEXES / 2), 1 + random.below(2)));
+    }
     let removes = random.below(4) == 0;
     let promises = random.below(3) == 0;
     Write {

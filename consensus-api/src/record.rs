@@ -1,0 +1,175 @@
+//! Records: the units in which entries are sent and stored. A run of no-ops is one record, and so is every other entry.
+//!
+//! ```text
+//!   entries   7 command │ 8 no-op   9 no-op   …   4102 no-op │ 4103 command
+//!   records   7         │ 8, and 4094 more                   │ 4103
+//! ```
+//!
+//! Multi-Paxos proposes up to α no-ops for a membership change ("Paxos Made Simple" §3). In memory each index keeps its own
+//! [`Entry`], so nothing but messages and the log store knows of records.
+
+use std::sync::Arc;
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+use crate::entry::{Entries, Entry, Payload, SharedEntry};
+use crate::ids::LogIndex;
+
+/// The maximum number of entries in a record. A longer run of no-ops takes several records.
+pub const RECORD_ENTRIES_MAX: usize = 4096;
+
+/// An entry, or consecutive no-ops with the same ballot and log time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    first: SharedEntry,
+    // The number of no-ops after the first one.
+    following: u16,
+}
+
+/// Divides entries into as few records as possible, in their order.
+pub fn records(entries: &[SharedEntry]) -> impl Iterator<Item = Record> + '_ {
+    let runs = entries.chunk_by(|before, after| continues_run(before, after));
+    let runs = runs.flat_map(|run| run.chunks(RECORD_ENTRIES_MAX));
+    // The cast is exact: RECORD_ENTRIES_MAX fits.
+    runs.map(|run| Record { first: run[0].clone(), following: (run.len() - 1) as u16 })
+}
+
+#[inline]
+fn continues_run(before: &Entry, after: &Entry) -> bool {
+    matches!((&before.payload, &after.payload), (Payload::Noop, Payload::Noop))
+        && before.index.0.checked_add(1) == Some(after.index.0)
+        && (before.ballot, before.log_time) == (after.ballot, after.log_time)
+}
+
+impl Record {
+    /// The first entry. The others differ from it only in their index.
+    pub fn first(&self) -> &Entry {
+        &self.first
+    }
+
+    /// The index of the last entry.
+    pub fn last_index(&self) -> LogIndex {
+        LogIndex(self.first.index.0 + u64::from(self.following))
+    }
+
+    /// The entries, in order of index.
+    pub fn into_entries(self) -> impl Iterator<Item = SharedEntry> {
+        let Entry { index, ballot, log_time, .. } = *self.first;
+        let noop = move |offset: u16| {
+            Arc::new(Entry {
+                index: LogIndex(index.0 + u64::from(offset) + 1),
+                ballot,
+                log_time,
+                payload: Payload::Noop,
+            })
+        };
+        std::iter::once(self.first).chain((0..self.following).map(noop))
+    }
+}
+
+impl Encode for Record {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.first.encode(encoder)?;
+        if matches!(self.first.payload, Payload::Noop) { self.following.encode(encoder) } else { Ok(()) }
+    }
+}
+
+/// The memory of the entries counts towards the decoder's limit, so a few bytes cannot expand without bound.
+impl<C> Decode<C> for Record {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Record, DecodeError> {
+        let first = SharedEntry::decode(decoder)?;
+        let following = if matches!(first.payload, Payload::Noop) { u16::decode(decoder)? } else { 0 };
+        if usize::from(following) >= RECORD_ENTRIES_MAX || first.index.0.checked_add(following.into()).is_none() {
+            return Err(DecodeError::Other("a run of no-ops is too long"));
+        }
+        decoder.claim_container_read::<Entry>(following.into())?;
+        Ok(Record { first, following })
+    }
+}
+
+impl Encode for Entries {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        (self.len() as u64).encode(encoder)?;
+        records(self).try_for_each(|record| record.encode(encoder))
+    }
+}
+
+impl<C> Decode<C> for Entries {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Entries, DecodeError> {
+        let count = usize::decode(decoder)?;
+        // Checks the limit before it allocates.
+        decoder.claim_container_read::<SharedEntry>(count)?;
+        let mut entries = Vec::with_capacity(count);
+        while entries.len() < count {
+            entries.extend(Record::decode(decoder)?.into_entries());
+        }
+        if entries.len() > count {
+            return Err(DecodeError::Other("a run of no-ops exceeds the number of entries"));
+        }
+        Ok(entries.into())
+    }
+}
+
+bincode::impl_borrow_decode!(Entries);
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::expect_used, clippy::unwrap_used)]
+
+    use super::*;
+    use crate::codec::{self, CodecError};
+    use crate::ids::{Ballot, NodeId};
+    use crate::time::LogTime;
+
+    fn noop(index: u64) -> Entry {
+        let ballot = Ballot::new(1, NodeId(1));
+        Entry { index: LogIndex(index), ballot, log_time: LogTime::default(), payload: Payload::Noop }
+    }
+
+    fn shared(entries: impl IntoIterator<Item = Entry>) -> Entries {
+        entries.into_iter().map(Arc::new).collect()
+    }
+
+    fn ranges(entries: &Entries) -> Vec<(u64, u64)> {
+        assert_eq!(codec::decode(&codec::encode(entries).unwrap()).as_ref(), Ok(entries));
+        records(entries).map(|record| (record.first().index.0, record.last_index().0)).collect()
+    }
+
+    #[test]
+    fn a_run_ends_at_a_hole_and_at_another_ballot_time_or_payload() {
+        let others = [
+            Entry { ballot: Ballot::new(2, NodeId(1)), ..noop(3) },
+            Entry { log_time: LogTime { millis: 1 }, ..noop(3) },
+            Entry { payload: Payload::Tick, ..noop(3) },
+        ];
+        for other in others {
+            assert_eq!(ranges(&shared([noop(1), noop(2), other, noop(4), noop(5)])), [(1, 2), (3, 3), (4, 5)]);
+        }
+        assert_eq!(ranges(&shared([1, 2, 4, 5].map(noop))), [(1, 2), (4, 5)]);
+        assert_eq!(ranges(&Entries::default()), []);
+    }
+
+    #[test]
+    fn a_long_run_takes_a_few_bytes() {
+        let entries = shared((1..=5000).map(noop));
+        assert_eq!(ranges(&entries), [(1, 4096), (4097, 5000)]);
+        assert!(codec::encoded_bytes(&entries).unwrap() < 40);
+    }
+
+    #[test]
+    fn runs_cannot_expand_without_bound() {
+        let is_invalid = |count: u64, runs: Vec<(u64, u16)>| {
+            let runs: Vec<_> = runs.into_iter().map(|(first, following)| (noop(first), following)).collect();
+            let runs: [(Entry, u16); 1000] = std::array::from_fn(|at| runs[at % runs.len()].clone());
+            matches!(codec::decode::<Entries>(&codec::encode(&(count, runs)).unwrap()), Err(CodecError::Invalid(_)))
+        };
+        assert!(!is_invalid(10_000, vec![(1, 9)]));
+        assert!(is_invalid(9_999, vec![(1, 9)]), "more entries than announced");
+        assert!(is_invalid(4_096_000, vec![(1, 4095)]), "too much memory");
+        assert!(is_invalid(4097, vec![(1, 4096)]), "too long");
+        assert!(is_invalid(2, vec![(u64::MAX, 1)]), "beyond the last index");
+    }
+}
