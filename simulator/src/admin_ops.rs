@@ -19,21 +19,21 @@ impl<P: Protocol> World<P> {
         let target = Arc::new(target);
         self.requested_memberships.push(target.clone());
         let cause = Event::MembershipRequested(id, target.clone());
-        self.input(node, cause, Input::ChangeMembership { id, target })?;
+        self.request(id, cause, Input::ChangeMembership { id, target })?;
         Ok(Some(id))
     }
 
     /// Requests a leader transfer at a node. Returns `None` if the node is down or paused.
     pub fn transfer_leadership(&mut self, node: NodeId, to: Option<NodeId>) -> Result<Option<RequestId>, Violation> {
         let Some(id) = self.next_request(node) else { return Ok(None) };
-        self.input(node, Event::TransferRequested(id, to), Input::TransferLeadership { id, to })?;
+        self.request(id, Event::TransferRequested(id, to), Input::TransferLeadership { id, to })?;
         Ok(Some(id))
     }
 
     /// Requests an engine switch at a node. Returns `None` if the node is down or paused.
     pub fn switch_engine(&mut self, node: NodeId, to: EngineName) -> Result<Option<RequestId>, Violation> {
         let Some(id) = self.next_request(node) else { return Ok(None) };
-        self.input(node, Event::SwitchRequested(id, to), Input::SwitchEngine { id, to })?;
+        self.request(id, Event::SwitchRequested(id, to), Input::SwitchEngine { id, to })?;
         Ok(Some(id))
     }
 

@@ -76,7 +76,7 @@ impl<P: Protocol> World<P> {
         let messages_received = self.process(node).map_or(0, |process| process.messages_received);
         self.checks.read_requested(id);
         self.pending_reads.insert(id, PendingRead { key, mode, messages_received });
-        self.input(node, Event::ReadRequested(id, mode), Input::Read { id, mode })?;
+        self.request(id, Event::ReadRequested(id, mode), Input::Read { id, mode })?;
         Ok(Some(id))
     }
 

@@ -10,7 +10,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::codec::CodecError;
 use consensus_api::random::SeededRandom;
 use consensus_api::{
@@ -25,9 +24,12 @@ use crate::checks::Violation;
 use crate::event_queue::Task;
 use crate::network::{SendOutcome, SpanUs};
 use crate::plan::CrashPoint;
-use crate::protocol::Protocol;
+use crate::protocol::{CarriedEntries, Protocol};
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::{World, disks};
+
+/// A message with a larger entry is not encoded, so that all nodes share the memory of its value.
+const ENCODED_BYTES_MAX: usize = 16 << 10;
 
 impl<P: Protocol> World<P> {
     /// Steps a running node, and dispatches the effects now or a little later, together with those of further inputs.
@@ -126,12 +128,8 @@ impl<P: Protocol> World<P> {
                 self.checks.voted((from, node.store))?;
             }
         }
-        let outcome = self.network.send(
-            (from, to, lane),
-            self.wire_bytes(|| codec::encode(&message)),
-            self.now,
-            &mut self.random,
-        );
+        let bytes = self.wire_bytes((from, to), || codec::encoded_bytes(&message));
+        let outcome = self.network.send((from, to, lane), bytes, self.step_ends_at(from), &mut self.random);
         let packet = Packet { from, to, lane, stores: self.connection_stores(from, to), message: Arc::new(message) };
         self.count_copies(&packet, matches!(outcome, SendOutcome::Arrives(..)));
         let event = match outcome {
@@ -149,9 +147,12 @@ impl<P: Protocol> World<P> {
     }
 
     /// The size of a message on a link with a rate; zero on other links.
-    pub(crate) fn wire_bytes(&self, encode: impl FnOnce() -> Result<Bytes, CodecError>) -> usize {
-        let has_rate = self.network.faults().bytes_per_second.is_some();
-        if has_rate { encode().map_or(0, |bytes| bytes.len()) } else { 0 }
+    pub(crate) fn wire_bytes(
+        &self,
+        (from, to): (NodeId, NodeId),
+        size: impl FnOnce() -> Result<usize, CodecError>,
+    ) -> usize {
+        self.network.rate(from, to).and_then(|_| size().ok()).unwrap_or(0)
     }
 
     /// Counts the copies of entries that a leader sends over a link without losses.
@@ -176,20 +177,11 @@ impl<P: Protocol> World<P> {
             self.record(Event::Dropped(packet, why));
             return Ok(());
         }
-        // Encodes and decodes the message, as the transport does.
-        let over_the_wire = codec::encode(&*packet.message).and_then(|bytes| codec::decode::<P::Message>(&bytes));
-        match over_the_wire {
-            Ok(message) if message == *packet.message => {
-                if let Some(process) = self.process_mut(to) {
-                    process.messages_received += 1;
-                }
-                self.input(to, Event::Received(packet), Input::Message { from, message })
-            }
-            other => {
-                let details = format!("sent {:?}, which decodes as {other:?}", packet.message);
-                Err(Violation::Engine { node: from, details })
-            }
+        let message = over_the_wire::<P>(&packet)?;
+        if let Some(process) = self.process_mut(to) {
+            process.messages_received += 1;
         }
+        self.input(to, Event::Received(packet), Input::Message { from, message })
     }
 
     pub(crate) fn drop_reason(&self, (from, to): (NodeId, NodeId), stores: (StoreId, StoreId)) -> Option<DropReason> {
@@ -209,6 +201,7 @@ impl<P: Protocol> World<P> {
 
     fn begin_write(&mut self, id: NodeId, write: Write) -> Result<(), Violation> {
         self.record(Event::Wrote(id, write.clone()));
+        self.charge_cpu(id, &write);
         self.checks.write_issued(self.identity(id), &write, &disks(&self.nodes))?;
         if let Some(process) = self.process_mut(id) {
             process.queue(write);
@@ -219,9 +212,10 @@ impl<P: Protocol> World<P> {
 
     /// Starts a sync of all waiting writes, unless one is in progress.
     pub(crate) fn begin_sync(&mut self, id: NodeId) {
+        let begins_at = self.step_ends_at(id);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let delay = slowed_delay(self.config.sync, node.slowness.sync, &mut self.random);
-        let due = self.now + delay.max(self.faults.sync_min());
+        let due = begins_at + delay.max(self.faults.sync_min());
         let boot = node.boot;
         let Some(process) = node.process.as_mut() else { return };
         let waits = !process.writes.is_empty() || !process.trims.is_empty();
@@ -395,6 +389,20 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
         self.world.send_snapshot(self.id, wanted)?;
         // The node may have crashed while it sent a chunk.
         if self.world.process(self.id).is_none() { Err(Stop::Down) } else { Ok(()) }
+    }
+}
+
+/// Encodes and decodes a message, as the transport does.
+fn over_the_wire<P: Protocol>(packet: &Packet<P::Message>) -> Result<P::Message, Violation> {
+    let sent = &*packet.message;
+    let carries_large_value =
+        |carried: CarriedEntries<'_>| carried.entries.iter().any(|entry| entry.payload_bytes() > ENCODED_BYTES_MAX);
+    if P::carried_entries(sent).is_some_and(carries_large_value) {
+        return Ok(sent.clone());
+    }
+    match codec::encode(sent).and_then(|bytes| codec::decode::<P::Message>(&bytes)) {
+        Ok(message) if message == *sent => Ok(message),
+        other => Err(Violation::engine(packet.from, format!("sent {sent:?}, which decodes as {other:?}"))),
     }
 }
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{MonoTime, NodeId};
+use consensus_api::{Input, MonoTime, NodeId};
 use replica::transfer::TransferMessage;
 
-use crate::trace::Packet;
+use crate::trace::{Event, Packet};
 
 /// A scheduled event.
 #[derive(Clone, Debug)]
@@ -31,6 +31,17 @@ pub(crate) enum Task<M> {
         node: NodeId,
         boot: u64,
     },
+    /// A step that costs CPU time ends.
+    CpuFree {
+        node: NodeId,
+        boot: u64,
+    },
+    /// A client's request that has arrived at a busy node.
+    Request {
+        node: NodeId,
+        boot: u64,
+        request: Box<(Event<M>, Input<M>)>,
+    },
     TakeSnapshot {
         node: NodeId,
         boot: u64,
@@ -50,6 +61,8 @@ impl<M> Task<M> {
             | Task::Apply { node, .. }
             | Task::LogRead { node, .. }
             | Task::Dispatch { node, .. }
+            | Task::CpuFree { node, .. }
+            | Task::Request { node, .. }
             | Task::TakeSnapshot { node, .. }
             | Task::SnapshotReport { node, .. } => *node,
         }

@@ -49,6 +49,14 @@ impl FaultAtlas {
         self.has_quorum_without(|node| !nodes.contains(&node))
     }
 
+    /// Whether these nodes are a write quorum of every configuration.
+    pub(crate) fn is_write_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let reaches = |members: &Arc<Membership>| {
+            members.quorums().for_writes(self.write_quorum).reached(|node| nodes.contains(&node))
+        };
+        self.configurations.iter().all(reaches)
+    }
+
     fn voters(&self) -> BTreeSet<NodeId> {
         self.configurations.iter().flat_map(|members| members.all_voters()).collect()
     }

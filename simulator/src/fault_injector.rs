@@ -169,7 +169,7 @@ impl<P: Protocol> World<P> {
             Fault::Damage(..) | Fault::Wipe(_) | Fault::OldCopy(_) => {
                 all.into_iter().filter(|id| self.atlas.can_lose(*id)).collect()
             }
-            Fault::Partition(..) | Fault::Clog(..) | Fault::ClockDrift(..) => return all,
+            Fault::Partition(..) | Fault::Clog(..) | Fault::SlowLink(..) | Fault::ClockDrift(..) => return all,
             _ => all,
         };
         let (fit, unfit): (Vec<NodeId>, Vec<NodeId>) =

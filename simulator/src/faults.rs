@@ -51,7 +51,7 @@ impl<P: Protocol> World<P> {
         let kept = kept.map_err(|error| Violation::engine(id, error))?;
         self.atlas.mark_down(id);
         self.checks.copies.crashed(id);
-        for task in &process.held {
+        for task in process.held.iter().chain(process.busy.iter().flat_map(|busy| &busy.waiting)) {
             match task {
                 Task::Deliver(it) => self.network.remove_packet(it.from, it.to, it.lane),
                 Task::DeliverTransfer(it) => self.network.remove_packet(it.from, it.to, it.lane),

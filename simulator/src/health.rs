@@ -1,12 +1,23 @@
-//! Which nodes must serve: they run on working disks and reach a quorum of each other.
+//! Which nodes must serve. A *healthy quorum* is a set of nodes for which all of this holds:
+//!
+//! - Each node runs, is not paused, has no fault of its process or its disk, and needs no snapshot.
+//! - The links among them are neither cut, clogged nor slower than the other links. They lose at most 5 % of the packets,
+//!   and a round trip with a sync fits into an election timeout.
+//! - They are an election quorum and a write quorum of every active configuration. A write quorum suffices if it contains
+//!   a leader that nobody can have replaced.
+//! - The leader is not slow itself: as long as its heartbeats arrive, neither protocol replaces it.
+//! - Without pre-votes or check-quorum, a single faulty node may disturb the others all the time. Then every other node
+//!   that runs must be a healthy member and reach them all.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consensus_api::{NodeId, ReadMode, RequestId};
+use consensus_api::{Ballot, NodeId, ReadMode, RequestId};
 
 use crate::protocol::Protocol;
 use crate::world::World;
+
+const LOSS_PERMILLE_MAX: u64 = 50;
 
 impl<P: Protocol> World<P> {
     fn is_healthy(&self, id: NodeId) -> bool {
@@ -21,26 +32,84 @@ impl<P: Protocol> World<P> {
 
     fn are_linked(&self, one: NodeId, other: NodeId) -> bool {
         let works = |from, to| {
-            !self.network.is_cut(from, to) && !self.network.is_clogged(from, to) && self.is_connected(from, to)
+            let is_faulty = self.network.is_cut(from, to) || self.network.is_clogged(from, to);
+            !is_faulty && !self.network.is_slow(from, to) && self.is_connected(from, to)
         };
         works(one, other) && works(other, one)
     }
 
-    /// Whether these nodes are healthy and connected, and a quorum of every active configuration.
-    pub(crate) fn is_healthy_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let others = |node: NodeId| nodes.iter().copied().filter(move |other| *other != node);
-        nodes.iter().all(|node| self.is_healthy(*node) && others(*node).all(|other| self.are_linked(*node, other)))
-            && self.atlas.is_quorum(nodes)
+    /// Whether the faults that all links share leave a leader enough time to hear from its followers.
+    pub(crate) fn are_links_timely(&self) -> bool {
+        let links = self.network.faults();
+        let round_trip_us = 2 * (links.delay.most_us + links.tail_mean_us) + self.config.sync.most_us;
+        links.loss_permille <= LOSS_PERMILLE_MAX
+            && Duration::from_micros(round_trip_us) <= self.config.timing.election_timeout
     }
 
-    /// A healthy quorum that contains this node, if there is one.
+    fn is_linked_with_all(&self, id: NodeId, nodes: &BTreeSet<NodeId>) -> bool {
+        nodes.iter().all(|other| id == *other || self.are_linked(id, *other))
+    }
+
+    fn has_slow_leader(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        self.leader().is_some_and(|leader| {
+            let is_slow = |node: &NodeId| self.network.is_slow(leader, *node) || self.network.is_slow(*node, leader);
+            self.is_up(leader) && (self.faults.is_slowed(leader) || nodes.iter().any(is_slow))
+        })
+    }
+
+    fn may_be_disturbed(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let is_harmless =
+            |id| self.chosen_membership().contains(id) && self.is_healthy(id) && self.is_linked_with_all(id, nodes);
+        !self.tolerates_disruptive_nodes() && self.ids().into_iter().any(|id| self.is_up(id) && !is_harmless(id))
+    }
+
+    fn is_quorum(&self, nodes: &BTreeSet<NodeId>, irreplaceable_leader: Option<NodeId>) -> bool {
+        self.atlas.is_quorum(nodes)
+            || irreplaceable_leader.is_some_and(|leader| nodes.contains(&leader) && self.atlas.is_write_quorum(nodes))
+    }
+
+    /// Whether these nodes are a healthy quorum.
+    pub(crate) fn is_healthy_quorum(&self, nodes: &BTreeSet<NodeId>, irreplaceable_leader: Option<NodeId>) -> bool {
+        self.are_links_timely()
+            && nodes.iter().all(|node| self.is_healthy(*node) && self.is_linked_with_all(*node, nodes))
+            && self.is_quorum(nodes, irreplaceable_leader)
+            && !self.has_slow_leader(nodes)
+            && !self.may_be_disturbed(nodes)
+    }
+
+    /// A healthy quorum of the nodes that have applied the most, so that a lagging node is an excuse only if it is needed.
+    pub(crate) fn best_healthy_quorum(&self, irreplaceable_leader: Option<NodeId>) -> Option<BTreeSet<NodeId>> {
+        let mut healthy: Vec<NodeId> = self.ids().into_iter().filter(|id| self.is_healthy(*id)).collect();
+        healthy.sort_by_key(|id| std::cmp::Reverse(self.applied(*id)));
+        let grown_from = |first: &NodeId| {
+            let mut nodes = BTreeSet::from([*first]);
+            for id in &healthy {
+                if !self.is_quorum(&nodes, irreplaceable_leader) && self.is_linked_with_all(*id, &nodes) {
+                    nodes.insert(*id);
+                }
+            }
+            nodes
+        };
+        healthy.iter().map(grown_from).find(|nodes| self.is_healthy_quorum(nodes, irreplaceable_leader))
+    }
+
+    /// The leader and its ballot, if too few nodes run to elect another leader, and none of them has a higher ballot.
+    pub(crate) fn leader_without_election_quorum(&self) -> Option<(NodeId, Ballot)> {
+        let running: BTreeSet<NodeId> = self.ids().into_iter().filter(|id| self.is_running(*id)).collect();
+        let leader = self.leader().filter(|_| !self.atlas.is_quorum(&running))?;
+        let ballot = self.status(leader)?.ballot;
+        let is_highest = running.iter().filter_map(|id| self.status(*id)).all(|status| status.ballot <= ballot);
+        is_highest.then_some((leader, ballot))
+    }
+
+    /// An election and write quorum of healthy, connected nodes that contains this node, if there is one.
     pub(crate) fn healthy_quorum_with(&self, id: NodeId) -> Option<BTreeSet<NodeId>> {
         let mut nodes = BTreeSet::new();
         for id in std::iter::once(id).chain(self.ids()) {
             if !self.is_healthy(id) {
                 continue;
             }
-            if nodes.iter().all(|other| self.are_linked(id, *other) || id == *other) {
+            if self.is_linked_with_all(id, &nodes) {
                 nodes.insert(id);
             }
         }

@@ -35,11 +35,13 @@ macro_rules! display_by_name {
 mod admin_ops;
 pub mod answers;
 mod applier;
+mod catch_up_time;
 pub mod checks;
 pub mod clients;
 mod clock;
 pub mod commands;
 mod connectivity;
+mod cpu;
 pub mod disk;
 mod effects;
 mod event_queue;

@@ -65,6 +65,8 @@ pub(crate) enum SendOutcome {
 struct Link {
     cuts: u32,
     clogs: u32,
+    /// The rates in bytes per second to which faults limit this link. The lowest applies.
+    rates: Vec<u64>,
     lanes: [LaneState; Lane::ALL.len()],
 }
 
@@ -153,9 +155,38 @@ impl Network {
         self.links[self.place((from, to))].clogs > 0
     }
 
+    /// Limits one link to this many bytes per second.
+    pub(crate) fn limit_rate(&mut self, from: NodeId, to: NodeId, bytes_per_second: u64) {
+        self.link_mut((from, to)).rates.push(bytes_per_second);
+    }
+
+    /// Removes one limit of a link. Packets that wait keep their times.
+    pub(crate) fn lift_rate(&mut self, from: NodeId, to: NodeId, bytes_per_second: u64) {
+        let rates = &mut self.link_mut((from, to)).rates;
+        if let Some(place) = rates.iter().position(|rate| *rate == bytes_per_second) {
+            rates.swap_remove(place);
+        }
+    }
+
+    /// Whether this link has a limit of its own.
+    pub(crate) fn is_slow(&self, from: NodeId, to: NodeId) -> bool {
+        !self.links[self.place((from, to))].rates.is_empty()
+    }
+
+    /// The rate of a link in bytes per second; `None` if packets take no time.
+    pub(crate) fn rate(&self, from: NodeId, to: NodeId) -> Option<u64> {
+        self.links[self.place((from, to))].rates.iter().copied().chain(self.faults().bytes_per_second).min()
+    }
+
+    /// When the last packet that was sent on this link will have left the sender.
+    pub(crate) fn drains_at(&self, from: NodeId, to: NodeId) -> MonoTime {
+        self.links[self.place((from, to))].lanes.iter().map(|lane| lane.busy_until).max().unwrap_or_default()
+    }
+
     pub(crate) fn restore_links(&mut self) {
         for link in &mut self.links {
             (link.cuts, link.clogs) = (0, 0);
+            link.rates.clear();
             // New packets need not wait for late ones.
             for lane in &mut link.lanes {
                 (lane.latest_arrival, lane.busy_until) = (MonoTime::default(), MonoTime::default());
@@ -168,7 +199,7 @@ impl Network {
         self.links.iter().all(|link| link.cuts == 0)
     }
 
-    /// Sends a packet of this size. The size matters only if links have a rate.
+    /// Sends a packet of this size. The size matters only if the link has a rate.
     pub(crate) fn send(
         &mut self,
         link: (NodeId, NodeId, Lane),
@@ -182,11 +213,12 @@ impl Network {
             return SendOutcome::Lost;
         }
         let duplicated = random.below(1000) < faults.duplicate_permille;
+        let rate = self.rate(from, to);
         let link = self.link_mut((from, to));
         if link.lanes[lane as usize].in_flight >= faults.in_flight_max {
             return SendOutcome::LinkFull;
         }
-        let sent = link.transmit(lane, bytes, now, &faults);
+        let sent = link.transmit(lane, bytes, now, rate);
         let lane = &mut link.lanes[lane as usize];
         let first = lane.add_packet(sent, &faults, random);
         let second =
@@ -208,8 +240,8 @@ impl Network {
 
 impl Link {
     /// Returns when a packet has left the sender: after everything that was sent before in its lane or a more urgent one.
-    fn transmit(&mut self, lane: Lane, bytes: usize, now: MonoTime, faults: &LinkFaults) -> MonoTime {
-        let Some(bytes_per_second) = faults.bytes_per_second else { return now };
+    fn transmit(&mut self, lane: Lane, bytes: usize, now: MonoTime, rate: Option<u64>) -> MonoTime {
+        let Some(bytes_per_second) = rate else { return now };
         let place = lane as usize;
         let free_at = self.lanes[..=place].iter().map(|lane| lane.busy_until).fold(now, MonoTime::max);
         let sent = free_at + Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_second);

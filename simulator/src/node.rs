@@ -17,6 +17,7 @@ use crate::applier::Job;
 use crate::checks::Identity;
 use crate::clock::Clock;
 use crate::connectivity::Connectivity;
+use crate::cpu::Busy;
 use crate::disk::Disk;
 use crate::event_queue::Task;
 use crate::fault_injector::ArmedCrash;
@@ -87,6 +88,7 @@ pub(crate) struct Process<P: Protocol> {
     pub(crate) paused: bool,
     /// Events that wait until it resumes.
     pub(crate) held: Vec<Task<P::Message>>,
+    pub(crate) busy: Option<Busy<P::Message>>,
     /// Writes that wait until its hung disk answers.
     pub(crate) held_by_disk: Vec<Task<P::Message>>,
     pub(crate) connectivity: Connectivity,
@@ -157,10 +159,16 @@ impl<P: Protocol> Node<P> {
 
     /// When the engine's next timer expires, by the world's clock. `None` while effects are pending: the driver checks
     /// its timers only after it has dispatched them.
-    pub(crate) fn wakes_at(&self) -> Option<MonoTime> {
+    pub(crate) fn timer_expires_at(&self) -> Option<MonoTime> {
         let process = self.process.as_ref().filter(|process| !process.paused && !process.has_pending_effects)?;
         let deadline = process.core.engine().deadline();
         (deadline < MonoTime::NEVER).then(|| self.clock.world(deadline))
+    }
+
+    /// As [`Node::timer_expires_at`], but `None` while the node is busy.
+    pub(crate) fn wakes_at(&self) -> Option<MonoTime> {
+        self.process.as_ref().filter(|process| process.busy.is_none())?;
+        self.timer_expires_at()
     }
 
     pub(crate) fn next_transfer(&self) -> Option<MonoTime> {
@@ -227,6 +235,7 @@ impl<P: Protocol> Node<P> {
             log_reads: VecDeque::new(),
             paused: false,
             held: Vec::new(),
+            busy: None,
             held_by_disk: Vec::new(),
             connectivity: Connectivity::new(&status.membership),
             reported: (status.role, status.leader),

@@ -11,6 +11,7 @@
 //! kinds of faults. They have separate time slots, and a run in which one of them does not occur fails as vacuous.
 
 mod draw;
+mod failover;
 
 use std::fmt;
 use std::time::Duration;
@@ -22,6 +23,8 @@ use crate::disk::{Damage, DiskFault};
 use crate::network::{LinkFaults, Shape};
 use crate::profile::Profile;
 use crate::trace::Counts;
+
+pub use failover::Failover;
 
 pub const FAULTS: Duration = Duration::from_secs(6);
 
@@ -73,6 +76,13 @@ impl CrashPoint {
     }
 }
 
+/// Puts that a node receives at once. Their condition fails, so their values pass through the log but not into the tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Burst {
+    pub commands: u32,
+    pub value_bytes: u32,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
     /// The process crashes and loses any subset of its unsynced writes. It restarts when the fault ends.
@@ -107,6 +117,9 @@ pub enum Fault {
     /// Links hold all packets, and deliver them when the fault ends.
     Clog(Target, Shape),
     LinkFaults(LinkFaults),
+    /// The links of the shape carry this many bytes per second.
+    SlowLink(Target, Shape, u64),
+    Burst(Target, Burst),
     /// The clock gains this many microseconds per second.
     ClockDrift(Target, i64),
     Campaign(Target),
@@ -142,6 +155,8 @@ pub enum FaultKind {
     SlowLinks,
     OldCopy,
     BlockedOutput,
+    SlowLink,
+    Burst,
 }
 
 impl FaultKind {
@@ -179,6 +194,8 @@ impl Fault {
             Fault::Clog(..) => FaultKind::Clog,
             Fault::LinkFaults(faults) if faults.bytes_per_second.is_some() => FaultKind::SlowLinks,
             Fault::LinkFaults(_) => FaultKind::LinkFaults,
+            Fault::SlowLink(..) => FaultKind::SlowLink,
+            Fault::Burst(..) => FaultKind::Burst,
             Fault::ClockDrift(..) => FaultKind::ClockDrift,
             Fault::Campaign(_) => FaultKind::Campaign,
         }
@@ -201,6 +218,8 @@ impl Fault {
             | Fault::OldCopy(target)
             | Fault::Partition(target, _)
             | Fault::Clog(target, _)
+            | Fault::SlowLink(target, ..)
+            | Fault::Burst(target, _)
             | Fault::ClockDrift(target, _)
             | Fault::Campaign(target) => Some(*target),
             Fault::HungDisk(target) => *target,

@@ -23,6 +23,8 @@ pub enum Profile {
     Stall,
     /// Write quorums of every size, with the faults of `members`; half of the runs change members
     Quorum,
+    /// The leader is interrupted under hard conditions: a lagging member, large values on slow links, a long tail, the default α, no election quorum
+    Failover,
 }
 
 display_by_name!(Profile);

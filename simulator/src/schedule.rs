@@ -24,7 +24,7 @@ use crate::protocol::Protocol;
 use crate::transcript;
 
 pub use knobs::Knobs;
-pub use outcome::{Failure, Operations, Report};
+pub use outcome::{AvailabilityCounts, Failure, Operations, Report};
 
 use run::{Run, RunError};
 
@@ -55,8 +55,12 @@ impl Case {
             Profile::Members,
             Profile::Calm,
         ];
-        // `Quorum` takes every second turn of `Calm`.
-        let profile = if seed % 16 == 15 { Profile::Quorum } else { TURNS[(seed % 8) as usize] };
+        // `Quorum` takes every second turn of `Calm`, and `Failover` every fourth turn of `Calm`, `Swarm` and `Stall`.
+        let profile = match seed % 32 {
+            15 | 31 => Profile::Quorum,
+            23 | 24 | 26 => Profile::Failover,
+            _ => TURNS[(seed % 8) as usize],
+        };
         Case { seed, profile, nodes: None, unguarded: false }
     }
 
@@ -80,7 +84,7 @@ pub fn run_case<P: Protocol>(case: &Case) -> Result<Report, Box<Failure>> {
 /// Runs a case without the invariants, and checks only that the clients' history is linearizable. Returns a
 /// counterexample.
 pub fn check_clients_only<P: Protocol>(case: &Case) -> Option<String> {
-    let knobs = Knobs::draw(case);
+    let knobs = Knobs::draw(case).with_options(case.seed, &P::options());
     let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
     let mut run = Run::<P>::new(case, &knobs, &plan, EVENTS_MAX).ok()?;
     run.world.checks.mute();
@@ -103,7 +107,7 @@ pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<St
 }
 
 fn run_with_trace<P: Protocol>(case: &Case, events_max: usize) -> (Result<Report, Box<Failure>>, Vec<String>) {
-    let knobs = Knobs::draw(case);
+    let knobs = Knobs::draw(case).with_options(case.seed, &P::options());
     let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
     let engine: EngineName = P::label();
     let failure = |what, events, history| {

@@ -295,7 +295,9 @@ struct Fingerprint(u64);
 
 impl Hasher for Fingerprint {
     fn write(&mut self, bytes: &[u8]) {
-        for chunk in bytes.chunks(8) {
+        // Large values are padding. Their length is hashed separately.
+        const HASHED_BYTES_MAX: usize = 1024;
+        for chunk in bytes[..bytes.len().min(HASHED_BYTES_MAX)].chunks(8) {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
             self.write_u64(u64::from_le_bytes(word));

@@ -35,6 +35,7 @@ use crate::node::{Node, Process, first_store};
 use crate::protocol::Protocol;
 use crate::trace::{Counts, Event, Trace};
 
+pub use crate::cpu::CpuCost;
 pub use crate::fault_injector::ResidualFault;
 pub use crate::network::{LinkFaults, Shape, SpanUs};
 
@@ -53,6 +54,7 @@ pub struct WorldConfig {
     pub sync: SpanUs,
     /// The duration of internal work: applying entries, reading the log, gathering a batch.
     pub local: SpanUs,
+    pub cpu: CpuCost,
     /// Inputs after which a node waits for more before it dispatches its effects.
     pub batching_permille: u64,
     pub clock_offset_max: Duration,
@@ -85,6 +87,7 @@ impl Default for WorldConfig {
             links: LinkFaults::default(),
             sync: SpanUs::default(),
             local: SpanUs::default(),
+            cpu: CpuCost::default(),
             batching_permille: 0,
             clock_offset_max: Duration::ZERO,
             drift_ppm_max: 0,
@@ -382,14 +385,18 @@ impl<P: Protocol> World<P> {
     fn perform(&mut self, key: QueueKey) -> Result<(), Violation> {
         self.advance_to(key.0);
         let Some(task) = self.queue.take(key) else { return Ok(()) };
-        let node = task.node();
-        self.count_event(node)?;
-        if let Some(process) = self.process_mut(node)
+        self.count_event(task.node())?;
+        if let Some(process) = self.process_mut(task.node())
             && process.paused
         {
             process.held.push(task);
             return Ok(());
         }
+        self.hold_while_busy(task).map_or(Ok(()), |task| self.run_task(task))
+    }
+
+    pub(crate) fn run_task(&mut self, task: Task<P::Message>) -> Result<(), Violation> {
+        let node = task.node();
         let Some(task) = self.hold_write(node, task) else { return Ok(()) };
         let is_current = |world: &World<P>, boot| world.nodes.get(&node).is_some_and(|node| node.boot == boot);
         match task {
@@ -399,6 +406,8 @@ impl<P: Protocol> World<P> {
             Task::Apply { boot, .. } if is_current(self, boot) => self.apply(node),
             Task::LogRead { boot, .. } if is_current(self, boot) => self.log_read(node),
             Task::Dispatch { boot, .. } if is_current(self, boot) => self.dispatch(node),
+            Task::CpuFree { boot, .. } if is_current(self, boot) => self.free_cpu(node, boot),
+            Task::Request { boot, request, .. } if is_current(self, boot) => self.input(node, request.0, request.1),
             Task::TakeSnapshot { boot, .. } if is_current(self, boot) => self.take_snapshot(node),
             Task::SnapshotReport { boot, .. } if is_current(self, boot) => self.handle_snapshot_report(node),
             // The event belongs to an earlier process.
@@ -434,7 +443,7 @@ impl<P: Protocol> World<P> {
     pub fn propose(&mut self, node: NodeId, data: Bytes) -> Result<Option<RequestId>, Violation> {
         let Some(id) = self.next_request(node) else { return Ok(None) };
         let cause = Event::Proposed(id, data.clone());
-        self.input(node, cause, Input::Propose { id, data: Data(data) })?;
+        self.request(id, cause, Input::Propose { id, data: Data(data) })?;
         Ok(Some(id))
     }
 
@@ -450,6 +459,17 @@ impl<P: Protocol> World<P> {
 
     pub fn campaign(&mut self, node: NodeId) -> Result<(), Violation> {
         self.input(node, Event::Campaigned(node), Input::Campaign)
+    }
+
+    /// Passes a client's request to its node, as soon as the node is not busy.
+    pub(crate) fn request(
+        &mut self,
+        id: RequestId,
+        cause: Event<P::Message>,
+        input: Input<P::Message>,
+    ) -> Result<(), Violation> {
+        let task = Task::Request { node: id.origin, boot: id.boot, request: Box::new((cause, input)) };
+        self.hold_while_busy(task).map_or(Ok(()), |task| self.run_task(task))
     }
 
     pub(crate) fn next_request(&mut self, id: NodeId) -> Option<RequestId> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-use crate::schedule::{Failure, Operations, Report};
+use crate::schedule::{AvailabilityCounts, Failure, Operations, Report};
 use crate::trace::Counts;
 
 #[derive(Debug, Default)]
@@ -15,6 +15,7 @@ pub(super) struct Totals {
     violations: BTreeMap<(String, String), (u64, u64)>,
     undecided: u64,
     operations: Operations,
+    availability: AvailabilityCounts,
     virtual_time: Duration,
     slowest_recovery: Duration,
     counts: Counts,
@@ -37,6 +38,7 @@ impl Totals {
         self.operations.done += report.operations.done;
         self.operations.failed += report.operations.failed;
         self.operations.unknown += report.operations.unknown;
+        self.availability.add(&report.availability);
         self.virtual_time += report.virtual_time;
         self.slowest_recovery = self.slowest_recovery.max(report.recovered_in.unwrap_or_default());
         self.counts.add(&report.counts);
@@ -46,9 +48,19 @@ impl Totals {
     pub(super) fn describe(&self, took: Duration) -> String {
         let Operations { done, failed, unknown } = self.operations;
         let (operations, seconds) = (done + failed + unknown, took.as_secs_f64().max(1e-9));
-        let operation_counts =
-            [("operations done", done), ("operations failed", failed), ("operations unknown", unknown)];
-        let all = operation_counts.map(|(what, count)| (what.to_owned(), count)).into_iter().chain(self.counts.table());
+        let availability = self.availability;
+        let run_counts = [
+            ("operations done", done),
+            ("operations failed", failed),
+            ("operations unknown", unknown),
+            ("availability checks", availability.checks),
+            ("availability checks with a healthy quorum", availability.in_force),
+            ("availability checks during a fault", availability.checks_during_faults),
+            ("availability checks during a fault, with a healthy quorum", availability.in_force_during_faults),
+            ("availability checks with a healthy write quorum alone", availability.without_election_quorum),
+            ("times the faults were kept until a healthy quorum served", availability.frozen),
+        ];
+        let all = run_counts.map(|(what, count)| (what.to_owned(), count)).into_iter().chain(self.counts.table());
         let mut text = String::new();
         for (what, count) in all.filter(|(_, count)| *count > 0) {
             let _ = writeln!(text, "{count:>12} {what}");

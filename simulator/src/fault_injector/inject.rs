@@ -10,8 +10,9 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::NodeId;
 use consensus_api::random::SeededRandom;
+use consensus_api::{Data, NodeId};
+use kv_machine::{Command, Expect};
 use replica::ReplicaError;
 
 use super::{ActiveFault, ArmedCrash};
@@ -21,7 +22,7 @@ use crate::fault_atlas::Loss;
 use crate::faults::Survivors;
 use crate::network::Shape;
 use crate::node::{Node, Slowness};
-use crate::plan::{CrashPoint, Fault, PlannedFault};
+use crate::plan::{Burst, CrashPoint, Fault, PlannedFault};
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
@@ -92,6 +93,15 @@ impl<P: Protocol> World<P> {
                 links.iter().for_each(|(from, to)| self.network.clog(*from, *to));
                 return Ok(!links.is_empty() && self.mark_occurred(number));
             }
+            Fault::SlowLink(_, shape, rate) => {
+                let links = self.select_links(number, shape, id);
+                links.iter().for_each(|(from, to)| self.network.limit_rate(*from, *to, rate));
+                return Ok(!links.is_empty() && self.mark_occurred(number));
+            }
+            Fault::Burst(_, burst) => {
+                self.mark_occurred(number);
+                self.propose_burst(id, burst)?;
+            }
             Fault::Pause(_) => {
                 self.pause(id);
                 return Ok(self.mark_occurred(number));
@@ -111,6 +121,14 @@ impl<P: Protocol> World<P> {
             Fault::LinkFaults(_) | Fault::SlowDisks(_) | Fault::HungDisk(_) | Fault::BlockedOutput => {}
         }
         Ok(true)
+    }
+
+    /// All commands of a burst share their memory.
+    fn propose_burst(&mut self, id: NodeId, burst: Burst) -> Result<(), Violation> {
+        let (key, value) = (Data::from(b"burst".to_vec()), Data::from(vec![b'x'; burst.value_bytes as usize]));
+        let command = Command::Put { key, value, expect: Expect::Version(1) };
+        let command = command.encode().map_err(|error| Violation::engine(id, error))?;
+        self.propose_together(id, vec![command; burst.commands as usize])
     }
 
     /// Counts the fault as having occurred, once.
@@ -185,6 +203,7 @@ impl<P: Protocol> World<P> {
         for (from, to) in &active.links {
             match active.planned.fault {
                 Fault::Clog(..) => self.unclog(*from, *to),
+                Fault::SlowLink(_, _, rate) => self.network.lift_rate(*from, *to, rate),
                 _ => self.restore_link(*from, *to),
             }
         }

@@ -39,11 +39,22 @@ impl ActiveFaults {
         self.active.values().any(|active| active.planned.fault == Fault::BlockedOutput)
     }
 
-    /// Whether a fault explains that this node does not serve. Faults of links count where the links are examined, and
-    /// neither slow disks at all nodes nor blocked output are an excuse.
+    /// Whether a fault explains that this node does not serve. Faults of links count where the links are examined.
+    /// Slow disks at all nodes, blocked output and clock drift are no excuse.
     pub(crate) fn excuse(&self, node: NodeId) -> bool {
-        use Fault::{BlockedOutput, Clog, Partition, SlowDisks};
-        self.at(node).any(|fault| !matches!(fault, Partition(..) | Clog(..) | SlowDisks(_) | BlockedOutput))
+        use Fault::{BlockedOutput, ClockDrift, Clog, LinkFaults, Partition, SlowDisks, SlowLink};
+        let is_of_links = |fault: &Fault| matches!(fault, Partition(..) | Clog(..) | SlowLink(..) | LinkFaults(_));
+        self.at(node)
+            .any(|fault| !is_of_links(fault) && !matches!(fault, SlowDisks(_) | BlockedOutput | ClockDrift(..)))
+    }
+
+    /// Whether a fault slows down the work of this node or its disk.
+    pub(crate) fn is_slowed(&self, node: NodeId) -> bool {
+        self.at(node).any(|fault| matches!(fault, Fault::SlowNode(..) | Fault::SlowDisk(..)))
+    }
+
+    pub(crate) fn is_any_active(&self) -> bool {
+        !self.active.is_empty()
     }
 }
 

@@ -15,9 +15,9 @@ use super::*;
 use crate::disk::{Damage, DiskFault};
 use crate::faults::Survivors;
 use crate::network::Shape;
-use crate::plan::{FaultKind, FaultPlan};
+use crate::plan::{Burst, FaultKind, FaultPlan};
 use crate::profile::Profile;
-use crate::world::{LinkFaults, SpanUs, WorldConfig};
+use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
 
 const ONE: NodeId = NodeId(1);
 
@@ -439,3 +439,19 @@ fn without_pre_votes_nodes_outside_the_majority_stay_down() {
         assert!(!world.is_up(NodeId(2)));
     }
 }
+
+fn busy_leader<P: Protocol>() {
+    let mut world = cluster::<P>(3);
+    world.config.cpu = CpuCost { per_record: Duration::from_millis(1), per_mebibyte: Duration::ZERO };
+    let (before, burst) = (world.counts(), Burst { commands: 20, value_bytes: 1 });
+    assert!(world.inject(&planned(1, Fault::Burst(Target::Leader, burst))).expect("no violation"));
+    let last_index = |world: &World<P>, id| world.status(id).expect("runs").last_index;
+    let (at_leader, at_follower) = (last_index(&world, ONE), last_index(&world, NodeId(2)));
+    world.propose(ONE, command("later")).expect("no violation");
+    pass(&mut world, 19);
+    assert_eq!(last_index(&world, ONE), at_leader, "a busy node handles a request");
+    assert_eq!(last_index(&world, NodeId(2)), at_follower, "a message leaves before its step ends");
+    pass(&mut world, 100);
+    assert_eq!(world.counts().acknowledged, before.acknowledged + 21);
+}
+for_both!(a_node_does_nothing_else_during_a_step_that_costs_cpu_time, busy_leader);

@@ -17,6 +17,10 @@ impl SpanUs {
         SpanUs { least_us, most_us }
     }
 
+    pub(crate) fn mean(self) -> Duration {
+        Duration::from_micros(self.least_us.midpoint(self.most_us))
+    }
+
     pub(crate) fn draw(self, random: &mut SeededRandom) -> Duration {
         let spread = self.most_us.saturating_sub(self.least_us) + 1;
         Duration::from_micros(self.least_us + random.below(spread))

@@ -104,3 +104,21 @@ fn on_a_link_with_a_rate_packets_wait_for_their_turn() {
     assert_eq!(send(Lane::Control, 10), 10, "an urgent lane does not wait");
     assert_eq!(send(Lane::Bulk, 100), 1100);
 }
+
+#[test]
+fn a_slow_link_delays_no_other_link() {
+    let (mut network, mut random) = network(LinkFaults::default());
+    let mut arrival_ms = |network: &mut Network, from, to| match network.send(
+        (from, to, Lane::Replication),
+        500,
+        MonoTime::default(),
+        &mut random,
+    ) {
+        SendOutcome::Arrives(due, _) => due.micros / 1000,
+        outcome => panic!("{outcome:?}"),
+    };
+    network.limit_rate(A, B, 1000);
+    assert_eq!((arrival_ms(&mut network, A, B), arrival_ms(&mut network, B, A)), (500, 0));
+    network.lift_rate(A, B, 1000);
+    assert_eq!(arrival_ms(&mut network, A, B), 0);
+}

@@ -7,7 +7,8 @@ use clap::ValueEnum;
 use consensus_api::NodeId;
 use consensus_api::random::SeededRandom;
 
-use super::{CrashPoint, FAULTS, Fault, FaultKind, FaultPlan, PlannedFault, RequiredFault, Target};
+use super::failover::links_with_rate;
+use super::{Burst, CrashPoint, FAULTS, Failover, Fault, FaultKind, FaultPlan, PlannedFault, RequiredFault, Target};
 use crate::disk::{Damage, DiskFault};
 use crate::network::{LinkFaults, Shape, SpanUs};
 use crate::profile::Profile;
@@ -16,7 +17,7 @@ use crate::profile::Profile;
 type FaultOdds = (FaultKind, u64, u64);
 
 /// All faults without permanent damage.
-const SWARM: [FaultOdds; 22] = [
+const SWARM: [FaultOdds; 24] = [
     (FaultKind::Crash, 800, 8),
     (FaultKind::CrashAll, 300, 2),
     (FaultKind::TornWrite, 300, 3),
@@ -39,6 +40,8 @@ const SWARM: [FaultOdds; 22] = [
     (FaultKind::SlowDisks, 30, 1),
     (FaultKind::SlowLinks, 200, 2),
     (FaultKind::BlockedOutput, 200, 1),
+    (FaultKind::SlowLink, 200, 2),
+    (FaultKind::Burst, 200, 3),
 ];
 
 const DISK: [FaultOdds; 16] = [
@@ -60,7 +63,7 @@ const DISK: [FaultOdds; 16] = [
     (FaultKind::CorruptSnapshot, 600, 5),
 ];
 
-const PARTITION: [FaultOdds; 8] = [
+const PARTITION: [FaultOdds; 10] = [
     (FaultKind::Partition, 1000, 6),
     (FaultKind::OneWayCut, 800, 4),
     (FaultKind::Clog, 600, 3),
@@ -69,6 +72,8 @@ const PARTITION: [FaultOdds; 8] = [
     (FaultKind::Campaign, 300, 6),
     (FaultKind::SnapshotCrash, 500, 3),
     (FaultKind::NoSnapshotSpace, 300, 1),
+    (FaultKind::SlowLink, 200, 2),
+    (FaultKind::Burst, 100, 3),
 ];
 
 const CLOCK: [FaultOdds; 6] = [
@@ -110,7 +115,7 @@ const MEMBERS: [FaultOdds; 14] = [
 ];
 
 /// The long fault that a run requires, and few others: often a majority is healthy, and must serve.
-const STALL: [FaultOdds; 7] = [
+const STALL: [FaultOdds; 8] = [
     (FaultKind::Crash, 500, 1),
     (FaultKind::Campaign, 300, 2),
     (FaultKind::BlockedOutput, 300, 1),
@@ -118,14 +123,20 @@ const STALL: [FaultOdds; 7] = [
     (FaultKind::SlowLinks, 150, 1),
     (FaultKind::Partition, 150, 1),
     (FaultKind::Pause, 150, 1),
+    (FaultKind::SlowLink, 150, 1),
 ];
+
+/// The rates of slow links, in bytes per second.
+const SLOW_RATES: [u64; 3] = [20_000, 50_000, 200_000];
+/// All links of one member, those in one direction, or a single link.
+const SLOW_SHAPES: [Shape; 5] = [Shape::Isolate, Shape::NoInbound, Shape::NoOutbound, Shape::Pair, Shape::OneWay];
 
 /// The required fault of the stall profile outlasts the time within which healthy nodes must serve.
 const STALL_MIN: Duration = Duration::from_secs(5);
 
 fn optional_faults(profile: Profile) -> &'static [FaultOdds] {
     match profile {
-        Profile::Calm => &[],
+        Profile::Calm | Profile::Failover => &[],
         Profile::Swarm => &SWARM,
         Profile::Disk => &DISK,
         Profile::Partition => &PARTITION,
@@ -168,6 +179,7 @@ pub(super) fn required_faults(profile: Profile, nodes: u64) -> Vec<RequiredFault
         Profile::Lease => &[&[FaultKind::ClockDrift], &[FaultKind::Pause], &[FaultKind::Campaign], &[FaultKind::Crash]],
         Profile::Members => &[&[FaultKind::Crash], &[FaultKind::CrashAll]],
         Profile::Quorum => &[&[FaultKind::Crash], &[FaultKind::Partition]],
+        Profile::Failover => &[&[FaultKind::Pause, FaultKind::Crash, FaultKind::Campaign]],
         Profile::Stall if nodes == 1 => &[&[FaultKind::Pause, FaultKind::HungDisk]],
         Profile::Stall => &[&[
             FaultKind::HungDisk,
@@ -184,7 +196,7 @@ pub(super) fn required_faults(profile: Profile, nodes: u64) -> Vec<RequiredFault
 fn is_possible(kind: FaultKind, nodes: u64) -> bool {
     match kind {
         kind if kind.is_permanent() => nodes >= 3,
-        FaultKind::Partition | FaultKind::OneWayCut | FaultKind::Clog => nodes >= 2,
+        FaultKind::Partition | FaultKind::OneWayCut | FaultKind::Clog | FaultKind::SlowLink => nodes >= 2,
         _ => true,
     }
 }
@@ -194,7 +206,10 @@ impl FaultPlan {
     pub fn draw(seed: u64, profile: Profile, nodes: u64) -> FaultPlan {
         let mut random = SeededRandom::new(seed.wrapping_mul(0x9e6c_63d0_876a_68ee) ^ 0x706c_616e);
         let mut drawing = PlanBuilder { random: &mut random, profile, nodes, faults: Vec::new() };
-        drawing.draw_required(required_faults(profile, nodes));
+        match profile {
+            Profile::Failover => drawing.draw_failover(Failover::of_seed(seed)),
+            _ => drawing.draw_required(required_faults(profile, nodes)),
+        }
         drawing.draw_optional(optional_faults(profile));
         let mut faults = drawing.faults;
         faults.sort_by_key(|planned| planned.at);
@@ -233,6 +248,13 @@ impl PlanBuilder<'_> {
         }
     }
 
+    fn draw_failover(&mut self, failover: Failover) {
+        let preparation = failover.preparation(self.nodes, self.random).into_iter().map(|fault| (fault, false));
+        for ((at, duration, fault), required) in preparation.chain([(failover.interruption(self.random), true)]) {
+            self.faults.push(PlannedFault { number: 0, at, duration, fault, seed: self.random.next_u64(), required });
+        }
+    }
+
     fn draw_optional(&mut self, optional_faults: &[FaultOdds]) {
         for (kind, permille, times_max) in optional_faults {
             if self.random.below(1000) >= *permille || !is_possible(*kind, self.nodes) {
@@ -258,7 +280,7 @@ impl PlanBuilder<'_> {
 
     /// From a millisecond to several election timeouts, or to dozens in the stall profile.
     fn duration(&mut self, kind: FaultKind) -> Duration {
-        if matches!(kind, FaultKind::Campaign | FaultKind::Wipe) {
+        if matches!(kind, FaultKind::Campaign | FaultKind::Wipe | FaultKind::Burst) {
             return Duration::ZERO;
         }
         if kind == FaultKind::SlowDisks {
@@ -315,7 +337,9 @@ impl PlanBuilder<'_> {
             FaultKind::CorruptSnapshot => Fault::CorruptSnapshot(target),
             FaultKind::SlowDisks => Fault::SlowDisks(Duration::from_millis(one_of(random, &[150, 200, 300]))),
             FaultKind::HungDisk => Fault::HungDisk(one_of(random, &[Some(target), Some(target), Some(target), None])),
-            FaultKind::SlowLinks => Fault::LinkFaults(slow_links(random)),
+            FaultKind::SlowLinks => Fault::LinkFaults(links_with_rate(one_of(random, &SLOW_RATES))),
+            FaultKind::SlowLink => Fault::SlowLink(target, one_of(random, &SLOW_SHAPES), one_of(random, &SLOW_RATES)),
+            FaultKind::Burst => Fault::Burst(target, burst(random)),
             FaultKind::OldCopy => Fault::OldCopy(target),
             FaultKind::BlockedOutput => Fault::BlockedOutput,
         }
@@ -349,16 +373,11 @@ fn link_faults(random: &mut SeededRandom) -> LinkFaults {
     }
 }
 
-/// They lose nothing, so everything arrives that was sent once.
-fn slow_links(random: &mut SeededRandom) -> LinkFaults {
-    LinkFaults {
-        delay: SpanUs::new(100, 1000),
-        in_order: true,
-        bytes_per_second: Some(one_of(random, &[20_000, 50_000, 200_000])),
-        ..LinkFaults::default()
-    }
+fn burst(random: &mut SeededRandom) -> Burst {
+    let (commands, value_bytes) = one_of(random, &[(100, 1), (8, 10_000), (3, 100_000), (1, 1_000_000)]);
+    Burst { commands, value_bytes }
 }
 
-fn one_of<T: Copy>(random: &mut SeededRandom, choices: &[T]) -> T {
+pub(super) fn one_of<T: Copy>(random: &mut SeededRandom, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
 }

@@ -1,43 +1,76 @@
-//! During the faults, a healthy majority must serve: not only after the repair, and whatever the other nodes do.
+//! During the faults, a [healthy quorum](crate::health) must serve: not only after the repair, and whatever the other
+//! nodes do.
 //!
 //! ```text
 //!   every election timeout: was a write acknowledged since the last check? ──no──▶ is there a healthy quorum?
+//!                                                                                     ├─▶ the faults stay as they are
 //!                                                                                     └─▶ it gets writes of its own
 //! ```
+//!
+//! Most faults are shorter than the time limit, and their end would hide an outage. So no fault begins or ends while a
+//! healthy quorum is idle for long.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{MonoTime, NodeId, ReadMode, RequestId};
+use consensus_api::{Ballot, MonoTime, NodeId, ReadMode, RequestId};
 
-use super::run::{RECOVERY_PER_ENTRY, Run, RunError, ScheduledAction};
+use super::AvailabilityCounts;
+use super::run::{Run, RunError, ScheduledAction};
+use crate::plan::FaultKind;
+use crate::profile::Profile;
 use crate::protocol::Protocol;
 
-/// A healthy quorum must serve a write within this many election timeouts and syncs. An election on slow disks takes
-/// several syncs, and may need several tries.
+/// A healthy quorum must serve a write within this many election timeouts and syncs, plus the time that it needs to catch
+/// up. An election on slow disks takes several syncs, and may need several tries.
 const TIMEOUTS_MAX: u32 = 20;
 const SYNCS_MAX: u32 = 25;
+/// After so many idle election timeouts, the faults stay as they are.
+const FROZEN_AFTER_TIMEOUTS: u32 = 3;
 /// After so many idle election timeouts, the check writes itself. Earlier writes would keep an idle cluster from ticking.
 const IDLE_TIMEOUTS: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Availability {
-    acknowledged: u64,
-    /// A healthy quorum, and since when it has served no write.
-    idle: Option<(BTreeSet<NodeId>, MonoTime)>,
-    /// Since when each quorum read has waited in a healthy quorum, and how many entries its node lacked then. Later entries
-    /// do not count, or the time limit of a node that stands still would grow for ever. Also the longest limit so far.
-    reads: BTreeMap<RequestId, (MonoTime, u32, Duration)>,
+    pub(super) counts: AvailabilityCounts,
+    /// The number of acknowledged writes and of bursts at the last check. A burst adds work, so it restarts the time limit.
+    seen: (u64, u64),
+    idle: Option<IdleQuorum>,
+    sitting_leader: Option<SittingLeader>,
+    /// Since when each quorum read has waited in a healthy quorum, and its time limit.
+    reads: BTreeMap<RequestId, (MonoTime, Duration)>,
     /// A leader that should hand over because of its disk, and since when.
     hung_leader: Option<(NodeId, MonoTime)>,
 }
 
+/// A healthy quorum that has served no write since it was found.
+#[derive(Debug)]
+struct IdleQuorum {
+    nodes: BTreeSet<NodeId>,
+    since: MonoTime,
+    /// The time to catch up with the entries that existed then. Later entries do not count, or the time limit of a cluster
+    /// that stands still would grow for ever.
+    catch_up_time: Duration,
+    /// The longest time limit so far: a slow sync may outlast its fault.
+    limit: Duration,
+}
+
+/// A node that has led while too few nodes ran for an election.
+#[derive(Clone, Copy, Debug)]
+struct SittingLeader {
+    leader: (NodeId, Ballot),
+    /// The number of restarts in the run. After another restart, an election may have been possible.
+    restarts: u64,
+    /// Whether it has still led an election timeout later, when the votes of the stopped nodes had arrived.
+    is_irreplaceable: bool,
+}
+
 impl<P: Protocol> Run<P> {
-    /// Without pre-votes or check-quorum, a single faulty node may disturb the others all the time.
     pub(super) fn check_availability(&mut self) -> Result<(), RunError> {
-        if self.world.tolerates_disruptive_nodes() {
-            self.world.update_atlas();
-            self.check_writes()?;
+        self.world.update_atlas();
+        self.check_writes()?;
+        // Only the faults of this profile outlast the time limits of the other checks.
+        if self.plan.profile == Profile::Stall {
             self.check_hung_leader()?;
             self.check_quorum_reads()?;
         }
@@ -46,24 +79,61 @@ impl<P: Protocol> Run<P> {
     }
 
     fn check_writes(&mut self) -> Result<(), RunError> {
-        let (now, acknowledged) = (self.world.now(), self.world.trace().counts().acknowledged);
-        let is_idle = std::mem::replace(&mut self.availability.acknowledged, acknowledged) == acknowledged;
-        let idle = self.availability.idle.take().filter(|(nodes, _)| is_idle && self.world.is_healthy_quorum(nodes));
-        let new = || self.world.ids().into_iter().find_map(|id| self.world.healthy_quorum_with(id));
-        let Some((nodes, since)) = idle.or_else(|| Some((new()?, now))) else { return Ok(()) };
-        if now.since(since) >= self.patience(self.backlog(&Vec::from_iter(nodes.iter().copied()))) {
-            let idle_for = now.since(since);
+        let (now, timeout, leader) = (self.world.now(), self.election_timeout(), self.irreplaceable_leader());
+        let counts = self.world.trace().counts();
+        let seen = (counts.acknowledged, counts.of(FaultKind::Burst));
+        let is_idle = std::mem::replace(&mut self.availability.seen, seen) == seen;
+        let idle = self.availability.idle.take();
+        let idle = idle.filter(|idle| is_idle && self.world.is_healthy_quorum(&idle.nodes, leader)).or_else(|| {
+            let nodes = self.world.best_healthy_quorum(leader)?;
+            let catch_up_time = self.world.catch_up_time(&Vec::from_iter(nodes.iter().copied()));
+            Some(IdleQuorum { nodes, since: now, catch_up_time, limit: Duration::ZERO })
+        });
+        let is_faulty = self.world.faults.is_any_active();
+        self.availability.counts.checks += 1;
+        self.availability.counts.checks_during_faults += u64::from(is_faulty);
+        let Some(mut idle) = idle else { return Ok(()) };
+        self.availability.counts.in_force += 1;
+        self.availability.counts.in_force_during_faults += u64::from(is_faulty);
+        self.availability.counts.without_election_quorum += u64::from(leader.is_some());
+        idle.limit = idle.limit.max(self.patience() + idle.catch_up_time);
+        let idle_for = now.since(idle.since);
+        if idle_for >= idle.limit {
             return Err(RunError::NotLive(format!(
-                "nodes {nodes:?} are healthy and a quorum, but have served no write for {idle_for:?}"
+                "nodes {:?} are healthy and a quorum, but have served no write for {idle_for:?}",
+                idle.nodes
             )));
         }
-        if now.since(since) >= self.election_timeout() * IDLE_TIMEOUTS {
-            for node in &nodes {
+        if idle_for >= timeout * FROZEN_AFTER_TIMEOUTS {
+            self.availability.counts.frozen += u64::from(idle_for == timeout * FROZEN_AFTER_TIMEOUTS);
+            self.postpone_faults(timeout);
+        }
+        if idle_for >= timeout * IDLE_TIMEOUTS {
+            for node in &idle.nodes {
                 self.probe(*node)?;
             }
         }
-        self.availability.idle = Some((nodes, since));
+        self.availability.idle = Some(idle);
         Ok(())
+    }
+
+    /// The node that must go on leading, even after a pause or a forced campaign, because nobody else can be elected.
+    ///
+    /// A campaign without a pre-vote raises the ballot and so ends the leadership, whether or not it can succeed. Leader
+    /// transfers and engine switches are such campaigns, so runs that have them are exempt.
+    fn irreplaceable_leader(&mut self) -> Option<NodeId> {
+        if !self.world.tolerates_disruptive_nodes() || self.knobs.operator.is_some() || P::can_switch() {
+            return None;
+        }
+        let (restarts, current) = (self.world.trace().counts().restarts, self.world.leader_without_election_quorum());
+        let sitting = match self.availability.sitting_leader.filter(|sitting| sitting.restarts == restarts) {
+            Some(sitting) if sitting.is_irreplaceable || Some(sitting.leader) == current => {
+                Some(SittingLeader { is_irreplaceable: true, ..sitting })
+            }
+            _ => current.map(|leader| SittingLeader { leader, restarts, is_irreplaceable: false }),
+        };
+        self.availability.sitting_leader = sitting;
+        sitting.filter(|sitting| sitting.is_irreplaceable).map(|sitting| sitting.leader.0)
     }
 
     /// A quorum read needs no leader, so it must be served at every node that reaches a quorum.
@@ -71,23 +141,27 @@ impl<P: Protocol> Run<P> {
         if !P::READS.contains(&ReadMode::Quorum) {
             return Ok(());
         }
+        // On slow links, a read waits for entries that compete with all later ones.
+        if self.world.network.faults().bytes_per_second.is_some() {
+            self.availability.reads.clear();
+            return Ok(());
+        }
         let (now, ids) = (self.world.now(), self.world.ids());
         let reachable: BTreeSet<NodeId> =
             ids.into_iter().filter(|id| self.world.healthy_quorum_with(*id).is_some()).collect();
         let mut waiting = BTreeMap::new();
         for read in self.world.waiting_quorum_reads().filter(|read| reachable.contains(&read.origin)) {
-            let new = || (now, self.backlog(&[read.origin]), Duration::ZERO);
-            let (since, backlog, limit) = self.availability.reads.get(&read).copied().unwrap_or_else(new);
+            let needed = || self.patience() + self.world.catch_up_time(&[read.origin]);
+            let (since, limit) = self.availability.reads.get(&read).copied().unwrap_or_else(|| (now, needed()));
             let waits = now.since(since);
-            // With the smallest cache and messages, each entry waits for the running sync and then for its own.
-            let limit = limit.max(self.patience(backlog) + self.world.sync_min() * 2 * backlog);
+            let limit = limit.max(self.patience());
             if waits >= limit {
                 return Err(RunError::NotLive(format!(
                     "node {} reaches a quorum, but its quorum read {read} has waited for {waits:?}",
                     read.origin
                 )));
             }
-            waiting.insert(read, (since, backlog, limit));
+            waiting.insert(read, (since, limit));
         }
         // Clients may use other modes or other nodes.
         for id in reachable.into_iter().filter(|id| !waiting.keys().any(|read| read.origin == *id)) {
@@ -103,7 +177,7 @@ impl<P: Protocol> Run<P> {
         let Some(leader) = self.world.replaceable_hung_leader() else { return Ok(()) };
         let since = before.filter(|(node, _)| *node == leader).map_or(now, |(_, since)| since);
         let hangs = now.since(since);
-        if hangs >= self.patience(0) {
+        if hangs >= self.patience() {
             return Err(RunError::NotLive(format!(
                 "node {leader} reaches a healthy quorum, but has led with a hung disk for {hangs:?}"
             )));
@@ -112,8 +186,8 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// The time limit for nodes that lack `backlog` entries.
-    fn patience(&self, backlog: u32) -> Duration {
-        self.election_timeout() * TIMEOUTS_MAX + self.world.sync_min() * SYNCS_MAX + RECOVERY_PER_ENTRY * backlog
+    /// The time limit for nodes that lack no entries.
+    fn patience(&self) -> Duration {
+        self.election_timeout() * TIMEOUTS_MAX * self.disturbance() + self.world.sync_min() * SYNCS_MAX
     }
 }

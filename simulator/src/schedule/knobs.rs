@@ -3,17 +3,20 @@
 use std::time::Duration;
 
 use consensus_api::random::SeededRandom;
-use consensus_api::{EngineOptions, LeaseTiming, Limits, OptionValue, ReadMode, Timing, WriteQuorum};
+use consensus_api::{
+    EngineOption, EngineOptions, LeaseTiming, Limits, OptionKind, OptionValue, ReadMode, Timing, WriteQuorum,
+};
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
 
 use crate::clients::{SessionWorkload, Workload};
 use crate::operator::OperatorWorkload;
+use crate::plan::Failover;
 use crate::profile::Profile;
 use crate::schedule::Case;
 use crate::trace::Counts;
-use crate::world::{LinkFaults, SpanUs, WorldConfig};
+use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Knobs {
@@ -31,6 +34,7 @@ pub struct Knobs {
     pub links: LinkFaults,
     pub sync: SpanUs,
     pub local: SpanUs,
+    pub cpu: CpuCost,
     /// The maximal clock drift.
     pub drift_ppm_max: u64,
     /// The leaders' leases, if any. No clock drifts beyond their bound.
@@ -76,6 +80,7 @@ impl Knobs {
             links: links(random),
             sync: one_of(random, [SpanUs::new(0, 0), SpanUs::new(100, 1000), SpanUs::new(100, 20_000)]),
             local: one_of(random, [SpanUs::new(0, 0), SpanUs::new(0, 500), SpanUs::new(0, 5_000)]),
+            cpu: CpuCost::default(),
             drift_ppm_max: one_of(random, [0, 100, 10_000]),
             lease: None,
             batching_permille: one_of(random, [0, 100, 500]),
@@ -109,7 +114,67 @@ impl Knobs {
         knobs.snapshot_requests_permille = one_of(random, [0, 0, 20, 100]);
         knobs.draw_reads(random, case.profile);
         knobs.draw_operator(random, case);
+        if random.below(8) == 0 {
+            knobs.cpu = cpu_cost(one_of(random, [5, 50, 200]));
+        }
+        if case.profile == Profile::Failover {
+            knobs.draw_failover(random, case);
+        }
         knobs
+    }
+
+    /// Draws the Boolean options of an engine. Three quarters of the runs have all of them on. The value of an option
+    /// depends on the seed and its name alone, so a new option changes no other one.
+    #[must_use]
+    pub fn with_options(mut self, seed: u64, options: &[EngineOption]) -> Knobs {
+        let mut random = SeededRandom::new(seed ^ 0x6f70_7469_6f6e);
+        let (are_all_on, seed) = (random.below(4) > 0, random.next_u64());
+        for option in options.iter().filter(|option| matches!(option.kind, OptionKind::Bool { .. })) {
+            let seed =
+                option.name.bytes().fold(seed, |seed, byte| SeededRandom::new(seed ^ u64::from(byte)).next_u64());
+            self.options.set(option, OptionValue::Bool(are_all_on || SeededRandom::new(seed).below(2) == 0));
+        }
+        self
+    }
+
+    /// A fast cluster with the default limits and α, and few clients: the planned bursts are its load.
+    fn draw_failover(&mut self, random: &mut SeededRandom, case: &Case) {
+        let failover = Failover::of_seed(case.seed);
+        self.set_fast_cluster(random);
+        (self.limits, self.options) = (Limits::default(), EngineOptions::default());
+        self.limits.cache_bytes_max = one_of(random, [1 << 20, self.limits.cache_bytes_max]);
+        self.local = SpanUs::new(0, 500);
+        self.workload =
+            Workload { clients: 3, think: Duration::from_millis(50), sessions: None, ..self.workload.clone() };
+        // A snapshot would let a lagging member skip the large values, which the tables do not hold.
+        self.takes_snapshots = false;
+        (self.snapshots, self.snapshot_requests_permille) = (SnapshotSettings::on_demand(), 0);
+        self.cpu = cpu_cost(match failover {
+            Failover::LongTail | Failover::DefaultWindow => one_of(random, [50, 200, 200]),
+            _ => one_of(random, [0, 5]),
+        });
+        match failover {
+            Failover::DefaultWindow => {
+                self.spare_nodes = 1;
+                let (think, timeout) = (Duration::from_secs(1), Duration::from_secs(1));
+                self.operator = Some(OperatorWorkload { think, timeout, replaces_disks: false });
+                self.nodes = case.nodes.unwrap_or(3);
+            }
+            Failover::NoElectionQuorum => {
+                self.nodes = case.nodes.unwrap_or(one_of(random, [4, 5, 5]));
+                self.write_quorum = WriteQuorum::from_size(u8::try_from(self.nodes.min(2)).ok());
+            }
+            Failover::LongTail => self.nodes = case.nodes.unwrap_or(3),
+            Failover::LaggingMember | Failover::LargeOpenValues => {}
+        }
+    }
+
+    /// Sets timeouts, links and disks with which a cluster responds at once while it has no faults.
+    fn set_fast_cluster(&mut self, random: &mut SeededRandom) {
+        self.election_timeout_ms = 100 + random.below(50);
+        (self.pre_vote, self.check_quorum) = (true, true);
+        self.links = LinkFaults { delay: SpanUs::new(100, 2000), in_order: true, ..LinkFaults::default() };
+        self.sync = SpanUs::new(100, 1000);
     }
 
     fn set_window(&mut self, slots: u64) {
@@ -119,17 +184,13 @@ impl Knobs {
     /// A cluster that answers at once without faults, so that the long faults of the stall profile explain every delay.
     fn draw_fast_cluster(&mut self, random: &mut SeededRandom) {
         self.nodes = one_of(random, [1, 3, 3, 5]);
-        self.election_timeout_ms = 100 + random.below(50);
-        (self.pre_vote, self.check_quorum) = (true, true);
-        self.links = LinkFaults { delay: SpanUs::new(100, 2000), in_order: true, ..LinkFaults::default() };
-        self.sync = SpanUs::new(100, 1000);
+        self.set_fast_cluster(random);
         // A node that is cut off soon lacks more slots than this.
         self.set_window(one_of(random, [4, 16, 4096]));
         if random.below(2) == 0 {
             // It then needs many messages to catch up, and no snapshot helps it.
             self.set_window(4);
             self.limits.message_bytes_max = ONE_ENTRY_BYTES;
-            self.limits.uncommitted_entries_max = self.limits.uncommitted_entries_max.min(64);
             self.takes_snapshots = false;
         }
     }
@@ -140,7 +201,7 @@ impl Knobs {
         let has_one = match case.profile {
             Profile::Members => true,
             Profile::Quorum => random.below(2) == 0,
-            Profile::Disk | Profile::Stall => false,
+            Profile::Disk | Profile::Stall | Profile::Failover => false,
             _ => random.below(3) == 0,
         };
         if !has_one {
@@ -235,6 +296,7 @@ impl Knobs {
             links: self.links,
             sync: self.sync,
             local: self.local,
+            cpu: self.cpu,
             batching_permille: self.batching_permille,
             clock_offset_max: Duration::from_secs(1000),
             drift_ppm_max: self.drift_ppm_max,
@@ -313,20 +375,23 @@ fn one_of<T: Clone, const N: usize>(random: &mut SeededRandom, choices: [T; N]) 
     choices[random.below(N as u64) as usize].clone()
 }
 
+/// A mebibyte costs as much as 50 records.
+fn cpu_cost(per_record_us: u64) -> CpuCost {
+    let per_record = Duration::from_micros(per_record_us);
+    CpuCost { per_record, per_mebibyte: per_record * 50 }
+}
+
 /// With this limit each message carries one entry.
 const ONE_ENTRY_BYTES: usize = 64;
 
 fn limits(random: &mut SeededRandom) -> Limits {
     let message_bytes_max = one_of(random, [ONE_ENTRY_BYTES, ONE_ENTRY_BYTES, 2000, 1 << 20]);
-    // With one entry per message, a new leader needs a round trip for each open entry. Too many of them would count as
-    // no progress.
-    let uncommitted_entries_max = if message_bytes_max == ONE_ENTRY_BYTES { [4, 16, 64] } else { [4, 64, 4096] };
     Limits {
         message_bytes_max,
         command_bytes_max: one_of(random, [250, 1 << 20, 1 << 20]),
         inflight_bytes_max: one_of(random, [1000, 1 << 20]),
         inflight_messages_max: one_of(random, [1, 4, 64]),
-        uncommitted_entries_max: one_of(random, uncommitted_entries_max),
+        uncommitted_entries_max: one_of(random, [4, 64, 4096]),
         uncommitted_bytes_max: one_of(random, [2000, 1 << 20]),
         cache_bytes_max: one_of(random, [0, 1000, 1 << 20]),
         unapplied_bytes_max: one_of(random, [200, 4000, 1 << 20]),

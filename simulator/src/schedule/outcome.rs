@@ -16,6 +16,7 @@ pub struct Report {
     pub case: Case,
     pub counts: Counts,
     pub operations: Operations,
+    pub availability: AvailabilityCounts,
     /// The time until the repaired majority committed a new command; `None` if no quorum was left.
     pub recovered_in: Option<Duration>,
     pub virtual_time: Duration,
@@ -31,6 +32,31 @@ pub struct Operations {
     pub failed: u64,
     /// No answer came.
     pub unknown: u64,
+}
+
+/// How often the availability check was in force. It runs once per election timeout.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AvailabilityCounts {
+    pub checks: u64,
+    /// The checks that found a healthy quorum.
+    pub in_force: u64,
+    pub checks_during_faults: u64,
+    pub in_force_during_faults: u64,
+    /// The checks that found a healthy quorum although too few nodes ran for an election.
+    pub without_election_quorum: u64,
+    /// The times that the faults were kept as they were until an idle healthy quorum served.
+    pub frozen: u64,
+}
+
+impl AvailabilityCounts {
+    pub fn add(&mut self, other: &AvailabilityCounts) {
+        self.checks += other.checks;
+        self.in_force += other.in_force;
+        self.checks_during_faults += other.checks_during_faults;
+        self.in_force_during_faults += other.in_force_during_faults;
+        self.without_election_quorum += other.without_election_quorum;
+        self.frozen += other.frozen;
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -14,7 +14,6 @@ use crate::clients::{ClientError, Clients};
 use crate::linearizability::{self, CheckResult, Model, Outcome};
 use crate::operator::Operator;
 use crate::plan::{FaultPlan, PlannedFault, RequiredFault};
-use crate::profile::Profile;
 use crate::protocol::Protocol;
 use crate::trace::Counts;
 use crate::world::{LinkFaults, SpanUs, World};
@@ -24,8 +23,6 @@ const HEALTHY_PHASE: Duration = Duration::from_millis(1000);
 const HEALTHY_PHASES_MAX: u32 = 30;
 /// A repaired majority may go this many election timeouts without progress.
 const RECOVERY_TIMEOUTS_MAX: u32 = 30;
-/// Extra time for each entry that a node lacks after the repair: it may take a round trip.
-pub(super) const RECOVERY_PER_ENTRY: Duration = Duration::from_millis(10);
 /// Operations that clients may begin in each turn.
 const OPERATIONS_PER_TURN: usize = 25;
 const TURN: Duration = Duration::from_millis(100);
@@ -76,8 +73,10 @@ pub(super) struct Run<P: Protocol> {
     pub(super) clients: Clients,
     operator: Option<Operator>,
     random: SeededRandom,
-    knobs: Knobs,
-    plan: FaultPlan,
+    pub(super) knobs: Knobs,
+    pub(super) plan: FaultPlan,
+    /// When the last planned fault ends.
+    faults_end_at: MonoTime,
     actions: BTreeMap<(MonoTime, u64), ScheduledAction>,
     scheduled: u64,
     probes: u64,
@@ -101,6 +100,7 @@ impl<P: Protocol> Run<P> {
             random: SeededRandom::new(case.seed ^ 0x5eed_cafe),
             knobs: knobs.clone(),
             plan: plan.clone(),
+            faults_end_at: MonoTime::default(),
             actions: BTreeMap::new(),
             scheduled: 0,
             probes: 0,
@@ -143,6 +143,7 @@ impl<P: Protocol> Run<P> {
             case: case.clone(),
             counts: self.world.counts(),
             operations,
+            availability: self.availability.counts,
             recovered_in: summary.recovered_in,
             virtual_time: self.world.now().since(MonoTime::default()),
             undecided: summary.undecided,
@@ -172,15 +173,25 @@ impl<P: Protocol> Run<P> {
         for planned in self.plan.faults.clone() {
             self.schedule(planned.at, ScheduledAction::InjectFault(planned));
         }
-        // In the other profiles packets may be lost for seconds, so no bound would be both safe and useful.
-        if self.plan.profile == Profile::Stall {
-            self.schedule(Duration::ZERO, ScheduledAction::CheckAvailability);
-        }
+        self.schedule(Duration::ZERO, ScheduledAction::CheckAvailability);
         if P::can_switch() {
             self.schedule(Duration::ZERO, ScheduledAction::SwitchEngine);
         }
-        self.run_until(began + self.plan.duration)?;
+        self.faults_end_at = began + self.plan.duration;
+        while self.world.now() < self.faults_end_at {
+            self.run_until(self.faults_end_at)?;
+        }
         self.repeat_missing()
+    }
+
+    /// Delays the beginning and the end of all planned faults.
+    pub(super) fn postpone_faults(&mut self, by: Duration) {
+        self.faults_end_at = self.faults_end_at + by;
+        let postponed = |((due, number), action)| match action {
+            ScheduledAction::InjectFault(_) | ScheduledAction::RemoveFault(_) => ((due + by, number), action),
+            _ => ((due, number), action),
+        };
+        self.actions = std::mem::take(&mut self.actions).into_iter().map(postponed).collect();
     }
 
     /// Repeats required events and faults that did not occur, for example because all synced records were trimmed.
@@ -423,11 +434,8 @@ impl<P: Protocol> Run<P> {
         what: &str,
         mut done: impl FnMut(&mut Run<P>) -> Result<bool, RunError>,
     ) -> Result<(), RunError> {
-        // Without pre-vote, candidates that cannot win keep disturbing the one that can, and sometimes there is only one.
-        let disturbed = if self.knobs.pre_vote { 1 } else { 3 };
-        let timeout = self.election_timeout() * RECOVERY_TIMEOUTS_MAX * disturbed;
-        let backlog = self.backlog(&self.world.intact_members());
-        let (began, bound) = (self.world.now(), timeout * 2 + RECOVERY_PER_ENTRY * backlog);
+        let timeout = self.election_timeout() * RECOVERY_TIMEOUTS_MAX * self.disturbance();
+        let (began, bound) = (self.world.now(), timeout * 2 + self.world.catch_up_time(&self.world.intact_members()));
         let (mut progress, mut progressed_at) = (self.progress(), self.world.now());
         while !done(self)? {
             let now = self.world.now();
@@ -446,12 +454,10 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// The most entries that one of these nodes lacks.
-    pub(super) fn backlog(&self, nodes: &[NodeId]) -> u32 {
-        let ids = self.world.ids();
-        let last = ids.iter().filter_map(|node| self.world.status(*node)).map(|status| status.last_index.0).max();
-        let behind = |node: &NodeId| last.unwrap_or(0).saturating_sub(self.world.applied(*node).unwrap_or_default().0);
-        nodes.iter().map(|node| u32::try_from(behind(node)).unwrap_or(u32::MAX)).max().unwrap_or(0)
+    /// The factor by which elections may take longer. Without pre-vote, candidates that cannot win keep disturbing the one
+    /// that can, and sometimes there is only one.
+    pub(super) fn disturbance(&self) -> u32 {
+        if self.knobs.pre_vote { 1 } else { 3 }
     }
 
     /// Grows with each entry that a node logs or applies. A Raft leader with a backlog applies nothing until its own

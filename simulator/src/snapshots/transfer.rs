@@ -85,12 +85,8 @@ impl<P: Protocol> World<P> {
     fn send_transfer(&mut self, from: NodeId, to: NodeId, message: TransferMessage) {
         let message = self.maybe_corrupted(from, message);
         let lane = Lane::Bulk;
-        let outcome = self.network.send(
-            (from, to, lane),
-            self.wire_bytes(|| codec::encode(&message)),
-            self.now,
-            &mut self.random,
-        );
+        let bytes = self.wire_bytes((from, to), || codec::encoded_bytes(&message));
+        let outcome = self.network.send((from, to, lane), bytes, self.now, &mut self.random);
         let words = describe(&message);
         let packet = Packet { from, to, lane, stores: self.connection_stores(from, to), message: Arc::new(message) };
         let event = match outcome {

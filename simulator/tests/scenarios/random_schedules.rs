@@ -8,7 +8,7 @@ use consensus_api::ReadMode;
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use simulator::plan::{FaultKind, FaultPlan};
-use simulator::schedule::{Knobs, replay};
+use simulator::schedule::{AvailabilityCounts, Knobs, replay};
 use simulator::trace::Counts;
 use simulator::{Case, Profile, Protocol, Report, Switching, run_case};
 
@@ -87,8 +87,23 @@ fn check_all_seeds<P: Protocol>() {
     for (count, least, what) in enough.into_iter().chain(by_quorums) {
         assert!(count > least, "too few {what}: {count} in {runs} runs");
     }
+    check_availability_is_in_force(&reports);
     let undecided = total(|report| u64::from(report.undecided));
     assert!(undecided <= runs / 50, "the linearizability check reached its limit in {undecided} of {runs} runs");
+}
+
+/// The availability check says nothing about a time without a healthy quorum.
+fn check_availability_is_in_force(reports: &[Report]) {
+    let mut all = AvailabilityCounts::default();
+    for profile in Profile::value_variants() {
+        let mut counts = AvailabilityCounts::default();
+        reports.iter().filter(|it| it.case.profile == *profile).for_each(|it| counts.add(&it.availability));
+        println!("{profile}: {counts:?}");
+        assert!(counts.in_force * 4 > counts.checks, "{profile}: {counts:?}");
+        assert!(counts.in_force_during_faults * 5 >= counts.checks_during_faults, "{profile}: {counts:?}");
+        all.add(&counts);
+    }
+    assert!(all.without_election_quorum > 0 && all.frozen > 0, "{all:?}");
 }
 
 #[test]

@@ -1,0 +1,65 @@
+//! The time that nodes need to catch up, derived from the run's links, disks, CPU cost and limits. Liveness checks add it
+//! to their limits, so that they excuse the work that must be done, and nothing else.
+//!
+//! ```text
+//!   2 × ( batches × round trip  +  bytes ÷ rate of the slowest link  +  CPU time  +  queue on the links )
+//! ```
+//!
+//! The factor covers an entry that travels twice: to a candidate in a promise, and back in a proposal.
+
+use std::time::Duration;
+
+use consensus_api::{LogIndex, NodeId};
+use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+
+use crate::protocol::Protocol;
+use crate::world::World;
+
+impl<P: Protocol> World<P> {
+    /// The time in which all of these nodes can apply every entry that any node has logged.
+    pub(crate) fn catch_up_time(&self, nodes: &[NodeId]) -> Duration {
+        let applied = nodes.iter().map(|node| self.applied(*node).unwrap_or_default()).min().unwrap_or_default();
+        let (entries, bytes) = self.logged_after(applied);
+        let links = || self.ids().into_iter().flat_map(|from| nodes.iter().map(move |to| (from, *to)));
+        let links = || links().filter(|(from, to)| from != to && (nodes.len() == 1 || nodes.contains(from)));
+        let rate = links().filter_map(|(from, to)| self.network.rate(from, to)).min();
+        let transmission = rate.map_or(Duration::ZERO, |rate| Duration::from_micros(bytes * 1_000_000 / rate));
+        let queued = links().map(|(from, to)| self.network.drains_at(from, to).max(self.now).since(self.now)).max();
+        let round_trips = self.round_trip() * u32::try_from(self.batches(entries, bytes)).unwrap_or(u32::MAX);
+        (round_trips + transmission + self.config.cpu.of(entries, bytes) + queued.unwrap_or_default()) * 2
+    }
+
+    /// The number and the size of the entries after this index, including those that wait for a sync.
+    fn logged_after(&self, index: LogIndex) -> (u64, u64) {
+        let last = self.nodes.values().filter_map(|node| node.status()).map(|status| status.last_index).max();
+        let last = last.unwrap_or_default().max(self.last_committed());
+        let size = |index| match self.checks.chosen_at(index) {
+            Some(entry) => Some(entry.size_bytes()),
+            None => self.nodes.values().filter_map(|node| Some(node.disk.durable_entry(index)?.size_bytes())).max(),
+        };
+        let durable: usize = (index.0 + 1..=last.0).map(LogIndex).filter_map(size).sum();
+        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
+        let pending = processes.map(|process| {
+            process.writes.iter().flat_map(|write| &write.entries).map(|entry| entry.size_bytes()).sum()
+        });
+        (last.0.saturating_sub(index.0), (durable + pending.max().unwrap_or(0)) as u64)
+    }
+
+    /// The number of batches into which the tightest limit divides these entries.
+    fn batches(&self, entries: u64, bytes: u64) -> u64 {
+        let limits = &self.config.limits;
+        let bytes_max = (limits.message_bytes_max.min(limits.inflight_bytes_max))
+            .min(limits.uncommitted_bytes_max.min(limits.unapplied_bytes_max));
+        let window = self.config.options.number(&RECONFIGURATION_WINDOW);
+        let entries_max = window.min(limits.uncommitted_entries_max as u64);
+        entries.min(bytes.div_ceil(bytes_max as u64).max(entries.div_ceil(entries_max)))
+    }
+
+    /// The mean time for one batch: it is read, sent, synced and acknowledged. A lost packet costs a timeout.
+    fn round_trip(&self) -> Duration {
+        let links = self.network.faults();
+        let losses = self.config.timing.election_timeout * u32::try_from(links.loss_permille).unwrap_or(1000) / 1000;
+        let one_way = links.delay.mean() + Duration::from_micros(links.tail_mean_us) + losses;
+        one_way * 2 + self.config.local.mean() + self.config.sync.mean().max(self.sync_min())
+    }
+}
