@@ -8,6 +8,8 @@
 //! A leader's entries share its ballot, so a log of millions of entries has a handful of ranges. Raft looks up terms
 //! here and backs off by whole terms; Multi-Paxos looks up which slots it has accepted.
 
+use bincode::{Decode, Encode};
+
 use crate::engine::LogId;
 use crate::entry::SharedEntry;
 use crate::ids::{Ballot, LogIndex};
@@ -20,7 +22,7 @@ pub struct BallotIndex {
 }
 
 /// Consecutive entries with the same ballot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct BallotRange {
     pub first: LogIndex,
     pub last: LogIndex,

@@ -8,6 +8,9 @@
 //! than an election timeout, nodes would campaign over and over, each before the last candidate had its votes. So the timer
 //! waits while a node's own ballot is being written, then allows the voters as much time as that took, and grows with
 //! each further campaign.
+//!
+//! **Leaders that do not last.** The timeout returns to its normal length only once a leader has lasted for a while. If a
+//! victory were enough, nodes that are too busy to keep a leader would never back off.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,6 +28,9 @@ use crate::write_quorum::WriteQuorum;
 const CAMPAIGNS_BEFORE_DOUBLING: u32 = 2;
 const DOUBLINGS_MAX: u32 = 3;
 
+/// A leader that lasts for this many election timeouts ends the back-off.
+const STABLE_TIMEOUTS: u32 = 2;
+
 /// A follower's election timer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FailureDetector {
@@ -32,8 +38,11 @@ pub struct FailureDetector {
     random: SeededRandom,
     heard_at: Option<MonoTime>,
     deadline: MonoTime,
-    // Campaigns since a leader was known.
+    // Campaigns since a leader has lasted.
     campaigns: u32,
+    // Since when the current ballot has had a leader, and whether that is this node.
+    led_since: Option<MonoTime>,
+    leads: bool,
     // When the node's ballot changed, until that is durable.
     ballot_changed_at: Option<MonoTime>,
 }
@@ -46,6 +55,8 @@ impl FailureDetector {
             heard_at: None,
             deadline: now,
             campaigns: 0,
+            led_since: None,
+            leads: false,
             ballot_changed_at: None,
         };
         detector.rearm(now);
@@ -56,8 +67,16 @@ impl FailureDetector {
     pub fn record_contact(&mut self, now: MonoTime) {
         self.heard_at = Some(now);
         self.ballot_changed_at = None;
-        self.campaigns = 0;
+        self.record_leader(now);
         self.rearm(now);
+    }
+
+    /// The current ballot still has a leader at this time.
+    fn record_leader(&mut self, now: MonoTime) {
+        let since = *self.led_since.get_or_insert(now);
+        if now.since(since) >= self.election_timeout.saturating_mul(STABLE_TIMEOUTS) {
+            self.campaigns = 0;
+        }
     }
 
     /// This node campaigns.
@@ -66,13 +85,14 @@ impl FailureDetector {
     }
 
     /// This node was elected.
-    pub fn record_victory(&mut self) {
-        self.campaigns = 0;
+    pub fn record_victory(&mut self, now: MonoTime) {
+        (self.led_since, self.leads) = (Some(now), true);
     }
 
     /// This node votes, or enters another ballot. The election timer waits until that is durable.
     pub fn record_ballot(&mut self, now: MonoTime) {
         self.ballot_changed_at = Some(now);
+        (self.led_since, self.leads) = (None, false);
         self.deadline = MonoTime::NEVER;
     }
 
@@ -90,6 +110,10 @@ impl FailureDetector {
     /// An infinite timeout draws no random number. Under a model checker, which decides itself when to start elections,
     /// states then do not differ by the number of restarts.
     pub fn rearm(&mut self, now: MonoTime) {
+        // A leader restarts its timer when it steps down.
+        if std::mem::take(&mut self.leads) {
+            self.record_leader(now);
+        }
         if self.ballot_changed_at.is_some() {
             return;
         }
@@ -290,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_timeout_doubles_from_the_third_campaign_on_until_there_is_a_leader() {
+    fn the_timeout_doubles_from_the_third_campaign_on_until_a_leader_lasts() {
         let mut detector = FailureDetector::new(&timing(), 1, at(0));
         for factor in [1, 1, 2, 4, 8, 8] {
             detector.record_campaign();
@@ -299,7 +323,20 @@ mod tests {
             assert!(detector.deadline() >= at(least) && detector.deadline() < at(2 * least), "{factor}");
         }
         detector.record_contact(at(0));
-        assert!(detector.suspects(at(2 * TIMEOUT_MS)));
+        assert!(!detector.suspects(at(7 * TIMEOUT_MS)), "the leader may not last");
+        detector.record_contact(at(2 * TIMEOUT_MS));
+        assert!(detector.suspects(at(4 * TIMEOUT_MS)));
+    }
+
+    #[test]
+    fn a_victory_ends_the_back_off_only_if_the_leadership_lasts() {
+        for (led_ms, is_reset) in [(TIMEOUT_MS, false), (2 * TIMEOUT_MS, true)] {
+            let mut detector = FailureDetector::new(&timing(), 1, at(0));
+            (0..4).for_each(|_| detector.record_campaign());
+            detector.record_victory(at(0));
+            detector.rearm(at(led_ms));
+            assert_eq!(detector.suspects(at(led_ms + 2 * TIMEOUT_MS)), is_reset);
+        }
     }
 
     #[test]

@@ -40,8 +40,13 @@ impl AskTimer {
         self.since = at;
     }
 
+    /// When the next question is due.
+    pub fn deadline(&self, heartbeat_interval: Duration) -> MonoTime {
+        self.since + heartbeat_interval * (ASK_INTERVALS << self.asked)
+    }
+
     pub fn is_due(&self, now: MonoTime, heartbeat_interval: Duration) -> bool {
-        now.since(self.since) >= heartbeat_interval * (ASK_INTERVALS << self.asked)
+        now >= self.deadline(heartbeat_interval)
     }
 
     /// Whether to ask now. If so, the next wait begins.

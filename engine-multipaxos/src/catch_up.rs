@@ -1,4 +1,5 @@
-//! Learning chosen values from a node that knows them, and reading entries that have left the cache.
+//! Fetching values that this node lacks: chosen values from any node that knows them, and for an election the accepted
+//! values that promises have reported. [`log_reads`](crate::log_reads) is the source's side.
 //!
 //! ```text
 //!   chosen through 10   accepted, under the leader's ballot 4.3
@@ -10,106 +11,110 @@
 //! ```
 //!
 //! The commit index may overtake Accepts on other lanes, and a request for their slots would fetch everything twice. So a
-//! leader says up to where it sends no Accepts, and a follower requests only those slots. Page follows page, one request at
-//! a time, until everything that the source knows has arrived.
+//! leader says up to where it sends no Accepts, and a follower requests only those slots.
 //!
-//! If an answer does not come, it may be lost or late. The node asks ([`consensus_api::inflights`]), and requests the page
-//! again only if it is lost. A node whose disk is behind requests no more until some of its writes are done.
+//! **Pipelining.** Each request gets one page. The first page shows how many slots fit in a page, and from then on this
+//! node requests as many pages at a time as a Raft leader would send. Pages that overtake others wait in memory, and are
+//! learnt in order. A node whose disk is behind requests no more until some of its writes are done.
+//!
+//! **Loss.** A page that does not come may be lost or late, so the node asks ([`consensus_api::inflights`]). The source
+//! replies twice: at once on the control lane, which shows that it hears this node, and behind its pages, which shows what
+//! is lost. Only that is requested again. A source that does not reply at all is replaced by the next peer, because a
+//! node may hear a leader that does not hear it.
 
 use std::collections::BTreeMap;
 
+use bincode::{Decode, Encode};
+use consensus_api::entry::size_bytes;
 use consensus_api::inflights::AskTimer;
-use consensus_api::{Ballot, Entries, LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
+use consensus_api::{Entries, Limits, LogIndex, MonoTime, NodeId, SharedEntry};
 
 use crate::MultiPaxosProtocol;
-use crate::message::{LearnRequest, Learned, Message};
+use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message};
 use crate::role::RoleState;
 
-/// The chosen values that this node needs from `source`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// The kind of values that a node requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub enum Wanted {
+    /// Values that the source knows to be chosen.
+    Chosen,
+    /// Whatever the source has accepted.
+    Accepted,
+}
+
+/// The values that this node is fetching.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct CatchUp {
-    pub(crate) source: NodeId,
-    through: LogIndex,
-    /// The first slot of the pending request.
-    requested: Option<LogIndex>,
+    pub(crate) wanted: Wanted,
+    source: NodeId,
+    first_source: NodeId,
+    /// The peers that may replace the source.
+    untried: Vec<NodeId>,
+    /// Inclusive ranges, by their first slot.
+    unrequested: BTreeMap<LogIndex, LogIndex>,
+    /// The same for pending requests, each with the last query round before it.
+    requested: BTreeMap<LogIndex, (LogIndex, u64)>,
+    /// Pages of chosen values that have arrived before an earlier page.
+    early: BTreeMap<LogIndex, Entries>,
+    /// The number of slots in one request.
+    page_slots: u64,
     ask_timer: AskTimer,
-    /// Whether the source was asked if its answer is lost.
-    asked: bool,
+    /// Whether the source has sent nothing since the last query.
+    is_silent: bool,
+}
+
+/// The maximum number of pages in flight to a node: the limits of a leader's messages to one peer.
+pub(crate) fn pages_max(limits: &Limits) -> usize {
+    (limits.inflight_bytes_max / limits.message_bytes_max.max(1)).min(limits.inflight_messages_max).max(1)
 }
 
 impl CatchUp {
-    /// The requested values are lost, or have arrived by another way: requests the rest.
-    pub(crate) fn restart(&mut self) {
-        (self.requested, self.asked) = (None, false);
+    /// Requests everything again that was requested before this query round.
+    pub(crate) fn repeat_before(&mut self, round: u64) {
+        self.requested.retain(|first, (last, requested_in)| {
+            if *requested_in < round {
+                self.unrequested.insert(*first, *last);
+            }
+            *requested_in >= round
+        });
     }
-}
 
-/// The pending reads from the log store. Bounded: one of each kind per peer.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct LogReads {
-    last: LogReadId,
-    pending: BTreeMap<LogReadId, ReadPurpose>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum ReadPurpose {
-    /// To answer a [`LearnRequest`] for the slots `from..=through`.
-    Learned { to: NodeId, from: LogIndex, through: LogIndex },
-    /// To send the page of a promise that starts at `from`. `to` is this node itself if it is the candidate.
-    Promise { to: NodeId, ballot: Ballot, from: LogIndex },
-}
-
-impl LogReads {
-    /// Whether values that this node has requested are being read.
-    fn is_pending_for(&self, node: NodeId) -> bool {
-        self.pending.values().any(|purpose| matches!(purpose, ReadPurpose::Learned { to, .. } if *to == node))
-    }
-}
-
-impl ReadPurpose {
-    /// Whether a read for this purpose makes the other one unnecessary.
-    fn replaces(&self, other: &ReadPurpose) -> bool {
-        match (self, other) {
-            (ReadPurpose::Learned { to, .. }, ReadPurpose::Learned { to: other, .. }) => to == other,
-            (ReadPurpose::Promise { to, .. }, ReadPurpose::Promise { to: other, .. }) => to == other,
-            _ => false,
+    /// Takes the slots of the next request, unless the limit is reached. A gap below early pages is always requested.
+    fn next_request(&mut self, chosen_through: LogIndex, pages_max: usize) -> Option<(LogIndex, LogIndex)> {
+        if !self.requested.is_empty() && self.requested.len() + self.early.len() >= pages_max {
+            return None;
         }
+        let (first, last) =
+            std::iter::from_fn(|| self.unrequested.pop_first()).find(|(_, last)| *last > chosen_through)?;
+        let first = first.max(chosen_through.next());
+        let through = last.min(LogIndex(first.0.saturating_add(self.page_slots - 1)));
+        if through < last {
+            self.unrequested.insert(through.next(), last);
+        }
+        Some((first, through))
+    }
+
+    /// Ends the request to which this page replies, and adapts the size of later requests. Returns false if no such request
+    /// is pending.
+    fn complete_request(&mut self, page: &Entries, bytes_max: usize, now: MonoTime) -> bool {
+        let Some((first, last)) = page.first().zip(page.last()) else { return false };
+        let Some((through, _)) = self.requested.remove(&first.index) else { return false };
+        if last.index < through {
+            self.unrequested.insert(last.index.next(), through);
+            self.page_slots = page.len() as u64;
+        } else if size_bytes(page) <= bytes_max / 2 {
+            self.page_slots = self.page_slots.max(2 * page.len() as u64);
+        }
+        (self.ask_timer, self.is_silent) = (AskTimer::new(now), false);
+        true
+    }
+
+    fn is_done(&self, chosen_through: LogIndex) -> bool {
+        self.requested.is_empty() && self.unrequested.values().all(|last| *last <= chosen_through)
     }
 }
 
 impl MultiPaxosProtocol {
-    /// Reads entries from the log store, unless the same read is pending. It replaces an older one of its kind.
-    pub(crate) fn fetch_entries(&mut self, purpose: ReadPurpose, first: LogIndex, last: LogIndex) {
-        let pending = &mut self.log_reads.pending;
-        if pending.values().any(|other| *other == purpose) {
-            return;
-        }
-        pending.retain(|_, other| !purpose.replaces(other));
-        let id = LogReadId(self.log_reads.last.0 + 1);
-        self.log_reads.last = id;
-        self.log_reads.pending.insert(id, purpose);
-        let bytes_max = self.config.limits.message_bytes_max;
-        self.output.log_read.push(LogRead { id, first, last, bytes_max });
-    }
-
-    /// Uses entries that were read, each only if it is still in the log. Otherwise it was replaced meanwhile, and its
-    /// successor is cached.
-    pub(crate) fn on_entries_read(&mut self, id: LogReadId, mut entries: Vec<SharedEntry>) {
-        let Some(purpose) = self.log_reads.pending.remove(&id) else { return };
-        entries.retain(|entry| self.log.ballot_at(entry.index) == Some(entry.ballot));
-        match purpose {
-            ReadPurpose::Learned { to, from, through } => {
-                let follows = |(entry, slot): &(SharedEntry, u64)| entry.index.0 == *slot && entry.index <= through;
-                let run = entries.into_iter().zip(from.0..).take_while(follows);
-                let run: Entries = run.map(|(entry, _)| entry).collect();
-                if !run.is_empty() {
-                    self.send_learned(to, run);
-                }
-            }
-            ReadPurpose::Promise { to, ballot, from } => self.continue_promise(to, ballot, from, &entries),
-        }
-    }
-
     /// Requests the first missing slots for which the leader sends no Accepts.
     pub(crate) fn request_unsent(&mut self, leader: NodeId) {
         if let Some((_, last)) = self.log.missing(self.ballot, self.follower.learn_through) {
@@ -117,143 +122,183 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Requests the values up to `through`, which `source` knows to be chosen. The request is sent with the next output,
-    /// or as soon as the disk has caught up. If one to the same source is pending, only asks for its answer when that is
-    /// late.
+    /// Requests the values up to `through`, which `source` knows to be chosen.
     pub(crate) fn request_chosen(&mut self, source: NodeId, through: LogIndex) {
-        let mut ask_timer = AskTimer::new(self.now);
-        if let Some(catch_up) = &mut self.catch_up
-            && let Some(from) = catch_up.requested
-        {
-            let is_late = catch_up.ask_timer.take_due(self.now, self.config.timing.heartbeat_interval);
-            if catch_up.source == source {
-                if is_late {
-                    catch_up.asked = true;
-                    let question = LearnRequest { from, through: from.previous() };
-                    self.send(source, Message::LearnRequest(question));
-                }
-                return;
-            }
-            ask_timer = catch_up.ask_timer;
+        self.request_values(source, vec![(self.log.chosen_through().next(), through)], Wanted::Chosen);
+    }
+
+    /// Requests these slots with the next output, or as soon as the disk has caught up. Does nothing while such values are
+    /// being fetched from this source, or from a peer that has replaced it.
+    pub(crate) fn request_values(&mut self, source: NodeId, slots: Vec<(LogIndex, LogIndex)>, wanted: Wanted) {
+        let is_same = |it: &CatchUp| it.wanted == wanted && (it.source == source || it.first_source == source);
+        if self.catch_up.as_ref().is_some_and(is_same) {
+            return;
         }
-        self.catch_up = Some(CatchUp { source, through, requested: None, ask_timer, asked: false });
+        // Any node may know chosen values, while only the promises show who has accepted others.
+        let may_replace = |node: &NodeId| wanted == Wanted::Chosen && ![source, self.config.node].contains(node);
+        self.catch_up = Some(CatchUp {
+            wanted,
+            source,
+            first_source: source,
+            untried: self.connected_peers.members.keys().copied().filter(may_replace).collect(),
+            unrequested: slots.into_iter().collect(),
+            requested: BTreeMap::new(),
+            early: BTreeMap::new(),
+            page_slots: u64::MAX,
+            ask_timer: AskTimer::new(self.now),
+            is_silent: false,
+        });
     }
 
-    /// Whether this node needs chosen values, and the answer is not late.
+    /// Whether this node is fetching values. That ends once they have arrived, or no peer has sent them.
     pub(crate) fn is_catching_up(&self) -> bool {
-        let is_late = |catch_up: CatchUp| {
-            catch_up.requested.is_some() && catch_up.ask_timer.is_due(self.now, self.config.timing.heartbeat_interval)
-        };
-        self.catch_up.is_some_and(|catch_up| !is_late(catch_up))
+        self.catch_up.is_some()
     }
 
-    /// Sends the next request, unless the cache is full of entries that are not durable yet. One page may always be on its
-    /// way to the disk: otherwise a steady flow of Accepts keeps the cache full, and the hole below them stays.
-    pub(crate) fn send_learn_request(&mut self) {
-        let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.requested.is_none()) else { return };
-        let writes_chosen = self.log.writer.first_volatile().is_some_and(|slot| slot <= self.log.chosen_through());
+    /// The node from which values are being fetched.
+    pub(crate) fn catch_up_source(&self) -> Option<NodeId> {
+        self.catch_up.as_ref().map(|catch_up| catch_up.source)
+    }
+
+    /// Sends the next requests, unless the cache is full of entries that are not durable yet. Some pages may always be on
+    /// their way to the disk: otherwise a steady flow of Accepts keeps the cache full, and the hole below them stays.
+    pub(crate) fn send_learn_requests(&mut self) {
+        let chosen_through = self.log.chosen_through();
+        self.catch_up.take_if(|catch_up| catch_up.is_done(chosen_through));
+        if !self.is_catching_up() {
+            return;
+        }
+        let writes_chosen = self.log.writer.first_volatile().is_some_and(|slot| slot <= chosen_through);
         if writes_chosen && self.log.waits_for_disk(self.config.limits.cache_bytes_max) {
             return;
         }
-        let (source, from, through) = (catch_up.source, self.log.chosen_through().next(), catch_up.through);
-        if from > through {
+        let pages_max = if self.options.pipelined_catch_up { pages_max(&self.config.limits) } else { 1 };
+        while let Some(catch_up) = &mut self.catch_up
+            && let Some((from, through)) = catch_up.next_request(chosen_through, pages_max)
+        {
+            if catch_up.requested.is_empty() {
+                catch_up.ask_timer.restart(self.now);
+            }
+            catch_up.requested.insert(from, (through, self.learn_round));
+            let (source, wanted) = (catch_up.source, catch_up.wanted);
+            self.send(source, Message::LearnRequest(LearnRequest { from, through, wanted, chosen_through }));
+        }
+    }
+
+    /// When to ask for pages that have not arrived.
+    pub(crate) fn catch_up_deadline(&self) -> MonoTime {
+        let waiting = self.catch_up.as_ref().filter(|catch_up| !catch_up.requested.is_empty());
+        waiting.map_or(MonoTime::NEVER, |catch_up| catch_up.ask_timer.deadline(self.config.timing.heartbeat_interval))
+    }
+
+    /// Asks a source whose pages are late, or replaces it if it has not replied to the last query.
+    pub(crate) fn check_catch_up_timer(&mut self) {
+        let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| !catch_up.requested.is_empty()) else { return };
+        if !catch_up.ask_timer.take_due(self.now, self.config.timing.heartbeat_interval) {
+            return;
+        }
+        if catch_up.is_silent {
+            return self.replace_source();
+        }
+        catch_up.is_silent = true;
+        self.learn_round += 1;
+        let (source, round) = (catch_up.source, self.learn_round);
+        self.send(source, Message::LearnQuery(LearnQuery { round }));
+    }
+
+    /// Continues with the next peer. After the last one it gives up; whatever needs the values requests them again.
+    fn replace_source(&mut self) {
+        let Some(catch_up) = &mut self.catch_up else { return };
+        let Some(source) = catch_up.untried.pop() else {
             self.catch_up = None;
             return;
-        }
-        catch_up.requested = Some(from);
-        catch_up.ask_timer.restart(self.now);
-        self.send(source, Message::LearnRequest(LearnRequest { from, through }));
+        };
+        (catch_up.source, catch_up.ask_timer, catch_up.is_silent) = (source, AskTimer::new(self.now), false);
+        catch_up.repeat_before(u64::MAX);
     }
 
-    /// Sends the chosen values, as far as this node knows them and one message can hold them. Compacted ones are sent
-    /// as a snapshot; until then the answer says how far the log is chosen.
-    pub(crate) fn on_learn_request(&mut self, to: NodeId, request: LearnRequest) {
-        if request.through < request.from {
-            if !self.log_reads.is_pending_for(to) {
-                self.send_learned(to, Entries::default());
+    pub(crate) fn on_learn_report(&mut self, from: NodeId, report: LearnReport) {
+        let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.source == from) else { return };
+        catch_up.is_silent = false;
+        if report.follows_pages {
+            catch_up.repeat_before(report.round);
+        }
+    }
+
+    /// The source lacks the values, or has compacted them and sends a snapshot, which takes a while.
+    fn on_empty_page(&mut self, from: NodeId, chosen_through: LogIndex) {
+        let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.source == from) else { return };
+        match catch_up.requested.keys().next() {
+            Some(first) if *first > chosen_through => self.replace_source(),
+            _ => {
+                catch_up.is_silent = false;
+                catch_up.ask_timer.restart(self.now + self.config.timing.election_timeout);
             }
+        }
+    }
+
+    /// Takes a page. The reply to a request ends it even if the values have arrived by other ways. A copy of an earlier
+    /// reply changes nothing.
+    pub(crate) fn on_learned(&mut self, from: NodeId, learned: Learned) {
+        let Learned { entries: page, chosen_through } = learned;
+        let Some((first, last)) = page.first().zip(page.last()).map(|(first, last)| (first.index, last.index)) else {
+            return self.on_empty_page(from, chosen_through);
+        };
+        let (before, was_catching_up) = (self.log.chosen_through(), self.is_catching_up());
+        self.learn_page(&page, chosen_through);
+        let mut is_reply = false;
+        if let Some(catch_up) = &mut self.catch_up
+            && (last <= chosen_through || catch_up.wanted == Wanted::Accepted)
+            && catch_up.complete_request(&page, self.config.limits.message_bytes_max, self.now)
+        {
+            is_reply = true;
+            match catch_up.wanted {
+                Wanted::Chosen => drop(catch_up.early.insert(first, page)),
+                Wanted::Accepted => page.iter().for_each(|entry| self.collect_value(entry)),
+            }
+        }
+        self.learn_early_pages();
+        if !is_reply && self.log.chosen_through() == before {
             return;
         }
-        if request.from <= self.log.base().index {
-            self.request_snapshot(to);
-            return self.send_learned(to, Entries::default());
-        }
-        let (from, through) = (request.from, request.through.min(self.log.chosen_through()));
-        if from > through {
-            return self.learn_from_requester(to, request.from.previous());
-        }
-        let entries = self.log.cache().run(from, through, self.config.limits.message_bytes_max);
-        if entries.is_empty() {
-            self.fetch_entries(ReadPurpose::Learned { to, from, through }, from, through);
-        } else {
-            self.send_learned(to, entries);
+        self.catch_up.take_if(|catch_up| catch_up.is_done(self.log.chosen_through()));
+        match self.role {
+            RoleState::Candidate(_) => self.continue_campaign(),
+            RoleState::Follower { leader: Some(leader) } if !self.is_catching_up() => self.request_unsent(leader),
+            // A learner without a leader has asked all voters, and continues with the first one that replies.
+            _ if !was_catching_up => self.request_chosen(from, chosen_through),
+            _ => {}
         }
     }
 
-    /// A node that requests slots above `through` knows everything up to there. It may be the only one: a leader adds
-    /// voters that lag, is removed by that change and stops, and the other old members know that they must not
-    /// campaign.
-    fn learn_from_requester(&mut self, node: NodeId, through: LogIndex) {
-        if through > self.log.chosen_through() && !self.is_catching_up() {
-            self.request_chosen(node, through);
+    /// A candidate that makes progress continues.
+    fn continue_campaign(&mut self) {
+        self.detector.rearm(self.now);
+        if self.catch_up.as_ref().is_none_or(|catch_up| catch_up.wanted == Wanted::Chosen) {
+            self.try_to_lead();
         }
     }
 
-    fn send_learned(&mut self, to: NodeId, entries: Entries) {
-        let chosen_through = self.log.chosen_through();
-        self.send(to, Message::Learned(Learned { entries, chosen_through }));
-    }
-
-    /// The source was asked whether its answer is lost: it is, or it would have arrived first. Otherwise the values are
-    /// sent as a snapshot, which takes a while.
-    fn on_empty_answer(&mut self, from: NodeId, chosen_through: LogIndex) {
-        let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.source == from) else { return };
-        if catch_up.asked {
-            catch_up.restart();
-        } else if catch_up.requested.is_some_and(|first| first <= chosen_through) {
-            catch_up.ask_timer.restart(self.now + self.config.timing.election_timeout);
-        }
-    }
-
-    /// Learns chosen values that follow the known ones, and requests the next page. The answer to the current request ends
-    /// it even if the values have arrived by other ways. A copy of an earlier answer does not.
-    pub(crate) fn on_learned(&mut self, from: NodeId, learned: Learned) {
-        if learned.entries.is_empty() {
-            return self.on_empty_answer(from, learned.chosen_through);
-        }
-        let before = self.log.chosen_through();
-        let first = learned.entries.first().map(|entry| entry.index);
-        for entry in &learned.entries {
+    /// Learns the values up to `chosen_through` that follow the known ones.
+    pub(crate) fn learn_page(&mut self, page: &[SharedEntry], chosen_through: LogIndex) {
+        for entry in page.iter().take_while(|entry| entry.index <= chosen_through) {
             if entry.index == self.log.chosen_through().next() {
                 self.learn(entry.clone());
             } else if entry.index <= self.log.chosen_through() {
                 self.log.assert_same_value(entry);
             }
         }
-        let request = self.catch_up.filter(|catch_up| catch_up.source == from);
-        let has_news = self.log.chosen_through() > before;
-        let is_answer = request.is_some_and(|catch_up| catch_up.requested.is_some() && catch_up.requested == first);
-        if !has_news && !is_answer {
-            return;
-        }
-        if request.is_some() {
-            self.catch_up = None;
-        }
-        self.log.choose_accepted(self.ballot, self.follower.leader_chosen);
-        if matches!(self.role, RoleState::Candidate(_)) {
-            if has_news {
-                self.detector.rearm(self.now);
-            }
-            return self.try_to_lead();
-        }
-        // A learner without a leader has asked all voters, and continues with the first one that answers.
-        let through = request.map_or(learned.chosen_through, |catch_up| catch_up.through);
-        if self.log.chosen_through() < through {
-            if !self.is_catching_up() {
-                self.request_chosen(from, through);
-            }
-        } else if let RoleState::Follower { leader: Some(leader) } = self.role {
-            self.request_unsent(leader);
+    }
+
+    /// Learns the pages below which no gap is left.
+    pub(crate) fn learn_early_pages(&mut self) {
+        self.follow_leader_commit();
+        while let Some(page) = self.catch_up.as_mut().and_then(|catch_up| catch_up.early.first_entry())
+            && *page.key() <= self.log.chosen_through().next()
+        {
+            let page = page.remove();
+            self.learn_page(&page, LogIndex(u64::MAX));
+            self.follow_leader_commit();
         }
     }
 

@@ -12,6 +12,8 @@
 //!   candidate's log contains, because the promises bring the candidate every value that may be chosen;
 //! - pre-vote (Raft thesis §9.6); a voter with a working leader elects no other node, and a leader without a quorum
 //!   steps down (Raft thesis §6.2): as in Raft, so that benchmarks compare the protocols and not these;
+//! - a voter denies the pre-vote of a node that is far behind it, unless it has failed to be elected itself. So an
+//!   up-to-date node wins if one can, and any node wins if it is the only one that reaches a quorum;
 //! - a voter that has granted a lease promises no other node, not even itself, until the grant expires
 //!   ([`consensus_api::lease`]). A forced election succeeds all the same: the leader steps down if the request reaches
 //!   it, and other voters grant no more leases, in case it does not. The candidate waits until the existing grants have
@@ -22,8 +24,8 @@ use std::time::Duration;
 use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, VoteResult, Votes};
 
 use crate::MultiPaxosProtocol;
-use crate::message::{LearnRequest, Message, Nack, PreVote, PreVoteReply, Prepare};
-use crate::prepare_phase::Candidate;
+use crate::message::{LearnRequest, Message, Nack, PreVote, PreVoteReply, Prepare, Wanted};
+use crate::prepare_phase::{Candidate, PROMISE_VALUE_BYTES_MAX};
 use crate::promises::PromiseSet;
 use crate::role::{Leader, RoleState};
 
@@ -76,7 +78,7 @@ impl MultiPaxosProtocol {
             // It waits for its own promise, which always arrives, or to catch up from a node that may never answer.
             RoleState::Candidate(candidate) if self.is_single_voter() => {
                 self.detector.suspects(self.now)
-                    && candidate.promises.catch_up_source(self.log.chosen_through()).is_some()
+                    && candidate.promises.catch_up_source(self.log.chosen_through(), None).is_some()
             }
             RoleState::Follower { leader: None } | RoleState::PreCandidate { .. } if self.is_single_voter() => true,
             _ => {
@@ -95,8 +97,7 @@ impl MultiPaxosProtocol {
         if self.is_catching_up() {
             return;
         }
-        let (from, through) = (self.log.chosen_through().next(), LogIndex(u64::MAX));
-        self.broadcast_to_voters(Message::LearnRequest(LearnRequest { from, through }));
+        self.broadcast_to_voters(Message::LearnRequest(all_chosen_after(self.log.chosen_through())));
     }
 
     /// When the election timeout ends, but not before this node may promise itself.
@@ -120,6 +121,7 @@ impl MultiPaxosProtocol {
     }
 
     fn start_pre_vote(&mut self) {
+        self.pre_votes = self.pre_votes.saturating_add(1);
         self.detector.rearm(self.now);
         self.become_follower(None);
         self.send_pre_votes();
@@ -130,7 +132,8 @@ impl MultiPaxosProtocol {
         let mut votes = Votes::default();
         votes.record(self.config.node, true);
         self.role = RoleState::PreCandidate { ballot, votes };
-        self.broadcast_to_voters(Message::PreVote(PreVote { ballot, from: self.log.chosen_through().next() }));
+        let (from, held) = (self.log.chosen_through().next(), self.log.held());
+        self.broadcast_to_voters(Message::PreVote(PreVote { ballot, from, held }));
     }
 
     pub(crate) fn broadcast_to_voters(&mut self, message: Message) {
@@ -175,10 +178,25 @@ impl MultiPaxosProtocol {
         let timing = &self.config.timing;
         let protects_leader = (timing.pre_vote || timing.check_quorum) && self.hears_leader()
             || self.lease_grant.blocks_vote_for(from, self.now);
-        let granted = !protects_leader && request.ballot > self.ballot && !self.inform_removed(from, request.from);
+        let granted = !protects_leader
+            && request.ballot > self.ballot
+            && !self.inform_removed(from, request.from)
+            && !self.is_better_candidate(&request);
         let reply = PreVoteReply { ballot: request.ballot, promised: self.ballot, granted };
         // A rejection reveals this node's promise. That need not be durable: the candidate only has to go above it.
         self.send(from, Message::PreVoteReply(reply));
+    }
+
+    /// Whether this node should lead instead of the sender, which would have to fetch more values than a promise carries.
+    /// Writes would stop for as long as that takes: 100 MB take seconds on a fast network.
+    ///
+    /// A node that has begun its second pre-vote yields, since its first has failed. The sender may be the only node that
+    /// reaches a quorum (the constrained election of Ng, Haridi & Carbone, "Omni-Paxos", EuroSys 2023).
+    fn is_better_candidate(&self, request: &PreVote) -> bool {
+        let may_win = self.is_voter() && !self.is_disk_stalled && self.pre_votes < 2;
+        let (first, last) = (self.log.first_needed_by(request.from, request.held), self.log.held().index);
+        let values = self.values_for_promise(first, PROMISE_VALUE_BYTES_MAX);
+        may_win && first <= last && values.last().is_none_or(|entry| entry.index < last)
     }
 
     /// Counts the answer. If the voter's promise is higher, asks again with a higher ballot at once. That ends, because
@@ -211,7 +229,8 @@ impl MultiPaxosProtocol {
         if prepare.ballot < self.ballot {
             return self.send_nack(from, prepare.ballot);
         }
-        if prepare.ballot > self.ballot {
+        let is_first = prepare.ballot > self.ballot;
+        if is_first {
             if let Some(transferred) = prepare.transferred_from {
                 self.release_lease_grant(transferred);
             }
@@ -232,8 +251,13 @@ impl MultiPaxosProtocol {
             // This node may follow the leader, but not promise it slots that another leader's lease covers.
             return;
         }
-        self.detector.rearm(self.now);
-        self.answer_prepare(from, prepare.from, &[]);
+        // Only a request for a further page shows progress. A candidate that repeats its request may never receive the
+        // reply, and must not keep this node from campaigning.
+        if prepare.from > self.follower.promised_from {
+            self.follower.promised_from = prepare.from;
+            self.detector.rearm(self.now);
+        }
+        self.answer_prepare(from, &prepare, is_first);
     }
 
     /// The leader of this ballot has transferred its leadership: what was granted to it no longer counts, unless this
@@ -249,10 +273,9 @@ impl MultiPaxosProtocol {
     /// Whether this node knows that the candidate, which knows nothing from slot `from` on, was removed. Then it sends
     /// the chosen values instead of a promise.
     fn inform_removed(&mut self, candidate: NodeId, from: LogIndex) -> bool {
-        let through = self.log.chosen_through();
-        let is_removed = from <= through && !self.active_configs().voters().contains(&candidate);
+        let is_removed = from <= self.log.chosen_through() && !self.active_configs().voters().contains(&candidate);
         if is_removed {
-            self.on_learn_request(candidate, LearnRequest { from, through });
+            self.on_learn_request(candidate, all_chosen_after(from.previous()));
         }
         is_removed
     }
@@ -296,6 +319,8 @@ impl MultiPaxosProtocol {
         }
         self.become_follower(Some(from));
         self.detector.record_contact(self.now);
+        self.pre_votes = 0;
+        self.drop_collected_values();
         if self.lease_grant.blocks_vote_for(from, self.now) {
             self.earlier_grants_expire_at = self.earlier_grants_expire_at.max(self.lease_grant.expires_at());
         }
@@ -321,4 +346,9 @@ impl MultiPaxosProtocol {
             _ => self.detector.hears_leader(self.now),
         }
     }
+}
+
+/// The request of a node that knows everything up to `chosen_through`, for all later chosen values.
+fn all_chosen_after(chosen_through: LogIndex) -> LearnRequest {
+    LearnRequest { from: chosen_through.next(), through: LogIndex(u64::MAX), wanted: Wanted::Chosen, chosen_through }
 }

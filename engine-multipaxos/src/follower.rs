@@ -57,6 +57,7 @@ impl MultiPaxosProtocol {
         if !self.accept_leader(from, heartbeat.ballot) {
             return;
         }
+        self.follower.chosen_range = heartbeat.chosen_range.or(self.follower.chosen_range);
         self.learn_chosen(heartbeat.chosen_through);
         self.follower.learn_through = self.follower.learn_through.max(heartbeat.learn_through);
         self.request_unsent(from);
@@ -85,7 +86,16 @@ impl MultiPaxosProtocol {
     /// still arrive.
     fn learn_chosen(&mut self, leader_chosen: LogIndex) {
         self.follower.leader_chosen = self.follower.leader_chosen.max(leader_chosen);
+        self.follow_leader_commit();
+    }
+
+    /// Advances over the slots that the leader has reported as chosen, as far as this log holds their values.
+    pub(crate) fn follow_leader_commit(&mut self) {
         self.log.choose_accepted(self.ballot, self.follower.leader_chosen);
+        if let Some(chosen) = self.follower.chosen_range.filter(|chosen| chosen.last > self.log.chosen_through()) {
+            self.log.choose_held(chosen);
+            self.log.choose_accepted(self.ballot, self.follower.leader_chosen);
+        }
     }
 
     /// Acknowledges everything accepted, in one answer for all messages since the last one. The answer waits for the
@@ -100,7 +110,7 @@ impl MultiPaxosProtocol {
 }
 
 /// Adds a slot to ranges that mostly grow at their end.
-fn add(ranges: &mut Vec<(LogIndex, LogIndex)>, slot: LogIndex) {
+pub(crate) fn add(ranges: &mut Vec<(LogIndex, LogIndex)>, slot: LogIndex) {
     match ranges.last_mut() {
         Some((_, last)) if last.next() == slot => *last = slot,
         _ => ranges.push((slot, slot)),

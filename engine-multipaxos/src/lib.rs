@@ -39,7 +39,8 @@
 //!
 //! - each slot is accepted and chosen by itself, in any order, and only applied in order;
 //! - any node may be elected, whatever its log contains: a quorum's promises show what may have been chosen;
-//! - a new leader proposes the open slots again under its own ballot, so a slot's ballot rises while its value stays;
+//! - a new leader proposes the slots that may not be chosen again under its own ballot, so a slot's ballot rises while its
+//!   value stays;
 //! - a ballot belongs to one node, so votes are never split: the higher ballot wins;
 //! - a configuration takes effect α slots after its entry ([`options::RECONFIGURATION_WINDOW`]), any number of members
 //!   may change at once, and one majority decides each slot.
@@ -58,10 +59,13 @@
 //! election.rs            timeouts, pre-vote, campaign, stepping down
 //! prepare_phase.rs       phase 1 for all open slots, and proposing them again
 //! promises.rs            who has promised what
+//! inherited.rs           which slots the promises show to be chosen, and which values to propose again
 //! replication.rs         the leader: phase 2
 //! open_slots.rs          who has accepted what
+//! queued_proposals.rs    commands that wait for a slot
 //! follower.rs            the follower: accepts values, acknowledges them
-//! catch_up.rs            learning chosen values
+//! catch_up.rs            fetching values from other nodes
+//! log_reads.rs           sending values to other nodes
 //! reads.rs               ReadIndex and leases
 //! quorum_reads.rs        reads without a leader
 //! membership.rs          configurations, each in force from a slot on
@@ -75,7 +79,9 @@
 mod catch_up;
 mod election;
 mod follower;
+mod inherited;
 mod log;
+mod log_reads;
 mod membership;
 pub mod message;
 mod open_slots;
@@ -83,6 +89,7 @@ pub mod options;
 mod prepare_new_config;
 mod prepare_phase;
 mod promises;
+mod queued_proposals;
 mod quorum_reads;
 mod reads;
 mod recovery;
@@ -103,8 +110,10 @@ use consensus_api::{
     WriteId,
 };
 
-use crate::catch_up::{CatchUp, LogReads};
+use crate::catch_up::CatchUp;
+use crate::inherited::CollectedValues;
 use crate::log::Log;
+use crate::log_reads::LogReads;
 use crate::membership::{ActiveConfigs, RemovedPeer};
 pub use crate::message::Message;
 use crate::options::Options;
@@ -143,6 +152,11 @@ pub struct MultiPaxosProtocol {
     earlier_grants_expire_at: MonoTime,
     quorum_reads: QuorumReads,
     catch_up: Option<CatchUp>,
+    // The round of the last `LearnQuery`.
+    learn_round: u64,
+    collected: CollectedValues,
+    // The pre-votes that this node has started since it knew a leader.
+    pre_votes: u32,
     log_reads: LogReads,
     // When a snapshot was last requested for each peer.
     snapshots_requested: BTreeMap<NodeId, MonoTime>,
@@ -182,6 +196,7 @@ impl Protocol for MultiPaxosProtocol {
             ProtocolInput::Trimmed { base } => self.on_trimmed(base),
         }
         self.check_election_timer();
+        self.check_catch_up_timer();
         self.check_resend_timer();
         self.update_membership();
         self.check_transfer_timer();
@@ -189,12 +204,7 @@ impl Protocol for MultiPaxosProtocol {
     }
 
     fn append(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
-        let RoleState::Leader(_) = &self.role else { return Err(Rejection::NotLeader { leader: self.leader() }) };
-        if !self.may_propose() {
-            return Err(Rejection::Busy);
-        }
-        self.propose_next(payload, log_time);
-        Ok(())
+        self.propose_or_queue(payload, log_time)
     }
 
     fn take_output(&mut self) -> ProtocolOutput<Message> {
@@ -204,7 +214,7 @@ impl Protocol for MultiPaxosProtocol {
         let write = self.log.take_write();
         self.replicate(write.as_ref());
         self.log.evict(self.config.limits.cache_bytes_max, matches!(self.role, RoleState::Leader(_)));
-        self.send_learn_request();
+        self.send_learn_requests();
         self.output.take(write, self.log.chosen_through())
     }
 
@@ -221,7 +231,7 @@ impl Protocol for MultiPaxosProtocol {
             _ => self.election_deadline(),
         };
         let of_reads = self.quorum_reads.deadline(self.config.timing.heartbeat_interval);
-        of_role.min(of_reads).min(self.removed_peers_deadline())
+        of_role.min(of_reads).min(self.removed_peers_deadline()).min(self.catch_up_deadline())
     }
 
     fn role(&self) -> Role {
@@ -318,6 +328,8 @@ impl MultiPaxosProtocol {
             Message::Nack(nack) => self.on_nack(nack),
             Message::LearnRequest(request) => self.on_learn_request(from, request),
             Message::Learned(learned) => self.on_learned(from, learned),
+            Message::LearnQuery(query) => self.on_learn_query(from, query),
+            Message::LearnReport(report) => self.on_learn_report(from, report),
             Message::ReadQuery(query) => self.on_read_query(from, query),
             Message::ReadReport(report) => self.on_read_report(from, report),
             Message::TimeoutNow(request) => self.on_timeout_now(from, request),
@@ -327,7 +339,7 @@ impl MultiPaxosProtocol {
     fn on_persisted(&mut self, write: WriteId) {
         self.log.writer.persisted(write);
         self.persisted = self.persisted.max(write);
-        self.count_own_promise(&[]);
+        self.count_own_promise();
         self.count_own_accepts();
     }
 

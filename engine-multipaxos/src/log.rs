@@ -127,6 +127,29 @@ impl Log {
         self.ballots.iter_from(from)
     }
 
+    /// The first slot from `from` on that holds no entry.
+    pub(crate) fn first_hole(&self, from: LogIndex) -> LogIndex {
+        self.ballots.first_hole(from)
+    }
+
+    /// The last slot up to which the log has no hole.
+    pub(crate) fn held(&self) -> LogId {
+        let index = self.first_hole(self.chosen_through.next()).previous();
+        LogId { index, ballot: self.ballot_at(index).unwrap_or(self.base.ballot) }
+    }
+
+    /// The first slot that a node probably needs from this log, if it knows nothing from `from` on to be chosen and its own
+    /// log is [held](Self::held) up to `held`. Safety does not depend on this estimate.
+    pub(crate) fn first_needed_by(&self, from: LogIndex, held: LogId) -> LogIndex {
+        let is_outdated = self.ballot_at(held.index).is_some_and(|ballot| ballot > held.ballot);
+        if is_outdated { from } else { from.max(held.index.next()) }
+    }
+
+    /// The slots with one ballot that end at `last`, unless that slot is compacted.
+    pub(crate) fn range_through(&self, last: LogIndex) -> Option<BallotRange> {
+        self.ballots.range_at(last).map(|range| BallotRange { last, ..range })
+    }
+
     /// Everything accepted up to this slot is durable.
     pub(crate) fn persisted_index(&self) -> LogIndex {
         let last = self.last_index();
@@ -222,6 +245,19 @@ impl Log {
             }
             self.chosen_through = run.last.min(leader_chosen);
             self.configs.commit_through(self.chosen_through);
+        }
+    }
+
+    /// Advances over slots that another node knows to be chosen and holds under `chosen.ballot`, as far as this log holds
+    /// them under that ballot or a higher one. The other node's ballot is at or above the ballot under which the slot was
+    /// chosen, and every proposal from there on has the chosen value ("Paxos Made Simple" §2.2, P2b). A value under a lower
+    /// ballot may be another one.
+    pub(crate) fn choose_held(&mut self, chosen: BallotRange) {
+        while (chosen.first..=chosen.last).contains(&self.chosen_through.next())
+            && let Some(run) = self.ballots.range_at(self.chosen_through.next())
+            && run.ballot >= chosen.ballot
+        {
+            self.choose_through(run.last.min(chosen.last));
         }
     }
 

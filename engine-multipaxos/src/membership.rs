@@ -204,6 +204,7 @@ impl MultiPaxosProtocol {
         self.drop_removed_peers();
         self.check_new_config();
         self.repropose_open_slots();
+        self.propose_queued();
         self.propose_noops();
         self.start_deferred_reads();
     }
@@ -252,12 +253,11 @@ impl MultiPaxosProtocol {
 
     /// These nodes return with another disk: the earlier disk's answers no longer count.
     fn forget_replaced_stores(&mut self, replaced: &BTreeSet<NodeId>) {
-        let from = self.log.chosen_through().next();
         for node in replaced {
             self.quorum_reads.forget(*node);
             match &mut self.role {
                 RoleState::Leader(leader) => leader.lease.remove_grant(*node),
-                RoleState::Candidate(candidate) => candidate.promises.forget(*node, from),
+                RoleState::Candidate(candidate) => candidate.promises.forget(*node),
                 RoleState::PreCandidate { .. } | RoleState::Follower { .. } => {}
             }
         }
@@ -283,12 +283,10 @@ impl MultiPaxosProtocol {
     pub(crate) fn refresh_peers(&mut self, replaced: &BTreeSet<NodeId>) {
         let next = self.log.chosen_through().next();
         let (me, now, connected) = (self.config.node, self.now, self.connected_peers.clone());
-        let RoleState::Leader(leader) = &self.role else { return };
-        let from = self.proposal_limit(leader).unwrap_or(next);
         let RoleState::Leader(leader) = &mut self.role else { return };
         let stays = |node: &NodeId| connected.members.contains_key(node) && !replaced.contains(node);
         for gone in leader.peers.keys().copied().filter(|node| !stays(node)) {
-            leader.promises.forget(gone, from);
+            leader.promises.forget(gone);
         }
         leader.peers.retain(|node, _| stays(node));
         for node in connected.members.keys().filter(|node| **node != me) {

@@ -4,7 +4,7 @@
 //!   candidate ──PreVote─────▶ acceptor   would you promise me this ballot?
 //!             ◀─PreVoteReply─
 //!             ──Prepare──────▶            promise it, for every slot from here on      (phase 1a)
-//!             ◀─Promise───────            promised; this is what I have accepted       (phase 1b), page by page
+//!             ◀─Promise───────            promised; these slots, under these ballots   (phase 1b)
 //!   leader    ──Accept───────▶ acceptor   these values for these slots                 (phase 2a)
 //!             ◀─Accepted──────            accepted                                     (phase 2b)
 //!             ──AcceptQuery──▶            which of the slots that I have sent have not arrived?
@@ -14,7 +14,9 @@
 //!             ──TimeoutNow───▶            campaign now
 //!   any node  ◀─Nack──────────            your ballot is over
 //!   learner   ──LearnRequest─▶ any node   which values were chosen in these slots?
-//!             ◀─Learned───────
+//!             ◀─Learned───────            a page of them
+//!             ──LearnQuery───▶            are my pages lost?
+//!             ◀─LearnReport───
 //!   reader    ──ReadQuery────▶ acceptor   what is the last slot that you have accepted?
 //!             ◀─ReadReport────
 //! ```
@@ -26,8 +28,11 @@
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
+use consensus_api::ballot_index::BallotRange;
 use consensus_api::leader_transfer::TimeoutNow;
-use consensus_api::{Ballot, Entries, Lane, LogIndex, SharedEntry};
+use consensus_api::{Ballot, Entries, Lane, LogId, LogIndex};
+
+pub use crate::catch_up::Wanted;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Message {
@@ -44,6 +49,8 @@ pub enum Message {
     Nack(Nack),
     LearnRequest(LearnRequest),
     Learned(Learned),
+    LearnQuery(LearnQuery),
+    LearnReport(LearnReport),
     ReadQuery(ReadQuery),
     ReadReport(ReadReport),
     TimeoutNow(TimeoutNow),
@@ -53,13 +60,14 @@ impl Message {
     /// Small, urgent messages must not wait behind entries.
     pub fn lane(&self) -> Lane {
         match self {
-            Message::Promise(promise) if !promise.accepted.is_empty() => Lane::Replication,
+            Message::LearnReport(report) if report.follows_pages => Lane::Replication,
             // Questions must follow the messages that they ask about.
             Message::Accept(_)
             | Message::Accepted(_)
             | Message::AcceptQuery(_)
             | Message::AcceptReport(_)
             | Message::LearnRequest(_)
+            | Message::LearnQuery(_)
             | Message::Learned(_) => Lane::Replication,
             _ => Lane::Control,
         }
@@ -73,6 +81,8 @@ pub struct PreVote {
     pub ballot: Ballot,
     /// The first slot that the sender does not know to be chosen.
     pub from: LogIndex,
+    /// The last slot up to which the sender's log has no hole.
+    pub held: LogId,
 }
 
 /// The answer to a [`PreVote`]. It promises nothing.
@@ -95,6 +105,8 @@ pub struct Prepare {
     pub ballot: Ballot,
     /// The first slot to report: the first that the sender does not know to be chosen, or the start of the next page.
     pub from: LogIndex,
+    /// As in [`PreVote`]. The promise carries no values that the sender probably holds.
+    pub held: LogId,
     /// Requested by an operator or by a leader that transfers its leadership. Acceptors answer even if they have a
     /// leader.
     pub forced: bool,
@@ -111,12 +123,15 @@ pub struct Promise {
     pub ballot: Ballot,
     /// The page's first slot, as in the Prepare.
     pub from: LogIndex,
-    /// The accepted entries, each under its own ballot. Up to `chosen_through` these are the chosen values.
-    pub accepted: Vec<SharedEntry>,
+    /// The accepted slots with their ballots, in order: all above `chosen_through`, and the last range up to there.
+    pub accepted: Vec<BallotRange>,
+    /// The first few values that the candidate lacks, which usually saves it a [`LearnRequest`]. Only the first reply in a
+    /// ballot carries them. Up to `chosen_through` these are the chosen values.
+    pub values: Entries,
     /// The first slot of the next page; `None` on the last one.
     pub next: Option<LogIndex>,
-    /// The acceptor knows everything up to here to be chosen. Pages contain no compacted entries, so the candidate must
-    /// catch up to here by other means before it leads.
+    /// The acceptor knows everything up to here to be chosen. The promise counts once the candidate has caught up to
+    /// here.
     pub chosen_through: LogIndex,
     /// The acceptor's log begins after this slot. It can send earlier ones only as a snapshot.
     pub compacted_through: LogIndex,
@@ -174,6 +189,9 @@ pub struct Heartbeat {
     /// The leader sends no Accepts for the chosen slots up to here. A follower that lacks some requests them, and waits
     /// for the others.
     pub learn_through: LogIndex,
+    /// The last range of those slots in the leader's log, while the follower may not know them to be chosen. The follower
+    /// need not request the slots that it holds under this ballot or a higher one.
+    pub chosen_range: Option<BallotRange>,
     /// The latest read round.
     pub round: u64,
 }
@@ -201,22 +219,41 @@ pub struct Nack {
     pub promised: Ballot,
 }
 
-/// "Which values were chosen in these slots?" Belongs to no ballot. With `through` before `from` it asks for no slots, but
-/// whether the answer to the last request is lost: an empty answer that arrives first on the same lane shows that.
+/// "Send me the values of these slots." Belongs to no ballot, and gets one [`Learned`] in reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct LearnRequest {
     pub from: LogIndex,
     pub through: LogIndex,
-}
-
-/// Consecutive chosen values. They belong to no ballot and wait for no write.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
-pub struct Learned {
-    /// The values from the first requested slot on, without a hole. Empty if no slot was requested, or if the first one is
-    /// compacted: then a snapshot follows.
-    pub entries: Entries,
+    pub wanted: Wanted,
     /// The sender knows everything up to here to be chosen.
     pub chosen_through: LogIndex,
+}
+
+/// A page of consecutive values. It belongs to no ballot and waits for no write.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Learned {
+    /// The values from the first requested slot on, without a hole. Empty if the sender lacks that slot, or has compacted
+    /// it: then a snapshot follows.
+    pub entries: Entries,
+    /// The sender knows everything up to here to be chosen. Later entries are only accepted.
+    pub chosen_through: LogIndex,
+}
+
+/// "Are the pages that I have requested lost?" Follows the requests on their lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct LearnQuery {
+    /// Grows with each query of the sender.
+    pub round: u64,
+}
+
+/// The reply to a [`LearnQuery`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct LearnReport {
+    /// As in the query.
+    pub round: u64,
+    /// Whether this reply follows all requested pages on their lane, so that a page which has not arrived is lost.
+    /// Otherwise it overtakes them, and only shows that the requests arrive.
+    pub follows_pages: bool,
 }
 
 /// "What is the last slot that you have accepted?" One query for all waiting reads. Belongs to no ballot.

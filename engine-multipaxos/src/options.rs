@@ -1,4 +1,4 @@
-//! The options of Multi-Paxos. With every optimisation off, the engine follows "Paxos Made Simple".
+//! The options of Multi-Paxos. Each optimisation can be switched off, to compare the engine with "Paxos Made Simple".
 
 use consensus_api::{EngineOption, EngineOptions, OptionKind};
 
@@ -11,16 +11,48 @@ pub const RECONFIGURATION_WINDOW: EngineOption = EngineOption {
     must_agree: true,
 };
 
-pub(crate) const ALL: &[EngineOption] = &[RECONFIGURATION_WINDOW];
+pub const PROMISE_RANGES: EngineOption = EngineOption::optimisation(
+    "promise-ranges",
+    "A new leader and its followers identify values by slot and ballot, and fetch only those that they lack.",
+);
+
+pub const CHOSEN_BY_PROMISES: EngineOption = EngineOption::optimisation(
+    "chosen-by-promises",
+    "Slots that a write quorum reports under one ballot count as chosen, without phase 2.",
+);
+
+pub const PIPELINED_CATCH_UP: EngineOption =
+    EngineOption::optimisation("pipelined-catch-up", "A node that lags requests several pages of values at a time.");
+
+/// The default keeps a step far below an election timeout, even if each entry takes 200 µs of CPU time.
+pub const REPROPOSAL_SLICE: EngineOption = EngineOption {
+    name: "reproposal-slice",
+    help: "The maximum number of open slots while a new leader proposes the values of earlier ballots again.",
+    kind: OptionKind::Number { default: 256, min: 1, max: 1 << 20 },
+    must_agree: false,
+};
+
+pub(crate) const ALL: &[EngineOption] =
+    &[RECONFIGURATION_WINDOW, PROMISE_RANGES, CHOSEN_BY_PROMISES, PIPELINED_CATCH_UP, REPROPOSAL_SLICE];
 
 /// The values of the options at this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Options {
     pub(crate) reconfiguration_window: u64,
+    pub(crate) promise_ranges: bool,
+    pub(crate) chosen_by_promises: bool,
+    pub(crate) pipelined_catch_up: bool,
+    pub(crate) reproposal_slice: u64,
 }
 
 impl Options {
     pub(crate) fn of(options: &EngineOptions) -> Options {
-        Options { reconfiguration_window: options.number(&RECONFIGURATION_WINDOW) }
+        Options {
+            reconfiguration_window: options.number(&RECONFIGURATION_WINDOW),
+            promise_ranges: options.is_on(&PROMISE_RANGES),
+            chosen_by_promises: options.is_on(&CHOSEN_BY_PROMISES),
+            pipelined_catch_up: options.is_on(&PIPELINED_CATCH_UP),
+            reproposal_slice: options.number(&REPROPOSAL_SLICE),
+        }
     }
 }

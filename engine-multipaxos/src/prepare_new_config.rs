@@ -23,11 +23,10 @@
 //! leader. The new members follow this leader all the same, and so does E once it learns of it; but E may learn
 //! nothing. So a node that has granted an earlier leader a lease answers this phase 1 only when that grant has expired.
 //!
-//! A member that knows more to be chosen than this leader, and is lost before it has sent it, does not block the
-//! change: the others may be a quorum without it. But their reports left out the values that were to be learnt from it,
-//! so they are asked again.
+//! A member that knows more than this leader, and is lost before it has sent its values, does not block the change: its
+//! promise is dropped, and the others may be a quorum without it.
 
-use consensus_api::{LogIndex, Membership, NodeId, Protocol};
+use consensus_api::{LogIndex, NodeId, Protocol};
 
 use crate::MultiPaxosProtocol;
 use crate::role::{Leader, RoleState};
@@ -61,7 +60,7 @@ impl MultiPaxosProtocol {
     /// Finishes the preparation if possible; otherwise repeats unanswered requests.
     pub(crate) fn check_new_config(&mut self) {
         if self.is_preparing_config() {
-            self.count_own_promise(&[]);
+            self.count_own_promise();
             self.forget_lost_source();
             self.finish_new_config();
         }
@@ -75,43 +74,36 @@ impl MultiPaxosProtocol {
         matches!(&self.role, RoleState::Leader(leader) if leader.prepared_config < self.latest().version)
     }
 
-    /// Finishes if each new configuration has promised with a quorum and this node knows as much to be chosen as any of
-    /// them; otherwise catches up.
+    /// Finishes if each new configuration has promised with a quorum and this node has every value that it inherits;
+    /// otherwise requests what is missing.
     pub(crate) fn finish_new_config(&mut self) {
-        let (current, latest) = (self.current().clone(), self.latest().clone());
         let RoleState::Leader(leader) = &self.role else { return };
-        let has_promised = |node: NodeId| leader.promises.has_promised(node);
-        let is_prepared = |members: &Membership| {
-            members.version <= leader.prepared_config
-                || members.quorums().for_elections(self.config.write_quorum).reached(has_promised)
+        let Some(first) = self.proposal_limit(leader) else { return };
+        let (configs, prepared) = ([self.current().clone(), self.latest().clone()], leader.prepared_config);
+        let write_quorum = self.config.write_quorum;
+        let is_quorum = |has: &dyn Fn(NodeId) -> bool| {
+            let mut unprepared = configs.iter().filter(|members| members.version > prepared);
+            unprepared.all(|members| members.quorums().for_elections(write_quorum).reached(has))
         };
-        if !self.is_preparing_config() || !is_prepared(&current) || !is_prepared(&latest) {
-            return;
-        }
-        if let Some((chosen_through, node)) = leader.promises.catch_up_source(self.log.chosen_through()) {
-            if !self.is_catching_up() {
-                self.request_chosen(node, chosen_through);
-            }
-            return;
-        }
+        let Some(inherited) = self.inherit(first, &is_quorum) else { return };
         let RoleState::Leader(leader) = &mut self.role else { return };
-        leader.prepared_config = latest.version;
+        leader.prepared_config = configs[1].version;
         leader.promises.forget_incomplete();
+        leader.promises.reported.extend(inherited);
         leader.inherited_through = leader.inherited_through.max(leader.promises.last_reported().unwrap_or_default());
     }
 
-    /// If the node to catch up from does not answer, its promise does not count until it is given again, nor do those
-    /// whose reports left out values because of it.
+    /// If the node from which values are fetched does not respond, its promise does not count until it is given again.
     fn forget_lost_source(&mut self) {
-        let (now, timing, chosen_through) = (self.now, &self.config.timing, self.log.chosen_through());
         let RoleState::Leader(leader) = &self.role else { return };
-        let Some(limit) = self.proposal_limit(leader) else { return };
+        let Some((limit, source)) = self.proposal_limit(leader).zip(self.catch_up_source()) else { return };
         let RoleState::Leader(leader) = &mut self.role else { return };
-        if let Some((_, source)) = leader.promises.catch_up_source(chosen_through)
-            && leader.peers.get(&source).is_none_or(|progress| progress.is_inactive(now, timing))
-        {
-            leader.promises.forget(source, limit);
+        let is_lost =
+            leader.peers.get(&source).is_none_or(|progress| progress.is_inactive(self.now, &self.config.timing));
+        if is_lost && leader.promises.has_promised(source) {
+            leader.promises.forget(source);
             leader.promises.include(source, limit);
+            self.catch_up = None;
         }
     }
 }

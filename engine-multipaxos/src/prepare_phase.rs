@@ -3,39 +3,44 @@
 //! have been chosen.
 //!
 //! ```text
-//!                       11   12   13   14   15
-//!   promise of 1        2.1   ·   1.3   ·    ·      chosen through 10
-//!   promise of 2        3.2   ·    ·   3.2   ·      chosen through 11
-//!                        │    │    │    │
-//!                     chosen noop  │    │           first: catch up to 11, the highest "chosen through"
-//!                              ▼   ▼    ▼           then: each open slot's highest ballot, holes filled,
-//!   leader of 4.3             4.3 4.3  4.3          all under its own ballot; new proposals follow
+//!   promises of a quorum ──▶ catch up to their "chosen through" ──▶ fetch the reported values that are missing
+//!                                                                                      │
+//!   new proposals ◀── propose the open slots again, in slices, holes filled ◀── lead ◀─┘
 //! ```
 //!
-//! The candidate is an acceptor like the others: its own promise counts when it is durable, and its own accepted values
-//! arrive by the same pages ([`promises`](crate::promises)). Every configuration that decides a slot above the chosen
-//! ones must promise with a quorum ([`membership`](crate::membership)). A candidate that catches up may learn of
-//! another configuration, and then asks its voters too.
+//! The candidate is an acceptor like the others: its own promise counts when it is durable, and is a report like theirs
+//! ([`promises`](crate::promises)). Every configuration that decides a slot above the chosen ones must promise with a
+//! quorum ([`membership`](crate::membership)). A candidate that catches up may learn of another configuration, and then
+//! asks its voters too.
+//!
+//! A promise is small and travels on the control lane, so an election never waits behind values on a slow link, and a
+//! repeated Prepare costs no more than a repeated vote request in Raft.
 //!
 //! Why pages may be taken one after another: an acceptor that has promised the ballot accepts nothing below it, so the
 //! values in a later page were there when the promise was made, except for values learnt as chosen. If compaction has
 //! passed the start of a page, the missing entries lie at or below its "chosen through", to which the candidate catches
-//! up before it leads.
+//! up before the promise counts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::commit_notice::CommitNotice;
 use consensus_api::detector::QuorumActivity;
 use consensus_api::lease::Lease;
 use consensus_api::reads::ReadQueue;
-use consensus_api::{Ballot, LogIndex, LogTime, MonoTime, NodeId, Payload, SharedEntry};
+use consensus_api::{Ballot, Entries, LogIndex, LogTime, MonoTime, NodeId, Payload, SharedEntry};
 
 use crate::MultiPaxosProtocol;
-use crate::catch_up::ReadPurpose;
 use crate::message::{Message, Prepare, Promise};
 use crate::open_slots::OpenSlots;
 use crate::promises::PromiseSet;
+use crate::queued_proposals::QueuedProposals;
 use crate::role::{Leader, RoleState};
+
+/// The maximum size of the values in a promise, and of its ranges. On a link of 10 Mbit/s each takes 26 ms.
+pub(crate) const PROMISE_VALUE_BYTES_MAX: usize = 32 << 10;
+
+/// What a range counts towards the size of a promise.
+const RANGE_BYTES: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Candidate {
@@ -63,7 +68,8 @@ impl MultiPaxosProtocol {
             RoleState::Candidate(candidate) => (candidate.forced, candidate.transferred_from),
             _ => (false, None),
         };
-        self.send_durable(to, Message::Prepare(Prepare { ballot: self.ballot, from, forced, transferred_from }));
+        let prepare = Prepare { ballot: self.ballot, from, held: self.log.held(), forced, transferred_from };
+        self.send_durable(to, Message::Prepare(prepare));
     }
 
     /// A candidate has learnt of another configuration: asks its voters too.
@@ -83,22 +89,15 @@ impl MultiPaxosProtocol {
         if self.now >= candidate.resend_at {
             candidate.resend_at = self.now + self.config.timing.heartbeat_interval;
             self.request_promises();
-            self.count_own_promise(&[]);
+            self.count_own_promise();
             self.try_to_lead();
         }
     }
 
-    /// Takes this node's own promise page by page, once it is durable and no lease grant blocks it, as far as the cache
-    /// and the entries in `read` reach.
-    pub(crate) fn count_own_promise(&mut self, read: &[SharedEntry]) {
-        let (me, ballot) = (self.config.node, self.ballot);
+    /// Takes this node's own promise page by page, once it is durable and no lease grant blocks it.
+    pub(crate) fn count_own_promise(&mut self) {
         while let Some(from) = self.own_cursor() {
-            match self.promise_page(from, read) {
-                Ok(promise) => self.on_promise(me, promise),
-                Err((first, last)) => {
-                    return self.fetch_entries(ReadPurpose::Promise { to: me, ballot, from }, first, last);
-                }
-            }
+            self.on_promise(self.config.node, self.promise_page(from));
         }
     }
 
@@ -109,61 +108,41 @@ impl MultiPaxosProtocol {
         (self.persisted >= self.ballot_write && !is_blocked).then_some(cursor)
     }
 
-    /// Sends the page of this node's promise that starts at `from`, after reading entries that are neither cached nor
-    /// in `read`.
-    pub(crate) fn answer_prepare(&mut self, to: NodeId, from: LogIndex, read: &[SharedEntry]) {
-        match self.promise_page(from, read) {
-            Ok(promise) => self.send_durable(to, Message::Promise(promise)),
-            Err((first, last)) => {
-                self.fetch_entries(ReadPurpose::Promise { to, ballot: self.ballot, from }, first, last);
-            }
+    /// Sends the requested page of this node's promise. Only the first reply in a ballot carries values, so that none is sent
+    /// twice.
+    pub(crate) fn answer_prepare(&mut self, to: NodeId, prepare: &Prepare, is_first: bool) {
+        let mut promise = self.promise_page(prepare.from);
+        if is_first {
+            let needed = self.log.first_needed_by(prepare.from, prepare.held);
+            let first = if self.options.promise_ranges { needed } else { prepare.from };
+            promise.values = self.values_for_promise(first, self.promise_bytes_max());
         }
+        self.send_durable(to, Message::Promise(promise));
     }
 
-    /// Continues with a page whose entries were read.
-    pub(crate) fn continue_promise(&mut self, to: NodeId, ballot: Ballot, from: LogIndex, read: &[SharedEntry]) {
-        if ballot != self.ballot {
-            return;
-        }
-        if to == self.config.node {
-            self.count_own_promise(read);
-        } else {
-            self.answer_prepare(to, from, read);
-        }
+    fn promise_bytes_max(&self) -> usize {
+        PROMISE_VALUE_BYTES_MAX.min(self.config.limits.message_bytes_max)
     }
 
-    /// The page that starts at `from`, or the range that must be read first. A candidate that asks from below the base
-    /// has to catch up to "chosen through" anyway, so its page starts after that.
-    fn promise_page(&self, from: LogIndex, read: &[SharedEntry]) -> Result<Promise, (LogIndex, LogIndex)> {
+    /// The cached values from `first` on, up to the first hole and strictly within `bytes_max`.
+    pub(crate) fn values_for_promise(&self, first: LogIndex, bytes_max: usize) -> Entries {
+        let fits = self.log.cache().get(first).is_some_and(|entry| entry.size_bytes() <= bytes_max);
+        if fits { self.log.cache().run(first, self.log.last_index(), bytes_max) } else { Entries::default() }
+    }
+
+    /// The page that starts at `from`, without values. Of the chosen slots it reports only the last range, because those
+    /// are the slots that the candidate is likely to hold.
+    fn promise_page(&self, from: LogIndex) -> Promise {
         let (chosen_through, compacted_through) = (self.log.chosen_through(), self.log.base().index);
-        let (ballot, accepted) = (self.ballot, Vec::new());
-        let mut promise = Promise { ballot, from, accepted, next: None, chosen_through, compacted_through };
-        let mut bytes = 0;
-        let begin = if from <= compacted_through { chosen_through.next() } else { from };
-        for run in self.log.runs_from(begin) {
-            for slot in (run.first.0..=run.last.0).map(LogIndex) {
-                let Some(entry) = self.log.cache().get(slot).or_else(|| find(read, slot, run.ballot)) else {
-                    if promise.accepted.is_empty() {
-                        return Err((slot, self.log.last_index()));
-                    }
-                    promise.next = Some(slot);
-                    return Ok(promise);
-                };
-                bytes += entry.size_bytes();
-                if bytes > self.config.limits.message_bytes_max && !promise.accepted.is_empty() {
-                    promise.next = Some(slot);
-                    return Ok(promise);
-                }
-                promise.accepted.push(entry.clone());
-            }
-        }
-        Ok(promise)
+        let begin = self.log.range_through(chosen_through).map_or(from, |range| range.first.max(from));
+        let mut ranges = self.log.runs_from(begin);
+        let accepted = ranges.by_ref().take((self.promise_bytes_max() / RANGE_BYTES).max(1)).collect();
+        let (next, values) = (ranges.next().map(|range| range.first), Entries::default());
+        Promise { ballot: self.ballot, from, accepted, values, next, chosen_through, compacted_through }
     }
 
-    /// Processes a page of a promise: learns the values that it shows to be chosen, keeps the value of the highest
-    /// ballot for each later slot, and requests the next page. Chosen values that do not follow the known ones are left
-    /// out: once this promise is complete, the candidate catches up over them before it leads, and a leader before it
-    /// proposes in new slots.
+    /// Processes a page of a promise: learns the values that it shows to be chosen, keeps the others, and requests the
+    /// next page.
     pub(crate) fn on_promise(&mut self, from: NodeId, promise: Promise) {
         if promise.ballot != self.ballot {
             return;
@@ -172,28 +151,21 @@ impl MultiPaxosProtocol {
             return;
         };
         let next = promises.add_page(from, &promise, self.now);
-        let max_chosen_through = promises.max_chosen_through();
-        for entry in promise.accepted {
-            assert!(entry.ballot < self.ballot, "{from} promised {} and reports {}", self.ballot, entry.ballot);
-            if entry.index <= promise.chosen_through && entry.index == self.log.chosen_through().next() {
-                self.learn(entry);
-            } else if entry.index > self.log.chosen_through().max(promise.chosen_through).max(max_chosen_through)
-                && let Some(promises) = self.role.promises_mut()
-            {
-                promises.report(entry);
-            }
+        for range in &promise.accepted {
+            assert!(range.ballot < self.ballot, "{from} promised {} and reports {}", self.ballot, range.ballot);
         }
+        if let RoleState::Candidate(_) = self.role {
+            while self.choose_known_to_acceptors() {}
+            // A candidate that makes progress continues.
+            self.detector.rearm(self.now + self.extra_timeout());
+        }
+        self.learn_page(&promise.values, promise.chosen_through);
+        let chosen_through = self.log.chosen_through().max(promise.chosen_through);
+        promise.values.iter().filter(|entry| entry.index > chosen_through).for_each(|entry| self.collect_value(entry));
         if let RoleState::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(&from)
         {
             progress.record_answer(self.now, &self.config.timing);
-        }
-        if let RoleState::Candidate(candidate) = &mut self.role {
-            // It learns these values before it leads. So it does not collect, and hold in memory, the accepted slots of
-            // an acceptor with a hole at slot 5 and a million slots above.
-            candidate.promises.drop_through(max_chosen_through);
-            // A candidate that makes progress continues.
-            self.detector.rearm(self.now + self.extra_timeout());
         }
         match next {
             Some(_) if from == self.config.node => {}
@@ -205,34 +177,40 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Leads if a quorum has promised and this node knows as much to be chosen as any of them; otherwise catches up.
+    /// Leads if a quorum has promised and this node has every value that it inherits; otherwise requests what is missing.
     pub(crate) fn try_to_lead(&mut self) {
-        // The values just learnt may invalidate promises: those of nodes that returned with another disk.
-        self.activate_configs();
-        let configs = self.active_configs();
-        let RoleState::Candidate(candidate) = &self.role else { return };
-        // They may also have removed this node.
-        if !self.is_voter() || !configs.has_election_quorum(|node| candidate.promises.has_promised(node)) {
+        while self.is_elected() && (self.choose_known_to_acceptors() || self.choose_accepted_by_quorum()) {}
+        if !self.is_elected() {
             return;
         }
-        match candidate.promises.catch_up_source(self.log.chosen_through()) {
-            Some((chosen_through, node)) => self.request_chosen(node, chosen_through),
-            None => self.become_leader(),
+        let (configs, first) = (self.active_configs(), self.log.chosen_through().next());
+        if let Some(inherited) = self.inherit(first, &|has| configs.has_election_quorum(has)) {
+            self.become_leader(inherited);
         }
+    }
+
+    /// Whether this node is a candidate to which a quorum of each known configuration has promised.
+    fn is_elected(&mut self) -> bool {
+        // The values just learnt may invalidate promises: those of nodes that returned with another disk.
+        self.activate_configs();
+        let RoleState::Candidate(candidate) = &self.role else { return false };
+        // They may also have removed this node.
+        self.is_voter() && self.active_configs().has_election_quorum(|node| candidate.promises.has_promised(node))
     }
 
     /// Proposes the value of the highest ballot for every open slot and a no-op for every hole, under its own ballot
     /// ("Paxos Made Simple" §3). New proposals follow them.
-    fn become_leader(&mut self) {
+    fn become_leader(&mut self, inherited: BTreeMap<LogIndex, SharedEntry>) {
         let RoleState::Candidate(candidate) = &mut self.role else { return };
         assert!(self.ballot.node == self.config.node, "leads in a ballot of {}", self.ballot.node);
         let chosen_through = self.log.chosen_through();
         let mut promises = std::mem::take(&mut candidate.promises);
         promises.forget_incomplete();
-        promises.drop_through(chosen_through);
+        promises.reported = inherited;
         let current = self.current().clone();
         self.catch_up = None;
-        self.detector.record_victory();
+        self.pre_votes = 0;
+        self.detector.record_victory(self.now);
         self.role = RoleState::Leader(Box::new(Leader {
             peers: Default::default(),
             activity: QuorumActivity::new(self.now),
@@ -248,6 +226,7 @@ impl MultiPaxosProtocol {
             heartbeat_due: false,
             commit_notice: CommitNotice::default(),
             open: OpenSlots::after(chosen_through),
+            queued: QueuedProposals::default(),
             promises,
             prepared_config: self.latest().version,
             transfer: None,
@@ -263,13 +242,16 @@ impl MultiPaxosProtocol {
         self.repropose_open_slots();
     }
 
-    /// Proposes the reported values again, as far as the limits allow; the rest later.
+    /// Proposes the inherited values again, one slice at a time. A whole tail in one step could keep this node, and then its
+    /// followers, busy for longer than an election timeout, and every later leader would start over. The slices that are
+    /// chosen stay chosen.
     pub(crate) fn repropose_open_slots(&mut self) {
         if self.role.promises().is_none_or(|promises| promises.reported.is_empty()) {
             return;
         }
         while self.has_room()
             && let RoleState::Leader(leader) = &mut self.role
+            && (leader.open.len() as u64) < self.options.reproposal_slice
             && let Some(last) = leader.promises.last_reported()
         {
             let next = leader.open.next();
@@ -283,10 +265,4 @@ impl MultiPaxosProtocol {
             }
         }
     }
-}
-
-/// The entry of this slot and ballot in a sorted list.
-fn find(read: &[SharedEntry], slot: LogIndex, ballot: Ballot) -> Option<&SharedEntry> {
-    let at = read.binary_search_by_key(&slot, |entry| entry.index).ok()?;
-    read.get(at).filter(|entry| entry.ballot == ballot)
 }

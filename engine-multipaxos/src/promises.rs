@@ -1,98 +1,108 @@
-//! The promises to one ballot (phase 1b), as they arrive page by page. Used by [`prepare_phase`](crate::prepare_phase)
-//! for all open slots and by [`prepare_new_config`](crate::prepare_new_config) for those of a new configuration.
+//! The promises to one ballot (phase 1b). Used by [`prepare_phase`](crate::prepare_phase) for all open slots and by
+//! [`prepare_new_config`](crate::prepare_new_config) for those of a new configuration.
 //!
 //! ```text
-//!   Prepare{from: cursor} ──▶ acceptor ──▶ Promise{…, next: Some(14)}   cursor = 14, requested next
-//!                                      ──▶ Promise{…, next: None}       complete: counts
-//!                                              │
-//!                                              ▼
-//!                             reported: each slot's value of the highest ballot
+//!   Prepare{from: cursor} ──▶ acceptor ──▶ Promise{11–13 under 2.1, next: Some(15)}   cursor = 15, requested next
+//!                                      ──▶ Promise{15–90 under 3.2, next: None}       complete: counts
 //! ```
 //!
-//! A promise covers every slot from its first page on, so an acceptor that has promised is not asked again when it
-//! becomes a voter for other slots. The exception: its report left out values that were to be learnt from another node,
-//! and that node is lost. Values of an incomplete promise are kept: extra reports are safe, because they only enlarge
-//! the quorum.
+//! A promise reports ranges of slots with their ballots. A slot and a ballot identify a value, so the values themselves
+//! are needed only where the proposer lacks them ([`inherited`](crate::inherited)). A promise covers every slot from its
+//! first page on, so an acceptor that has promised is not asked again when it becomes a voter for other slots.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{LogIndex, MonoTime, NodeId, SharedEntry};
+use consensus_api::ballot_index::BallotRange;
+use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, SharedEntry};
 
 use crate::message::Promise;
 
-/// The next page of an acceptor that has answered before is requested again after this many heartbeat intervals: it may
-/// have to read the page from disk. An acceptor without any answer is asked every interval, as in Raft.
-const RESEND_INTERVALS: u32 = 4;
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PromiseSet {
-    acceptors: BTreeMap<NodeId, PromiseProgress>,
-    /// The value of the highest ballot for each slot that is neither known to be chosen nor proposed again yet.
+    acceptors: BTreeMap<NodeId, Report>,
+    /// At a leader: the inherited value of each slot that is neither known to be chosen nor proposed again yet.
     pub(crate) reported: BTreeMap<LogIndex, SharedEntry>,
 }
 
 /// One acceptor's promise, as far as it has arrived.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct PromiseProgress {
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Report {
+    /// The first slot of the first page.
+    first: LogIndex,
     /// The first slot of the next page.
     cursor: LogIndex,
     requested_at: Option<MonoTime>,
-    has_answered: bool,
     is_complete: bool,
     chosen_through: LogIndex,
     compacted_through: LogIndex,
+    /// In order of slots.
+    accepted: Vec<BallotRange>,
+    /// The slots that the acceptor knew to be chosen when it reported them. A later page may show more to be chosen, but
+    /// with other values than an earlier page has reported.
+    chosen: Option<BallotRange>,
 }
 
-impl PromiseProgress {
-    fn from(cursor: LogIndex) -> PromiseProgress {
-        PromiseProgress { cursor, ..PromiseProgress::default() }
+impl Report {
+    fn from(first: LogIndex) -> Report {
+        Report { first, cursor: first, ..Report::default() }
+    }
+
+    fn range_at(&self, slot: LogIndex) -> Option<BallotRange> {
+        let at = self.accepted.partition_point(|range| range.last < slot);
+        self.accepted.get(at).copied().filter(|range| range.first <= slot)
+    }
+
+    /// The ballot under which the acceptor has accepted `slot`.
+    pub(crate) fn ballot_at(&self, slot: LogIndex) -> Option<Ballot> {
+        self.range_at(slot).map(|range| range.ballot)
+    }
+
+    /// The last slot that the acceptor has accepted, or zero.
+    pub(crate) fn last(&self) -> LogIndex {
+        self.accepted.last().map_or(LogIndex::ZERO, |range| range.last)
     }
 }
 
 impl PromiseSet {
     /// Collects the promises of these acceptors for slots from `from` on.
     pub(crate) fn new(acceptors: impl Iterator<Item = NodeId>, from: LogIndex) -> PromiseSet {
-        let acceptors = acceptors.map(|acceptor| (acceptor, PromiseProgress::from(from))).collect();
+        let acceptors = acceptors.map(|acceptor| (acceptor, Report::from(from))).collect();
         PromiseSet { acceptors, reported: BTreeMap::new() }
     }
 
     /// Collects this acceptor's promise too.
     pub(crate) fn include(&mut self, acceptor: NodeId, from: LogIndex) {
-        self.acceptors.entry(acceptor).or_insert_with(|| PromiseProgress::from(from));
+        self.acceptors.entry(acceptor).or_insert_with(|| Report::from(from));
     }
 
-    /// Drops this acceptor's promise. If chosen values from `from` on were to be learnt from it, the other acceptors'
-    /// reports of these slots were left out, and their promises are requested again.
-    pub(crate) fn forget(&mut self, acceptor: NodeId, from: LogIndex) {
-        let Some(gone) = self.acceptors.remove(&acceptor).filter(|gone| gone.is_complete) else { return };
-        if gone.chosen_through >= from && gone.chosen_through > self.max_chosen_through() {
-            self.acceptors.values_mut().for_each(|progress| *progress = PromiseProgress::from(from));
-        }
+    /// Drops this acceptor's promise.
+    pub(crate) fn forget(&mut self, acceptor: NodeId) {
+        self.acceptors.remove(&acceptor);
     }
 
     /// Drops incomplete promises: their slots have been proposed for since.
     pub(crate) fn forget_incomplete(&mut self) {
-        self.acceptors.retain(|_, progress| progress.is_complete);
+        self.acceptors.retain(|_, report| report.is_complete);
     }
 
-    /// The acceptors other than `me` whose next page must be requested now, and its first slot.
+    /// The acceptors other than `me` whose next page must be requested now, and its first slot. A page is small, so a
+    /// request is repeated every interval, as a vote request is in Raft.
     pub(crate) fn due(&mut self, me: NodeId, now: MonoTime, interval: Duration) -> Vec<(NodeId, LogIndex)> {
         let mut due = Vec::new();
-        for (node, progress) in &mut self.acceptors {
-            let timeout = interval * if progress.has_answered { RESEND_INTERVALS } else { 1 };
-            let is_due = progress.requested_at.is_none_or(|at| now.since(at) >= timeout);
-            if *node != me && !progress.is_complete && is_due {
-                progress.requested_at = Some(now);
-                due.push((*node, progress.cursor));
+        for (node, report) in &mut self.acceptors {
+            let is_due = report.requested_at.is_none_or(|at| now.since(at) >= interval);
+            if *node != me && !report.is_complete && is_due {
+                report.requested_at = Some(now);
+                due.push((*node, report.cursor));
             }
         }
         due
     }
 
-    /// The first slot of the next page of this acceptor's promise, if one is missing.
+    /// The first slot of the next page of this acceptor's promise, if a page is missing.
     pub(crate) fn cursor(&self, acceptor: NodeId) -> Option<LogIndex> {
-        self.acceptors.get(&acceptor).filter(|progress| !progress.is_complete).map(|progress| progress.cursor)
+        self.acceptors.get(&acceptor).filter(|report| !report.is_complete).map(|report| report.cursor)
     }
 
     /// Whether this is the next missing page.
@@ -100,64 +110,73 @@ impl PromiseSet {
         self.cursor(from) == Some(promise.from)
     }
 
-    /// Takes an [expected](Self::expects) page, without its values. Returns the first slot of the next one, if there is
-    /// one. Slots that a complete promise knows to be chosen are skipped: they are learnt instead.
+    /// Takes an [expected](Self::expects) page. Returns the first slot of the next page, if there is one.
     pub(crate) fn add_page(&mut self, from: NodeId, promise: &Promise, now: MonoTime) -> Option<LogIndex> {
-        let progress = self.acceptors.get_mut(&from)?;
-        progress.chosen_through = progress.chosen_through.max(promise.chosen_through);
-        progress.compacted_through = progress.compacted_through.max(promise.compacted_through);
-        progress.is_complete = promise.next.is_none();
-        progress.requested_at = Some(now);
-        progress.has_answered = true;
-        let next = promise.next?.max(self.max_chosen_through().next());
-        self.acceptors.get_mut(&from)?.cursor = next;
-        Some(next)
-    }
-
-    /// Keeps this value unless a higher ballot's is known for its slot.
-    pub(crate) fn report(&mut self, entry: SharedEntry) {
-        let known = self.reported.entry(entry.index).or_insert_with(|| entry.clone());
-        if known.ballot < entry.ballot {
-            *known = entry;
-        } else if known.ballot == entry.ballot {
-            let same = known.payload == entry.payload && known.log_time == entry.log_time;
-            assert!(same, "two values at {} under {}", entry.index, entry.ballot);
+        let report = self.acceptors.get_mut(&from)?;
+        report.chosen_through = report.chosen_through.max(promise.chosen_through);
+        report.compacted_through = report.compacted_through.max(promise.compacted_through);
+        report.accepted.extend(&promise.accepted);
+        if let Some(range) = promise.accepted.first().filter(|range| range.first <= promise.chosen_through) {
+            report.chosen = Some(BallotRange { last: range.last.min(promise.chosen_through), ..*range });
         }
+        report.is_complete = promise.next.is_none();
+        report.requested_at = Some(now);
+        report.cursor = promise.next?;
+        Some(report.cursor)
     }
 
-    /// Drops the values reported up to `slot`.
+    /// The complete promises that report everything accepted from `first` on. An acceptor that knows `first` to be
+    /// chosen may have compacted the slot, so its promise counts only after the proposer has caught up.
+    pub(crate) fn covering(&self, first: LogIndex) -> BTreeMap<NodeId, &Report> {
+        self.complete().filter(|(_, report)| report.first <= first && report.chosen_through < first).collect()
+    }
+
+    /// The ranges that acceptors have reported as chosen.
+    pub(crate) fn chosen_ranges(&self) -> impl Iterator<Item = BallotRange> {
+        self.acceptors.values().filter_map(|report| report.chosen)
+    }
+
+    /// The acceptors that report `slot` under `ballot`, and the last slot up to which all of them continue to do so.
+    pub(crate) fn accepted_under(&self, slot: LogIndex, ballot: Ballot) -> (Vec<NodeId>, LogIndex) {
+        let (mut nodes, mut last) = (Vec::new(), LogIndex(u64::MAX));
+        for (node, report) in &self.acceptors {
+            if let Some(range) = report.range_at(slot).filter(|range| range.ballot == ballot) {
+                nodes.push(*node);
+                last = last.min(range.last);
+            }
+        }
+        (nodes, last)
+    }
+
+    /// Drops the inherited values up to `slot`.
     pub(crate) fn drop_through(&mut self, slot: LogIndex) {
         if self.reported.first_key_value().is_some_and(|(first, _)| *first <= slot) {
             self.reported = self.reported.split_off(&slot.next());
         }
     }
 
-    /// The last slot for which a value is reported.
+    /// The last slot with an inherited value.
     pub(crate) fn last_reported(&self) -> Option<LogIndex> {
         self.reported.keys().next_back().copied()
     }
 
-    /// The highest "chosen through" of the complete promises. The candidate must learn everything up to there before it
-    /// proposes.
-    pub(crate) fn max_chosen_through(&self) -> LogIndex {
-        self.complete().map(|(_, progress)| progress.chosen_through).max().unwrap_or_default()
-    }
-
-    /// The node from which to learn the chosen values after `known`, and how far it knows them: the node that knows
-    /// most among those whose log still holds them, because a snapshot takes longer; any other if there is none.
-    pub(crate) fn catch_up_source(&self, known: LogIndex) -> Option<(LogIndex, NodeId)> {
-        let ahead = self.complete().filter(|(_, progress)| progress.chosen_through > known);
-        let best =
-            ahead.max_by_key(|(node, progress)| (progress.compacted_through <= known, progress.chosen_through, **node));
-        best.map(|(node, progress)| (progress.chosen_through, *node))
+    /// The node from which to learn the chosen values after `known`, and how far it knows them. A node whose log still
+    /// holds the values comes first, because a snapshot takes longer; then `current`, whose pages are in flight; then the
+    /// node that knows most.
+    pub(crate) fn catch_up_source(&self, known: LogIndex, current: Option<NodeId>) -> Option<(LogIndex, NodeId)> {
+        let ahead = self.complete().filter(|(_, report)| report.chosen_through > known);
+        let best = ahead.max_by_key(|(node, report)| {
+            (report.compacted_through <= known, Some(*node) == current, report.chosen_through, *node)
+        });
+        best.map(|(node, report)| (report.chosen_through, node))
     }
 
     /// Whether this acceptor's promise is complete.
     pub(crate) fn has_promised(&self, acceptor: NodeId) -> bool {
-        self.acceptors.get(&acceptor).is_some_and(|progress| progress.is_complete)
+        self.acceptors.get(&acceptor).is_some_and(|report| report.is_complete)
     }
 
-    fn complete(&self) -> impl Iterator<Item = (&NodeId, &PromiseProgress)> {
-        self.acceptors.iter().filter(|(_, progress)| progress.is_complete)
+    fn complete(&self) -> impl Iterator<Item = (NodeId, &Report)> {
+        self.acceptors.iter().filter(|(_, report)| report.is_complete).map(|(node, report)| (*node, report))
     }
 }

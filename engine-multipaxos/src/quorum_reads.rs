@@ -217,7 +217,7 @@ impl MultiPaxosProtocol {
         let own = self.is_voter().then_some((self.config.node, self.accepted_through()));
         let (repeat_after, chosen_through) = (self.config.timing.heartbeat_interval, self.log.chosen_through());
         if !self.is_catching_up()
-            && let late = self.catch_up.map(|catch_up| catch_up.source)
+            && let late = self.catch_up_source()
             && let Some((source, through)) = self.quorum_reads.catch_up_source(chosen_through, late)
         {
             self.request_chosen(source, through);

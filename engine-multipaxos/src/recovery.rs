@@ -16,8 +16,9 @@ use consensus_api::{
 };
 
 use crate::MultiPaxosProtocol;
-use crate::catch_up::LogReads;
+use crate::inherited::CollectedValues;
 use crate::log::Log;
+use crate::log_reads::LogReads;
 use crate::membership::ActiveConfigs;
 use crate::options::Options;
 use crate::quorum_reads::QuorumReads;
@@ -60,6 +61,9 @@ impl MultiPaxosProtocol {
             earlier_grants_expire_at: MonoTime::default(),
             quorum_reads: QuorumReads::default(),
             catch_up: None,
+            learn_round: 0,
+            collected: CollectedValues::default(),
+            pre_votes: 0,
             log_reads: LogReads::default(),
             snapshots_requested: Default::default(),
             output: ProtocolOutput::default(),

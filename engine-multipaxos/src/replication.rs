@@ -26,6 +26,7 @@ use crate::MultiPaxosProtocol;
 use crate::log::Log;
 use crate::message::{Accept, AcceptQuery, AcceptReport, Accepted, Heartbeat, HeartbeatReply, Message};
 use crate::open_slots::OpenSlots;
+use crate::options::Options;
 use crate::role::{Leader, Progress, RoleState};
 
 /// What sending to a peer needs besides the state of the leader.
@@ -33,6 +34,7 @@ pub(crate) struct Sender<'a> {
     pub(crate) ballot: Ballot,
     pub(crate) now: MonoTime,
     pub(crate) config: &'a EngineConfig,
+    pub(crate) options: &'a Options,
     /// The configuration in force.
     pub(crate) membership: &'a Membership,
     pub(crate) log: &'a Log,
@@ -48,6 +50,7 @@ impl MultiPaxosProtocol {
             ballot: self.ballot,
             now: self.now,
             config: &self.config,
+            options: &self.options,
             membership: self.log.current_config(),
             log: &self.log,
             recent: None,
@@ -216,7 +219,7 @@ impl MultiPaxosProtocol {
         leader.activity.record(from, sender.now);
         // The peer knows more to be chosen, from an earlier leader, than the quorum that elected this one. It does not
         // accept those slots again, so without the other voters this node can only learn them from the peer.
-        if chosen_through > sender.log.chosen_through() {
+        if chosen_through > sender.log.chosen_through() && !self.is_catching_up() {
             self.request_chosen(from, chosen_through);
         }
         true
@@ -271,7 +274,9 @@ impl Sender<'_> {
     fn send_heartbeat(&mut self, peer: NodeId, progress: &mut Progress, round: u64) {
         let (ballot, chosen_through, learn_through) = (self.ballot, self.log.chosen_through(), progress.learn_through);
         progress.sent_chosen = chosen_through;
-        self.send(peer, Message::Heartbeat(Heartbeat { ballot, chosen_through, learn_through, round }));
+        let is_needed = self.options.promise_ranges && progress.chosen_through < learn_through;
+        let chosen_range = self.log.range_through(learn_through).filter(|_| is_needed);
+        self.send(peer, Message::Heartbeat(Heartbeat { ballot, chosen_through, learn_through, chosen_range, round }));
     }
 
     /// A leader's messages wait for no write: its ballot was durable before it was elected.

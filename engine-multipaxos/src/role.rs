@@ -19,6 +19,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consensus_api::ballot_index::BallotRange;
 use consensus_api::commit_notice::CommitNotice;
 use consensus_api::detector::QuorumActivity;
 use consensus_api::inflights::InFlight;
@@ -31,6 +32,7 @@ use crate::MultiPaxosProtocol;
 use crate::open_slots::OpenSlots;
 use crate::prepare_phase::Candidate;
 use crate::promises::PromiseSet;
+use crate::queued_proposals::QueuedProposals;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RoleState {
@@ -64,6 +66,7 @@ pub(crate) struct Leader {
     pub(crate) heartbeat_due: bool,
     pub(crate) commit_notice: CommitNotice,
     pub(crate) open: OpenSlots,
+    pub(crate) queued: QueuedProposals,
     /// The promises to its ballot, and the reported values that it has yet to propose again.
     pub(crate) promises: PromiseSet,
     /// The version of the latest configuration that has promised with a quorum.
@@ -104,6 +107,10 @@ pub(crate) struct FollowerState {
     pub(crate) leader_chosen: LogIndex,
     /// The leader does not send the chosen slots up to here: this node must request them.
     pub(crate) learn_through: LogIndex,
+    /// Chosen slots under an earlier ballot, as the leader has reported them.
+    pub(crate) chosen_range: Option<BallotRange>,
+    /// The first slot of the last page that the candidate has requested.
+    pub(crate) promised_from: LogIndex,
     /// The last read round that this node has answered.
     pub(crate) answered_round: u64,
     /// Slots to acknowledge with the next output, if an answer is due.

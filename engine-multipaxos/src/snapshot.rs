@@ -52,10 +52,10 @@ impl MultiPaxosProtocol {
         self.log.install(base, membership);
         // Otherwise the next campaign would fail at a node that has promised the ballot of the last entry.
         self.round_seen = self.round_seen.max(base.ballot.round);
-        self.log.choose_accepted(self.ballot, self.follower.leader_chosen);
+        self.learn_early_pages();
         // Requests the slots after the snapshot at once.
         if let Some(catch_up) = &mut self.catch_up {
-            catch_up.restart();
+            catch_up.repeat_before(u64::MAX);
         }
         self.try_to_lead();
     }

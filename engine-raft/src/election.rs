@@ -283,7 +283,7 @@ impl RaftProtocol {
                 progress.has_answered = true;
             }
         }
-        self.detector.record_victory();
+        self.detector.record_victory(self.now);
         self.role = RoleState::Leader(Box::new(Leader {
             peers,
             activity: QuorumActivity::new(self.now),

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use consensus_api::OptionValue;
+use consensus_api::ballot_index::BallotIndex;
 pub(crate) use consensus_api::testkit::node::{Disk, ballot, config, entry, request, voters};
 use consensus_api::testkit::node::{config_entry, members as members_at};
-use consensus_api::{Ballot, Input, LogIndex, Membership, Role, SharedEntry};
+use consensus_api::{Ballot, Input, LogId, LogIndex, Membership, Role, SharedEntry};
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_multipaxos::message::{
-    Accept, Accepted, Heartbeat, HeartbeatReply, LearnRequest, Learned, Message, Prepare, Promise,
+    Accept, Accepted, Heartbeat, HeartbeatReply, LearnRequest, Learned, Message, Prepare, Promise, Wanted,
 };
 pub(crate) use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 
@@ -46,11 +47,23 @@ pub(crate) fn emitted(node: &Node) -> Vec<u64> {
 }
 
 pub(crate) fn prepare(ballot: Ballot, from: u64) -> Message {
-    Message::Prepare(Prepare { ballot, from: LogIndex(from), forced: false, transferred_from: None })
+    Message::Prepare(Prepare {
+        ballot,
+        from: LogIndex(from),
+        held: LogId::default(),
+        forced: false,
+        transferred_from: None,
+    })
 }
 
 pub(crate) fn forced_prepare(ballot: Ballot, from: u64) -> Message {
-    Message::Prepare(Prepare { ballot, from: LogIndex(from), forced: true, transferred_from: None })
+    Message::Prepare(Prepare {
+        ballot,
+        from: LogIndex(from),
+        held: LogId::default(),
+        forced: true,
+        transferred_from: None,
+    })
 }
 
 /// The read round of the last heartbeat among these messages.
@@ -83,7 +96,16 @@ pub(crate) fn promise_above(
 ) -> Message {
     let (from, next, chosen_through) = (LogIndex(from), next.map(LogIndex), LogIndex(chosen));
     let compacted_through = LogIndex(compacted);
-    Message::Promise(Promise { ballot, from, accepted, next, chosen_through, compacted_through })
+    let mut ballots = BallotIndex::default();
+    accepted.iter().for_each(|entry| ballots.set(entry.index, entry.ballot));
+    let (values, accepted) = (accepted.into(), ballots.iter_from(from).collect());
+    Message::Promise(Promise { ballot, from, accepted, values, next, chosen_through, compacted_through })
+}
+
+/// The same promise with only its ranges.
+pub(crate) fn without_values(promise: Message) -> Message {
+    let Message::Promise(promise) = promise else { panic!("{promise:?} is no promise") };
+    Message::Promise(Promise { values: Default::default(), ..promise })
 }
 
 pub(crate) fn accept(ballot: Ballot, entries: Vec<SharedEntry>, chosen: u64) -> Message {
@@ -102,7 +124,7 @@ pub(crate) fn heartbeat(ballot: Ballot, chosen: u64, round: u64) -> Message {
 /// From a leader that sends no Accepts for the slots up to `learn`.
 pub(crate) fn heartbeat_without_accepts(ballot: Ballot, chosen: u64, learn: u64, round: u64) -> Message {
     let (chosen_through, learn_through) = (LogIndex(chosen), LogIndex(learn));
-    Message::Heartbeat(Heartbeat { ballot, chosen_through, learn_through, round })
+    Message::Heartbeat(Heartbeat { ballot, chosen_through, learn_through, chosen_range: None, round })
 }
 
 pub(crate) fn heartbeat_reply(ballot: Ballot, round: u64, chosen: u64) -> Message {
@@ -116,7 +138,13 @@ pub(crate) fn granting_reply(ballot: Ballot, round: u64, chosen: u64, lease_ms: 
 }
 
 pub(crate) fn learn_request(from: u64, through: u64) -> Message {
-    Message::LearnRequest(LearnRequest { from: LogIndex(from), through: LogIndex(through) })
+    request_for(Wanted::Chosen, from, through, from - 1)
+}
+
+/// From a node that knows everything up to `chosen` to be chosen.
+pub(crate) fn request_for(wanted: Wanted, from: u64, through: u64, chosen: u64) -> Message {
+    let (from, through, chosen_through) = (LogIndex(from), LogIndex(through), LogIndex(chosen));
+    Message::LearnRequest(LearnRequest { from, through, wanted, chosen_through })
 }
 
 /// From a node that knows nothing beyond these entries to be chosen.
@@ -136,6 +164,7 @@ pub(crate) fn elect(node: &mut Node) -> Ballot {
     node.answer_log_reads();
     let (ballot, chosen) = (node.ballot(), node.commit());
     node.receive(2, promise(ballot, chosen + 1, Vec::new(), None, 0));
+    node.answer_log_reads();
     assert_eq!(node.role(), Role::Leader);
     node.sent();
     ballot

@@ -5,8 +5,12 @@ use crate::common::*;
 use consensus_api::{Input, LogId, LogIndex, NodeId, Payload, Role, SharedEntry};
 use engine_multipaxos::message::{Message, Nack, PreVote, PreVoteReply};
 
-fn candidate(disk: Disk) -> Node {
-    let mut node = Node::with_disk(1, disk);
+pub(crate) fn candidate(disk: Disk) -> Node {
+    campaigning(Node::with_disk(1, disk))
+}
+
+/// The node after it has sent its Prepares.
+pub(crate) fn campaigning(mut node: Node) -> Node {
     node.step(Input::Campaign);
     node.sync();
     node.answer_log_reads();
@@ -15,7 +19,7 @@ fn candidate(disk: Disk) -> Node {
 }
 
 /// The values that the node has proposed to a peer.
-fn proposed_to(node: &mut Node, peer: u64) -> Vec<SharedEntry> {
+pub(crate) fn proposed_to(node: &mut Node, peer: u64) -> Vec<SharedEntry> {
     let accepts = node.sent_to(peer).into_iter().filter_map(|message| match message {
         Message::Accept(accept) => Some(accept.entries.to_vec()),
         _ => None,
@@ -72,10 +76,16 @@ fn a_rejected_candidate_campaigns_above_the_acceptors_promise() {
 fn a_rejected_pre_vote_raises_the_candidates_ballot() {
     let mut node = Node::blank(1);
     node.tick(200);
-    assert_eq!(node.sent_to(2), [Message::PreVote(PreVote { ballot: ballot(1, 1), from: LogIndex(1) })]);
+    assert_eq!(
+        node.sent_to(2),
+        [Message::PreVote(PreVote { ballot: ballot(1, 1), from: LogIndex(1), held: LogId::default() })]
+    );
     let no = PreVoteReply { ballot: ballot(1, 1), promised: ballot(6, 3), granted: false };
     node.receive(2, Message::PreVoteReply(no));
-    assert_eq!(node.sent_to(2), [Message::PreVote(PreVote { ballot: ballot(7, 1), from: LogIndex(1) })]);
+    assert_eq!(
+        node.sent_to(2),
+        [Message::PreVote(PreVote { ballot: ballot(7, 1), from: LogIndex(1), held: LogId::default() })]
+    );
     assert_eq!(node.ballot(), ballot(0, 0), "a pre-vote promises nothing");
     let yes = PreVoteReply { ballot: ballot(7, 1), promised: ballot(6, 3), granted: true };
     node.receive(2, Message::PreVoteReply(yes));
@@ -121,57 +131,32 @@ fn a_promise_counts_at_its_last_page() {
 }
 
 #[test]
-fn a_page_that_has_left_the_cache_is_read_from_the_log_store() {
-    let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
+fn a_promise_with_many_ranges_has_several_pages() {
+    let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, slot)).collect();
     let mut settings = config(1);
     settings.limits.message_bytes_max = 300;
-    let mut node = Node::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(2, 9), 0));
-    let (b, mut from, mut found) = (ballot(3, 2), 1, Vec::new());
-    loop {
-        node.receive(2, prepare(b, from));
-        node.answer_log_reads();
+    let mut node = Node::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(9, 9), 0));
+    let (b, mut from, mut found) = (ballot(10, 2), Some(1), Vec::new());
+    while let Some(first) = from {
+        node.receive(2, prepare(b, first));
         node.sync();
-        let page = node.sent().into_iter().find_map(|(_, message)| match message {
-            Message::Promise(promise) => Some(promise),
-            _ => None,
-        });
-        let page = page.expect("a page");
+        let Some(Message::Promise(page)) = node.sent_to(2).pop() else { panic!("no page") };
         assert!(page.accepted.len() <= 4, "a page is bounded");
-        found.extend(page.accepted.iter().map(|entry| entry.index.0));
-        match page.next {
-            Some(next) => from = next.0,
-            None => break,
-        }
+        found.extend(page.accepted.iter().map(|range| (range.last.0, range.ballot.round)));
+        from = page.next.map(|next| next.0);
     }
-    assert_eq!(found, (1..=9).collect::<Vec<_>>());
+    assert_eq!(found, slots);
 }
 
 #[test]
-fn a_promise_for_compacted_slots_begins_after_the_chosen_ones() {
-    let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
+fn a_promise_reports_the_open_slots_and_the_last_chosen_range() {
+    let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, if slot < 6 { 1 } else { 2 })).collect();
     let mut node = Node::with_disk(1, Disk { applied: LogIndex(7), ..disk(&slots, ballot(2, 9), 7) });
-    node.step(Input::Trimmed { base: LogId { index: LogIndex(3), ballot: ballot(2, 9) } });
+    node.step(Input::Trimmed { base: LogId { index: LogIndex(3), ballot: ballot(1, 9) } });
     node.receive(2, prepare(ballot(3, 2), 3));
     node.sync();
-    assert_eq!(node.sent(), [(2, promise_above(3, ballot(3, 2), 3, vec![entry(8, 2, 9), entry(9, 2, 9)], None, 7))]);
-    node.receive(2, prepare(ballot(3, 2), 4));
-    node.answer_log_reads();
-    let accepted = (4..=9).map(|slot| entry(slot, 2, 9)).collect();
-    assert_eq!(
-        node.sent(),
-        [(2, promise_above(3, ballot(3, 2), 4, accepted, None, 7))],
-        "a candidate that has the base gets all entries"
-    );
-}
-
-#[test]
-fn a_candidate_drops_reported_slots_that_it_will_learn() {
-    let (mut more, mut less) = (candidate(Disk::default()), candidate(Disk::default()));
-    let b = ballot(1, 1);
-    more.receive(2, promise(b, 1, (3..=6).map(|slot| entry(slot, 0, 9)).collect(), None, 5));
-    less.receive(2, promise(b, 1, vec![entry(6, 0, 9)], None, 5));
-    assert_eq!(more.sent(), [(2, learn_request(1, 5))]);
-    assert_eq!(more.engine, less.engine);
+    let accepted = (6..=9).map(|slot| entry(slot, 2, 9)).collect();
+    assert_eq!(node.sent(), [(2, without_values(promise_above(3, ballot(3, 2), 3, accepted, None, 7)))]);
 }
 
 #[test]
@@ -187,15 +172,12 @@ fn a_candidates_own_promise_may_have_many_pages() {
 }
 
 #[test]
-fn a_pending_page_is_dropped_after_a_higher_promise() {
+fn a_promise_waits_for_no_log_read() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
     let mut node = Node::with_disk(1, disk(&slots, ballot(2, 9), 0));
     node.receive(2, prepare(ballot(3, 2), 1));
-    node.receive(3, prepare(ballot(4, 3), 1));
     node.sync();
-    node.answer_log_reads();
-    let to: Vec<u64> = node.sent().into_iter().map(|(to, _)| to).collect();
-    assert_eq!(to, [3]);
+    assert_eq!((node.sent_to(2).len(), node.log_read.len()), (1, 0));
 }
 
 #[test]
@@ -277,24 +259,21 @@ fn a_candidate_collects_its_own_accepted_values_from_its_disk() {
     assert_eq!(node.disk.entries[&LogIndex(1)], under(&entry(1, 2, 9), b));
 }
 
-/// An unanswered Prepare is repeated as often as a vote request in Raft, so that a lost message costs both the same. A page may
-/// have to be read from disk.
+/// As often as a vote request in Raft, so that a lost message costs both the same.
 #[test]
-fn an_unanswered_prepare_is_repeated_every_interval_and_the_next_pages_every_fourth() {
+fn an_unanswered_prepare_is_repeated_every_interval() {
     let mut node = candidate(Disk::default());
     node.receive(2, promise(ballot(1, 1), 1, vec![entry(1, 0, 9)], Some(2), 0));
     node.sent();
     let ask = |from| forced_prepare(ballot(1, 1), from);
     for _ in 0..3 {
         node.tick(10);
-        assert_eq!(node.sent(), [(3, ask(1))], "2 may still be reading its page");
+        assert_eq!(node.sent(), [(2, ask(2)), (3, ask(1))]);
     }
-    node.tick(10);
-    assert_eq!(node.sent(), [(2, ask(2)), (3, ask(1))]);
 }
 
 #[test]
-#[should_panic(expected = "two values at 1 under")]
+#[should_panic(expected = "two values at 1")]
 fn two_values_under_one_ballot_panic() {
     let mut node = candidate(disk(&[(1, 2)], ballot(2, 9), 0));
     let mut other = (*entry(1, 2, 9)).clone();

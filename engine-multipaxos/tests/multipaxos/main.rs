@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod catch_up;
 mod cluster;
 mod common;
 mod election;
+mod inherited;
 mod membership;
 mod quorum_reads;
 mod rules;

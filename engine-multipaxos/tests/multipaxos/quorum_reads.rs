@@ -158,13 +158,13 @@ fn a_lost_learn_request_for_a_read_is_repeated() {
     read(&mut node, 1);
     node.receive(2, report(1, 2, 2));
     let mut requests = 0;
-    for round in 2..=8 {
+    for round in 2..=14 {
         node.sent();
         node.tick(10);
         node.receive(3, report(round, 2, 2));
         requests += node.sent().iter().filter(|(to, message)| (*to, message) == (3, &learn_request(1, 2))).count();
     }
-    assert_eq!(requests, 1, "after four heartbeat intervals");
+    assert_eq!(requests, 1, "once 2 has not replied to a query either");
 }
 
 /// It knows neither the configuration of the next slot nor the leader, so its round stays open, and no acceptor reports twice.

@@ -206,28 +206,6 @@ fn a_follower_requests_only_slots_that_the_leader_does_not_send() {
 }
 
 #[test]
-fn a_page_is_requested_again_only_if_it_is_lost() {
-    let (mut node, b) = (Node::blank(1), ballot(1, 2));
-    let requests = |node: &mut Node| -> Vec<Message> {
-        node.sent_to(2).into_iter().filter(|message| matches!(message, Message::LearnRequest(_))).collect()
-    };
-    node.receive(2, heartbeat_without_accepts(b, 9, 9, 1));
-    assert_eq!(requests(&mut node), [learn_request(1, 9)]);
-    for round in 2..=5 {
-        assert_eq!(requests(&mut node), []);
-        node.advance_clock(10);
-        node.receive(2, heartbeat_without_accepts(b, 9, 9, round));
-    }
-    assert_eq!(requests(&mut node), [learn_request(1, 0)], "it only asks");
-    node.receive(2, learned_of(Vec::new(), 9));
-    assert_eq!(requests(&mut node), [learn_request(1, 9)], "an empty answer overtakes nothing");
-
-    let mut source = Node::with_disk(2, disk(&[(1, 2)], ballot(2, 9), 1));
-    source.receive(1, learn_request(1, 0));
-    assert_eq!(source.sent(), [(1, learned_of(Vec::new(), 1))]);
-}
-
-#[test]
 fn chosen_values_are_learnt_page_by_page_from_the_log_store() {
     let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
     let mut settings = config(2);
@@ -239,13 +217,18 @@ fn chosen_values_are_learnt_page_by_page_from_the_log_store() {
     node.receive(2, heartbeat_without_accepts(b, 9, 9, 1));
     node.sync();
     let mut pages = 0;
-    while let Some(request) = node.sent().into_iter().find(|(_, message)| matches!(message, Message::LearnRequest(_))) {
-        source.receive(1, request.1);
-        source.answer_log_reads();
-        let answers = source.sent_to(1);
-        assert_eq!(answers.len(), 1, "one page");
-        pages += 1;
-        node.receive(2, answers.into_iter().next().unwrap());
+    while node.commit() < 9 {
+        let requests: Vec<_> =
+            node.sent_to(2).into_iter().filter(|it| matches!(it, Message::LearnRequest(_))).collect();
+        assert!(!requests.is_empty());
+        for request in requests {
+            source.receive(1, request);
+            source.answer_log_reads();
+            let answers = source.sent_to(1);
+            assert_eq!(answers.len(), 1, "one page");
+            pages += 1;
+            node.receive(2, answers.into_iter().next().unwrap());
+        }
     }
     node.sync();
     assert_eq!((node.commit(), emitted(&node)), (9, (1..=9).collect()));

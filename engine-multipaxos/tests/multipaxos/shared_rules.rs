@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::common::*;
 use consensus_api::leader_transfer::TimeoutNow;
 use consensus_api::testkit::protocol_rules::{ProtocolMessages, first_entry};
-use consensus_api::{Ballot, LogIndex};
+use consensus_api::{Ballot, LogId, LogIndex};
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_multipaxos::message::{HeartbeatReply, Message, Nack, PreVote, PreVoteReply, Prepare};
 
@@ -43,7 +43,7 @@ impl ProtocolMessages for MultiPaxosMessages {
     }
 
     fn pre_vote(ballot: Ballot) -> Message {
-        Message::PreVote(PreVote { ballot, from: LogIndex(1) })
+        Message::PreVote(PreVote { ballot, from: LogIndex(1), held: Default::default() })
     }
 
     fn pre_vote_rejection(ballot: Ballot, promised: Ballot) -> Message {
@@ -51,11 +51,13 @@ impl ProtocolMessages for MultiPaxosMessages {
     }
 
     fn vote_request(ballot: Ballot, disk: &Disk, forced: bool, transferred_from: Option<Ballot>) -> Message {
-        Message::Prepare(Prepare { ballot, from: disk.commit.next(), forced, transferred_from })
+        let held =
+            disk.entries.values().next_back().map_or(disk.base, |it| LogId { index: it.index, ballot: it.ballot });
+        Message::Prepare(Prepare { ballot, from: disk.commit.next(), held, forced, transferred_from })
     }
 
     fn vote(ballot: Ballot, disk: &Disk) -> Message {
-        promise(ballot, 1, disk.entries.values().cloned().collect(), None, disk.commit.0)
+        without_values(promise(ballot, 1, disk.entries.values().cloned().collect(), None, disk.commit.0))
     }
 
     fn nack(ballot: Ballot, promised: Ballot) -> Message {

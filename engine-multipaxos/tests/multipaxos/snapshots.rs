@@ -123,7 +123,7 @@ fn requests_for_compacted_slots_are_answered_with_chosen_through() {
     node.sync();
     let mut sent = node.sent();
     let answers = [
-        promise_above(5, b, 1, vec![entry(8, 2, 9), entry(9, 2, 9)], None, 7),
+        without_values(promise_above(5, b, 1, (6..=9).map(|slot| entry(slot, 2, 9)).collect(), None, 7)),
         accepted(b, &[], 7),
         learned_of(Vec::new(), 7),
     ];
@@ -180,7 +180,9 @@ fn a_candidate_learns_from_a_log_rather_than_from_a_snapshot() {
 fn slots_compacted_between_two_pages_of_a_promise_are_not_holes() {
     let mut settings = config(1);
     settings.limits.message_bytes_max = 300;
-    let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
+    // Each slot is a range of its own.
+    let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 1 + slot % 2)).collect();
+    let held = |slot: u64| entry(slot, 1 + slot % 2, 9);
     let mut acceptor = Node::on(settings, voters(&[1, 2, 3]), disk(&slots, ballot(2, 9), 0));
     let mut candidate = Node::blank(2);
     candidate.receive(1, accept(ballot(2, 1), Vec::new(), 0));
@@ -197,19 +199,19 @@ fn slots_compacted_between_two_pages_of_a_promise_are_not_holes() {
     let Some(Message::Prepare(next)) = candidate.sent_to(1).pop() else { panic!("no request for the next page") };
     assert!((2..=5).contains(&next.from.0));
 
-    acceptor.receive(3, learned((1..=7).map(|slot| entry(slot, 2, 9)).collect()));
+    acceptor.receive(3, learned((1..=7).map(held).collect()));
     acceptor.step(Input::Tick);
     while !acceptor.log_read.is_empty() {
         acceptor.answer_log_reads();
     }
-    let base = LogId { index: LogIndex(6), ballot: ballot(2, 9) };
+    let base = LogId { index: LogIndex(6), ballot: ballot(1, 9) };
     acceptor.disk.trim(base);
     acceptor.step(Input::Applied { through: LogIndex(7) });
     acceptor.step(Input::Trimmed { base });
 
     let second = page(&mut acceptor, Message::Prepare(next));
-    let above = vec![entry(8, 2, 9), entry(9, 2, 9)];
-    assert_eq!(second, promise_above(6, next.ballot, next.from.0, above, None, 7));
+    let above = (7..=9).map(held).collect();
+    assert_eq!(second, without_values(promise_above(6, next.ballot, next.from.0, above, None, 7)));
     candidate.receive(1, second);
     assert_eq!((candidate.role(), candidate.last()), (Role::Candidate, 0), "it fills no hole");
     assert_eq!(candidate.sent_to(1), [learn_request(1, 7)]);
@@ -224,10 +226,8 @@ fn a_candidate_does_not_collect_slots_that_it_will_learn() {
     node.step(Input::Campaign);
     node.sync();
     let b = node.ballot();
-    assert_eq!(node.log_read.len(), 1, "the first page of its own promise");
     node.receive(2, promise(b, 1, Vec::new(), None, 88));
-    node.answer_log_reads();
-    assert_eq!(node.log_read, [], "the next page begins at 89, which is cached");
+    assert_eq!(node.log_read, [], "it reads none of its own values");
     node.receive(2, learned((1..=88).map(|slot| entry(slot, 2, 9)).collect()));
     assert_eq!((node.role(), node.commit(), node.last()), (Role::Leader, 88, 90));
 }

@@ -48,7 +48,8 @@ fn a_transfer_does_not_release_grants_to_an_earlier_leader() {
     node.advance_clock(50);
     node.receive(2, heartbeat(ballot(2, 2), 0, 1));
     let transferred_from = Some(ballot(2, 2));
-    let prepare = Prepare { ballot: ballot(3, 3), from: LogIndex(1), forced: true, transferred_from };
+    let prepare =
+        Prepare { ballot: ballot(3, 3), from: LogIndex(1), held: Default::default(), forced: true, transferred_from };
     node.receive(3, Message::Prepare(prepare));
     assert_eq!(node.ballot(), ballot(2, 2), "1 may rely on its lease for another 50 ms");
     node.advance_clock(50);

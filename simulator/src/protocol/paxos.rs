@@ -1,6 +1,7 @@
 //! Multi-Paxos' messages.
 
 use consensus_api::LogIndex;
+use engine_multipaxos::message::Wanted;
 use engine_multipaxos::{Message, MultiPaxosProtocol};
 
 use super::{
@@ -15,10 +16,11 @@ impl DescribedProtocol for MultiPaxosProtocol {
         match message {
             Message::Prepare(it) => DurableClaims::ballot(it.ballot),
             Message::Promise(it) => {
-                let entries = it
-                    .accepted
-                    .iter()
-                    .map(|entry| EntryClaim { index: entry.index, ballot: ClaimedBallot::AtLeast(entry.ballot) });
+                let entries = it.accepted.iter().flat_map(|range| {
+                    let (open, ballot) = (range.first.max(it.chosen_through.next()), range.ballot);
+                    (open.0..=range.last.0)
+                        .map(move |slot| EntryClaim { index: LogIndex(slot), ballot: ClaimedBallot::AtLeast(ballot) })
+                });
                 // The candidate learns chosen slots before it leads.
                 let first = it.from.max(it.chosen_through.next());
                 let promised_slots = Some(PromisedSlots { first, end: it.next, below: it.ballot });
@@ -41,6 +43,8 @@ impl DescribedProtocol for MultiPaxosProtocol {
             | Message::PreVoteReply(_)
             | Message::LearnRequest(_)
             | Message::Learned(_)
+            | Message::LearnQuery(_)
+            | Message::LearnReport(_)
             | Message::ReadQuery(_)
             | Message::ReadReport(_)
             | Message::TimeoutNow(_) => DurableClaims::nothing(),
@@ -55,7 +59,7 @@ impl DescribedProtocol for MultiPaxosProtocol {
         let of = |ballot, entries| Some(CarriedEntries { ballot, prev: None, entries });
         match message {
             Message::Accept(it) => of(Some(it.ballot), &it.entries),
-            Message::Promise(it) => of(None, &it.accepted),
+            Message::Promise(it) => of(None, &it.values),
             Message::Learned(it) => of(None, &it.entries),
             _ => None,
         }
@@ -75,8 +79,12 @@ impl DescribedProtocol for MultiPaxosProtocol {
             }
             Message::Promise(it) => {
                 let next = it.next.map_or_else(|| "last page".to_owned(), |next| format!("next={next}"));
-                let accepted = transcript::entries(&it.accepted);
-                format!("Promise {} from={} [{accepted}] chosen={} {next}", it.ballot, it.from, it.chosen_through)
+                let accepted = list(&it.accepted, |it| format!("{}@{}", slots(&[(it.first, it.last)]), it.ballot));
+                let (ballot, from, values) = (it.ballot, it.from, transcript::entries(&it.values));
+                format!(
+                    "Promise {ballot} from={from} [{accepted}] values=[{values}] chosen={} {next}",
+                    it.chosen_through
+                )
             }
             Message::Accept(it) => {
                 let entries = transcript::entries(&it.entries);
@@ -94,7 +102,14 @@ impl DescribedProtocol for MultiPaxosProtocol {
                 format!("HeartbeatReply {} chosen={} round={}", it.ballot, it.chosen_through, it.round)
             }
             Message::Nack(it) => format!("Nack {} (at {})", it.ballot, it.promised),
-            Message::LearnRequest(it) => format!("LearnRequest {}…{}", it.from, it.through),
+            Message::LearnRequest(it) => {
+                let accepted = if it.wanted == Wanted::Accepted { " accepted" } else { "" };
+                format!("LearnRequest {}…{}{accepted}", it.from, it.through)
+            }
+            Message::LearnQuery(it) => format!("LearnQuery round={}", it.round),
+            Message::LearnReport(it) => {
+                format!("LearnReport round={}{}", it.round, if it.follows_pages { " follows the pages" } else { "" })
+            }
             Message::Learned(it) => format!("Learned [{}]", transcript::entries(&it.entries)),
             Message::ReadQuery(it) => format!("ReadQuery round={}", it.round),
             Message::ReadReport(it) => {

@@ -48,12 +48,11 @@ fn an_open_change_of_an_earlier_leader_is_not_pending() {
     follower.receive(2, heartbeat(ballot(2, 2), 0, 1));
     assert!(!follower.engine.status().is_changing);
 
-    // 2 and 3 promise while its own promise is read from disk.
+    // 2 and 3 promise before its own promise is durable.
     let mut disk = disk(&[(2, 1), (3, 1), (4, 1)], ballot(1, 9), 0);
     disk.entries.insert(LogIndex(1), open_change);
     let mut node = node_of(1, members(&[1, 2, 3], &[]), disk);
     node.step(Input::Campaign);
-    node.sync();
     let b = node.ballot();
     for voter in [2, 3] {
         node.receive(voter, promise(b, 1, vec![], None, 0));

@@ -74,10 +74,14 @@ fn the_remaining_members_continue_after_the_leader_removes_itself() {
 }
 
 /// 1 has replaced {1, 2, 3} by {1, 4, 5}, which have chosen commands. 2 and 3 have accepted the change, but do not know that it is
-/// chosen. One of them is elected by both.
+/// chosen. One of them is elected by both. If it took their promises as proof that the change is chosen, it would never lead.
 #[test]
 fn a_leader_elected_by_the_old_voters_finds_the_values_chosen_by_the_new_ones() {
-    let mut cluster = cluster(&members(&[1, 2, 3], &[4, 5]), 5);
+    let mut cluster = Cluster::of(5, &members(&[1, 2, 3], &[4, 5]), |config| {
+        config.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
+        config.options.set(&engine_multipaxos::options::CHOSEN_BY_PROMISES, OptionValue::Bool(false));
+    });
+    cluster.run(60);
     let first = cluster.leader();
     let old: Vec<u64> = (1..=3).filter(|id| *id != first).collect();
     let (unaware, has_prepared) = (old.clone(), Rc::new(Cell::new(false)));

@@ -9,14 +9,13 @@ fn a_leader_does_not_propose_in_slots_of_new_voters_until_a_quorum_of_them_has_p
     for sequence in 2..=5 {
         node.propose(sequence);
     }
-    assert_eq!((node.last(), node.rejections()), (4, vec![Rejection::Busy]));
+    assert_eq!((node.last(), node.rejections()), (4, vec![]));
     node.sync();
     node.receive(2, accepted(b, &[(2, 4)], 1));
     node.propose(6);
-    assert_eq!((node.commit(), node.last(), node.rejections()), (4, 4, vec![Rejection::Busy]));
+    assert_eq!((node.commit(), node.last(), node.rejections()), (4, 4, vec![]), "two commands wait for a slot");
     node.receive(5, promise(b, 5, vec![], None, 0));
-    node.propose(7);
-    assert_eq!((node.last(), node.rejections()), (5, vec![]));
+    assert_eq!((node.last(), node.rejections()), (6, vec![]));
 }
 
 #[test]
@@ -82,8 +81,6 @@ fn a_lost_voter_that_knows_more_does_not_block_a_change() {
     node.receive(4, promise(b, 5, vec![], None, 7));
     node.receive(5, promise(b, 5, vec![], None, 1));
     lose(&mut node, b, 4, &[2, 3, 5]);
-    assert!(prepares(&mut node).contains(&(5, 5)), "its report may have left out values");
-    node.receive(5, promise(b, 5, vec![], None, 1));
     choose_through(&mut node, b, 4);
     node.propose(9);
     assert_eq!(node.last(), 5);
@@ -107,13 +104,8 @@ fn values_that_only_a_lost_voter_knew_to_be_chosen_are_collected_from_the_others
     let found: Vec<_> = (5..=7).map(|slot| entry(slot, 0, 2)).collect();
     node.receive(4, promise(b, 5, found.clone(), None, 7));
     node.receive(5, promise(b, 5, found.clone(), None, 1));
-    for sequence in 2..=4 {
-        node.propose(sequence);
-    }
     lose(&mut node, b, 4, &[2, 3, 5]);
     choose_through(&mut node, b, 4);
-    assert_eq!(node.last(), 4, "the values that 5 reported were not kept");
-    node.receive(5, promise(b, 5, found.clone(), None, 1));
     node.sync();
     assert_eq!(node.last(), 7);
     for entry in found {
@@ -137,11 +129,7 @@ fn a_candidate_that_knows_of_a_change_needs_a_quorum_of_both_configurations() {
     for sequence in 1..=4 {
         node.propose(sequence);
     }
-    assert_eq!(
-        node.rejections(),
-        [Rejection::Busy, Rejection::Busy],
-        "two no-ops are open, and no more promises are needed"
-    );
+    assert_eq!(node.rejections(), [], "two no-ops are open, and no more promises are needed");
     assert_eq!(node.last(), 5);
 }
 

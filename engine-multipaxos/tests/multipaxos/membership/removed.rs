@@ -11,7 +11,7 @@ fn a_removed_candidate_gets_the_chosen_values_and_no_promise() {
     node.tick(200);
     node.sent();
     let promised = node.ballot();
-    node.receive(1, Message::PreVote(PreVote { ballot: ballot(9, 1), from: LogIndex(2) }));
+    node.receive(1, Message::PreVote(PreVote { ballot: ballot(9, 1), from: LogIndex(2), held: Default::default() }));
     let sent = node.sent_to(1);
     let rejection = PreVoteReply { ballot: ballot(9, 1), promised, granted: false };
     assert!(sent.contains(&Message::PreVoteReply(rejection)) && sent.contains(&learned_of(log[1..].to_vec(), 4)));
@@ -75,15 +75,6 @@ fn a_candidate_that_becomes_the_only_voter_does_not_wait_for_a_lost_source() {
     let b = node.ballot();
     node.receive(2, promise(b, 2, log[1..].to_vec(), None, 7));
     node.sync();
-    assert_eq!(
-        (node.role(), node.commit()),
-        (Role::Candidate, 4),
-        "it is the only voter now; 2 knows more, and is lost"
-    );
-    for _ in 0..30 {
-        node.tick(10);
-        node.sync();
-    }
     assert_eq!((node.role(), node.commit()), (Role::Leader, 7));
 }
 

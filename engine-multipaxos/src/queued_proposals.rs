@@ -1,0 +1,63 @@
+//! Proposals that wait at the leader for a slot.
+//!
+//! A Raft leader can always append. A Multi-Paxos leader has no slot for a new command while it proposes inherited values
+//! again, or while a membership change fills the window. That is no overload, so the command waits instead of being
+//! rejected. If the leader steps down first, the command is lost like an entry that no other node has received.
+
+use std::collections::VecDeque;
+
+use consensus_api::{LogTime, Payload, Protocol, Rejection};
+
+use crate::MultiPaxosProtocol;
+use crate::role::RoleState;
+
+/// Bounded by the limits of uncommitted entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct QueuedProposals {
+    proposals: VecDeque<(Payload, LogTime)>,
+    bytes: usize,
+}
+
+impl QueuedProposals {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.proposals.is_empty()
+    }
+}
+
+/// The size of a command. Other payloads do not wait, because the checks before them would be outdated.
+fn command_bytes(payload: &Payload) -> Option<usize> {
+    if let Payload::Command { data, .. } = payload { Some(data.len()) } else { None }
+}
+
+impl MultiPaxosProtocol {
+    /// Proposes a value, or queues it until it has a slot.
+    pub(crate) fn propose_or_queue(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
+        let RoleState::Leader(leader) = &self.role else { return Err(Rejection::NotLeader { leader: self.leader() }) };
+        if leader.queued.is_empty() && self.may_propose() {
+            self.propose_next(payload, log_time);
+            return Ok(());
+        }
+        let limits = &self.config.limits;
+        let may_wait = !leader.queued.is_empty() || self.check_changeable().is_err();
+        let has_capacity = leader.queued.proposals.len() < limits.uncommitted_entries_max
+            && leader.queued.bytes + leader.open.size_bytes() < limits.uncommitted_bytes_max;
+        let bytes = command_bytes(&payload).filter(|_| may_wait && has_capacity).ok_or(Rejection::Busy)?;
+        if let RoleState::Leader(leader) = &mut self.role {
+            leader.queued.proposals.push_back((payload, log_time));
+            leader.queued.bytes += bytes;
+        }
+        Ok(())
+    }
+
+    /// Proposes the queued commands, as far as there are slots.
+    pub(crate) fn propose_queued(&mut self) {
+        while matches!(&self.role, RoleState::Leader(leader) if !leader.queued.is_empty())
+            && self.may_propose()
+            && let RoleState::Leader(leader) = &mut self.role
+            && let Some((payload, log_time)) = leader.queued.proposals.pop_front()
+        {
+            leader.queued.bytes -= command_bytes(&payload).unwrap_or_default();
+            self.propose_next(payload, log_time);
+        }
+    }
+}
