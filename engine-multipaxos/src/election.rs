@@ -193,7 +193,9 @@ impl MultiPaxosProtocol {
     /// A node that has begun its second pre-vote yields, since its first has failed. The sender may be the only node that
     /// reaches a quorum (the constrained election of Ng, Haridi & Carbone, "Omni-Paxos", EuroSys 2023).
     fn is_better_candidate(&self, request: &PreVote) -> bool {
-        let may_win = self.is_voter() && !self.is_disk_stalled && self.pre_votes < 2;
+        // A leader that has lost its quorum starts no pre-vote until it steps down.
+        let campaigns = self.is_voter() && !self.is_disk_stalled && !matches!(self.role, RoleState::Leader(_));
+        let may_win = campaigns && self.pre_votes < 2;
         let (first, last) = (self.log.first_needed_by(request.from, request.held), self.log.held().index);
         let values = self.values_for_promise(first, PROMISE_VALUE_BYTES_MAX);
         may_win && first <= last && values.last().is_none_or(|entry| entry.index < last)
