@@ -101,7 +101,8 @@ impl CatchUp {
         let Some((through, _)) = self.requested.remove(&first.index) else { return false };
         if last.index < through {
             self.unrequested.insert(last.index.next(), through);
-            self.page_slots = page.len() as u64;
+            // With a margin for larger values, since each short page costs another request.
+            self.page_slots = (page.len() - page.len() / 16) as u64;
         } else if size_bytes(page) <= bytes_max / 2 {
             self.page_slots = self.page_slots.max(2 * page.len() as u64);
         }

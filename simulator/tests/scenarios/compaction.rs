@@ -18,7 +18,7 @@ scenarios! {
     }
     multi_paxos {
         a_candidate_behind_the_snapshots_catches_up_before_it_leads,
-        a_log_may_be_trimmed_between_two_pages_of_a_promise,
+        a_log_may_be_trimmed_between_a_promise_and_the_request_for_its_values,
         a_slot_that_may_be_undecided_is_never_trimmed,
     }
 }
@@ -147,7 +147,7 @@ fn a_candidate_behind_the_snapshots_catches_up_before_it_leads() {
 
 /// Each page of node 2's promise holds one entry. After the first page, node 2 trims the entry that node 3 requests
 /// next.
-fn a_log_may_be_trimmed_between_two_pages_of_a_promise() {
+fn a_log_may_be_trimmed_between_a_promise_and_the_request_for_its_values() {
     let limits = Limits { message_bytes_max: 64, ..Limits::default() };
     let mut sim = Sim::<MultiPaxos>::with_short_logs(WorldConfig { limits, ..WorldConfig::default() });
     sim.isolate(THREE);
@@ -174,7 +174,7 @@ fn a_log_may_be_trimmed_between_two_pages_of_a_promise() {
 
     sim.elects_leader_within(10);
     let pages = sim.received_messages(TWO, THREE, MultiPaxos::VOTE);
-    assert!(pages[0].contains("next="), "the promise has one page: {pages:?}");
+    assert!(pages[0].contains("values=[] chosen=10"), "the candidate needs no value of node 2: {pages:?}");
     sim.commits_write(THREE);
     sim.converges(&[TWO, THREE]);
     assert_eq!(sim.value(THREE, "k"), Some("x".repeat(10)));

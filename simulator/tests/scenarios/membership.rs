@@ -309,9 +309,11 @@ fn the_second_of_two_changes_to_one_version_is_void() {
 
 /// Node 1 adds voters 4 and 5 and gets a command chosen by them. Nodes 2 and 3 have accepted the change, but do not
 /// know that it is chosen. When node 2 leads, it must learn that command from the new voters before it proposes in its
-/// slot.
+/// slot. If it took the promises as proof that the change is chosen, it would need the new voters to be elected.
 fn a_new_leader_gets_promises_of_new_voters_before_it_proposes() {
-    let mut sim = Sim::<MultiPaxos>::with(with_spare_nodes(3, 2, 1));
+    let mut config = with_spare_nodes(3, 2, 1);
+    config.options.set(&engine_multipaxos::options::CHOSEN_BY_PROMISES, consensus_api::OptionValue::Bool(false));
+    let mut sim = Sim::<MultiPaxos>::with(config);
     sim.campaign(ONE);
     sim.run(1);
     sim.change_members(&[ONE, TWO, THREE], &[FOUR, FIVE]);
@@ -328,12 +330,12 @@ fn a_new_leader_gets_promises_of_new_voters_before_it_proposes() {
 
     sim.elect(TWO, &[THREE]);
     sim.exchange(&[TWO, THREE]);
-    // Rejected: nodes 4 and 5 have not promised anything yet.
+    // It waits: nodes 4 and 5 have not promised anything yet.
     sim.append(TWO, "k", "y");
     sim.exchange(&[TWO, THREE, FOUR, FIVE]);
     sim.append(TWO, "k", "z");
     sim.run(4);
-    assert_eq!(sim.value(TWO, "k").as_deref(), Some("xz"));
+    assert_eq!(sim.value(TWO, "k").as_deref(), Some("xyz"));
 }
 
 /// Replicates the leader's pending entries to these nodes.
