@@ -94,12 +94,13 @@ fn lagging_member(nodes: u64, random: &mut SeededRandom) -> Vec<TimedFault> {
 
 /// The first value of a burst arrives just before the interruption. In half of the runs, one follower misses it.
 fn large_open_values(random: &mut SeededRandom) -> Vec<TimedFault> {
-    let rate = one_of(random, &[500_000, 1_250_000]);
+    let rate = one_of(random, &[1_250_000, 2_500_000]);
     let burst = Burst { commands: one_of(random, &[1, 2]), value_bytes: MEBIBYTE };
     let arrives_at_ms = INTERRUPTED_AT_MS - 30;
     let sent_at_ms = arrives_at_ms - u64::from(MEBIBYTE) * 1000 / rate;
     let mut faults = vec![
-        timed(0, ENDS_AT_MS, Fault::LinkFaults(links_with_rate(rate))),
+        // The links stay slow for longer than the open values need.
+        timed(0, 2 * ENDS_AT_MS, Fault::LinkFaults(links_with_rate(rate))),
         timed(sent_at_ms, sent_at_ms, Fault::Burst(Target::Leader, burst)),
         no_acknowledgements(arrives_at_ms - 10),
     ];

@@ -25,7 +25,7 @@ use crate::protocol::Protocol;
 /// up. An election on slow disks takes several syncs, and may need several tries.
 const TIMEOUTS_MAX: u32 = 20;
 const SYNCS_MAX: u32 = 25;
-/// After so many idle election timeouts, the faults stay as they are.
+/// After so many idle election timeouts and the time to catch up, the faults stay as they are.
 const FROZEN_AFTER_TIMEOUTS: u32 = 3;
 /// After so many idle election timeouts, the check writes itself. Earlier writes would keep an idle cluster from ticking.
 const IDLE_TIMEOUTS: u32 = 5;
@@ -104,8 +104,9 @@ impl<P: Protocol> Run<P> {
                 idle.nodes
             )));
         }
-        if idle_for >= timeout * FROZEN_AFTER_TIMEOUTS {
-            self.availability.counts.frozen += u64::from(idle_for == timeout * FROZEN_AFTER_TIMEOUTS);
+        let frozen_after = timeout * FROZEN_AFTER_TIMEOUTS + idle.catch_up_time;
+        if idle_for >= frozen_after {
+            self.availability.counts.frozen += u64::from(idle_for < frozen_after + timeout);
             self.postpone_faults(timeout);
         }
         if idle_for >= timeout * IDLE_TIMEOUTS {
