@@ -190,15 +190,19 @@ impl QuorumActivity {
 /// A disk counts as stalled if it completes no write for this many election timeouts.
 const STALL_TIMEOUTS: u32 = 4;
 
-/// Detects a disk that hangs without an error. A slow disk that still completes writes does not count.
+/// The number of writes over which [`DiskActivity::median_latency`] is taken.
+pub const LATENCY_SAMPLES: usize = 9;
+
+/// Measures a disk's latency, and detects a disk that hangs without an error. A slow disk that still completes writes does
+/// not count as stalled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DiskActivity {
     last_write: WriteId,
     persisted: WriteId,
     // When the disk last completed a write, or was last idle.
     active_at: MonoTime,
-    // How long it took to complete the last write.
-    latency: Duration,
+    // How long it took to complete the last writes, the latest first.
+    latencies: [Duration; LATENCY_SAMPLES],
 }
 
 impl DiskActivity {
@@ -210,13 +214,26 @@ impl DiskActivity {
     }
 
     pub fn record_persisted(&mut self, write: WriteId, now: MonoTime) {
-        self.latency = now.since(self.active_at);
+        self.latencies.rotate_right(1);
+        self.latencies[0] = now.since(self.active_at);
         (self.persisted, self.active_at) = (write, now);
+    }
+
+    /// The last write that is durable.
+    pub fn persisted(&self) -> WriteId {
+        self.persisted
+    }
+
+    /// The median duration of the last [`LATENCY_SAMPLES`] writes. Missing writes after a start count as zero.
+    pub fn median_latency(&self) -> Duration {
+        let mut latencies = self.latencies;
+        latencies.sort_unstable();
+        latencies[LATENCY_SAMPLES / 2]
     }
 
     /// Whether the disk has been stalled for another [`stall_timeout`], and takes far longer than for its last write.
     pub fn is_hung(&self, now: MonoTime, timing: &Timing) -> bool {
-        now.since(self.stalls_at(timing)) >= stall_timeout(timing).max(self.latency.saturating_mul(2))
+        now.since(self.stalls_at(timing)) >= stall_timeout(timing).max(self.latencies[0].saturating_mul(2))
     }
 
     /// When the disk counts as stalled, unless it completes a write before.

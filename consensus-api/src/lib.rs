@@ -57,6 +57,7 @@ pub mod membership;
 pub mod membership_change;
 pub mod membership_log;
 pub mod options;
+pub mod placement;
 pub mod probe;
 pub mod protocol;
 pub mod protocol_engine;

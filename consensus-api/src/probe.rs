@@ -4,12 +4,12 @@
 //! election. Safety never depends on a probe: it only decides when a node campaigns, resumes its leadership or transfers
 //! it, and each of these is safe at any time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
-use crate::ids::{Ballot, NodeId};
+use crate::ids::{Ballot, LogIndex, NodeId};
 use crate::time::MonoTime;
 
 /// A probe or its response.
@@ -19,6 +19,8 @@ pub enum Probe {
     Request {
         /// The sender's clock, which the report repeats.
         sent_at_micros: u64,
+        /// Whether the receiver should probe all voters itself, to fill [`Report::reached`] in its next reports.
+        probes_voters: bool,
     },
     Report(Report),
 }
@@ -29,6 +31,11 @@ pub struct Report {
     /// When the request was sent, by the clock of its sender.
     pub requested_at_micros: u64,
     pub ballot: Ballot,
+    pub applied: LogIndex,
+    /// The median duration of the node's last writes.
+    pub disk_latency: Duration,
+    /// The peers that have responded to this node's probes within an election timeout.
+    pub reached: BTreeSet<NodeId>,
 }
 
 impl Report {
@@ -53,6 +60,10 @@ impl Reports {
     /// Removes the reports that were requested `age_max` ago or earlier.
     pub(crate) fn expire(&mut self, now: MonoTime, age_max: Duration) {
         self.0.retain(|_, report| now.since(report.requested_at()) < age_max);
+    }
+
+    pub(crate) fn senders(&self) -> BTreeSet<NodeId> {
+        self.0.keys().copied().collect()
     }
 
     pub(crate) fn get(&self, node: NodeId) -> Option<&Report> {

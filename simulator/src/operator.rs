@@ -1,4 +1,4 @@
-//! An operator that constantly changes members and leaders, and replaces disks.
+//! An operator that constantly changes members, priorities and leaders, and replaces disks.
 //!
 //! ```text
 //!          ┌───────────────────── think ◀──────────────────────┐
@@ -10,7 +10,7 @@
 //!
 //! It only requests configurations that have a quorum of intact disks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use consensus_api::membership_change::next_step;
@@ -47,6 +47,8 @@ pub struct Operator {
     random: SeededRandom,
     goal: Option<Goal>,
     next: Vec<Goal>,
+    /// The leader priorities that the next membership change sets.
+    priorities: BTreeMap<NodeId, u8>,
     tries: u32,
     awaited: Option<(RequestId, MonoTime)>,
     wakes_at: MonoTime,
@@ -60,6 +62,7 @@ impl Operator {
             random,
             goal: None,
             next: vec![Goal::Leader(None, None)],
+            priorities: BTreeMap::new(),
             tries: 0,
             awaited: None,
             wakes_at: now,
@@ -144,6 +147,9 @@ impl Operator {
         let Some(status) = world.status(node) else { return Ok(false) };
         let current = status.membership;
         let mut target = world.members(current.version, voters.iter().copied(), learners.iter().copied());
+        for (node, member) in &mut target.members {
+            member.priority = self.priorities.get(node).copied().unwrap_or_default();
+        }
         // A voter whose disk was replaced must leave before it can return.
         let has_another_disk = |node: &NodeId| {
             let store = |members: &Membership| members.members.get(node).map(|member| member.store);
@@ -233,6 +239,7 @@ impl Operator {
                 }
             }
             6 if self.workload.replaces_disks => return self.replace_disk(world, &voters),
+            7 => self.priorities = world.ids().into_iter().map(|node| (node, self.random.below(3) as u8)).collect(),
             _ => {
                 let any = self.one_of(&intact);
                 let to = if self.random.below(3) == 0 { None } else { self.one_of(&voters).or(any) };

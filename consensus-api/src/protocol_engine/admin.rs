@@ -11,6 +11,7 @@ use crate::ids::{EngineName, NodeId, RequestId};
 use crate::leader_transfer::Transfer;
 use crate::membership::Membership;
 use crate::membership_change::{check, check_learner, check_live, new_voters};
+use crate::placement::ClusterView;
 use crate::protocol::{Protocol, ProtocolInput};
 use crate::time::MonoTime;
 
@@ -24,6 +25,8 @@ enum TransferReason {
     Removed,
     /// Its disk hangs.
     DiskStalled,
+    /// Another voter has a higher priority or a much faster disk.
+    Placement,
 }
 
 /// A leader's transfers.
@@ -157,7 +160,7 @@ impl<P: Protocol> ProtocolEngine<P> {
                     self.reject([Rejected { id, reason: Rejection::TransferFailed { to: Some(transfer.to) } }]);
                 }
                 TransferReason::Removed => return self.step_protocol(ProtocolInput::StepDown),
-                TransferReason::DiskStalled => {}
+                TransferReason::DiskStalled | TransferReason::Placement => {}
             }
         }
         if self.transfers.is_pending() {
@@ -169,6 +172,33 @@ impl<P: Protocol> ProtocolEngine<P> {
             }
         } else if self.now >= self.transfer_deadline() {
             self.leave_stalled_disk();
+        }
+    }
+
+    /// Transfers leadership if another voter should lead ([`placement`](crate::placement)), and probes the voters for the
+    /// next check. It needs no deadline, since a leader is stepped every heartbeat interval.
+    pub(super) fn check_placement(&mut self) {
+        if !self.is_leader() || self.transfers.is_pending() || !self.placement.is_due(self.now, &self.config.timing) {
+            return;
+        }
+        self.reports.expire(self.now, self.config.timing.election_timeout);
+        let status = self.protocol.status();
+        let view = ClusterView {
+            config: &self.config,
+            members: &status.membership,
+            reports: &self.reports,
+            commit_index: status.commit_index,
+            disk_latency: self.disk.median_latency(),
+            persisted: self.disk.persisted(),
+        };
+        if status.is_changing {
+            self.placement.forget_candidates();
+        } else if let Some(successor) = self.placement.check(&view, self.now) {
+            // If the transfer is refused, the next attempt follows after twice the wait.
+            let _ = self.begin_transfer(TransferReason::Placement, Some(successor));
+        } else if view.needs_reports() {
+            let wanted: Vec<NodeId> = view.members.all_voters().filter(|node| view.is_wanted(*node)).collect();
+            self.probe_voters(&wanted);
         }
     }
 

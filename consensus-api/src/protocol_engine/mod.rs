@@ -24,6 +24,7 @@ use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
 use crate::ids::{Ballot, EngineName, Era, LogIndex, NodeId};
 use crate::log_ticker::LogTicker;
 use crate::options::{self, EngineOption};
+use crate::placement::{Placement, SLOW_DISK_HANDOVER};
 use crate::probe::{Probe, Reports};
 use crate::protocol::{Protocol, ProtocolInput, ProtocolOutput};
 use crate::reads::ReadMode;
@@ -61,6 +62,7 @@ pub struct ProtocolEngine<P: Protocol> {
     reads: ReadBatches,
     reads_repeated_at: MonoTime,
     transfers: Transfers,
+    placement: Placement,
     reports: Reports,
     quorum_probe: Option<QuorumProbe>,
     disk: DiskActivity,
@@ -83,11 +85,11 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     const FLEXIBLE_QUORUMS: bool = P::FLEXIBLE_QUORUMS;
 
     fn options() -> Vec<EngineOption> {
-        options::union(P::options(), options::LIMITS.to_vec())
+        options::union(P::options(), shared_options())
     }
 
     fn options_in(era: Era) -> Vec<EngineOption> {
-        options::union(P::options_in(era), options::LIMITS.to_vec())
+        options::union(P::options_in(era), shared_options())
     }
 
     fn name_in(era: Era) -> EngineName {
@@ -117,6 +119,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             reads: ReadBatches::default(),
             reads_repeated_at: now,
             transfers: Transfers::default(),
+            placement: Placement::default(),
             reports: Reports::default(),
             quorum_probe: None,
             disk: DiskActivity::default(),
@@ -268,6 +271,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.follow_leadership();
         self.check_quorum_probe();
         self.check_transfer();
+        self.check_placement();
         self.check_tick();
     }
 
@@ -291,6 +295,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         let is_new_era = before.1.era() != ballot.era();
         if is_new_era || before.0 == Some(self.config.node) {
             self.transfers = Transfers::default();
+            self.placement.forget_candidates();
             self.abandon_reads(is_new_era);
         }
         // A leader that resumes keeps its ballot, so copies of the requests that it has seen may still arrive.
@@ -323,4 +328,9 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.ticker.restart(self.now);
         }
     }
+}
+
+/// The options that every protocol has.
+fn shared_options() -> Vec<EngineOption> {
+    options::union(options::LIMITS.to_vec(), vec![SLOW_DISK_HANDOVER])
 }

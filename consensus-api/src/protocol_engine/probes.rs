@@ -53,9 +53,19 @@ impl<P: Protocol> ProtocolEngine<P> {
     pub(super) fn on_probe(&mut self, from: NodeId, probe: Probe) {
         match probe {
             Probe::Request { .. } if self.is_disk_stalled() => {}
-            Probe::Request { sent_at_micros } => {
-                let report = Report { requested_at_micros: sent_at_micros, ballot: self.ballot };
+            Probe::Request { sent_at_micros, probes_voters } => {
+                self.reports.expire(self.now, self.config.timing.election_timeout);
+                let report = Report {
+                    requested_at_micros: sent_at_micros,
+                    ballot: self.ballot,
+                    applied: self.apply_queue.applied(),
+                    disk_latency: self.disk.median_latency(),
+                    reached: self.reports.senders(),
+                };
                 self.send_probe(from, Probe::Report(report));
+                if probes_voters {
+                    self.probe_voters(&[]);
+                }
             }
             Probe::Report(report) => {
                 let is_deposed = self.protocol.is_suspended_leader() && report.ballot.round > self.ballot.round;
@@ -103,7 +113,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.follow_leadership();
         } else if now >= probe.send_at {
             self.quorum_probe = Some(QuorumProbe { send_at: now + self.config.timing.heartbeat_interval, ..probe });
-            self.probe_voters();
+            self.probe_voters(&[]);
         }
     }
 
@@ -122,10 +132,14 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.quorum_probe.map_or(MonoTime::NEVER, |probe| probe.send_at)
     }
 
-    fn probe_voters(&mut self) {
+    /// Probes all voters. Those in `successors` then probe all voters too.
+    pub(super) fn probe_voters(&mut self, successors: &[NodeId]) {
         let (me, members) = (self.config.node, self.protocol.status().membership);
         for voter in members.all_voters().filter(|node| *node != me) {
-            self.send_probe(voter, Probe::Request { sent_at_micros: self.now.micros });
+            self.send_probe(
+                voter,
+                Probe::Request { sent_at_micros: self.now.micros, probes_voters: successors.contains(&voter) },
+            );
         }
     }
 

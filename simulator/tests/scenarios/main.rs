@@ -35,6 +35,7 @@ mod leases;
 mod linearizability;
 mod membership;
 mod model;
+mod placement;
 mod random_schedules;
 mod reads_and_clients;
 mod sessions;
