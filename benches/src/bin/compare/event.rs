@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use benches::BoxError;
 use bytes::Bytes;
-use kv_client::protocol::{MembersReply, SwitchRequest};
+use kv_client::protocol::{MembersReply, StatusReply, SwitchRequest};
 use kv_client::{HttpClient, WriteOptions};
 use serde::{Deserialize, Serialize};
 use udp_fault_proxy::Change;
@@ -24,6 +24,8 @@ pub(crate) enum Event {
     },
     /// The leader's syncs hang. Lasts until another node leads.
     HangDisk,
+    /// The leader transfers its leadership by itself. Lasts until another node leads.
+    Handover,
     /// A learner that has caught up becomes a voter.
     Promote,
     Remove(u64),
@@ -36,6 +38,7 @@ impl Event {
     pub(crate) async fn perform(&self, case: &Case, cluster: &Cluster) -> Result<(), BoxError> {
         let (processes, leader, client) = (&cluster.processes, cluster.leader, cluster.id(case.client)?);
         let votes = |members: &MembersReply, id| members.members.iter().any(|member| member.id == id && member.voter);
+        let has_new_leader = |status: &StatusReply| status.leader_id.is_some_and(|id| id != leader);
         match self {
             Event::Partition { keep, outdated } => {
                 if let Some(node) = outdated {
@@ -47,8 +50,9 @@ impl Event {
             }
             Event::HangDisk => {
                 cluster.disk.as_ref().ok_or("this disk cannot hang")?.hang_syncs()?;
-                processes.wait_status(client, |status| status.leader_id.is_some_and(|id| id != leader)).await.map(drop)
+                processes.wait_status(client, has_new_leader).await.map(drop)
             }
+            Event::Handover => processes.wait_status(client, has_new_leader).await.map(drop),
             Event::Promote => {
                 processes.promote(case.nodes + 1, client).await?;
                 processes.wait_members(client, |members| votes(members, case.nodes + 1)).await
