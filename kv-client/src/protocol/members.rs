@@ -16,6 +16,9 @@ pub struct MemberReply {
     pub voter: bool,
     /// Whether the node votes only until the current change completes.
     pub outgoing: bool,
+    /// The leader priority. Leadership moves to the healthy voter with the highest priority.
+    #[serde(default)]
+    pub priority: u8,
     /// The last log index that the member is known to have. Null if the answering node does not know it: the leader
     /// knows it for every member, other nodes only for themselves.
     pub matched_index: Option<u64>,
@@ -34,8 +37,8 @@ pub struct MembersReply {
     pub members: Vec<MemberReply>,
 }
 
-/// The body of `POST /v1/members`: adds a member, promotes a learner, or changes a member's address. Repeating a
-/// request changes nothing.
+/// The body of `POST /v1/members`: adds a member, promotes a learner, or changes a member's address or priority.
+/// Repeating a request changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
@@ -51,6 +54,10 @@ pub struct MemberRequest {
     /// stays one.
     #[serde(default)]
     pub learner: bool,
+    /// The leader priority. If it is missing, a known member keeps its priority and a new member has priority 0. A request
+    /// with a priority does not promote a known learner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
     /// The engine in the node's store. If it is not the cluster's first engine, the request is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub engine: Option<String>,

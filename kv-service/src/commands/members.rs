@@ -48,6 +48,7 @@ pub(crate) async fn run(arguments: MembersArgs, context: &CommandContext) -> Res
     }
     let members = context.client.members(context.timeout()).await?;
     context.print(&members, || {
+        let has_priorities = members.members.iter().any(|member| member.priority > 0);
         let row = |member: &MemberReply| {
             let is_leader = members.leader_id == Some(member.id);
             let behind = match member.behind {
@@ -58,9 +59,11 @@ pub(crate) async fn run(arguments: MembersArgs, context: &CommandContext) -> Res
             };
             let role = if is_leader { paint(GOOD, "leader") } else { role(member).to_owned() };
             let http = member.http.as_deref().unwrap_or("-");
-            format!("{}\t{http}\t{}\t{role}\t{behind}", member.id, member.address)
+            let priority = if has_priorities { format!("\t{}", member.priority) } else { String::new() };
+            format!("{}\t{http}\t{}\t{role}\t{behind}{priority}", member.id, member.address)
         };
-        table(std::iter::once("node\thttp\tquic\trole\tbehind".to_owned()).chain(members.members.iter().map(row)))
+        let header = format!("node\thttp\tquic\trole\tbehind{}", if has_priorities { "\tpriority" } else { "" });
+        table(std::iter::once(header).chain(members.members.iter().map(row)))
     })
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn members<T: Tables>(State(context): SharedContext<T>, request
     read_answer(&reply(&context))
 }
 
-/// `POST /v1/members`: adds a member, promotes a learner, or changes a member's address.
+/// `POST /v1/members`: adds a member, promotes a learner, or changes a member's address or priority.
 pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
     let deadline = match deadline(&context, &request) {
         Ok(deadline) => deadline,
@@ -97,6 +97,7 @@ pub(super) fn members_of<T: Tables>(service: &Service<T>, status: &EngineStatus)
             store: member.store.to_string(),
             voter: membership.voters.contains(node),
             outgoing: membership.outgoing.contains(node) && !membership.voters.contains(node),
+            priority: member.priority,
             matched_index: matched.map(|index| index.0),
             behind: matched.map(|index| commit_index.0.saturating_sub(index.0)),
         }

@@ -29,6 +29,7 @@ struct MemberOverview {
     id: u64,
     http: Option<String>,
     role: &'static str,
+    priority: u8,
     connected: bool,
     round_trip_us: Option<u128>,
     lag_entries: Option<u64>,
@@ -85,7 +86,15 @@ fn member(now: &Reading, id: NodeId, http: Option<String>) -> MemberOverview {
     let reported = now.counts.replica.reported_lags.get(&id).copied().filter(|_| connected);
     let lag_entries = if is_this_node { Some(now.unapplied_entries()) } else { now.lag_entries(id).or(reported) };
     let round_trip_us = now.round_trip(id).map(|time| time.as_micros());
-    MemberOverview { id: id.0, http, role, connected, round_trip_us, lag_entries }
+    MemberOverview {
+        id: id.0,
+        http,
+        role,
+        priority: engine.membership.priority(id),
+        connected,
+        round_trip_us,
+        lag_entries,
+    }
 }
 
 fn log(now: &Reading) -> LogOverview {

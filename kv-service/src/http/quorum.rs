@@ -86,6 +86,7 @@ mod tests {
                 store: "s".into(),
                 voter: true,
                 outgoing: false,
+                priority: 0,
                 matched_index: None,
                 behind: None,
             };

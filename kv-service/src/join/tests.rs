@@ -105,6 +105,7 @@ fn a_node_joins_as_a_learner_with_its_store_and_address() {
         engine: Some("paxos".into()),
         write_quorum: None,
         engine_options: Vec::new(),
+        priority: None,
         replaces: None,
         expect_version: None,
     };

@@ -15,6 +15,7 @@ pub(crate) struct MemberChange {
     address: Option<String>,
     store: Option<StoreId>,
     learner: bool,
+    priority: Option<u8>,
     /// The member to remove in the same change.
     replaces: Option<NodeId>,
 }
@@ -31,16 +32,23 @@ impl MemberChange {
         if replaces == Some(node) {
             return Err(ApiError::bad_input(format!("node {node} cannot replace itself; remove \"replaces\"")));
         }
-        Ok(MemberChange { node, address: request.address, store, learner: request.learner, replaces })
+        Ok(MemberChange {
+            node,
+            address: request.address,
+            store,
+            learner: request.learner,
+            priority: request.priority,
+            replaces,
+        })
     }
 
     /// The new membership.
     pub(crate) fn target(&self, present: &Membership, applied: &AppliedMembership) -> Result<Membership, ApiError> {
         let node = self.node;
         let member = self.member(present, applied)?;
-        // A new address alone does not make a learner a voter.
+        // A new address or a priority does not make a learner a voter.
         let has_moved = present.members.get(&node).is_some_and(|known| known.address != member.address);
-        let stays_learner = has_moved && present.learners.contains(&node);
+        let stays_learner = (has_moved || self.priority.is_some()) && present.learners.contains(&node);
         let mut target = present.clone();
         target.members.insert(node, member);
         let (joined, left) = match self.learner || stays_learner {
@@ -68,9 +76,11 @@ impl MemberChange {
             (Some(known), address, store) => Member {
                 address: address.clone().unwrap_or_else(|| known.address.clone()),
                 store: store.unwrap_or(known.store),
-                priority: known.priority,
+                priority: self.priority.unwrap_or(known.priority),
             },
-            (None, Some(address), Some(store)) => Member { address: address.clone(), store, priority: 0 },
+            (None, Some(address), Some(store)) => {
+                Member { address: address.clone(), store, priority: self.priority.unwrap_or(0) }
+            }
             (None, ..) => {
                 let message = format!(
                     "node {node} is not a member, and a new member needs an address and a store; start the node with --join, \

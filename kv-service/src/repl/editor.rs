@@ -133,7 +133,7 @@ impl Assistant {
 /// Which members the next word may name; `None` if it is not a member.
 fn accepted_members(before: &str) -> Option<fn(&MemberReply) -> bool> {
     match before.split_whitespace().collect::<Vec<_>>()[..] {
-        ["transfer"] | ["members", "demote"] => Some(|member| member.voter),
+        ["transfer"] | ["members", "demote" | "priority"] => Some(|member| member.voter),
         ["members", "promote"] | ["members", "replace", _] => Some(|member| !member.voter && !member.outgoing),
         ["prepare"] | ["members", "remove" | "replace"] => Some(|_| true),
         _ => None,

@@ -74,6 +74,7 @@ pub(crate) fn member(id: u64, voter: bool, matched: u64) -> MemberReply {
         store: format!("{id:032x}"),
         voter,
         outgoing: false,
+        priority: 0,
         matched_index: Some(matched),
         behind: Some(COMMITTED - matched),
     }

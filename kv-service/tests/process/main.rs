@@ -51,6 +51,7 @@ mod members;
 mod metrics;
 mod old_copies;
 mod old_format;
+mod priority;
 mod quota;
 mod rolling_restart;
 mod sessions;

@@ -41,6 +41,13 @@ pub(crate) enum MemberChange {
         /// The node's id
         id: u64,
     },
+    /// Set a node's leader priority; leadership moves to the healthy voter with the highest priority
+    Priority {
+        /// The node's id
+        id: u64,
+        /// From 0, which is the default, to 255
+        priority: u8,
+    },
     /// Remove a node; a leader hands over
     Remove {
         /// The node's id
@@ -167,6 +174,9 @@ impl MemberChange {
                 }
                 _ => in_effect(now),
             },
+            MemberChange::Priority { id, priority } => {
+                set_priority(now, member(*id).ok_or_else(|| no_member(*id))?, *priority)
+            }
             MemberChange::Remove { id } => member(*id).map_or_else(|| in_effect(now), remove),
             MemberChange::Replace { old, new, address, store } => match (member(*new), member(*old)) {
                 (Some(new), None) if new.voter => in_effect(now),
@@ -190,6 +200,7 @@ impl MemberChange {
             MemberChange::Add { id, learner: true, .. } => format!("node {id} is a member{already}"),
             MemberChange::Add { id, .. } | MemberChange::Promote { id } => format!("node {id} votes{already}"),
             MemberChange::Demote { id } => format!("node {id} is a learner{already}"),
+            MemberChange::Priority { id, priority } => format!("node {id} has priority {priority}{already}"),
             MemberChange::Remove { id } => format!("node {id} is removed{already}"),
             MemberChange::Replace { old, new, .. } => format!("node {new} votes instead of node {old}{already}"),
         }
@@ -236,6 +247,14 @@ fn promote(now: &MembersReply, found: &MemberReply, replaces: Option<u64>) -> Ne
     }
 }
 
+fn set_priority(now: &MembersReply, member: &MemberReply, priority: u8) -> Next {
+    if member.priority == priority {
+        return in_effect(now);
+    }
+    let request = MemberRequest { id: member.id, priority: Some(priority), ..Default::default() };
+    add(request, format!("node {} has priority {priority}", member.id), None)
+}
+
 fn remove(member: &MemberReply) -> Next {
     let id = member.id;
     if member.outgoing && !member.voter {
@@ -264,7 +283,7 @@ mod tests {
     fn member(id: u64, voter: bool, matched_index: Option<u64>) -> MemberReply {
         let (address, store) = (format!("h:{id}"), format!("{id:032x}"));
         let behind = matched_index.map(|matched| 9000 - matched);
-        MemberReply { id, address, http: None, store, voter, outgoing: false, matched_index, behind }
+        MemberReply { id, address, http: None, store, voter, outgoing: false, priority: 0, matched_index, behind }
     }
 
     /// Nodes 1 to 3 vote, node 1 leads and answers.

@@ -81,13 +81,14 @@ function memberShape(member, isThisNode) {
   const { id, x, y, lag_entries, isAbove } = member;
   const role = member.connected ? member.role : "unreachable";
   const lag = lag_entries ? `${whole(lag_entries)} behind` : lag_entries === 0 && member.connected ? "up to date" : "";
+  const label = member.priority ? `${role}, priority ${member.priority}` : role;
   const top = isAbove ? y - (lag ? 48 : 33) : y + 42;
   return svg(
     "a",
     { class: isLagging(member) ? `${role} lagging` : role, ...pageOf(member) },
     svg("circle", { cx: x, cy: y, r: 24 }),
     svg("text", { class: "id", x, y: y + 6 }, id),
-    svg("text", { class: "role", x, y: top }, isThisNode ? `${role} (this node)` : role),
+    svg("text", { class: "role", x, y: top }, isThisNode ? `${label} (this node)` : label),
     svg("text", { x, y: top + 15 }, lag),
   );
 }

@@ -52,7 +52,7 @@ async fn only_the_leader_knows_the_progress_of_the_others() {
     assert_eq!(reply["cluster_id"], "000000000000000000000000000000c1");
     let four = json!({
         "id": 4, "address": "127.0.0.1:7004", "store": "0000000000000000000000000000002c", "voter": false,
-        "outgoing": false, "matched_index": 20, "behind": 100,
+        "outgoing": false, "priority": 0, "matched_index": 20, "behind": 100,
     });
     assert_eq!(reply["members"][3], four);
     node.change_status(|status| {
@@ -173,6 +173,19 @@ async fn one_change_can_replace_a_member() {
     let not_replacing = r#"{"id":5,"address":"127.0.0.1:7005","store":"36","replaces":2}"#;
     node.post("/v1/members", not_replacing).await.is_error(404, ErrorCode::NotFound);
     node.post("/v1/members", r#"{"id":3,"replaces":3}"#).await.is_error(400, ErrorCode::BadInput);
+}
+
+#[tokio::test]
+async fn a_priority_changes_no_role_and_stays_when_the_member_moves() {
+    let node = cluster(&[]);
+    node.post("/v1/members", r#"{"id":4,"address":"127.0.0.1:7004","store":"2c","learner":true}"#).await.ok();
+    for request in [r#"{"id":2,"priority":9}"#, r#"{"id":4,"priority":3}"#, r#"{"id":2,"address":"127.0.0.1:9002"}"#] {
+        node.post("/v1/members", request).await.ok();
+    }
+    assert_eq!(ids_by_role(&node), (vec![1, 2, 3], vec![4]));
+    let reply = node.get("/v1/members").await.ok().json();
+    assert_eq!(json!([reply["members"][1]["priority"], reply["members"][3]["priority"]]), json!([9, 3]));
+    node.post("/v1/members", r#"{"id":2,"priority":256}"#).await.is_error(400, ErrorCode::BadInput);
 }
 
 #[tokio::test]

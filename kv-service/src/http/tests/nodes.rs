@@ -38,6 +38,7 @@ async fn the_status_has_every_field() {
             "store": "00000000000000000000000000000007",
             "voter": true,
             "outgoing": false,
+            "priority": 0,
             "matched_index": 1,
             "behind": 0,
         }],
