@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts one of three nodes. Its state machine adds `step` to a counter for each command.
 fn start<E: Engine>(id: u64, step: u64, network: &MemoryNetwork) -> Replica {
-    let member = |id: u64| (NodeId(id), Member { address: String::new(), store: StoreId(id.into()) });
+    let member = |id: u64| (NodeId(id), Member { address: String::new(), store: StoreId(id.into()), priority: 0 });
     let (node, founders, mut count) = (NodeId(id), Membership::of_voters((1..=3).map(member)), 0);
     let machine = MemoryMachine::new(&founders, move |_| {
         count += step;
