@@ -290,14 +290,16 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// A healthy cluster has no elections, even if removed nodes still run.
+    /// A healthy cluster has no elections, even if removed nodes still run, except those that raise the leader's priority.
     fn check_no_elections(&mut self) -> Result<(), RunError> {
         if self.knobs.operator.is_none() || !self.world.tolerates_disruptive_nodes() {
             return Ok(());
         }
-        let before = self.world.counts().elections;
+        let priority = |world: &World<P>| world.leader().map_or(0, |leader| world.chosen_membership().priority(leader));
+        let (before, priority_before) = (self.world.counts().elections, priority(&self.world));
         self.run_until(self.world.now() + self.election_timeout() * QUIET_TIMEOUTS)?;
-        match self.world.counts().elections - before {
+        let transfers_max = u64::from(priority(&self.world).saturating_sub(priority_before));
+        match (self.world.counts().elections - before).saturating_sub(transfers_max) {
             0 => Ok(()),
             times => Err(RunError::NotLive(format!("{times} elections in a healthy cluster"))),
         }
