@@ -54,8 +54,12 @@ struct Selection {
 }
 
 impl MultiPaxosProtocol {
-    /// Keeps a value that an acceptor has sent.
+    /// Keeps a value that an acceptor has sent. A higher ballot shows that this node's ballot is over: the acceptor no longer
+    /// has the value that it reported, and would be asked for it forever.
     pub(crate) fn collect_value(&mut self, entry: &SharedEntry) {
+        if entry.ballot > self.ballot {
+            self.promise(entry.ballot);
+        }
         if self.log.ballot_at(entry.index) == Some(entry.ballot) {
             self.log.assert_same_value(entry);
         }

@@ -249,9 +249,15 @@ impl Sender<'_> {
         while progress.in_flight.has_room(limits)
             && let Some((first, last)) = progress.unsent(open.next())
         {
-            let entries = self.log.cache().shared_run((first, last), limits.message_bytes_max, &mut self.recent);
+            // An Accept has one ballot, while slots that this leader has learnt keep an earlier ballot.
+            let run = self.log.runs_from(first).next().filter(|run| run.first == first);
+            let last = run.map_or(last, |run| run.last.min(last));
+            let entries = match run.filter(|run| run.ballot == self.ballot) {
+                Some(_) => self.log.cache().shared_run((first, last), limits.message_bytes_max, &mut self.recent),
+                None => Entries::default(),
+            };
             let Some(last) = entries.last().map(|entry| entry.index) else {
-                // These slots are chosen and have left the cache: the peer learns them.
+                // These slots are chosen, and were learnt or have left the cache: the peer learns them.
                 assert!(first <= chosen_through, "open slot {first} is not cached");
                 let skipped = last.min(chosen_through);
                 progress.learn_through = progress.learn_through.max(skipped);

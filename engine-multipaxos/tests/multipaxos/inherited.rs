@@ -102,7 +102,8 @@ fn one_value_under_two_ballots_is_not_chosen() {
 
 #[test]
 fn nothing_is_chosen_by_promises_before_an_election_quorum_has_promised() {
-    let settings = EngineConfig { write_quorum: consensus_api::WriteQuorum::from_size(Some(2)), ..config(1) };
+    let mut settings = EngineConfig { write_quorum: consensus_api::WriteQuorum::from_size(Some(2)), ..config(1) };
+    settings.timing.pre_vote = false;
     let mut node = campaigning(Node::on(settings, voters(&[1, 2, 3, 4, 5]), holding(tail(1))));
     node.receive(2, reporting(tail(1), 0));
     node.receive(3, reporting(Vec::new(), 0));
@@ -209,6 +210,30 @@ fn a_tail_is_proposed_again_in_slices_and_new_commands_wait_behind_it() {
     }
     assert_eq!((node.commit(), node.rejections()), (601, vec![]));
     assert_eq!(node.disk.entries[&LogIndex(601)].payload.request_id(), Some(request(1, 1)));
+}
+
+#[test]
+fn a_candidate_gives_up_if_a_reported_value_was_replaced_under_a_higher_ballot() {
+    let mut node = candidate(holding(Vec::new()));
+    node.receive(2, reporting(tail(1), 0));
+    node.sent();
+    node.receive(2, learned_of(vec![entry(1, 4, 3)], 0));
+    assert_eq!((node.role(), node.sent()), (Role::Follower, vec![]));
+}
+
+#[test]
+fn a_leader_sends_no_accept_for_slots_that_it_has_learnt_under_an_earlier_ballot() {
+    let mut node = candidate(holding(Vec::new()));
+    node.receive(2, promise(ballot(3, 1), 1, tail(300), None, 0));
+    assert_eq!(proposed_to(&mut node, 2).len(), 256);
+    node.propose(1);
+    node.receive(3, accepted(ballot(3, 1), &[], 300));
+    node.receive(3, learned(tail(300)));
+    let slots: Vec<u64> = proposed_to(&mut node, 2).iter().map(|entry| entry.index.0).collect();
+    assert_eq!(slots, [301]);
+    node.tick(10);
+    let learns = |message: &Message| matches!(message, Message::Heartbeat(it) if it.learn_through == LogIndex(300));
+    assert!(node.sent_to(2).iter().any(learns));
 }
 
 fn grants(node: &mut Node, held: u64) -> bool {
