@@ -67,7 +67,11 @@ impl RaftProtocol {
             ballot,
             ballot_write: log.dependency(),
             persisted: WriteId(0),
-            follower: FollowerState { verified: commit, ..FollowerState::default() },
+            follower: FollowerState {
+                verified: commit,
+                recovered_through: log.last_index(),
+                ..FollowerState::default()
+            },
             role: RoleState::Follower { leader: None },
             detector: FailureDetector::new(&config.timing, config.seed, now),
             is_disk_stalled: false,

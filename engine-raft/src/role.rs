@@ -125,6 +125,8 @@ pub(crate) struct FollowerState {
     pub(crate) leader: Option<NodeId>,
     /// This node's log equals the leader's up to here.
     pub(crate) verified: LogIndex,
+    /// The end of the log at a restart within this term. The node may have acknowledged entries up to here before it.
+    pub(crate) recovered_through: LogIndex,
     /// The highest commit index that the leader has sent.
     pub(crate) leader_commit: LogIndex,
     /// The last read round that this node has answered.

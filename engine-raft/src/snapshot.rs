@@ -64,12 +64,17 @@ impl RaftProtocol {
     /// Take a leader of term 5 with entries 19 and 20 of its own, which no other node has, and a snapshot that ends in
     /// 19 at term 3. If it continued to lead, it would write another 20 at term 5. Or take its follower, which has
     /// acknowledged both: the next heartbeat refers to a 20 that is no longer there.
+    ///
+    /// A follower that has restarted does not know what it has acknowledged, so it assumes its whole log. It may then end
+    /// a term that was not over, which costs one election. If the snapshot ends in the current term, the leader has the
+    /// snapshot's entry, and the follower cannot have acknowledged another one.
     fn proves_newer_term(&self, base: LogId) -> bool {
         let own = self.log.ballot_at(base.index).map(|ballot| ballot.round);
         let leads = matches!(self.role, RoleState::Leader(_));
         let differs = own != Some(base.ballot.round);
-        leads && base.index > self.log.commit() && differs
-            || self.follower.verified >= base.index && own.is_some_and(|term| term != base.ballot.round)
+        let may_be_acknowledged = self.follower.verified >= base.index
+            || self.follower.recovered_through >= base.index && base.ballot.round < self.ballot.round;
+        leads && base.index > self.log.commit() && differs || may_be_acknowledged && own.is_some() && differs
     }
 
     /// Whether the leader's log has another entry where this one begins. A snapshot contains committed entries, but not

@@ -148,6 +148,30 @@ fn a_snapshot_ends_the_term_if_it_conflicts_with_acknowledged_entries() {
     assert_eq!(node.sent(), [(3, nack)]);
 }
 
+/// The leader of term 5 may have sent entries of its own term or of an earlier one.
+#[test]
+fn a_snapshot_ends_the_term_if_it_conflicts_with_entries_acknowledged_before_a_restart() {
+    for term in [5, 4] {
+        let mut node = Node::blank(1);
+        node.receive(3, append(5, 3, log_start(), vec![entry(1, term, 3), entry(2, term, 3)], 0));
+        node.sync();
+        node.restart(0);
+        node.install(log_id(1, 3, 2), initial_members(&[1, 2, 3]));
+        node.receive(3, heartbeat(5, 3, 0, 2, 1));
+        node.sync();
+        assert_eq!(node.sent(), [(3, Message::Nack(Nack { ballot: ballot(5, 3), promised: ballot(6, 0) }))]);
+        node.receive(2, append(7, 2, log_id(1, 3, 2), vec![entry(2, 7, 2)], 2));
+        assert_eq!(node.commit(), 2, "the current leader repairs the log");
+    }
+}
+
+#[test]
+fn a_snapshot_of_the_current_term_does_not_end_it_after_a_restart() {
+    let mut node = Node::with_disk(1, disk(&[4, 4], ballot(5, 0), 0));
+    node.install(log_id(1, 5, 3), initial_members(&[1, 2, 3]));
+    assert_eq!((node.ballot().round, node.last()), (5, 1));
+}
+
 #[test]
 fn recovery_ends_the_term_if_the_snapshot_conflicts_with_the_log() {
     let recovered = after_installation(&[1, 1, 5, 5], log_id(3, 3, 9));
