@@ -28,6 +28,26 @@ pub(crate) struct LogReads {
 }
 
 impl Progress {
+    /// The peer keeps an append that has arrived after a gap. If the entries in the gap are in flight, they are late or
+    /// lost, and the leader asks with its next heartbeat.
+    pub(crate) fn on_early(&mut self, conflict: &Conflict, log: &Log) {
+        if self.phase != Phase::Replicate {
+            self.back_off(conflict, log);
+        } else if conflict.prev > self.match_index {
+            self.in_flight.ask_soon();
+        }
+    }
+
+    /// The peer has reported which entries it lacks. If the logs are known to agree, only these entries are sent again.
+    pub(crate) fn on_missing(&mut self, conflict: &Conflict, ranges: &[(LogIndex, LogIndex)], log: &Log) {
+        if self.phase != Phase::Replicate {
+            return self.back_off(conflict, log);
+        }
+        for (first, last) in ranges {
+            self.lost.extend(self.in_flight.take_lost(*first, *last));
+        }
+    }
+
     /// The peer does not have the entry before a message, or after the last one: continues where its log ends, or skips
     /// the whole term that differs.
     pub(crate) fn back_off(&mut self, conflict: &Conflict, log: &Log) {
@@ -57,13 +77,12 @@ impl Progress {
 
 impl Sender<'_> {
     /// Reads the next entries for the peer, which have left the cache.
-    pub(crate) fn fetch_entries(&mut self, peer: NodeId, progress: &mut Progress) {
+    pub(crate) fn fetch_entries(&mut self, peer: NodeId, progress: &mut Progress, (first, last): (LogIndex, LogIndex)) {
         let id = LogReadId(self.log_reads.last.0 + 1);
         self.log_reads.last = id;
         self.log_reads.pending.insert(id, (peer, self.ballot));
         progress.pending_read = Some(id);
-        let (first, last, bytes_max) =
-            (progress.next_index, self.log.last_index(), self.config.limits.message_bytes_max);
+        let bytes_max = self.config.limits.message_bytes_max;
         self.output.log_read.push(LogRead { id, first, last, bytes_max });
     }
 }
@@ -83,8 +102,8 @@ impl RaftProtocol {
         };
         progress.pending_read = None;
         // Meanwhile the peer may have advanced, or be probed again.
-        let next = progress.next_index;
-        entries.retain(|entry| entry.index >= next);
+        let Some((next, last)) = progress.unsent(sender.log.last_index(), &sender.config.limits) else { return };
+        entries.retain(|entry| (next..=last).contains(&entry.index));
         let follows = entries.first().is_some_and(|entry| entry.index == next);
         if follows && progress.phase == Phase::Replicate {
             sender.send_next(peer, progress, entries.into());

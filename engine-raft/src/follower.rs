@@ -1,7 +1,7 @@
 //! The follower's side of replication: accepting entries, acknowledging them, advancing the commit index.
 //!
 //! ```text
-//!   Append ──▶ has prev? ──no──▶ Conflict: where the logs differ
+//!   Append ──▶ has prev? ──no──▶ where the logs differ; the append is kept until they agree (early_appends.rs)
 //!                  │yes
 //!                  ▼
 //!              entries in the log, verified grows ──durable──▶ Matched{verified}
@@ -18,6 +18,7 @@ use consensus_api::{Ballot, LogIndex, NodeId};
 
 use crate::RaftProtocol;
 use crate::message::{Append, AppendOutcome, AppendReply, Conflict, Heartbeat, HeartbeatReply, Message};
+use crate::role::FollowerState;
 
 impl RaftProtocol {
     /// Accepts the leader's entries if the log contains the entry before them.
@@ -26,10 +27,38 @@ impl RaftProtocol {
             return;
         }
         if let Some(conflict) = self.conflict_with(&append) {
-            let reply = AppendReply { ballot: append.ballot, outcome: AppendOutcome::Conflict(conflict) };
+            let reply = AppendReply { ballot: append.ballot, outcome: self.keep_early(append, conflict) };
             return self.send_after(from, self.ballot_write, Message::AppendReply(reply));
         }
-        let through = LogIndex(append.prev.index.0 + append.entries.len() as u64);
+        self.accept(&append);
+    }
+
+    /// Keeps an append whose `prev` is not in the log, if the option and the limits allow it.
+    fn keep_early(&mut self, append: Append, conflict: Conflict) -> AppendOutcome {
+        let FollowerState { early_appends, verified, .. } = &mut self.follower;
+        if !self.options.early_appends {
+            AppendOutcome::Conflict(conflict)
+        } else if append.entries.is_empty() {
+            AppendOutcome::Missing { conflict, ranges: early_appends.missing(*verified, append.prev.index) }
+        } else if early_appends.keep(append, &self.config.limits) {
+            AppendOutcome::Early(conflict)
+        } else {
+            AppendOutcome::Conflict(conflict)
+        }
+    }
+
+    /// After each step: accepts the early appends whose gap has closed.
+    pub(crate) fn accept_early_appends(&mut self) {
+        while let Some(append) = self.follower.early_appends.take_next(self.follower.verified) {
+            if !self.conflicts_with_base(&append) && self.conflict_with(&append).is_none() {
+                self.accept(&append);
+            }
+        }
+    }
+
+    /// Accepts an append whose `prev` is in the log.
+    fn accept(&mut self, append: &Append) {
+        let through = append.last_index();
         self.log.accept_all(&append.entries);
         self.follower.verified = self.follower.verified.max(through).max(self.log.commit());
         self.follower.ack_pending = true;

@@ -48,24 +48,27 @@
 //! # Source files
 //!
 //! ```text
-//! election.rs     timeouts, pre-vote, votes, stepping down
-//! replication.rs  the leader: sends entries, advances the commit index
-//! follower.rs     the follower: accepts entries, acknowledges them
-//! conflict.rs     finds where two logs differ
-//! reads.rs        ReadIndex and leases
-//! membership.rs   configurations and how they change
-//! transfer.rs     leadership transfer
-//! snapshot.rs     log compaction
-//! recovery.rs     restart
-//! role.rs · log.rs · message.rs
+//! election.rs       timeouts, pre-vote, votes, stepping down
+//! replication.rs    the leader: sends entries, advances the commit index
+//! follower.rs       the follower: accepts entries, acknowledges them
+//! early_appends.rs  appends that wait for a gap to close
+//! conflict.rs       finds where two logs differ
+//! reads.rs          ReadIndex and leases
+//! membership.rs     configurations and how they change
+//! transfer.rs       leadership transfer
+//! snapshot.rs       log compaction
+//! recovery.rs       restart
+//! role.rs · log.rs · message.rs · options.rs
 //! ```
 
 mod conflict;
+mod early_appends;
 mod election;
 mod follower;
 mod log;
 mod membership;
 pub mod message;
+pub mod options;
 mod reads;
 mod recovery;
 mod replication;
@@ -79,13 +82,15 @@ use consensus_api::detector::{FailureDetector, QuorumActivity};
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::LeaseGrant;
 use consensus_api::{
-    Ballot, EngineConfig, EngineError, EngineName, EngineStatus, LogTime, Membership, MonoTime, NodeId, Outgoing,
-    Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Role, WriteId,
+    Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, LogTime, Membership, MonoTime, NodeId,
+    Outgoing, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Role,
+    WriteId,
 };
 
 use crate::conflict::LogReads;
 use crate::log::Log;
 pub use crate::message::Message;
+use crate::options::Options;
 use crate::role::{FollowerState, RoleState};
 
 pub type Raft = ProtocolEngine<RaftProtocol>;
@@ -94,6 +99,7 @@ pub type Raft = ProtocolEngine<RaftProtocol>;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RaftProtocol {
     config: EngineConfig,
+    options: Options,
     now: MonoTime,
     // The configuration in force: the last one in the log.
     membership: Arc<Membership>,
@@ -124,6 +130,10 @@ impl Protocol for RaftProtocol {
     const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Lease, ReadMode::Log];
     const FLEXIBLE_QUORUMS: bool = true;
 
+    fn options() -> Vec<EngineOption> {
+        options::ALL.to_vec()
+    }
+
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<RaftProtocol, EngineError> {
         RaftProtocol::from_recovered(config, recovered, now)
     }
@@ -144,6 +154,7 @@ impl Protocol for RaftProtocol {
             ProtocolInput::SnapshotInstalled { base, membership } => self.on_snapshot_installed(base, membership),
             ProtocolInput::Trimmed { base } => self.on_trimmed(base),
         }
+        self.accept_early_appends();
         self.update_membership();
         self.check_election_timer();
         self.check_heartbeat_timer();

@@ -95,7 +95,7 @@ pub struct Vote {
 pub struct Append {
     /// The leader's term and id.
     pub ballot: Ballot,
-    /// The entry before the first of `entries`. A follower without it accepts nothing.
+    /// The entry before the first of `entries`. A follower accepts nothing until it has that entry.
     pub prev: LogId,
     /// Consecutive entries; none in a probe.
     pub entries: Entries,
@@ -103,20 +103,35 @@ pub struct Append {
     pub commit: LogIndex,
 }
 
+impl Append {
+    /// The index of the last entry, or of `prev` if there are no entries.
+    pub fn last_index(&self) -> LogIndex {
+        LogIndex(self.prev.index.0 + self.entries.len() as u64)
+    }
+}
+
 /// The answer to an [`Append`]. `Matched` is sent once everything that it acknowledges is durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct AppendReply {
     /// The ballot of the `Append`.
     pub ballot: Ballot,
     pub outcome: AppendOutcome,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum AppendOutcome {
     /// The follower's log equals the leader's up to here, durably. Cumulative: one answer may cover several messages.
     Matched { through: LogIndex },
-    /// The follower's log does not have `prev`.
+    /// The follower's log does not have `prev`, and the follower has dropped the entries.
     Conflict(Conflict),
+    /// The follower's log does not have `prev`. The follower keeps the entries in memory, and promises nothing.
+    Early(Conflict),
+    /// The reply to an `Append` without entries, from a follower that keeps early appends and does not have `prev`.
+    Missing {
+        conflict: Conflict,
+        /// The inclusive ranges up to `prev` that the follower has neither verified nor kept.
+        ranges: Vec<(LogIndex, LogIndex)>,
+    },
 }
 
 /// Where the follower's log differs, so that the leader can skip a whole term per round trip (paper §5.3, last paragraphs).

@@ -20,6 +20,7 @@ use consensus_api::{
 use crate::RaftProtocol;
 use crate::conflict::LogReads;
 use crate::log::Log;
+use crate::options::Options;
 use crate::role::{FollowerState, RoleState};
 
 impl RaftProtocol {
@@ -83,6 +84,7 @@ impl RaftProtocol {
             ),
             log_reads: LogReads::default(),
             output: ProtocolOutput::default(),
+            options: Options::of(&config.options),
             log,
             config,
         })

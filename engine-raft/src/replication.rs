@@ -13,8 +13,9 @@
 //! not wait for the leader's disk (thesis §10.2.1); its own copy counts once it is durable.
 //!
 //! If a peer acknowledges nothing for some time, the leader asks what has arrived ([`consensus_api::inflights`]) by an
-//! empty `Append` after the last entry sent. `Conflict` says where the peer's log ends. Otherwise everything has arrived,
-//! and `Matched` follows once it is durable.
+//! empty `Append` after the last entry sent. If everything has arrived, `Matched` follows once it is durable. A peer that
+//! keeps [early appends](crate::early_appends) reports the gaps, and only these are sent again; an `Early` reply makes the
+//! leader ask with its next heartbeat. Any other peer replies with `Conflict`, and is sent everything after its log's end.
 
 use consensus_api::entry::size_bytes;
 use consensus_api::{
@@ -178,6 +179,7 @@ impl RaftProtocol {
                 progress.match_index = progress.match_index.max(through);
                 progress.next_index = progress.next_index.max(progress.match_index.next());
                 progress.in_flight.acknowledged(LogIndex::ZERO, through, sender.now);
+                progress.lost.retain(|(_, last)| *last > through);
                 // An answer that does not cover the last message is an earlier one: the peer may lack the entries between.
                 let is_covered = progress.next_index == progress.match_index.next();
                 if is_covered && progress.match_index >= sender.log.base().index {
@@ -186,6 +188,8 @@ impl RaftProtocol {
                 self.advance_commit();
             }
             AppendOutcome::Conflict(conflict) => progress.back_off(&conflict, sender.log),
+            AppendOutcome::Early(conflict) => progress.on_early(&conflict, sender.log),
+            AppendOutcome::Missing { conflict, ranges } => progress.on_missing(&conflict, &ranges, sender.log),
         }
     }
 
@@ -228,7 +232,7 @@ impl Sender<'_> {
     /// without them.
     fn probe(&mut self, peer: NodeId, progress: &mut Progress) {
         let next = progress.next_index;
-        let entries = self.entries_from(next);
+        let entries = self.cached_entries((next, self.log.last_index()));
         if entries.is_empty() {
             progress.in_flight.sent(next, next.previous(), 0, self.now);
             self.ask(peer, progress);
@@ -246,35 +250,35 @@ impl Sender<'_> {
         self.send_append(peer, progress, prev.unwrap_or(self.log.base()), Entries::default());
     }
 
-    /// The cached entries from `first` on, as far as one message can hold them.
-    fn entries_from(&mut self, first: LogIndex) -> Entries {
-        let range = (first, self.log.last_index());
+    /// The cached entries at the start of the range, as far as one message can hold them.
+    fn cached_entries(&mut self, range: (LogIndex, LogIndex)) -> Entries {
         self.log.cache().shared_run(range, self.config.limits.message_bytes_max, &mut self.recent)
     }
 
-    /// Sends everything from `next_index` on, as far as the limits allow. Entries that have left the cache are read
-    /// first.
+    /// Sends the lost entries, and everything from `next_index` on as far as the limits allow. Entries that have left the
+    /// cache are read first.
     fn pipeline(&mut self, peer: NodeId, progress: &mut Progress) {
-        let limits = &self.config.limits;
-        let last = self.log.last_index();
-        while progress.next_index <= last && progress.pending_read.is_none() && progress.in_flight.has_room(limits) {
-            if self.log.id_at(progress.next_index.previous()).is_none() {
-                return self.ask(peer, progress);
+        while progress.pending_read.is_none()
+            && let Some((first, last)) = progress.unsent(self.log.last_index(), &self.config.limits)
+        {
+            if self.log.id_at(first.previous()).is_none() {
+                progress.probe_from(first);
+                return self.probe(peer, progress);
             }
-            let entries = self.entries_from(progress.next_index);
+            let entries = self.cached_entries((first, last));
             if entries.is_empty() {
-                return self.fetch_entries(peer, progress);
+                return self.fetch_entries(peer, progress, (first, last));
             }
             self.send_next(peer, progress, entries);
         }
     }
 
-    /// Sends these entries, which start at `next_index`, and assumes that they arrive.
+    /// Sends these entries, which are the first [`unsent`](Progress::unsent) ones, and assumes that they arrive.
     pub(crate) fn send_next(&mut self, peer: NodeId, progress: &mut Progress, entries: Entries) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         let Some(prev) = self.log.id_at(first.index.previous()) else { return };
         let (first, last) = (first.index, last.index);
-        progress.next_index = last.next();
+        progress.sent_through(last);
         progress.in_flight.sent(first, last, size_bytes(&entries), self.now);
         self.send_append(peer, progress, prev, entries);
     }

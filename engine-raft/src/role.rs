@@ -24,9 +24,10 @@ use consensus_api::inflights::InFlight;
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::Lease;
 use consensus_api::reads::ReadQueue;
-use consensus_api::{Ballot, HardState, LogIndex, LogReadId, MonoTime, NodeId, Timing, Votes, WriteId};
+use consensus_api::{Ballot, HardState, Limits, LogIndex, LogReadId, MonoTime, NodeId, Timing, Votes, WriteId};
 
 use crate::RaftProtocol;
+use crate::early_appends::EarlyAppends;
 use crate::membership::RemovedPeer;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -89,6 +90,8 @@ pub(crate) struct Progress {
     pub(crate) phase: Phase,
     /// Messages that are not acknowledged yet.
     pub(crate) in_flight: InFlight,
+    /// The inclusive ranges that were in flight and that the peer has reported as missing. They are sent again first.
+    pub(crate) lost: VecDeque<(LogIndex, LogIndex)>,
     /// When the peer last answered; at first, when it became a peer.
     pub(crate) last_active: MonoTime,
     /// Whether the peer has answered in this term.
@@ -133,6 +136,7 @@ pub(crate) struct FollowerState {
     pub(crate) answered_round: u64,
     /// An acknowledgement up to `verified` is due with the next output.
     pub(crate) ack_pending: bool,
+    pub(crate) early_appends: EarlyAppends,
 }
 
 impl Progress {
@@ -143,6 +147,7 @@ impl Progress {
             next_index,
             phase: Phase::Probe,
             in_flight: InFlight::default(),
+            lost: VecDeque::new(),
             last_active: now,
             has_answered: false,
             sent_commit: None,
@@ -173,6 +178,23 @@ impl Progress {
         self.next_index = next_index.max(self.match_index.next());
         self.phase = Phase::Probe;
         self.in_flight.clear();
+        self.lost.clear();
+    }
+
+    /// The entries to send next, of a log that ends at `last`. Lost entries are sent even if the limits are reached:
+    /// they replace messages that were in flight, and the peer can acknowledge nothing after them.
+    pub(crate) fn unsent(&self, last: LogIndex, limits: &Limits) -> Option<(LogIndex, LogIndex)> {
+        let has_new = self.next_index <= last && self.in_flight.has_room(limits);
+        self.lost.front().copied().or(has_new.then_some((self.next_index, last)))
+    }
+
+    /// Records that the [`unsent`](Self::unsent) entries were sent up to `last`.
+    pub(crate) fn sent_through(&mut self, last: LogIndex) {
+        match self.lost.front_mut() {
+            Some((first, end)) if last < *end => *first = last.next(),
+            Some(_) => drop(self.lost.pop_front()),
+            None => self.next_index = last.next(),
+        }
     }
 }
 

@@ -28,6 +28,7 @@ impl Sender<'_> {
         };
         progress.phase = Phase::Snapshot { asked: true, since };
         progress.in_flight.clear();
+        progress.lost.clear();
     }
 }
 

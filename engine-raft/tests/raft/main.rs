@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod common;
+mod early_appends;
 mod election;
 mod membership;
 mod rules;

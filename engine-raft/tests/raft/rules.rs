@@ -78,7 +78,11 @@ fn logs_are_matched_in_one_round_trip_per_differing_term() {
         }
         follower.sync();
         for message in follower.sent_to(1) {
-            if let Message::AppendReply(AppendReply { outcome: AppendOutcome::Conflict(conflict), .. }) = &message {
+            if let Message::AppendReply(AppendReply {
+                outcome: AppendOutcome::Early(conflict) | AppendOutcome::Missing { conflict, .. },
+                ..
+            }) = &message
+            {
                 conflicts.push((conflict.prev.0, conflict.x_term.unwrap()));
             }
             node.receive(2, message);
@@ -210,7 +214,7 @@ fn log_ends_at(prev: u64, x_len: u64) -> Message {
 }
 
 /// The first and last index of each message with entries, or the index that an empty one asks about.
-fn appends_to_2(node: &mut Node) -> Vec<(u64, u64)> {
+pub(crate) fn appends_to_2(node: &mut Node) -> Vec<(u64, u64)> {
     let appends = node.sent_to(2).into_iter().filter_map(|message| match message {
         Message::Append(append) => Some((append.prev.index.0 + 1, append.prev.index.0 + append.entries.len() as u64)),
         _ => None,

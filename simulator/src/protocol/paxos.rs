@@ -120,7 +120,7 @@ impl DescribedProtocol for MultiPaxosProtocol {
     }
 }
 
-fn slots(ranges: &[(LogIndex, LogIndex)]) -> String {
+pub(super) fn slots(ranges: &[(LogIndex, LogIndex)]) -> String {
     list(ranges, |(first, last)| match first == last {
         true => first.to_string(),
         false => format!("{first}…{last}"),

@@ -1,9 +1,10 @@
 //! Raft's messages.
 
 use consensus_api::{Ballot, LogIndex, NodeId};
-use engine_raft::message::AppendOutcome;
+use engine_raft::message::{AppendOutcome, Conflict};
 use engine_raft::{Message, RaftProtocol};
 
+use super::paxos::slots;
 use super::{CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, granted, position};
 use crate::transcript;
 
@@ -64,14 +65,12 @@ impl DescribedProtocol for RaftProtocol {
                 let entries = transcript::entries(&it.entries);
                 format!("Append {} prev={} [{entries}] commit={}", it.ballot, position(it.prev), it.commit)
             }
-            Message::AppendReply(it) => match it.outcome {
+            Message::AppendReply(it) => match &it.outcome {
                 AppendOutcome::Matched { through } => format!("AppendReply {} matched={through}", it.ballot),
-                AppendOutcome::Conflict(conflict) => {
-                    let term = conflict.x_term.map_or_else(|| "none".to_owned(), |term| term.to_string());
-                    format!(
-                        "AppendReply {} conflict prev={} xterm={term} xindex={} xlen={}",
-                        it.ballot, conflict.prev, conflict.x_index, conflict.x_len
-                    )
+                AppendOutcome::Conflict(conflict) => format!("AppendReply {} {}", it.ballot, describe(conflict)),
+                AppendOutcome::Early(conflict) => format!("AppendReply {} {} kept", it.ballot, describe(conflict)),
+                AppendOutcome::Missing { conflict, ranges } => {
+                    format!("AppendReply {} {} missing=[{}]", it.ballot, describe(conflict), slots(ranges))
                 }
             },
             Message::Heartbeat(it) => {
@@ -82,4 +81,9 @@ impl DescribedProtocol for RaftProtocol {
             Message::TimeoutNow(it) => format!("TimeoutNow {}", it.ballot),
         }
     }
+}
+
+fn describe(conflict: &Conflict) -> String {
+    let term = conflict.x_term.map_or_else(|| "none".to_owned(), |term| term.to_string());
+    format!("conflict prev={} xterm={term} xindex={} xlen={}", conflict.prev, conflict.x_index, conflict.x_len)
 }
