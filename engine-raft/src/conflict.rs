@@ -31,7 +31,12 @@ impl Progress {
     /// The peer keeps an append that has arrived after a gap. If the entries in the gap are in flight, they are late or
     /// lost, and the leader asks with its next heartbeat.
     pub(crate) fn on_early(&mut self, conflict: &Conflict, log: &Log) {
-        if self.phase != Phase::Replicate {
+        let is_gap_in_flight = match self.phase {
+            Phase::Optimistic => self.in_flight.first().is_some_and(|first| first <= conflict.prev),
+            Phase::Replicate => true,
+            Phase::Probe | Phase::Snapshot { .. } => false,
+        };
+        if !is_gap_in_flight {
             self.back_off(conflict, log);
         } else if conflict.prev > self.match_index {
             self.in_flight.ask_soon();
@@ -57,7 +62,7 @@ impl Progress {
                 let probed = self.in_flight.first().map(LogIndex::previous);
                 Some(conflict.prev) == probed || conflict.prev == self.next_index.previous()
             }
-            Phase::Replicate | Phase::Snapshot { .. } => true,
+            Phase::Optimistic | Phase::Replicate | Phase::Snapshot { .. } => true,
         };
         // The peer still has everything that it has acknowledged, so such an answer is late.
         if !is_answer || conflict.prev <= self.match_index {
@@ -105,7 +110,7 @@ impl RaftProtocol {
         let Some((next, last)) = progress.unsent(sender.log.last_index(), &sender.config.limits) else { return };
         entries.retain(|entry| (next..=last).contains(&entry.index));
         let follows = entries.first().is_some_and(|entry| entry.index == next);
-        if follows && progress.phase == Phase::Replicate {
+        if follows && matches!(progress.phase, Phase::Optimistic | Phase::Replicate) {
             sender.send_next(peer, progress, entries.into());
         }
     }

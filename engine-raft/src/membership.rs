@@ -54,7 +54,7 @@ use consensus_api::{
 };
 
 use crate::RaftProtocol;
-use crate::role::{Leader, Progress, RoleState};
+use crate::role::{Leader, Phase, Progress, RoleState};
 
 /// A removed peer is dropped this many election timeouts after its removal is committed, or earlier if it confirms it.
 const REMOVED_PEER_TIMEOUTS: u32 = 2;
@@ -172,7 +172,9 @@ impl RaftProtocol {
 
     /// A new leader's peers: the members, and those that an uncommitted entry removes.
     pub(crate) fn first_peers(&self, next: LogIndex) -> BTreeMap<NodeId, Progress> {
-        let (me, log, fresh) = (self.config.node, self.log.configs(), Progress::new(next, self.now));
+        let phase = if self.options.optimistic_appends { Phase::Optimistic } else { Phase::Probe };
+        let (me, log, fresh) =
+            (self.config.node, self.log.configs(), Progress { phase, ..Progress::new(next, self.now) });
         let mut peers: BTreeMap<NodeId, Progress> =
             self.membership.peers_of(me).map(|peer| (peer, fresh.clone())).collect();
         let since = log.latest().0;

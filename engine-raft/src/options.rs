@@ -9,16 +9,24 @@ pub const EARLY_APPENDS: EngineOption = EngineOption::optimisation(
     "A follower keeps entries that arrive after a gap, so that the leader sends only the lost entries again.",
 );
 
-pub(crate) const ALL: &[EngineOption] = &[EARLY_APPENDS];
+/// A new leader assumes that its peers have its log. Otherwise its first command waits until a peer has acknowledged the
+/// no-op, which takes a round trip and a sync.
+pub const OPTIMISTIC_APPENDS: EngineOption = EngineOption::optimisation(
+    "optimistic-appends",
+    "A new leader sends entries without waiting for the reply to its first append.",
+);
+
+pub(crate) const ALL: &[EngineOption] = &[EARLY_APPENDS, OPTIMISTIC_APPENDS];
 
 /// The values of the options at this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Options {
     pub(crate) early_appends: bool,
+    pub(crate) optimistic_appends: bool,
 }
 
 impl Options {
     pub(crate) fn of(options: &EngineOptions) -> Options {
-        Options { early_appends: options.is_on(&EARLY_APPENDS) }
+        Options { early_appends: options.is_on(&EARLY_APPENDS), optimistic_appends: options.is_on(&OPTIMISTIC_APPENDS) }
     }
 }

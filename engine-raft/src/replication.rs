@@ -9,6 +9,9 @@
 //!                └─────[ Snapshot ]◀───┘
 //! ```
 //!
+//! A new member starts in `Probe`. The peers of a new leader start in [`Phase::Optimistic`], which their first reply turns
+//! into `Replicate` or `Probe`.
+//!
 //! Entries are sent when the output is taken, so all entries appended since the last output go in one message. They do
 //! not wait for the leader's disk (thesis §10.2.1); its own copy counts once it is durable.
 //!
@@ -182,7 +185,8 @@ impl RaftProtocol {
                 progress.lost.retain(|(_, last)| *last > through);
                 // An answer that does not cover the last message is an earlier one: the peer may lack the entries between.
                 let is_covered = progress.next_index == progress.match_index.next();
-                if is_covered && progress.match_index >= sender.log.base().index {
+                if progress.phase == Phase::Optimistic || is_covered && progress.match_index >= sender.log.base().index
+                {
                     progress.phase = Phase::Replicate;
                 }
                 self.advance_commit();
@@ -224,7 +228,7 @@ impl Sender<'_> {
             Phase::Probe if progress.in_flight.is_empty() => self.probe(peer, progress),
             Phase::Snapshot { asked: false, .. } => self.ask(peer, progress),
             Phase::Probe | Phase::Snapshot { .. } => {}
-            Phase::Replicate => self.pipeline(peer, progress),
+            Phase::Optimistic | Phase::Replicate => self.pipeline(peer, progress),
         }
     }
 

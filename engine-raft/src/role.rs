@@ -107,6 +107,10 @@ pub(crate) struct Progress {
 /// How entries are sent to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Phase {
+    /// A new leader assumes that the peer has its whole log, and sends as in `Replicate` until the peer replies. This is
+    /// safe because the peer checks `prev` in every append, and only its replies raise `match_index`. A wrong assumption
+    /// costs the messages of one round trip.
+    Optimistic,
     /// The logs may differ: one message at a time, until an answer covers it.
     Probe,
     /// The logs agree up to `next_index`, which advances with each message, without waiting for answers.

@@ -1,9 +1,10 @@
 //! Replication, limits, memory and recovery. `shared_rules.rs` has the rules that Multi-Paxos shares.
 
 use crate::common::*;
-use consensus_api::{Data, Engine, EngineError, Input, LogIndex, NodeId, Rejection};
+use consensus_api::{Data, Engine, EngineError, Input, LogIndex, NodeId, OptionValue, Rejection};
 use engine_raft::Raft;
 use engine_raft::message::{AppendOutcome, AppendReply, Conflict, Message};
+use engine_raft::options::OPTIMISTIC_APPENDS;
 
 // Durability.
 
@@ -241,6 +242,32 @@ fn a_leader_asks_a_silent_peer_and_sends_again_only_what_is_lost() {
     node.propose(4);
     node.receive(2, matched(1, 1, 4));
     assert_eq!(appends_to_2(&mut node), [(5, 5)]);
+}
+
+#[test]
+fn a_new_leader_sends_its_first_command_without_waiting_for_a_reply() {
+    for (is_on, sent) in [(true, vec![(1, 1), (2, 2)]), (false, vec![(1, 1)])] {
+        let mut settings = config(1);
+        settings.options.set(&OPTIMISTIC_APPENDS, OptionValue::Bool(is_on));
+        let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+        elect(&mut node);
+        node.propose(1);
+        assert_eq!(appends_to_2(&mut node), sent);
+    }
+}
+
+#[test]
+fn a_new_leader_goes_back_at_once_if_a_peer_lacks_its_log() {
+    let mut node = Node::with_disk(1, disk(&[1, 1, 1], ballot(1, 0), 1));
+    let mut follower = Node::with_disk(2, disk(&[1], ballot(1, 0), 1));
+    elect(&mut node);
+    node.propose(1);
+    node.sync();
+    node.sent_to(2).into_iter().for_each(|message| follower.receive(1, message));
+    follower.sync();
+    follower.sent_to(1).into_iter().for_each(|message| node.receive(2, message));
+    assert_eq!(node.status().progress[&NodeId(2)], LogIndex::ZERO, "the assumption counts for nothing");
+    assert_eq!(appends_to_2(&mut node), [(2, 5)]);
 }
 
 // Proposals.
