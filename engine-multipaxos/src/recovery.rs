@@ -42,6 +42,7 @@ impl MultiPaxosProtocol {
         let log = Log::recovered(recovered.base, recovered.log.ballots, recovered.log.tail, chosen_through, configs);
         let active = ActiveConfigs::of(&log);
         let is_single_voter = active.has_election_quorum(|node| node == config.node);
+        let lease_grant = LeaseGrant::recovered(&config.timing, lease_grant, is_single_voter, now);
         let mut protocol = MultiPaxosProtocol {
             now,
             connected_peers: active.current.clone(),
@@ -57,8 +58,9 @@ impl MultiPaxosProtocol {
             role: RoleState::Follower { leader: None },
             detector: FailureDetector::new(&config.timing, config.seed, now),
             is_disk_stalled: false,
-            lease_grant: LeaseGrant::recovered(&config.timing, lease_grant, is_single_voter, now),
-            earlier_grants_expire_at: MonoTime::default(),
+            // The last grant may have gone to an earlier leader than the one whose ballot is promised.
+            earlier_grants_expire_at: lease_grant.expires_at(),
+            lease_grant,
             quorum_reads: QuorumReads::default(),
             catch_up: None,
             learn_round: 0,

@@ -80,6 +80,25 @@ fn a_follower_with_a_grant_to_an_earlier_leader_promises_no_slots_until_it_expir
 }
 
 #[test]
+fn a_grant_to_an_earlier_leader_outlasts_a_restart() {
+    let mut settings = config(4);
+    settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
+    settings.timing.lease = Some(LeaseTiming { clock_drift_ppm: 10_000 });
+    let mut node = Node::on(settings, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
+    node.receive(1, heartbeat(ballot(1, 1), 0, 1));
+    node.receive(2, heartbeat(ballot(2, 2), 0, 1));
+    node.sync();
+    node.restart(0);
+    let promises = |node: &mut Node, after_ms| {
+        node.advance_clock(after_ms);
+        node.receive(2, prepare(ballot(2, 2), 5));
+        node.sent().iter().any(|(_, message)| matches!(message, Message::Promise(_)))
+    };
+    assert!(!promises(&mut node, 99), "1 may rely on its lease for another millisecond");
+    assert!(promises(&mut node, 1));
+}
+
+#[test]
 fn a_quorum_read_asks_the_voters_of_the_next_slot() {
     let report = |accepted, chosen| {
         let (accepted_through, chosen_through) = (LogIndex(accepted), LogIndex(chosen));
