@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
-use consensus_api::{Limits, Rejection, RequestId, Timing};
+use consensus_api::{EngineOptions, Limits, OptionValue, Rejection, RequestId, Timing};
+use engine_multipaxos::MultiPaxos;
+use engine_raft::Raft;
+use engine_raft::options::EARLY_APPENDS;
 use simulator::WorldConfig;
+use simulator::trace::Event;
+use simulator::world::{LinkFaults, SpanUs};
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO};
 
@@ -12,6 +17,11 @@ scenarios! {
         the_commit_index_of_a_deposed_leader_is_ignored,
         a_follower_that_has_caught_up_gets_pipelined_entries,
         the_log_stays_bounded_without_a_quorum,
+    }
+    raft {
+        a_reordering_link_costs_raft_no_more_entries_than_multi_paxos,
+        an_early_append_of_a_deposed_leader_is_dropped,
+        a_new_leader_commits_its_first_command_in_one_round_trip,
     }
 }
 
@@ -104,4 +114,64 @@ fn the_log_stays_bounded_without_a_quorum<P: MessageNames>() {
         assert!(taken.iter().all(|id| sim.acknowledged(*id)), "an accepted proposal was lost");
         sim.commits_write(ONE);
     }
+}
+
+/// The entries that arrive at the followers, copies included, for 1,000 puts at 300 per second. A message takes 5 ms, and
+/// some take much longer, as when one of several streams repairs a loss.
+fn entries_over_a_reordering_link<P: MessageNames>(options: EngineOptions) -> usize {
+    let links =
+        LinkFaults { delay: SpanUs::new(5_000, 5_500), tail_mean_us: 3_000, in_order: false, ..LinkFaults::default() };
+    let sync = SpanUs::new(100, 1_000);
+    let mut sim = Sim::<P>::with(WorldConfig { links, sync, options, trace_max: 1_000_000, ..WorldConfig::default() });
+    sim.campaign(ONE);
+    sim.run(1);
+    for number in 0..1_000 {
+        sim.put(ONE, format!("k{number}"), vec![b'v'; 100]);
+        sim.run_for(Duration::from_micros(3_333));
+    }
+    sim.converges(&[ONE, TWO, THREE]);
+    let carried = sim.history().iter().filter_map(|event| match event {
+        Event::Received(packet) => P::carried_entries(&packet.message),
+        _ => None,
+    });
+    carried.map(|carried| carried.entries.len()).sum()
+}
+
+fn a_reordering_link_costs_raft_no_more_entries_than_multi_paxos() {
+    let mut textbook = EngineOptions::default();
+    textbook.set(&EARLY_APPENDS, OptionValue::Bool(false));
+    let paxos = entries_over_a_reordering_link::<MultiPaxos>(EngineOptions::default());
+    let [on, off] = [EngineOptions::default(), textbook].map(entries_over_a_reordering_link::<Raft>);
+    println!("entries: Multi-Paxos {paxos}, Raft with early appends {on}, and without {off}");
+    assert!(paxos >= 2_000 && on * 100 <= paxos * 102, "{on} entries, and {paxos} in Multi-Paxos");
+    assert!(off * 100 >= paxos * 115, "the link hardly reorders: {off} entries without early appends");
+}
+
+/// Node 3 keeps node 1's append of y, which follows x. Node 2 then leads, and sends x and its own no-op in place of y.
+fn an_early_append_of_a_deposed_leader_is_dropped() {
+    let mut sim = Sim::<Raft>::led_by_one(3, Limits::default());
+    sim.append(ONE, "k", "x");
+    sim.deliver(ONE, TWO);
+    sim.write(TWO);
+    sim.drop_all_packets();
+    sim.append(ONE, "k", "y");
+    sim.deliver(ONE, THREE);
+    assert_eq!(sim.in_flight(THREE, ONE, Raft::APPEND_REPLY), 1, "node 3 has not received y");
+    sim.drop_all_packets();
+    sim.crash(ONE);
+    sim.elect(TWO, &[THREE]);
+    sim.exchange(&[TWO, THREE]);
+    assert_eq!(sim.value(THREE, "k").as_deref(), Some("x"));
+}
+
+fn a_new_leader_commits_its_first_command_in_one_round_trip() {
+    let mut sim = Sim::<Raft>::new(3);
+    sim.elect(ONE, &[TWO]);
+    let x = sim.append(ONE, "k", "x");
+    sim.write(ONE);
+    assert!(!sim.acknowledged(x));
+    sim.deliver(ONE, TWO);
+    sim.write(TWO);
+    sim.deliver(TWO, ONE);
+    assert!(sim.acknowledged(x));
 }
