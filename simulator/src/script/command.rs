@@ -19,6 +19,9 @@ pub enum Command {
         /// Multi-Paxos: the number of slots after which a membership change takes effect.
         #[arg(key)]
         window: Option<u64>,
+        /// Raft: whether followers keep appends that arrive after a gap. Default: true.
+        #[arg(key)]
+        early_appends: Option<bool>,
         /// Whether candidates send pre-votes. Default: true.
         #[arg(key)]
         pre_vote: Option<bool>,
@@ -164,6 +167,7 @@ impl Command {
             nodes,
             spare_nodes,
             window,
+            early_appends,
             pre_vote,
             check_quorum,
             lease_ppm,
@@ -183,6 +187,9 @@ impl Command {
         };
         if let Some(slots) = window {
             config = config.with_window(*slots);
+        }
+        if let Some(is_on) = early_appends {
+            config.options.set(&engine_raft::options::EARLY_APPENDS, consensus_api::OptionValue::Bool(*is_on));
         }
         let limits = &mut config.limits;
         limits.cache_bytes_max = window_bytes.unwrap_or(limits.cache_bytes_max);
