@@ -31,9 +31,9 @@
 //! [`Store`]. The `testkit` feature has conformance tests for engines, stores and transports.
 //!
 //! The other modules hold what every protocol needs: quorums ([`quorum`]), failure detection ([`detector`]),
-//! linearizable reads ([`reads`], [`lease`]), membership changes ([`membership_change`], [`membership_log`]),
-//! leadership transfer ([`leader_transfer`]), pending writes ([`log_writer`]) and recent entries ([`entry_cache`]).
-//! Nothing in this crate does I/O.
+//! linearizable reads ([`reads`], [`lease`], [`quorum_reads`]), membership changes ([`membership_change`],
+//! [`membership_log`]), leadership transfer ([`leader_transfer`]), pending writes ([`log_writer`]) and recent entries
+//! ([`entry_cache`]). Nothing in this crate does I/O.
 
 pub mod apply_queue;
 pub mod ballot_index;
@@ -62,6 +62,7 @@ pub mod probe;
 pub mod protocol;
 pub mod protocol_engine;
 pub mod quorum;
+pub mod quorum_reads;
 pub mod random;
 pub mod reads;
 pub mod record;

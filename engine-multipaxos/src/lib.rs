@@ -104,6 +104,7 @@ use std::sync::Arc;
 use consensus_api::detector::{FailureDetector, QuorumActivity};
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::LeaseGrant;
+use consensus_api::quorum_reads::QuorumReads;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, LogTime, Membership, MonoTime, NodeId,
     Outgoing, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Role,
@@ -117,7 +118,6 @@ use crate::log_reads::LogReads;
 use crate::membership::{ActiveConfigs, RemovedPeer};
 pub use crate::message::Message;
 use crate::options::Options;
-use crate::quorum_reads::QuorumReads;
 use crate::role::{FollowerState, RecordedConfig, RoleState};
 
 pub type MultiPaxos = ProtocolEngine<MultiPaxosProtocol>;

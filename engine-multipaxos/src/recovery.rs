@@ -11,6 +11,7 @@
 use consensus_api::detector::FailureDetector;
 use consensus_api::lease::LeaseGrant;
 use consensus_api::membership_log::MembershipLog;
+use consensus_api::quorum_reads::QuorumReads;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, HardState, LogIndex, MonoTime, ProtocolOutput, Recovered, WriteId,
 };
@@ -21,7 +22,6 @@ use crate::log::Log;
 use crate::log_reads::LogReads;
 use crate::membership::ActiveConfigs;
 use crate::options::Options;
-use crate::quorum_reads::QuorumReads;
 use crate::role::{FollowerState, RecordedConfig, RoleState};
 
 impl MultiPaxosProtocol {
