@@ -36,8 +36,7 @@ pub enum ReadMode {
     Lease,
     /// The read is an empty command in the log. The most expensive mode, for comparison.
     Log,
-    /// A quorum of acceptors reports what it has accepted, without the leader (Paxos Quorum Reads, Charapko et al.
-    /// 2019). Not available in Raft.
+    /// A quorum of voters reports where its logs end, without the leader ([`quorum_reads`](crate::quorum_reads)).
     Quorum,
 }
 

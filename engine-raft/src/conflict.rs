@@ -27,6 +27,14 @@ pub(crate) struct LogReads {
     pending: BTreeMap<LogReadId, (NodeId, Ballot)>,
 }
 
+impl LogReads {
+    /// Returns an unused id for a read from the log store.
+    pub(crate) fn next_id(&mut self) -> LogReadId {
+        self.last = LogReadId(self.last.0 + 1);
+        self.last
+    }
+}
+
 impl Progress {
     /// The peer keeps an append that has arrived after a gap. If the entries in the gap are in flight, they are late or
     /// lost, and the leader asks with its next heartbeat.
@@ -83,8 +91,7 @@ impl Progress {
 impl Sender<'_> {
     /// Reads the next entries for the peer, which have left the cache.
     pub(crate) fn fetch_entries(&mut self, peer: NodeId, progress: &mut Progress, (first, last): (LogIndex, LogIndex)) {
-        let id = LogReadId(self.log_reads.last.0 + 1);
-        self.log_reads.last = id;
+        let id = self.log_reads.next_id();
         self.log_reads.pending.insert(id, (peer, self.ballot));
         progress.pending_read = Some(id);
         let bytes_max = self.config.limits.message_bytes_max;
@@ -95,7 +102,9 @@ impl Sender<'_> {
 impl RaftProtocol {
     /// Sends the entries to the peer that needs them, as far as they are still in the log.
     pub(crate) fn on_entries_read(&mut self, id: LogReadId, mut entries: Vec<SharedEntry>) {
-        let Some((peer, ballot)) = self.log_reads.pending.remove(&id) else { return };
+        let Some((peer, ballot)) = self.log_reads.pending.remove(&id) else {
+            return self.on_entries_read_for_fetch(id, entries);
+        };
         let is_present = |entry: &SharedEntry| self.log.ballot_at(entry.index) == Some(entry.ballot);
         entries.truncate(entries.iter().take_while(|entry| is_present(entry)).count());
         if ballot != self.ballot {

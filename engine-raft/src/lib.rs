@@ -38,7 +38,7 @@
 //! vote), an entry's ballot is (term, leader). Unlike Multi-Paxos on the same log:
 //!
 //! - a follower accepts entries only after the entry that precedes them in the leader's log (log matching);
-//! - only a node whose log is up to date is elected, so entries flow from leaders to followers alone;
+//! - only a node whose log is up to date is elected, so uncommitted entries flow from leaders to followers alone;
 //! - an entry keeps the term in which it was first appended, and is committed only through one of the current term;
 //! - the last configuration in a node's log is in force there, committed or not.
 //!
@@ -54,6 +54,8 @@
 //! early_appends.rs  appends that wait for a gap to close
 //! conflict.rs       finds where two logs differ
 //! reads.rs          ReadIndex and leases
+//! quorum_reads.rs   reads without the leader
+//! catch_up.rs       fetches committed entries from any peer, for such reads
 //! membership.rs     configurations and how they change
 //! transfer.rs       leadership transfer
 //! snapshot.rs       log compaction
@@ -61,6 +63,7 @@
 //! role.rs · log.rs · message.rs · options.rs
 //! ```
 
+mod catch_up;
 mod conflict;
 mod early_appends;
 mod election;
@@ -69,6 +72,7 @@ mod log;
 mod membership;
 pub mod message;
 pub mod options;
+mod quorum_reads;
 mod reads;
 mod recovery;
 mod replication;
@@ -81,12 +85,14 @@ use std::sync::Arc;
 use consensus_api::detector::{FailureDetector, QuorumActivity};
 use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::LeaseGrant;
+use consensus_api::quorum_reads::QuorumReads;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, LogTime, Membership, MonoTime, NodeId,
     Outgoing, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Role,
     WriteId,
 };
 
+use crate::catch_up::CatchUp;
 use crate::conflict::LogReads;
 use crate::log::Log;
 pub use crate::message::Message;
@@ -118,6 +124,10 @@ pub struct RaftProtocol {
     is_disk_stalled: bool,
     // What this node has granted to leaders.
     lease_grant: LeaseGrant,
+    quorum_reads: QuorumReads,
+    // The version of the committed configuration by which `quorum_reads` has counted its reports.
+    quorum_reads_version: u64,
+    catch_up: CatchUp,
     log_reads: LogReads,
     output: ProtocolOutput<Message>,
 }
@@ -127,7 +137,7 @@ impl Protocol for RaftProtocol {
 
     const NAME: EngineName = EngineName::new("raft");
 
-    const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Lease, ReadMode::Log];
+    const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum];
     const FLEXIBLE_QUORUMS: bool = true;
 
     fn options() -> Vec<EngineOption> {
@@ -175,6 +185,7 @@ impl Protocol for RaftProtocol {
 
     fn take_output(&mut self) -> ProtocolOutput<Message> {
         self.acknowledge();
+        self.run_quorum_reads();
         let write = self.log.take_write();
         self.replicate(write.as_ref());
         self.report_peers();
@@ -183,7 +194,7 @@ impl Protocol for RaftProtocol {
     }
 
     fn deadline(&self) -> MonoTime {
-        match &self.role {
+        let of_role = match &self.role {
             RoleState::Leader(leader) => {
                 let transfer = leader.transfer.as_ref().map_or(MonoTime::NEVER, Transfer::deadline);
                 leader.heartbeat_at.min(leader.commit_notice.deadline()).min(transfer)
@@ -194,7 +205,8 @@ impl Protocol for RaftProtocol {
             RoleState::Candidate { resend_at, .. } => self.election_deadline().min(*resend_at),
             _ if self.is_voter() => self.election_deadline(),
             _ => MonoTime::NEVER,
-        }
+        };
+        of_role.min(self.quorum_reads.deadline(self.config.timing.heartbeat_interval))
     }
 
     fn role(&self) -> Role {
@@ -285,6 +297,10 @@ impl RaftProtocol {
             Message::Heartbeat(heartbeat) => self.on_heartbeat(from, heartbeat),
             Message::HeartbeatReply(reply) => self.on_heartbeat_reply(from, reply),
             Message::Nack(nack) => self.on_nack(nack),
+            Message::ReadQuery(query) => self.on_read_query(from, query),
+            Message::ReadReport(report) => self.on_read_report(from, report),
+            Message::Fetch(fetch) => self.on_fetch(from, fetch),
+            Message::Fetched(fetched) => self.on_fetched(from, fetched),
             Message::TimeoutNow(request) => self.on_timeout_now(from, request),
         }
     }

@@ -11,10 +11,15 @@
 //!             ◀─HeartbeatReply            you led when I received that        (thesis §6.4)
 //!             ──TimeoutNow───▶            campaign now                        (thesis §3.10)
 //!   any node  ◀─Nack──────────            your term is over
+//!   reader    ──ReadQuery────▶ voter      where does your log end?
+//!             ◀─ReadReport────
+//!             ──Fetch────────▶ any node   send me committed entries
+//!             ◀─Fetched───────
 //! ```
 //!
-//! Every message contains its ballot, a reply the ballot of the request, and a reply counts for that ballot alone. A ballot
-//! is never used twice, not even after a restart, so late replies to an earlier boot are ignored.
+//! A reader's messages belong to no ballot. Every other message contains its ballot, a reply the ballot of the request, and
+//! a reply counts for that ballot alone. A ballot is never used twice, not even after a restart, so late replies to an
+//! earlier boot are ignored.
 
 use std::time::Duration;
 
@@ -33,6 +38,10 @@ pub enum Message {
     Heartbeat(Heartbeat),
     HeartbeatReply(HeartbeatReply),
     Nack(Nack),
+    ReadQuery(ReadQuery),
+    ReadReport(ReadReport),
+    Fetch(Fetch),
+    Fetched(Fetched),
     TimeoutNow(TimeoutNow),
 }
 
@@ -40,7 +49,7 @@ impl Message {
     /// Small, urgent messages must not wait behind entries.
     pub fn lane(&self) -> Lane {
         match self {
-            Message::Append(_) | Message::AppendReply(_) => Lane::Replication,
+            Message::Append(_) | Message::AppendReply(_) | Message::Fetch(_) | Message::Fetched(_) => Lane::Replication,
             _ => Lane::Control,
         }
     }
@@ -180,4 +189,44 @@ pub struct Nack {
     pub ballot: Ballot,
     /// The sender's own term and vote.
     pub promised: Ballot,
+}
+
+/// "Where does your log end?" One query serves all waiting quorum reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct ReadQuery {
+    /// The sender's boot. Its earlier boots used the same round numbers.
+    pub boot: u64,
+    /// The sender's round.
+    pub round: u64,
+}
+
+/// The reply to a [`ReadQuery`]. It promises nothing and waits for no write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct ReadReport {
+    /// The boot in the query.
+    pub boot: u64,
+    /// The round in the query.
+    pub round: u64,
+    /// The last entry of the voter's log, or of its snapshot.
+    pub last: LogId,
+    /// The voter's commit index.
+    pub commit: LogIndex,
+}
+
+/// "Send me committed entries."
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Fetch {
+    /// The first index to send. `None` asks whether the reply to the last request is lost: an empty reply that arrives
+    /// first on the same lane shows that it is.
+    pub first: Option<LogIndex>,
+}
+
+/// The reply to a [`Fetch`]. It waits for no write, because committed entries are durable on a quorum.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Fetched {
+    /// The sender's term.
+    pub term: u64,
+    /// Consecutive committed entries from the requested index on. If that index is compacted, there are no entries, and a
+    /// snapshot follows.
+    pub entries: Entries,
 }

@@ -11,7 +11,7 @@
 //! index would miss that write.
 //!
 //! A lease ([`consensus_api::lease`]) saves the round once the no-op is committed: the answers to earlier heartbeats
-//! have shown that no other node leads yet.
+//! have shown that no other node leads yet. For reads without the leader see [`quorum_reads`](crate::quorum_reads).
 
 use consensus_api::{ReadMode, ReadState};
 
@@ -21,6 +21,9 @@ use crate::role::RoleState;
 impl RaftProtocol {
     /// Determines the read index for a new batch of reads.
     pub(crate) fn on_read_index(&mut self, context: u64, mode: ReadMode) {
+        if mode == ReadMode::Quorum {
+            return self.quorum_reads.push(context);
+        }
         let (now, commit) = (self.now, self.log.commit());
         let RoleState::Leader(leader) = &mut self.role else { return };
         // It may be a peer's read, which waits there until that much is applied.

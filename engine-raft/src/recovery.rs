@@ -13,11 +13,13 @@ use consensus_api::ballot_index::BallotIndex;
 use consensus_api::detector::FailureDetector;
 use consensus_api::lease::LeaseGrant;
 use consensus_api::membership_log::MembershipLog;
+use consensus_api::quorum_reads::QuorumReads;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, HardState, LogIndex, MonoTime, NodeId, ProtocolOutput, Recovered, WriteId,
 };
 
 use crate::RaftProtocol;
+use crate::catch_up::CatchUp;
 use crate::conflict::LogReads;
 use crate::log::Log;
 use crate::options::Options;
@@ -82,6 +84,9 @@ impl RaftProtocol {
                 has_been_single_voter(config.node, &log),
                 now,
             ),
+            quorum_reads: QuorumReads::default(),
+            quorum_reads_version: log.configs().committed().latest.version,
+            catch_up: CatchUp::default(),
             log_reads: LogReads::default(),
             output: ProtocolOutput::default(),
             options: Options::of(&config.options),

@@ -262,9 +262,7 @@ pub(crate) fn check_read_mode(mode: ReadMode, engine: EngineName) -> Result<(), 
         return Ok(());
     }
     let word = format!("{mode:?}").to_lowercase();
-    usage(format!(
-        "--reads {word} is not supported by --engine {engine}; use --reads index, or after a switch name the other engine"
-    ))
+    usage(format!("--reads {word} is not supported by --engine {engine}; use --reads index"))
 }
 
 #[cfg(test)]

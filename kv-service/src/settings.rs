@@ -93,7 +93,7 @@ pub(crate) struct Settings {
     pub(crate) insecure: Option<bool>,
     /// How linearizable reads work: index (a round to a quorum), lease (no round; needs bounded clock drift, so it is
     /// unsafe if a virtual machine is paused), log (one
-    /// entry per read), quorum (a round without the leader, paxos only) [default: index]
+    /// entry per read), quorum (a round without the leader) [default: index]
     #[arg(long, env = "QUORATE_READS", value_name = "HOW")]
     pub(crate) reads: Option<String>,
     /// With --reads lease: the largest clock drift, in parts per million [default: 10000]

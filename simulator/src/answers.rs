@@ -126,18 +126,13 @@ impl<P: Protocol> World<P> {
         Ok(())
     }
 
-    /// Whether the node's present engine reads from a quorum. `READS` describes the engine of even eras.
-    pub(crate) fn has_quorum_reads(&self, node: NodeId) -> bool {
-        P::READS.contains(&ReadMode::Quorum) && self.status(node).is_none_or(|status| status.ballot.era().is_even())
-    }
-
     /// A node in a cluster of several that has received no message since the request must have used a lease.
     fn read_path(&self, node: NodeId, pending_reads: &PendingRead) -> ReadPath {
         let is_alone = self.status(node).is_none_or(|status| status.membership.all_voters().count() == 1);
         let messages_received = self.process(node).map_or(0, |process| process.messages_received);
         match pending_reads.mode {
             ReadMode::Lease if messages_received == pending_reads.messages_received && !is_alone => ReadPath::Lease,
-            ReadMode::Quorum if self.has_quorum_reads(node) => ReadPath::Quorum,
+            ReadMode::Quorum => ReadPath::Quorum,
             ReadMode::Log => ReadPath::Log,
             _ => ReadPath::Round,
         }

@@ -127,8 +127,7 @@ impl<P: Protocol> World<P> {
     /// The reads of running processes that wait for a quorum and need no leader.
     pub(crate) fn waiting_quorum_reads(&self) -> impl Iterator<Item = RequestId> {
         let runs = |id: &RequestId| self.nodes.get(&id.origin).is_some_and(|node| node.boot == id.boot);
-        let is_quorum_read = |id: &RequestId, mode| mode == ReadMode::Quorum && self.has_quorum_reads(id.origin);
-        let waiting = self.pending_reads.iter().filter(move |(id, read)| is_quorum_read(id, read.mode) && runs(id));
+        let waiting = self.pending_reads.iter().filter(move |(id, read)| read.mode == ReadMode::Quorum && runs(id));
         waiting.map(|(id, _)| *id)
     }
 

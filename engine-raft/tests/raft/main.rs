@@ -6,6 +6,7 @@ mod common;
 mod early_appends;
 mod election;
 mod membership;
+mod quorum_reads;
 mod rules;
 mod shared_rules;
 mod snapshots;

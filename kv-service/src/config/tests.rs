@@ -74,6 +74,7 @@ fn each_engine_has_its_read_modes() {
         ("raft", "index", ReadMode::Index),
         ("raft", "lease", ReadMode::Lease),
         ("raft", "log", ReadMode::Log),
+        ("raft", "quorum", ReadMode::Quorum),
         ("paxos", "quorum", ReadMode::Quorum),
     ] {
         let config = check(&format!("--engine {engine} --reads {word}")).unwrap();
@@ -126,7 +127,6 @@ fn an_error_names_the_wrong_value_and_the_remedy() {
         ("--listen 127.0.0.1:seven", "HOST:PORT"),
         ("--listen 127.0.0.1:70000", "HOST:PORT"),
         ("--listen 127.0.0.1:9000 --http 127.0.0.1:9000", "give each a port of its own"),
-        ("--reads quorum", "use --reads index"),
         ("--reads dirty", "index, lease, log or quorum"),
         ("--reads lease --clock-drift-ppm 250001", "--clock-drift-ppm is 250001"),
         ("--log-level inof", "'inof'"),

@@ -74,6 +74,7 @@ test_each_read_mode! {
     raft_is_linearizable_under_faults_with_index_reads: "raft" by "index",
     raft_is_linearizable_under_faults_with_lease_reads: "raft" by "lease",
     raft_is_linearizable_under_faults_with_log_reads: "raft" by "log",
+    raft_is_linearizable_under_faults_with_quorum_reads: "raft" by "quorum",
     paxos_is_linearizable_under_faults_with_index_reads: "paxos" by "index",
     paxos_is_linearizable_under_faults_with_lease_reads: "paxos" by "lease",
     paxos_is_linearizable_under_faults_with_log_reads: "paxos" by "log",

@@ -177,7 +177,6 @@ async fn a_restart_with_join_rejects_wrong_flags_and_an_unreadable_store_without
     cluster.kill_all();
     let start = |flags: &[&str]| run(cluster.command(2, &cluster.data_dir(2)).args(flags));
     start(&["--engine", "paxos"]).fails(1, &["it runs raft, not paxos"]);
-    start(&["--reads", "quorum"]).fails(2, &["--reads quorum is not supported"]);
     std::fs::write(cluster.data_dir(2).join("log/CURRENT"), "damaged").unwrap();
     start(&[]).fails(1, &["log"]);
 }

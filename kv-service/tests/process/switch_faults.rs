@@ -37,7 +37,7 @@ async fn switch_with_a_fault(cluster: &mut Cluster, clients: &HistoryClients, er
 }
 
 async fn the_history_of_twenty_switches_with_faults_is_linearizable(engine: &'static str) {
-    // The modes that a switch affects most. Under Raft, `quorum` is served as `index`.
+    // The modes that a switch affects most.
     let reads = if engine == "raft" { "lease" } else { "quorum" };
     let mut cluster = start_behind_relay(engine, &[&QUICK_ELECTIONS[..], &["--reads", reads]].concat()).await;
     let clients = HistoryClients::start(&cluster, 10, &ALL).await;

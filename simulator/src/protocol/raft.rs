@@ -31,6 +31,10 @@ impl DescribedProtocol for RaftProtocol {
             Message::Nack(it) => term(it.promised),
             // Pre-votes promise nothing.
             Message::PreVote(_) | Message::PreVoteReply(_) => DurableClaims::nothing(),
+            // Reports promise nothing, and committed entries need not be on the sender's disk.
+            Message::ReadQuery(_) | Message::ReadReport(_) | Message::Fetch(_) | Message::Fetched(_) => {
+                DurableClaims::nothing()
+            }
             Message::TimeoutNow(it) => DurableClaims::ballot(it.ballot),
         }
     }
@@ -44,6 +48,7 @@ impl DescribedProtocol for RaftProtocol {
             Message::Append(it) => {
                 Some(CarriedEntries { ballot: Some(it.ballot), prev: Some(it.prev), entries: &it.entries })
             }
+            Message::Fetched(it) => Some(CarriedEntries { ballot: None, prev: None, entries: &it.entries }),
             _ => None,
         }
     }
@@ -78,6 +83,14 @@ impl DescribedProtocol for RaftProtocol {
             }
             Message::HeartbeatReply(it) => format!("HeartbeatReply {} round={}", it.ballot, it.round),
             Message::Nack(it) => format!("Nack {} (at {})", it.ballot, it.promised),
+            Message::ReadQuery(it) => format!("ReadQuery round={}", it.round),
+            Message::ReadReport(it) => {
+                format!("ReadReport round={} last={} commit={}", it.round, position(it.last), it.commit)
+            }
+            Message::Fetch(it) => {
+                it.first.map_or_else(|| "Fetch probe".to_owned(), |first| format!("Fetch from={first}"))
+            }
+            Message::Fetched(it) => format!("Fetched term={} [{}]", it.term, transcript::entries(&it.entries)),
             Message::TimeoutNow(it) => format!("TimeoutNow {}", it.ballot),
         }
     }

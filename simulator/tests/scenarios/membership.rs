@@ -21,12 +21,12 @@ scenarios! {
         a_replaced_leader_cannot_read_with_replies_of_removed_voters,
         a_cluster_grows_from_one_to_five_and_shrinks_to_three_despite_crashes,
         a_lagging_node_accepts_a_leader_that_was_removed_and_added_again,
+        a_lagging_node_cannot_read_with_replies_of_removed_voters,
     }
     raft { a_snapshot_replaces_an_uncommitted_configuration }
     multi_paxos {
         the_second_of_two_changes_to_one_version_is_void,
         a_new_leader_gets_promises_of_new_voters_before_it_proposes,
-        a_lagging_node_cannot_read_with_replies_of_removed_voters,
     }
 }
 
@@ -351,8 +351,8 @@ fn replicate(sim: &mut Sim<MultiPaxos>, leader: NodeId, others: &[NodeId]) {
 }
 
 /// Nodes 4 and 5 have replaced nodes 1, 2 and 3, which node 3 does not know. Nodes 1 and 2 still answer it.
-fn a_lagging_node_cannot_read_with_replies_of_removed_voters() {
-    let mut sim = Sim::<MultiPaxos>::running_with(with_spare_nodes(3, 2, 2));
+fn a_lagging_node_cannot_read_with_replies_of_removed_voters<P: MessageNames>() {
+    let mut sim = Sim::<P>::running_with(with_spare_nodes(3, 2, 2));
     sim.campaign(ONE);
     sim.run(1);
     sim.append(ONE, "k", "x");

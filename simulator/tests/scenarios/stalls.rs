@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use consensus_api::{Limits, NodeId, ReadMode};
-use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use simulator::WorldConfig;
 use simulator::plan::{Fault, Target};
@@ -18,9 +17,10 @@ scenarios! {
         slow_disks_elect_a_leader_that_stays,
         a_membership_change_on_slow_disks_causes_no_election,
         a_follower_whose_disk_hangs_gets_each_entry_once,
+        a_node_that_lags_by_many_pages_reads_without_the_leader,
+        a_node_that_needs_a_snapshot_reads_without_the_leader,
     }
     raft { a_member_that_returns_gets_entries_although_no_others_follow }
-    multi_paxos { a_node_that_lags_by_many_pages_reads_without_the_leader }
 }
 
 fn hang_disk<P: MessageNames>(sim: &mut Sim<P>, node: NodeId) {
@@ -106,10 +106,11 @@ fn a_member_that_returns_gets_entries_although_no_others_follow() {
     sim.converges(&[ONE, TWO, THREE]);
 }
 
-/// Node 3 is cut off from the leader alone. It does not even know which configuration decides the next slot.
-fn a_node_that_lags_by_many_pages_reads_without_the_leader() {
+/// Node 3 is cut off from the leader alone. In Multi-Paxos it does not even know which configuration decides the next
+/// slot.
+fn a_node_that_lags_by_many_pages_reads_without_the_leader<P: MessageNames>() {
     let limits = Limits { message_bytes_max: 500, ..Limits::default() };
-    let mut sim = Sim::<MultiPaxos>::running_with(WorldConfig { limits, ..WorldConfig::default() }.with_window(4));
+    let mut sim = Sim::<P>::running_with(WorldConfig { limits, ..WorldConfig::default() }.with_window(4));
     sim.campaign(ONE);
     sim.run(1);
     sim.isolate(THREE);
@@ -122,4 +123,19 @@ fn a_node_that_lags_by_many_pages_reads_without_the_leader() {
     let read = sim.read_by(THREE, "k99", ReadMode::Quorum);
     sim.run(2);
     assert_eq!(sim.read_value(read).map(|value| value.len()), Some(100));
+}
+
+fn a_node_that_needs_a_snapshot_reads_without_the_leader<P: MessageNames>() {
+    let mut sim = Sim::<P>::with_short_logs(WorldConfig::default());
+    sim.isolate(THREE);
+    sim.append(ONE, "k", "x");
+    sim.run(1);
+    sim.take_snapshot(TWO);
+    sim.append(ONE, "k", "y");
+    sim.run(1);
+    sim.world.restore_links();
+    sim.disconnect(ONE, THREE);
+    let read = sim.read_by(THREE, "k", ReadMode::Quorum);
+    sim.run(2);
+    assert_eq!((sim.read_value(read).as_deref(), sim.installed(THREE)), (Some("xy"), 1));
 }

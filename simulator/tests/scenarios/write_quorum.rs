@@ -1,7 +1,6 @@
 //! Write quorums that are not majorities.
 
 use consensus_api::{ReadMode, Rejection, WriteQuorum};
-use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use simulator::WorldConfig;
 
@@ -20,9 +19,9 @@ scenarios! {
         a_suspended_leader_that_can_only_send_is_replaced,
         a_forced_campaign_without_an_election_quorum_changes_nothing,
         a_forced_campaign_with_an_election_quorum_replaces_a_working_leader,
+        a_quorum_read_needs_an_election_quorum,
     }
     raft { a_leader_does_not_commit_with_a_new_voter_alone }
-    multi_paxos { a_quorum_read_needs_an_election_quorum }
 }
 
 /// A running cluster with one spare node, led by node 1.
@@ -200,8 +199,8 @@ fn a_leader_does_not_commit_with_a_new_voter_alone() {
     assert!(sim.membership(FOUR).is_voter(FOUR) && sim.on_disk(FOUR, x) && !sim.acknowledged(x));
 }
 
-fn a_quorum_read_needs_an_election_quorum() {
-    let mut sim = split_after_two::<MultiPaxos>();
+fn a_quorum_read_needs_an_election_quorum<P: MessageNames>() {
+    let mut sim = split_after_two::<P>();
     let read = sim.read_by(THREE, "k", ReadMode::Quorum);
     sim.run(2);
     assert!(sim.answers(read).is_empty(), "a majority lacks the write");
