@@ -1,8 +1,8 @@
 //! Model checking: explores every order of events of three or four nodes within a small scope, with the engines that
 //! ship.
 //!
-//! An action is an election, a command, the delivery of a message, a completed write or a power failure. A result holds
-//! for all paths, except for collisions of 64-bit fingerprints (probability about n²/2⁶⁵ for n states).
+//! An action is an election, a command, a quorum read, the delivery of a message, a completed write or a power failure.
+//! A result holds for all paths, except for collisions of 64-bit fingerprints (probability about n²/2⁶⁵ for n states).
 //!
 //! - **Messages stay in the network.** Each may arrive at any time, repeatedly, in any order, or never. So loss,
 //!   duplication and reordering need no extra state.
@@ -15,8 +15,9 @@
 //! - **Each engine step runs once** for each local state and input, and is then looked up ([`interner`]): hundreds of
 //!   global states share a local one.
 //!
-//! Not covered: periodic heartbeats and retransmissions, heartbeat replies (and so reads and check-quorum), pre-votes,
-//! forwarded proposals, snapshots, trimming, and several inputs in one step. The random schedules cover these.
+//! Not covered: periodic heartbeats and retransmissions, heartbeat replies (and so reads at the leader and
+//! check-quorum), pre-votes, forwarded proposals, snapshots, trimming, and several inputs in one step. The random
+//! schedules cover these.
 
 mod cluster;
 mod history;
@@ -53,6 +54,9 @@ pub struct Scope {
     /// Commands that leaders receive
     #[arg(long, default_value_t = 1)]
     pub commands: u8,
+    /// Include one quorum read, at any node and at any time after an entry was applied
+    #[arg(long)]
+    pub quorum_read: bool,
     /// Power failures, at any node
     #[arg(long, default_value_t = 1)]
     pub crashes: u8,
@@ -86,6 +90,7 @@ impl Default for Scope {
             write_quorum: None,
             campaigns: 2,
             commands: 1,
+            quorum_read: false,
             crashes: 1,
             slow_disks: 1,
             all_messages: false,
@@ -107,4 +112,6 @@ pub enum Bug {
     ForgetsHardState,
     /// Node 2 ignores --write-quorum and is elected by a majority, which need not intersect a write quorum
     DisjointQuorums,
+    /// A read is served from the local state, without a quorum
+    ReadsLocally,
 }

@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use consensus_api::{EngineError, NodeId, WriteQuorum};
+use consensus_api::{EngineError, LogIndex, NodeId, WriteQuorum};
 use stateright::{Model, Property};
 
 use crate::model::history::{History, HistoryUpdate, Invariant, InvariantSet};
@@ -25,6 +25,16 @@ pub(crate) struct State {
     campaigns: u8,
     commands: u8,
     crashes: u8,
+    read: Read,
+}
+
+/// The progress of the quorum read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Read {
+    NotStarted,
+    /// The read must see the entries up to this index.
+    Waiting(LogIndex),
+    Served,
 }
 
 /// An action at one node.
@@ -38,6 +48,7 @@ pub(crate) struct NodeAction {
 enum ActionKind {
     Campaign,
     Propose(u8),
+    Read,
     Deliver(Number),
     Sync,
     Crash,
@@ -81,6 +92,7 @@ impl<P: Checkable> Cluster<P> {
             campaigns: 0,
             commands: 0,
             crashes: 0,
+            read: Read::NotStarted,
         };
         Ok(Cluster {
             scope,
@@ -108,8 +120,9 @@ impl<P: Checkable> Cluster<P> {
         self.nodes.len()
     }
 
-    pub(crate) fn messages(&self) -> usize {
-        self.messages.len()
+    /// The descriptions of all distinct messages.
+    pub(crate) fn messages(&self) -> Vec<String> {
+        (0..).take(self.messages.len()).map(|number| P::describe(&self.messages.value(number).message)).collect()
     }
 
     pub(crate) fn describe(&self, action: NodeAction) -> String {
@@ -117,6 +130,7 @@ impl<P: Checkable> Cluster<P> {
         match action.kind {
             ActionKind::Campaign => format!("{node} campaigns"),
             ActionKind::Propose(number) => format!("{node} receives command {number}"),
+            ActionKind::Read => format!("{node} receives a quorum read"),
             ActionKind::Deliver(message) => {
                 let envelope = self.messages.value(message);
                 format!("{node} receives from {}: {}", envelope.from, P::describe(&envelope.message))
@@ -132,6 +146,7 @@ impl<P: Checkable> Cluster<P> {
             let event = match kind {
                 ActionKind::Campaign => Event::Campaign,
                 ActionKind::Propose(number) => Event::Propose(number),
+                ActionKind::Read => Event::Read,
                 ActionKind::Deliver(message) => Event::Deliver(self.messages.value(message)),
                 ActionKind::Sync => Event::Sync,
                 ActionKind::Crash => Event::Crash,
@@ -177,6 +192,11 @@ impl<P: Checkable> Cluster<P> {
         })
     }
 
+    /// The highest index that any node has applied.
+    fn last_applied(&self, state: &State) -> LogIndex {
+        self.history(state).applied().last().map_or(LogIndex::ZERO, |(index, _)| index)
+    }
+
     fn history(&self, state: &State) -> Arc<History> {
         self.histories.value(state.history)
     }
@@ -203,6 +223,9 @@ impl<P: Checkable> Model for Cluster<P> {
             if node < CANDIDATES && state.commands < self.scope.commands {
                 offer(ActionKind::Propose(state.commands + 1));
             }
+            if self.scope.quorum_read && state.read == Read::NotStarted && self.last_applied(state) > LogIndex::ZERO {
+                offer(ActionKind::Read);
+            }
             if state.crashes < self.scope.crashes {
                 offer(ActionKind::Crash);
             }
@@ -225,7 +248,14 @@ impl<P: Checkable> Model for Cluster<P> {
             ActionKind::Campaign => next.campaigns += 1,
             ActionKind::Propose(_) => next.commands += 1,
             ActionKind::Crash => next.crashes += 1,
+            ActionKind::Read => next.read = Read::Waiting(self.last_applied(state)),
             ActionKind::Deliver(_) | ActionKind::Sync => {}
+        }
+        if let (Read::Waiting(required), Some(served)) = (next.read, transition.update.served) {
+            next.read = Read::Served;
+            if served < required {
+                next.violations.insert(Invariant::LinearizableReads);
+            }
         }
         for (to, message) in &transition.sent {
             if let Err(place) = next.inboxes[*to].binary_search(message) {
@@ -244,6 +274,7 @@ impl<P: Checkable> Model for Cluster<P> {
             always(Invariant::OneValuePerBallot, |_, state| !state.violations.contains(Invariant::OneValuePerBallot)),
             always(Invariant::Durability, |_, state| !state.violations.contains(Invariant::Durability)),
             always(Invariant::DurableBallots, |_, state| !state.violations.contains(Invariant::DurableBallots)),
+            always(Invariant::LinearizableReads, |_, state| !state.violations.contains(Invariant::LinearizableReads)),
             always(Invariant::NoFailure, |_, state| !state.violations.contains(Invariant::NoFailure)),
         ];
         if self.scope.campaigns > 0 {
@@ -260,6 +291,9 @@ impl<P: Checkable> Model for Cluster<P> {
                 "after a crash a second leader gets a command chosen",
                 |it: &Self, state| it.history(state).has_takeover(),
             ));
+        }
+        if self.scope.quorum_read {
+            properties.push(Property::sometimes("the read is served", |_, state: &State| state.read == Read::Served));
         }
         properties
     }

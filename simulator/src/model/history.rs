@@ -20,6 +20,8 @@ pub enum Invariant {
     Durability,
     /// The ballot on a disk never decreases, and its vote never changes.
     DurableBallots,
+    /// A read sees every entry that any node had applied before the read began.
+    LinearizableReads,
     /// No engine fails an assertion or rejects its own disk.
     NoFailure,
 }
@@ -32,6 +34,7 @@ impl Invariant {
             Invariant::OneValuePerBallot => "one value per index and ballot",
             Invariant::Durability => "applied entries are on a write quorum of disks",
             Invariant::DurableBallots => "durable promises and votes are kept",
+            Invariant::LinearizableReads => "a read sees what was applied before it began",
             Invariant::NoFailure => "no engine fails",
         }
     }
@@ -59,6 +62,8 @@ pub(crate) struct HistoryUpdate {
     pub(crate) leads: Option<Ballot>,
     pub(crate) written: Vec<SharedEntry>,
     pub(crate) applied: Vec<SharedEntry>,
+    /// The applied index of the state from which the read is served.
+    pub(crate) served: Option<LogIndex>,
     /// The invariants that this step violates by itself.
     pub(crate) violations: InvariantSet,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use consensus_api::membership::Member;
 use consensus_api::{
     AppliedMembership, Ballot, Data, EngineConfig, EngineError, Input, LogId, LogIndex, LogTime, Membership, MonoTime,
-    NodeId, Outgoing, Recovered, RequestId, Role, StoreId, Timing, Write, WriteQuorum,
+    NodeId, Outgoing, ReadMode, Recovered, RequestId, Role, StoreId, Timing, Write, WriteQuorum,
 };
 use replica::core::Core;
 
@@ -33,6 +33,7 @@ pub(crate) struct Envelope<M> {
 pub(crate) enum Event<M> {
     Campaign,
     Propose(u8),
+    Read,
     Deliver(Arc<Envelope<M>>),
     Sync,
     /// A power failure and a restart.
@@ -151,6 +152,7 @@ impl<'a, P: Checkable> Step<'a, P> {
         match event {
             Event::Campaign => self.input(Input::Campaign),
             Event::Propose(number) => self.propose(number),
+            Event::Read => self.read(),
             Event::Deliver(envelope) => {
                 self.input(Input::Message { from: envelope.from, message: envelope.message.clone() });
             }
@@ -178,6 +180,15 @@ impl<'a, P: Checkable> Step<'a, P> {
             let id = RequestId { origin: self.reaction.node.id, boot: 1, sequence: u64::from(number) };
             self.input(Input::Propose { id, data: Data::default() });
         }
+    }
+
+    fn read(&mut self) {
+        let Reaction { node, update, .. } = &mut self.reaction;
+        if self.scope.bug == Some(Bug::ReadsLocally) {
+            update.served = node.core.as_ref().map(Core::applied);
+        }
+        let id = RequestId { origin: node.id, boot: node.boot, sequence: 0 };
+        self.input(Input::Read { id, mode: ReadMode::Quorum });
     }
 
     fn sync(&mut self) {
@@ -209,6 +220,9 @@ impl<'a, P: Checkable> Step<'a, P> {
             let actions = core.take();
             messages.extend(actions.messages);
             let mut is_done = actions.apply.is_empty() && actions.log_read.is_empty();
+            if !actions.reads.is_empty() {
+                self.reaction.update.served = Some(core.applied());
+            }
             if let Some(last) = actions.apply.last() {
                 core.step(NOW, Input::Applied { through: last.index });
             }

@@ -30,7 +30,8 @@ pub struct Report {
     pub depth: usize,
     /// The number of distinct node states.
     pub local_states: usize,
-    pub messages: usize,
+    /// The descriptions of all distinct messages that were sent.
+    pub messages: Vec<String>,
     pub is_complete: bool,
     pub findings: Vec<Finding>,
     /// Expected states that were not reached.
@@ -138,7 +139,7 @@ impl fmt::Display for Report {
             self.depth,
             self.states as f64 / seconds
         )?;
-        writeln!(f, "  {} states of one node, {} messages", self.local_states, self.messages)?;
+        writeln!(f, "  {} states of one node, {} messages", self.local_states, self.messages.len())?;
         for finding in &self.findings {
             let word = if finding.is_violation { "VIOLATED" } else { "reached" };
             writeln!(f, "  {word}: {} ({} steps)", finding.property, finding.path.len())?;

@@ -112,3 +112,43 @@ fn an_election_that_misses_a_write_quorum_allows_two_chosen_values() {
         assert!(report.found(Invariant::Agreement).is_some(), "{report}");
     }
 }
+
+fn has_message(report: &Report, start: &str, end: &str) -> bool {
+    report.messages.iter().any(|message| message.starts_with(start) && message.ends_with(end))
+}
+
+/// The command overtakes the no-op, so the leader has sent it before any reply.
+#[test]
+fn the_search_reaches_optimistic_and_early_appends() {
+    let report = search::<Raft>(Scope { campaigns: 1, crashes: 0, ..Scope::default() });
+    assert!(report.is_good() && report.is_complete, "{report}");
+    assert!(has_message(&report, "AppendReply 1.1 conflict prev=1", "xlen=0 kept"), "{:#?}", report.messages);
+}
+
+fn with_quorum_read() -> Scope {
+    Scope { campaigns: 1, quorum_read: true, crashes: 0, slow_disks: 0, ..Scope::default() }
+}
+
+#[test]
+fn quorum_reads_of_raft_are_linearizable() {
+    let report = search::<Raft>(Scope { crashes: 1, ..with_quorum_read() });
+    assert!(report.is_good() && report.is_complete, "{report}");
+    assert!(has_message(&report, "Fetched", "noop]"), "{:#?}", report.messages);
+    check_complete::<Raft>(Scope { campaigns: 2, commands: 0, ..with_quorum_read() });
+    check_complete::<Raft>(Scope { write_quorum: Some(1), ..with_quorum_read() });
+}
+
+#[test]
+fn quorum_reads_of_multipaxos_are_linearizable() {
+    check_complete::<MultiPaxos>(Scope { crashes: 1, ..with_quorum_read() });
+    check_complete::<MultiPaxos>(Scope { campaigns: 2, ..with_quorum_read() });
+    check_complete::<MultiPaxos>(Scope { write_quorum: Some(1), ..with_quorum_read() });
+}
+
+#[test]
+fn a_read_without_a_quorum_misses_an_applied_entry() {
+    let scope = Scope { bug: Some(Bug::ReadsLocally), ..with_quorum_read() };
+    for report in [search::<Raft>(scope.clone()), search::<MultiPaxos>(scope)] {
+        assert!(report.found(Invariant::LinearizableReads).is_some(), "{report}");
+    }
+}
