@@ -66,6 +66,9 @@ pub struct Scope {
     /// Include heartbeats and rejections of old messages
     #[arg(long)]
     pub all_messages: bool,
+    /// Switch all Boolean engine options off; Raft then has about a quarter of the states
+    #[arg(long)]
+    pub textbook: bool,
     /// Stop after this many states; each takes about 300 bytes, or 30 with --depth-first
     #[arg(long, default_value_t = 4_000_000)]
     pub max_states: usize,
@@ -94,6 +97,7 @@ impl Default for Scope {
             crashes: 1,
             slow_disks: 1,
             all_messages: false,
+            textbook: false,
             max_states: 4_000_000,
             depth_first: false,
             threads: 2,

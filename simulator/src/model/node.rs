@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use consensus_api::membership::Member;
 use consensus_api::{
-    AppliedMembership, Ballot, Data, EngineConfig, EngineError, Input, LogId, LogIndex, LogTime, Membership, MonoTime,
-    NodeId, Outgoing, ReadMode, Recovered, RequestId, Role, StoreId, Timing, Write, WriteQuorum,
+    AppliedMembership, Ballot, Data, EngineConfig, EngineError, EngineOptions, Input, Limits, LogId, LogIndex, LogTime,
+    Membership, MonoTime, NodeId, OptionKind, OptionValue, Outgoing, ReadMode, Recovered, RequestId, Role, StoreId,
+    Timing, Write, WriteQuorum,
 };
 use replica::core::Core;
 
@@ -98,7 +99,7 @@ impl<P: Checkable> Node<P> {
             membership: AppliedMembership::initial(Arc::new(founders(scope))),
             log: self.disk.recover(usize::MAX),
         };
-        let engine = P::recover(config(self.id, self.boot, scope), recovered, NOW)?;
+        let engine = P::recover(config::<P>(self.id, self.boot, scope), recovered, NOW)?;
         self.core = Some(Core::new(engine, LogIndex::ZERO));
         Ok(())
     }
@@ -124,7 +125,7 @@ fn founders(scope: &Scope) -> Membership {
 }
 
 /// Timeouts never expire: elections are actions.
-fn config(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig {
+fn config<P: Checkable>(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig {
     let timing = Timing {
         heartbeat_interval: Duration::from_secs(1),
         election_timeout: Duration::MAX,
@@ -134,7 +135,10 @@ fn config(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig {
     };
     let uses_majority = scope.bug == Some(Bug::DisjointQuorums) && node == NodeId(2);
     let write_quorum = WriteQuorum::from_size(scope.write_quorum.filter(|_| !uses_majority));
-    let (limits, options) = Default::default();
+    let (limits, mut options) = (Limits::default(), EngineOptions::default());
+    for option in P::options().iter().filter(|it| scope.textbook && matches!(it.kind, OptionKind::Bool { .. })) {
+        options.set(option, OptionValue::Bool(false));
+    }
     EngineConfig { node, store: None, boot, seed: 0, timing, limits, write_quorum, options }
 }
 

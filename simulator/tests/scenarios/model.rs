@@ -25,7 +25,7 @@ fn check_finds<P: Checkable>(invariant: Invariant, scope: Scope) {
 
 #[test]
 fn raft_is_safe_with_two_campaigns_and_a_power_failure() {
-    check_complete::<Raft>(Scope::default());
+    check_complete::<Raft>(Scope { textbook: true, ..Scope::default() });
 }
 
 #[test]
@@ -35,7 +35,14 @@ fn multipaxos_is_safe_with_two_campaigns_and_a_power_failure() {
 
 #[test]
 fn raft_is_safe_with_two_commands_of_two_leaders() {
-    check_complete::<Raft>(Scope { commands: 2, crashes: 0, slow_disks: 0, ..Scope::default() });
+    check_complete::<Raft>(Scope { commands: 2, crashes: 0, slow_disks: 0, textbook: true, ..Scope::default() });
+}
+
+/// Early and optimistic appends multiply the states by about four, so these scopes are smaller.
+#[test]
+fn raft_is_safe_with_its_optimisations() {
+    check_complete::<Raft>(Scope { crashes: 0, slow_disks: 0, ..Scope::default() });
+    check_complete::<Raft>(Scope { campaigns: 1, ..Scope::default() });
 }
 
 #[test]
@@ -100,7 +107,7 @@ fn both_engines_are_safe_with_other_write_quorums() {
         check_complete::<MultiPaxos>(scope);
     }
     // Raft's leaders commit their no-ops; a command would take over a million states.
-    check_complete::<Raft>(Scope { commands: 0, ..with_write_quorum(2, 4) });
+    check_complete::<Raft>(Scope { commands: 0, textbook: true, ..with_write_quorum(2, 4) });
     check_complete::<MultiPaxos>(with_write_quorum(2, 4));
 }
 
