@@ -132,6 +132,18 @@ fn the_search_reaches_optimistic_and_early_appends() {
     assert!(has_message(&report, "AppendReply 1.1 conflict prev=1", "xlen=0 kept"), "{:#?}", report.messages);
 }
 
+/// A first promise carries no value that the candidate holds, so the two nodes report the slot as a write quorum.
+#[test]
+fn the_search_reaches_promises_with_ranges_and_fetched_values() {
+    let report = search::<MultiPaxos>(Scope { crashes: 0, slow_disks: 0, ..Scope::default() });
+    assert!(report.is_good() && report.is_complete, "{report}");
+    assert!(has_message(&report, "Prepare 2.2 from=1", ""), "{:#?}", report.messages);
+    assert!(has_message(&report, "Promise 2.2 from=1 [1@1.1] values=[] chosen=0", ""), "{:#?}", report.messages);
+    assert!(has_message(&report, "Promise 2.2 from=1 [1@1.1] values=[1@1.1", ""), "{:#?}", report.messages);
+    assert!(has_message(&report, "LearnRequest 1…1", "accepted"), "{:#?}", report.messages);
+    check_complete::<MultiPaxos>(Scope { crashes: 0, slow_disks: 0, textbook: true, ..Scope::default() });
+}
+
 fn with_quorum_read() -> Scope {
     Scope { campaigns: 1, quorum_read: true, crashes: 0, slow_disks: 0, ..Scope::default() }
 }
