@@ -6,6 +6,8 @@
 //!
 //! - **Messages stay in the network.** Each may arrive at any time, repeatedly, in any order, or never. So loss,
 //!   duplication and reordering need no extra state.
+//! - **A read's query arrives at most once**, at any time, and a path ends when the read is served. Otherwise every set
+//!   of reports would be a state of its own.
 //! - **A power failure loses any suffix of the pending writes**, and the node restarts at once: downtime makes no
 //!   difference. The state machine is lost too and rebuilt from the log.
 //! - **The clock stands still.** Elections are actions, with [`Input::Campaign`](consensus_api::Input::Campaign), and

@@ -59,6 +59,8 @@ struct Transition {
     node: Number,
     // Whether the contents of its disk change.
     writes: bool,
+    // Whether the delivered message leaves the network.
+    consumes: bool,
     // The receivers, and the messages.
     sent: Vec<(usize, Number)>,
     update: HistoryUpdate,
@@ -151,6 +153,7 @@ impl<P: Checkable> Cluster<P> {
                 ActionKind::Sync => Event::Sync,
                 ActionKind::Crash => Event::Crash,
             };
+            let consumes = matches!(&event, Event::Deliver(envelope) if P::name(&envelope.message) == "ReadQuery");
             let before = self.nodes.value(node);
             let reaction = before.step(event, &self.scope);
             let writes = before.disk() != reaction.node.disk();
@@ -158,7 +161,7 @@ impl<P: Checkable> Cluster<P> {
             let sent: Vec<(usize, Number)> =
                 reaction.sent.into_iter().map(|envelope| self.intern_message(envelope)).collect();
             let is_same = next == node && sent.is_empty() && reaction.update.violations == InvariantSet::default();
-            (!is_same).then(|| Arc::new(Transition { node: next, writes, sent, update: reaction.update }))
+            (!is_same).then(|| Arc::new(Transition { node: next, writes, consumes, sent, update: reaction.update }))
         })
     }
 
@@ -212,7 +215,7 @@ impl<P: Checkable> Model for Cluster<P> {
 
     fn actions(&self, state: &State, actions: &mut Vec<NodeAction>) {
         const CANDIDATES: u8 = 2;
-        if self.is_stopped.load(Ordering::Relaxed) {
+        if self.is_stopped.load(Ordering::Relaxed) || state.read == Read::Served {
             return;
         }
         for (node, inbox) in (0..self.scope.nodes).zip(&state.inboxes) {
@@ -249,6 +252,7 @@ impl<P: Checkable> Model for Cluster<P> {
             ActionKind::Propose(_) => next.commands += 1,
             ActionKind::Crash => next.crashes += 1,
             ActionKind::Read => next.read = Read::Waiting(self.last_applied(state)),
+            ActionKind::Deliver(message) if transition.consumes => next.inboxes[at].retain(|other| *other != message),
             ActionKind::Deliver(_) | ActionKind::Sync => {}
         }
         if let (Read::Waiting(required), Some(served)) = (next.read, transition.update.served) {

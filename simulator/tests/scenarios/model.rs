@@ -150,11 +150,12 @@ fn with_quorum_read() -> Scope {
 
 #[test]
 fn quorum_reads_of_raft_are_linearizable() {
-    let report = search::<Raft>(Scope { crashes: 1, ..with_quorum_read() });
+    let report = search::<Raft>(with_quorum_read());
     assert!(report.is_good() && report.is_complete, "{report}");
     assert!(has_message(&report, "Fetched", "noop]"), "{:#?}", report.messages);
     check_complete::<Raft>(Scope { campaigns: 2, commands: 0, ..with_quorum_read() });
-    check_complete::<Raft>(Scope { write_quorum: Some(1), ..with_quorum_read() });
+    check_complete::<Raft>(Scope { crashes: 1, commands: 0, ..with_quorum_read() });
+    check_complete::<Raft>(Scope { write_quorum: Some(1), commands: 0, ..with_quorum_read() });
 }
 
 #[test]
