@@ -43,7 +43,7 @@ fn a_whole_comparison_goes_on_after_a_failed_point_opens_an_exact_tail_and_resum
         let figure = |name: &str| point["figures"][name].as_f64().unwrap();
         let holds = match point["case"].as_str().unwrap() {
             "broken" => point["error"].as_str().unwrap().contains("has ended"),
-            // Both remaining nodes rewrite the tail.
+            // With `chosen-by-promises` off, both remaining nodes rewrite the tail.
             "tail" => figure("rewritten_entries") == if point["subject"] == "paxos" { 300.0 } else { 0.0 },
             "batches" => figure("syncs_per_put") > 0.0 && figure("bytes_per_put") > 256.0,
             _ => figure("operations") == 75.0 && figure("p50_us") > 500.0,
