@@ -31,8 +31,8 @@ struct Arguments {
     /// A fixed sample, and the mutants of files that differ from the upstream branch or the parent commit
     #[arg(long, conflicts_with = "names")]
     sample: bool,
-    /// Write the results to mutants/README.md
-    #[arg(long, conflicts_with_all = ["names", "sample"])]
+    /// Write the results to mutants/README.md; the rows of mutants that are not run stay
+    #[arg(long)]
     write_readme: bool,
 }
 
@@ -60,7 +60,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let outcomes = runner::run_all(&programs, &searches);
 
     if arguments.write_readme {
-        table::replace_in(&here.join("README.md"), &table::table(&outcomes))?;
+        table::update(&here.join("README.md"), &mutants, &table::table(&outcomes))?;
     }
     let missed: Vec<String> = outcomes
         .iter()

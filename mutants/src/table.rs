@@ -5,7 +5,8 @@ use std::fs;
 use std::path::Path;
 
 use crate::Result;
-use crate::runner::{By, Found, Search};
+use crate::catalogue::Mutant;
+use crate::runner::{By, Found, Search, searches};
 
 const HEAD: &str = "| bug | engine | what breaks | seeds | clients alone |\n| --- | --- | --- | --- | --- |\n";
 
@@ -49,10 +50,17 @@ fn property(broken: &str) -> String {
     property.to_owned()
 }
 
-/// Replaces the table in the README.
-pub(crate) fn replace_in(readme: &Path, table: &str) -> Result<()> {
+/// Puts the rows of `table` into the README, in the order of the catalogue.
+pub(crate) fn update(readme: &Path, mutants: &[Mutant], table: &str) -> Result<()> {
     let text = fs::read_to_string(readme)?;
     let (before, old) = text.split_once(HEAD).ok_or_else(|| format!("{} has no table", readme.display()))?;
     let after = old.split_once("\n\n").map(|(_, after)| format!("\n{after}")).unwrap_or_default();
-    Ok(fs::write(readme, format!("{before}{table}{after}"))?)
+    let mut rows = HEAD.to_owned();
+    for search in mutants.iter().flat_map(searches).filter(|search| search.by != By::Clients) {
+        let start = row_start(&search);
+        if let Some(row) = table.lines().chain(old.lines()).find(|row| row.starts_with(&start)) {
+            writeln!(rows, "{row}")?;
+        }
+    }
+    Ok(fs::write(readme, format!("{before}{rows}{after}"))?)
 }
