@@ -217,7 +217,7 @@ mod tests {
     }
 
     fn voters(ids: &[u64]) -> Membership {
-        let member = Member { address: "127.0.0.1:1".to_owned(), store: StoreId(1) };
+        let member = Member { address: "127.0.0.1:1".to_owned(), store: StoreId(1), priority: 0 };
         Membership::of_voters(ids.iter().map(|id| (NodeId(*id), member.clone())))
     }
 
