@@ -116,6 +116,13 @@ impl Membership {
         (voters, outgoing, learners, members) == (&other.voters, &other.outgoing, &other.learners, &other.members)
     }
 
+    /// Whether both have the same voters with the same stores. They may differ in learners, addresses and the like.
+    pub fn same_quorums(&self, other: &Membership) -> bool {
+        let store = |membership: &Membership, node| membership.members.get(&node).map(|member| member.store);
+        (&self.voters, &self.outgoing) == (&other.voters, &other.outgoing)
+            && self.all_voters().all(|node| store(self, node) == store(other, node))
+    }
+
     /// The size that counts towards limits in bytes.
     pub fn size_bytes(&self) -> usize {
         self.members.values().map(|member| 48 + member.address.len()).sum::<usize>()
@@ -276,6 +283,21 @@ mod tests {
         for member in [Member { priority: 255, ..member.clone() }, Member { address: PRIORITY_TAG.into(), ..member }] {
             assert_eq!(crate::codec::encode(&member).and_then(|new| crate::codec::decode(&new)), Ok(member));
         }
+    }
+
+    #[test]
+    fn only_voters_and_their_stores_make_the_quorums() {
+        let before = members(0, &[1, 2]);
+        let keeps_quorums = |change: fn(&mut Membership)| {
+            let mut after = Membership::clone(&before);
+            change(&mut after);
+            before.same_quorums(&after)
+        };
+        assert!(keeps_quorums(|it| it.learners = [NodeId(3)].into()));
+        assert!(keeps_quorums(|it| it.members.values_mut().for_each(|member| member.address.push('0'))));
+        assert!(!keeps_quorums(|it| it.members.values_mut().for_each(|member| member.store = StoreId(9))));
+        assert!(!keeps_quorums(|it| it.voters = [NodeId(1)].into()));
+        assert!(!keeps_quorums(|it| it.outgoing = [NodeId(1)].into()));
     }
 
     #[test]

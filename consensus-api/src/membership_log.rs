@@ -97,6 +97,12 @@ impl MembershipLog {
         self.uncommitted.keys().copied()
     }
 
+    /// The uncommitted changes that follow the committed members, in order. The first one to be committed voids the others.
+    pub fn successors(&self) -> impl Iterator<Item = (LogIndex, &Arc<Membership>)> + '_ {
+        let changes = self.uncommitted.iter().map(|(index, members)| (*index, members));
+        changes.filter(|(_, members)| members.version == self.committed.latest.version + 1)
+    }
+
     pub fn has_uncommitted(&self) -> bool {
         !self.uncommitted.is_empty()
     }

@@ -42,11 +42,11 @@
 //! - a new leader proposes the slots that may not be chosen again under its own ballot, so a slot's ballot rises while its
 //!   value stays;
 //! - a ballot belongs to one node, so votes are never split: the higher ballot wins;
-//! - a configuration takes effect α slots after its entry ([`options::RECONFIGURATION_WINDOW`]), any number of members
+//! - a change of voters takes effect α slots after its entry ([`options::RECONFIGURATION_WINDOW`]), any number of members
 //!   may change at once, and one majority decides each slot.
 //!
 //! Limitations: at most α slots are open, and α must be the same at every node for the lifetime of the cluster. A
-//! change takes up to α no-ops if clients write nothing. Of two changes that different leaders propose to the same
+//! change of voters takes up to α no-ops, which are one record. Of two changes that different leaders propose to the same
 //! configuration one is void. If all voters change at once, the old ones must run until the new ones know it
 //! ([`EngineStatus::is_changing`] at the leader).
 //!
@@ -106,9 +106,9 @@ use consensus_api::leader_transfer::Transfer;
 use consensus_api::lease::LeaseGrant;
 use consensus_api::quorum_reads::QuorumReads;
 use consensus_api::{
-    Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, LogTime, Membership, MonoTime, NodeId,
-    Outgoing, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Role,
-    WriteId,
+    Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, LogIndex, LogTime, Membership, MonoTime,
+    NodeId, Outgoing, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection,
+    Role, WriteId,
 };
 
 use crate::catch_up::CatchUp;
@@ -131,6 +131,8 @@ pub struct MultiPaxosProtocol {
     // The configurations as of the last `update_membership`.
     active: ActiveConfigs,
     recorded: RecordedConfig,
+    // The first slot that the latest voters decide, or a later one if this node has not seen each change by itself.
+    voters_from: LogIndex,
     removed_peers: BTreeMap<NodeId, RemovedPeer>,
     // The peers that were last reported.
     connected_peers: Arc<Membership>,
@@ -209,6 +211,8 @@ impl Protocol for MultiPaxosProtocol {
 
     fn take_output(&mut self) -> ProtocolOutput<Message> {
         self.acknowledge();
+        // After the proposals of clients, which take the free slots first.
+        self.propose_noops();
         // It may propose no-ops, which `replicate` sends.
         self.run_quorum_reads();
         let write = self.log.take_write();

@@ -29,6 +29,8 @@ use consensus_api::{
     WriteQuorum,
 };
 
+use crate::options::Options;
+
 /// Inclusive ranges.
 type SlotRanges = Vec<(LogIndex, LogIndex)>;
 
@@ -39,8 +41,7 @@ pub(crate) struct Log {
     cache: EntryCache,
     chosen_through: LogIndex,
     configs: MembershipLog,
-    // α: a configuration takes effect this many slots after its entry.
-    reconfiguration_window: u64,
+    options: Options,
     pub(crate) write_quorum: WriteQuorum,
     pub(crate) writer: LogWriter,
 }
@@ -52,12 +53,11 @@ impl Log {
         ballots: BallotIndex,
         tail: Vec<SharedEntry>,
         chosen_through: LogIndex,
-        (mut configs, reconfiguration_window, write_quorum): (MembershipLog, u64, WriteQuorum),
+        (mut configs, options, write_quorum): (MembershipLog, Options, WriteQuorum),
     ) -> Log {
         configs.commit_through(chosen_through);
         let (cache, writer) = (EntryCache::default(), LogWriter::default());
-        let mut log =
-            Log { base, ballots, cache, chosen_through, configs, reconfiguration_window, write_quorum, writer };
+        let mut log = Log { base, ballots, cache, chosen_through, configs, options, write_quorum, writer };
         tail.into_iter().for_each(|entry| log.cache.insert(entry));
         log
     }
@@ -75,10 +75,22 @@ impl Log {
         &self.configs
     }
 
-    /// The configuration that decides `slot`: a function of the chosen entries up to α slots below it. Defined from the
-    /// first slot that is not known to be chosen to α above the last known one.
+    /// The configuration that decides `slot`. Its voters are a function of the chosen entries up to α slots below it.
+    /// Defined from the first slot that is not known to be chosen to α above the last known one.
     pub(crate) fn config_at(&self, slot: LogIndex) -> &Arc<Membership> {
-        self.configs.committed().config_at(slot, self.reconfiguration_window)
+        self.configs.committed().config_at(slot, self.latest_delay())
+    }
+
+    /// The number of slots between the entry of a change and its effect.
+    pub(crate) fn delay(&self, before: &Membership, after: &Membership) -> u64 {
+        let is_immediate = self.options.immediate_changes && before.same_quorums(after);
+        if is_immediate { 1 } else { self.options.reconfiguration_window }
+    }
+
+    /// The [delay](Self::delay) of the latest chosen change; zero if there is none.
+    fn latest_delay(&self) -> u64 {
+        let AppliedMembership { previous, latest, .. } = self.configs.committed();
+        previous.as_ref().map_or(0, |previous| self.delay(previous, latest))
     }
 
     /// The configuration in force: it decides the first slot that is not known to be chosen.
@@ -99,13 +111,13 @@ impl Log {
 
     /// The first slot that the latest chosen configuration decides.
     pub(crate) fn effective_from(&self) -> LogIndex {
-        self.configs.committed().effective_from(self.reconfiguration_window)
+        self.configs.committed().effective_from(self.latest_delay())
     }
 
     /// The last slot whose configuration is known, and the last that may be proposed for: the configuration of later
     /// slots depends on values that are not chosen yet.
     pub(crate) fn config_known_through(&self) -> LogIndex {
-        LogIndex(self.chosen_through.0.saturating_add(self.reconfiguration_window))
+        LogIndex(self.chosen_through.0.saturating_add(self.options.reconfiguration_window))
     }
 
     pub(crate) fn cache(&self) -> &EntryCache {

@@ -8,9 +8,9 @@
 //!   ─────────────────┴─────────────────────────┴─────────────────────────────
 //!        the change is chosen here      and is in force from here on
 //!
-//!   a leader that learns of it:  ──▶ phase 1 with the new members from t+α on (prepare_new_config.rs)
-//!                                ──▶ proposes no-ops, if clients write too little, so that it takes effect
-//!                                ──▶ transfers its leadership, if it was removed
+//!   a leader that proposes it:   ──▶ phase 1 with the new members from t+α on (prepare_new_config.rs)
+//!                                ──▶ no-ops up to there, so that it takes effect
+//!                                ──▶ then a transfer of its leadership, if it was removed
 //! ```
 //!
 //! **The rule.** A configuration whose entry is chosen in slot t decides the slots from t+α on. A leader proposes in
@@ -45,8 +45,16 @@
 //! which is the first to choose anything that the read would miss ([`reads`](crate::reads)); leases and check-quorum by
 //! that of the first slot that is not chosen.
 //!
-//! **What it costs.** At most α slots are chosen per round trip, and a change takes up to α no-ops if clients write
-//! nothing. They leave room for clients.
+//! **A change that alters no quorum** (of a learner or an address) is in force from t+1 on, without no-ops or phase 1.
+//! Slots above t may be open by then, and their proposers may not know of the change. But they count the same voters
+//! with the same stores, and the argument above depends on nothing else. Such a change never lies in the window of a
+//! change of voters, unless it is void: its proposer had the version before it in force, and proposed above the chosen
+//! slots. So the latest two configurations still decide all open slots.
+//!
+//! **What it costs.** At most α slots are chosen per round trip, and a change of voters takes α−1 no-ops. The leader
+//! proposes them together with the change: they lie in slots of the old voters, where any value may be proposed whether
+//! or not the change is chosen. They are one [record](consensus_api::record), so the change takes one round trip and one
+//! sync, as in Raft. The next command waits for that round.
 //!
 //! Removed members must run until a write quorum of the new ones knows all slots up to t+α−1 to be chosen, because only the
 //! old members may know it: until then the leader reports that a change is pending. That knowledge must survive a
@@ -64,6 +72,7 @@ use std::sync::Arc;
 
 use consensus_api::detector::QuorumActivity;
 use consensus_api::membership::Member;
+use consensus_api::record::RECORD_ENTRIES_MAX;
 use consensus_api::{LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Quorums, Rejection, WriteQuorum};
 
 use crate::MultiPaxosProtocol;
@@ -161,8 +170,8 @@ impl MultiPaxosProtocol {
     /// them.
     pub(crate) fn is_changing(&self) -> bool {
         let is_known = match &self.role {
-            RoleState::Leader(leader) if self.log.configs().committed().previous.is_some() => {
-                let through = self.log.effective_from().previous();
+            RoleState::Leader(leader) if self.voters_from > LogIndex::ZERO => {
+                let through = self.voters_from.previous();
                 let knows = |node| leader.peers.get(&node).is_some_and(|progress| progress.chosen_through >= through);
                 let own = |node| node == self.config.node && self.recorded.chosen_through >= through;
                 self.latest().quorums().for_writes(self.config.write_quorum).reached(|node| own(node) || knows(node))
@@ -176,6 +185,13 @@ impl MultiPaxosProtocol {
     /// has left open does not count until it is proposed again: the voters that elected this leader may not have it.
     fn has_open_change(&self) -> bool {
         self.log.configs().uncommitted().any(|slot| self.log.ballot_at(slot) == Some(self.ballot))
+    }
+
+    /// The first slot of the configuration that this leader has proposed and that is not chosen yet, if there is one.
+    pub(crate) fn proposed_config_from(&self) -> Option<LogIndex> {
+        let is_own = |(slot, _): &(LogIndex, _)| self.log.ballot_at(*slot) == Some(self.ballot);
+        let (slot, target) = self.log.configs().successors().find(is_own)?;
+        Some(LogIndex(slot.0 + self.log.delay(self.latest(), target)))
     }
 
     /// Whether a membership change may begin now.
@@ -205,7 +221,6 @@ impl MultiPaxosProtocol {
         self.check_new_config();
         self.repropose_open_slots();
         self.propose_queued();
-        self.propose_noops();
         self.start_deferred_reads();
     }
 
@@ -216,6 +231,11 @@ impl MultiPaxosProtocol {
         }
         let configs = self.active_configs();
         let before = std::mem::replace(&mut self.active, configs);
+        let (versions, has_same_quorums) =
+            (self.latest().version - before.latest.version, self.latest().same_quorums(&before.latest));
+        if versions > 1 || !has_same_quorums {
+            self.voters_from = self.log.effective_from();
+        }
         let (through, now) = (self.log.effective_from().previous(), self.now);
         let until = now + self.config.timing.election_timeout.saturating_mul(REMOVED_PEER_TIMEOUTS);
         for (node, member) in before.members() {
@@ -243,6 +263,7 @@ impl MultiPaxosProtocol {
                     leader.activity = QuorumActivity::new(now);
                     leader.deferred_reads.extend(leader.reads.take_all());
                 }
+                self.keep_promises(&before.latest);
                 self.prepare_new_config();
             }
             RoleState::Candidate(_) | RoleState::PreCandidate { .. } if !is_voter => self.become_follower(None),
@@ -263,14 +284,22 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Proposes no-ops while a chosen configuration is not in force, in at most half of the slots that may be open.
-    fn propose_noops(&mut self) {
-        let limits = &self.config.limits;
-        let open_max = (self.options.reconfiguration_window.min(limits.uncommitted_entries_max as u64) / 2).max(1);
+    /// Proposes no-ops in the slots before a new configuration, at most one record of them for each output.
+    pub(crate) fn propose_noops(&mut self) {
+        let RoleState::Leader(leader) = &self.role else { return };
+        let (end, open_max) = if self.options.pipelined_changes {
+            (self.proposed_config_from().unwrap_or_else(|| self.log.effective_from()), u64::MAX)
+        } else if leader.prepared_config >= self.latest().version {
+            // Half of the slots that may be open are left to clients.
+            let slots = self.options.reconfiguration_window.min(self.config.limits.uncommitted_entries_max as u64);
+            (self.log.effective_from(), (slots / 2).max(1))
+        } else {
+            return;
+        };
+        let end = end.min(LogIndex(leader.open.next().0 + RECORD_ENTRIES_MAX as u64));
         while let RoleState::Leader(leader) = &self.role
-            && leader.open.next() < self.log.effective_from()
+            && leader.open.next() < end
             && (leader.open.len() as u64) < open_max
-            && leader.prepared_config >= self.latest().version
             && leader.transfer.is_none()
             && self.may_propose()
         {

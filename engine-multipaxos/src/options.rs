@@ -32,8 +32,27 @@ pub const REPROPOSAL_SLICE: EngineOption = EngineOption {
     must_agree: false,
 };
 
-pub(crate) const ALL: &[EngineOption] =
-    &[RECONFIGURATION_WINDOW, PROMISE_RANGES, CHOSEN_BY_PROMISES, PIPELINED_CATCH_UP, REPROPOSAL_SLICE];
+/// Members may differ in this option: every slot has the same voters either way.
+pub const IMMEDIATE_CHANGES: EngineOption = EngineOption::optimisation(
+    "immediate-changes",
+    "A membership change that alters no quorum takes effect in the next slot, not α slots later.",
+);
+
+/// Without this option a leader waits until the change is chosen and the new voters have promised.
+pub const PIPELINED_CHANGES: EngineOption = EngineOption::optimisation(
+    "pipelined-changes",
+    "A leader sends the no-ops of a membership change and the Prepare for its voters together with the change.",
+);
+
+pub(crate) const ALL: &[EngineOption] = &[
+    RECONFIGURATION_WINDOW,
+    PROMISE_RANGES,
+    CHOSEN_BY_PROMISES,
+    PIPELINED_CATCH_UP,
+    REPROPOSAL_SLICE,
+    IMMEDIATE_CHANGES,
+    PIPELINED_CHANGES,
+];
 
 /// The values of the options at this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -43,6 +62,8 @@ pub(crate) struct Options {
     pub(crate) chosen_by_promises: bool,
     pub(crate) pipelined_catch_up: bool,
     pub(crate) reproposal_slice: u64,
+    pub(crate) immediate_changes: bool,
+    pub(crate) pipelined_changes: bool,
 }
 
 impl Options {
@@ -53,6 +74,8 @@ impl Options {
             chosen_by_promises: options.is_on(&CHOSEN_BY_PROMISES),
             pipelined_catch_up: options.is_on(&PIPELINED_CATCH_UP),
             reproposal_slice: options.number(&REPROPOSAL_SLICE),
+            immediate_changes: options.is_on(&IMMEDIATE_CHANGES),
+            pipelined_changes: options.is_on(&PIPELINED_CHANGES),
         }
     }
 }

@@ -19,6 +19,11 @@
 //! An acceptor that has promised at the election has promised for every slot, and is not asked again. So if the new
 //! configuration already has a quorum of promises, as when a learner is added or removed, there is nothing to do.
 //!
+//! **Why the Prepare may leave together with the change.** Phase 1 is allowed at any time and with any acceptors: a promise
+//! holds for all later slots, and its report stays complete because the acceptor accepts nothing below the ballot any
+//! more. It is only counted once the change is chosen. The Prepare must name a slot in which this leader has not proposed
+//! and below which the new voters decide nothing. Both hold for t+α if no earlier change can make this change void.
+//!
 //! **Leases.** E may hold a lease granted by the new members, while the old ones, which granted it none, elect this
 //! leader. The new members follow this leader all the same, and so does E once it learns of it; but E may learn
 //! nothing. So a node that has granted an earlier leader a lease answers this phase 1 only when that grant has expired.
@@ -26,7 +31,7 @@
 //! A member that knows more than this leader, and is lost before it has sent its values, does not block the change: its
 //! promise is dropped, and the others may be a quorum without it.
 
-use consensus_api::{LogIndex, NodeId, Protocol};
+use consensus_api::{LogIndex, Membership, NodeId, Protocol};
 
 use crate::MultiPaxosProtocol;
 use crate::role::{Leader, RoleState};
@@ -41,6 +46,38 @@ impl MultiPaxosProtocol {
         let first = self.log.chosen_through().next();
         let has_prepared_present = self.current().version <= leader.prepared_config;
         Some(if has_prepared_present { self.log.effective_from().max(first) } else { first })
+    }
+
+    /// Requests the promises of the voters of `target`, which this leader is about to propose in `slot`. Lost requests
+    /// are repeated once the change is chosen.
+    pub(crate) fn prepare_proposed_config(&mut self, slot: LogIndex, target: &Membership) {
+        let latest = self.latest();
+        let is_next = target.version == latest.version + 1 && self.proposed_config_from().is_none();
+        if !self.options.pipelined_changes || !is_next || target.same_quorums(latest) || self.is_preparing_config() {
+            return;
+        }
+        let first_slot = LogIndex(slot.0 + self.options.reconfiguration_window);
+        let RoleState::Leader(leader) = &mut self.role else { return };
+        if target.quorums().for_elections(self.config.write_quorum).reached(|node| leader.promises.has_promised(node)) {
+            return;
+        }
+        leader.promises.forget_incomplete();
+        target.voters.iter().for_each(|voter| leader.promises.include(*voter, first_slot));
+        self.request_promises();
+    }
+
+    /// The promises of `before`, the latest configuration until now, also hold for its successors with the same quorums.
+    /// Their voters must not be asked again: this leader may have proposed in their slots already.
+    pub(crate) fn keep_promises(&mut self, before: &Membership) {
+        let RoleState::Leader(leader) = &mut self.role else { return };
+        if leader.prepared_config < before.version {
+            return;
+        }
+        let successors =
+            [&self.active.current, &self.active.latest].into_iter().filter(|it| it.version > before.version);
+        if let Some(last) = successors.take_while(|members| members.same_quorums(before)).last() {
+            leader.prepared_config = last.version;
+        }
     }
 
     /// A leader has learnt of a new configuration: requests the promises that it lacks.

@@ -38,7 +38,7 @@ impl MultiPaxosProtocol {
         validate(&recovered, ballot, chosen_through).map_err(|reason| EngineError::Log { reason })?;
         let configs = MembershipLog::recovered(recovered.membership, applied, &recovered.log);
         let options = Options::of(&config.options);
-        let configs = (configs, options.reconfiguration_window, config.write_quorum);
+        let configs = (configs, options, config.write_quorum);
         let log = Log::recovered(recovered.base, recovered.log.ballots, recovered.log.tail, chosen_through, configs);
         let active = ActiveConfigs::of(&log);
         let is_single_voter = active.has_election_quorum(|node| node == config.node);
@@ -48,6 +48,7 @@ impl MultiPaxosProtocol {
             connected_peers: active.current.clone(),
             recorded: RecordedConfig { version: active.current.version, write: WriteId(0), chosen_through },
             active,
+            voters_from: log.effective_from(),
             removed_peers: Default::default(),
             ballot,
             ballot_write: WriteId(0),

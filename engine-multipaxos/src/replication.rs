@@ -82,6 +82,10 @@ impl MultiPaxosProtocol {
 
     /// Proposes a value for the next slot. It is sent and written with the next output.
     pub(crate) fn propose_next(&mut self, payload: Payload, log_time: LogTime) {
+        if let (Payload::Membership { membership, .. }, RoleState::Leader(leader)) = (&payload, &self.role) {
+            // Before the entry is written, so that the Prepare does not wait for the disk.
+            self.prepare_proposed_config(leader.open.next(), membership);
+        }
         let RoleState::Leader(leader) = &mut self.role else { return };
         let index = leader.open.next();
         assert!(index <= self.log.config_known_through(), "the configuration of {index} is not known");

@@ -174,6 +174,11 @@ impl Checks {
         self.configurations.write_quorum = write_quorum;
     }
 
+    /// Sets whether a Multi-Paxos change that alters no quorum takes effect in the next slot.
+    pub(crate) fn set_immediate_changes(&mut self, is_on: bool) {
+        self.configurations.immediate_changes = is_on;
+    }
+
     /// Reports no more violations, so that only the clients' history can fail a run.
     pub(crate) fn mute(&mut self) {
         self.muted = true;

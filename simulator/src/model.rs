@@ -1,7 +1,8 @@
 //! Model checking: explores every order of events of three or four nodes within a small scope, with the engines that
 //! ship.
 //!
-//! An action is an election, a command, a quorum read, the delivery of a message, a completed write or a power failure.
+//! An action is an election, a command, a quorum read, a membership change, the delivery of a message, a completed
+//! write or a power failure.
 //! A result holds for all paths, except for collisions of 64-bit fingerprints (probability about n²/2⁶⁵ for n states).
 //!
 //! - **Messages stay in the network.** Each may arrive at any time, repeatedly, in any order, or never. So loss,
@@ -21,6 +22,7 @@
 //! check-quorum), pre-votes, forwarded proposals, snapshots, trimming, and several inputs in one step. The random
 //! schedules cover these.
 
+mod changes;
 mod cluster;
 mod history;
 mod interner;
@@ -33,6 +35,7 @@ use clap::ValueEnum;
 
 use crate::protocol::Protocol;
 
+pub use changes::Change;
 pub use history::Invariant;
 pub use report::{Finding, Report, check};
 
@@ -59,6 +62,12 @@ pub struct Scope {
     /// Include one quorum read, at any node and at any time after an entry was applied
     #[arg(long)]
     pub quorum_read: bool,
+    /// A membership change that a leader receives; several are requested in the given order
+    #[arg(long = "change", value_enum)]
+    pub changes: Vec<Change>,
+    /// α of Multi-Paxos: the number of slots between a change of voters and its effect
+    #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u64).range(1..=4096))]
+    pub window: u64,
     /// Power failures, at any node
     #[arg(long, default_value_t = 1)]
     pub crashes: u8,
@@ -96,6 +105,8 @@ impl Default for Scope {
             campaigns: 2,
             commands: 1,
             quorum_read: false,
+            changes: Vec::new(),
+            window: 4096,
             crashes: 1,
             slow_disks: 1,
             all_messages: false,

@@ -20,7 +20,7 @@ use consensus_api::{
     OptionValue, RequestId, Role, StateMachine, StoreId, Timing, WriteQuorum,
 };
 
-use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use replica::SnapshotSettings;
 
 use crate::answers::{Answer, PendingRead};
@@ -189,6 +189,7 @@ impl<P: Protocol> World<P> {
             config,
         };
         world.checks.set_write_quorum(world.config.write_quorum);
+        world.checks.set_immediate_changes(world.config.options.is_on(&IMMEDIATE_CHANGES));
         for id in ids {
             world.start(id)?;
         }

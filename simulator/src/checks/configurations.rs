@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   Raft          the latest configuration in the leader's log, at once (thesis §4.1)
-//!   Multi-Paxos   slot s: the latest configuration chosen in slots up to s − α (Lamport, The Part-Time Parliament)
+//!   Multi-Paxos   slot s: the latest configuration chosen in slots up to s − α (Lamport, The Part-Time Parliament),
+//!                 or up to s − 1 if it has the voters and stores of the one before, and changes are immediate
 //! ```
 //!
 //! A change must name the version that follows the current one. Otherwise it is void at every node. So is a StopSign
@@ -41,6 +42,8 @@ pub(crate) struct Configurations {
     /// Commits, not disks, say what is chosen. A configuration may then stay in force until the next one is committed.
     pub(super) follows_commits: bool,
     pub(super) write_quorum: WriteQuorum,
+    /// Multi-Paxos: a change that alters no quorum takes effect in the next slot.
+    pub(super) immediate_changes: bool,
 }
 
 pub(super) fn config_of(entry: &Entry) -> Option<&Arc<Membership>> {
@@ -48,6 +51,10 @@ pub(super) fn config_of(entry: &Entry) -> Option<&Arc<Membership>> {
         Payload::Membership { membership, .. } => Some(membership),
         _ => None,
     }
+}
+
+fn voter_identities(members: &Membership) -> impl Iterator<Item = Identity> + '_ {
+    members.all_voters().filter_map(|node| Some((node, members.members.get(&node)?.store)))
 }
 
 fn latest_config(log: &BTreeMap<LogIndex, Arc<Membership>>, through: LogIndex) -> Option<IndexedConfig> {
@@ -69,6 +76,7 @@ impl Configurations {
             last_led: BTreeMap::new(),
             follows_commits: false,
             write_quorum: WriteQuorum::Majority,
+            immediate_changes: false,
         };
         configurations.add_members(&founders);
         configurations
@@ -89,7 +97,12 @@ impl Configurations {
 
     /// How many slots after its entry at `since` a configuration takes effect.
     fn delay(&self, since: LogIndex) -> u64 {
-        if since == LogIndex::ZERO || self.epochs.are_rounds(self.era_at(since)) { 0 } else { self.window }
+        if since == LogIndex::ZERO || self.epochs.are_rounds(self.era_at(since)) {
+            return 0;
+        }
+        let change = self.chosen.windows(2).rev().find(|pair| pair[1].0 == since);
+        let keeps_voters = change.is_some_and(|pair| voter_identities(&pair[0].1).eq(voter_identities(&pair[1].1)));
+        if self.immediate_changes && keeps_voters { 1 } else { self.window }
     }
 
     pub(crate) fn chosen(&self) -> &[IndexedConfig] {
@@ -306,9 +319,7 @@ impl Configurations {
         let era = self.era_at(index.next());
         let era_base = self.era_base(era);
         let previous = known.checked_sub(2).filter(|_| since > era_base).map(|place| self.chosen[place].1.clone());
-        let voters = self.chosen[..known].iter().flat_map(|(_, members)| {
-            members.all_voters().filter_map(|node| Some((node, members.members.get(&node)?.store)))
-        });
+        let voters = self.chosen[..known].iter().flat_map(|(_, members)| voter_identities(members));
         AppliedMembership { latest, since, previous, voted: voters.collect(), era, era_base }
     }
 

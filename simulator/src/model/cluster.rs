@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use consensus_api::{EngineError, LogIndex, NodeId, WriteQuorum};
 use stateright::{Model, Property};
 
+use crate::model::changes::deciding;
 use crate::model::history::{History, HistoryUpdate, Invariant, InvariantSet};
 use crate::model::interner::{Interner, Memo};
 use crate::model::node::{Envelope, Event, NODES_MAX, Node};
@@ -24,6 +25,7 @@ pub(crate) struct State {
     violations: InvariantSet,
     campaigns: u8,
     commands: u8,
+    changes: u8,
     crashes: u8,
     read: Read,
 }
@@ -49,6 +51,7 @@ enum ActionKind {
     Campaign,
     Propose(u8),
     Read,
+    Change(u8),
     Deliver(Number),
     Sync,
     Crash,
@@ -93,6 +96,7 @@ impl<P: Checkable> Cluster<P> {
             violations: InvariantSet::default(),
             campaigns: 0,
             commands: 0,
+            changes: 0,
             crashes: 0,
             read: Read::NotStarted,
         };
@@ -133,6 +137,9 @@ impl<P: Checkable> Cluster<P> {
             ActionKind::Campaign => format!("{node} campaigns"),
             ActionKind::Propose(number) => format!("{node} receives command {number}"),
             ActionKind::Read => format!("{node} receives a quorum read"),
+            ActionKind::Change(position) => {
+                format!("{node} receives the change {:?}", self.scope.changes[usize::from(position)])
+            }
             ActionKind::Deliver(message) => {
                 let envelope = self.messages.value(message);
                 format!("{node} receives from {}: {}", envelope.from, P::describe(&envelope.message))
@@ -149,6 +156,7 @@ impl<P: Checkable> Cluster<P> {
                 ActionKind::Campaign => Event::Campaign,
                 ActionKind::Propose(number) => Event::Propose(number),
                 ActionKind::Read => Event::Read,
+                ActionKind::Change(position) => Event::Change(position),
                 ActionKind::Deliver(message) => Event::Deliver(self.messages.value(message)),
                 ActionKind::Sync => Event::Sync,
                 ActionKind::Crash => Event::Crash,
@@ -187,11 +195,13 @@ impl<P: Checkable> Cluster<P> {
 
     /// Whether an entry that any node has applied is not on a write quorum of disks.
     fn is_missing(&self, state: &State, history: &History) -> bool {
-        let needed = WriteQuorum::from_size(self.scope.write_quorum).write_size(self.scope.nodes.into());
+        let write_quorum = WriteQuorum::from_size(self.scope.write_quorum);
         let nodes = state.nodes.map(|node| self.nodes.value(node));
         history.applied().any(|(index, payload)| {
-            let holds = |node: &&Arc<Node<P>>| node.disk().entries.get(&index).is_some_and(|it| it.payload == *payload);
-            nodes.iter().filter(holds).count() < needed
+            let stored = |node: NodeId| nodes[node.0 as usize - 1].disk().entries.get(&index);
+            let holds = |node| stored(node).is_some_and(|entry| entry.payload == *payload);
+            let configs = deciding::<P>(index, history, &self.scope);
+            !configs.iter().any(|members| members.quorums().for_writes(write_quorum).reached(holds))
         })
     }
 
@@ -229,6 +239,9 @@ impl<P: Checkable> Model for Cluster<P> {
             if self.scope.quorum_read && state.read == Read::NotStarted && self.last_applied(state) > LogIndex::ZERO {
                 offer(ActionKind::Read);
             }
+            if node < CANDIDATES && usize::from(state.changes) < self.scope.changes.len() {
+                offer(ActionKind::Change(state.changes));
+            }
             if state.crashes < self.scope.crashes {
                 offer(ActionKind::Crash);
             }
@@ -250,6 +263,7 @@ impl<P: Checkable> Model for Cluster<P> {
         match action.kind {
             ActionKind::Campaign => next.campaigns += 1,
             ActionKind::Propose(_) => next.commands += 1,
+            ActionKind::Change(_) => next.changes += 1,
             ActionKind::Crash => next.crashes += 1,
             ActionKind::Read => next.read = Read::Waiting(self.last_applied(state)),
             ActionKind::Deliver(message) if transition.consumes => next.inboxes[at].retain(|other| *other != message),
@@ -298,6 +312,11 @@ impl<P: Checkable> Model for Cluster<P> {
         }
         if self.scope.quorum_read {
             properties.push(Property::sometimes("the read is served", |_, state: &State| state.read == Read::Served));
+        }
+        if self.scope.campaigns > 0 && !self.scope.changes.is_empty() {
+            properties.push(Property::sometimes("every membership change is in force", |it: &Self, state: &State| {
+                state.nodes.iter().any(|node| it.nodes.value(*node).has_changed_members(it.scope.changes.len()))
+            }));
         }
         properties
     }

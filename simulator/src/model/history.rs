@@ -113,6 +113,11 @@ impl History {
         self.applied.iter().map(|(index, payload)| (*index, payload))
     }
 
+    /// The values that any node has written.
+    pub(crate) fn written(&self) -> impl Iterator<Item = &Payload> {
+        self.written.values()
+    }
+
     pub(crate) fn has_leader(&self) -> bool {
         !self.leaders.is_empty()
     }

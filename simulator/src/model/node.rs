@@ -7,15 +7,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::membership::Member;
 use consensus_api::{
     AppliedMembership, Ballot, Data, EngineConfig, EngineError, EngineOptions, Input, Limits, LogId, LogIndex, LogTime,
-    Membership, MonoTime, NodeId, OptionKind, OptionValue, Outgoing, ReadMode, Recovered, RequestId, Role, StoreId,
-    Timing, Write, WriteQuorum,
+    MonoTime, NodeId, OptionKind, OptionValue, Outgoing, ReadMode, Recovered, RequestId, Role, Timing, Write,
+    WriteQuorum,
 };
+use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use replica::core::Core;
 
 use crate::disk::durable_state::DurableState;
+use crate::model::changes::founders;
 use crate::model::history::{HistoryUpdate, Invariant};
 use crate::model::{Bug, Checkable, Scope};
 
@@ -35,6 +36,8 @@ pub(crate) enum Event<M> {
     Campaign,
     Propose(u8),
     Read,
+    /// The change at this position in the scope.
+    Change(u8),
     Deliver(Arc<Envelope<M>>),
     Sync,
     /// A power failure and a restart.
@@ -66,6 +69,17 @@ impl<P: Checkable> Node<P> {
 
     pub(crate) fn disk(&self) -> &DurableState {
         &self.disk
+    }
+
+    /// Whether this node leads, has committed all its entries, and has at least `count` changes in force.
+    pub(crate) fn has_changed_members(&self, count: usize) -> bool {
+        let mut status = self.core.iter().map(|core| core.engine().status());
+        status.any(|it| {
+            it.role == Role::Leader
+                && it.commit_index == it.last_index
+                && !it.membership.is_joint()
+                && it.membership.version >= count as u64
+        })
     }
 
     /// The node's reaction to an event. A failed assertion ends the engine and counts as a violation.
@@ -117,13 +131,6 @@ fn is_lowered<P: Checkable>(before: Ballot, after: Ballot) -> bool {
     after < before || (voted && after.round == before.round && after.node != before.node)
 }
 
-fn founders(scope: &Scope) -> Membership {
-    let ids = (1..=u64::from(scope.nodes)).map(NodeId);
-    Membership::of_voters(
-        ids.map(|id| (id, Member { address: String::new(), store: StoreId(u128::from(id.0)), priority: 0 })),
-    )
-}
-
 /// Timeouts never expire: elections are actions.
 fn config<P: Checkable>(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig {
     let timing = Timing {
@@ -139,6 +146,7 @@ fn config<P: Checkable>(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig 
     for option in P::options().iter().filter(|it| scope.textbook && matches!(it.kind, OptionKind::Bool { .. })) {
         options.set(option, OptionValue::Bool(false));
     }
+    options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(scope.window));
     EngineConfig { node, store: None, boot, seed: 0, timing, limits, write_quorum, options }
 }
 
@@ -157,6 +165,7 @@ impl<'a, P: Checkable> Step<'a, P> {
             Event::Campaign => self.input(Input::Campaign),
             Event::Propose(number) => self.propose(number),
             Event::Read => self.read(),
+            Event::Change(position) => self.change(position),
             Event::Deliver(envelope) => {
                 self.input(Input::Message { from: envelope.from, message: envelope.message.clone() });
             }
@@ -193,6 +202,18 @@ impl<'a, P: Checkable> Step<'a, P> {
         }
         let id = RequestId { origin: node.id, boot: node.boot, sequence: 0 };
         self.input(Input::Read { id, mode: ReadMode::Quorum });
+    }
+
+    /// Only leaders receive changes, as for commands.
+    fn change(&mut self, position: u8) {
+        let (me, Some(core)) = (self.reaction.node.id, &self.reaction.node.core) else { return };
+        let status = core.engine().status();
+        if status.role == Role::Leader {
+            let target = self.scope.changes[usize::from(position)].target(&status.membership, me, self.scope);
+            // Commands have the numbers that fit a byte.
+            let id = RequestId { origin: me, boot: 1, sequence: u64::MAX - u64::from(position) };
+            self.input(Input::ChangeMembership { id, target: Arc::new(target) });
+        }
     }
 
     fn sync(&mut self) {
@@ -262,7 +283,7 @@ impl<'a, P: Checkable> Step<'a, P> {
             "Heartbeat" | "Nack" => all_messages,
             _ => true,
         };
-        let included = messages.into_iter().filter(is_included);
+        let included = messages.into_iter().filter(|it| it.to.0 <= u64::from(self.scope.nodes)).filter(is_included);
         let envelopes = included.map(|outgoing| Envelope { from, to: outgoing.to, message: outgoing.message });
         self.reaction.sent.extend(envelopes);
     }

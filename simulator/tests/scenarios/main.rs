@@ -23,6 +23,7 @@ macro_rules! scenarios {
     };
 }
 
+mod change_time;
 mod command_line;
 mod compaction;
 mod disk_conformance;

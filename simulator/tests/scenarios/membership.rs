@@ -27,6 +27,7 @@ scenarios! {
     multi_paxos {
         the_second_of_two_changes_to_one_version_is_void,
         a_new_leader_gets_promises_of_new_voters_before_it_proposes,
+        an_early_prepare_finds_the_value_in_the_first_slot_of_the_new_voters,
     }
 }
 
@@ -297,8 +298,10 @@ fn the_second_of_two_changes_to_one_version_is_void() {
     sim.crash(ONE);
     sim.restart(ONE);
     sim.campaign_unheard(ONE);
-    sim.elect(ONE, &[TWO, FOUR]);
+    // Node 1 has to fetch the values of node 3 before it leads.
+    sim.campaign(ONE);
     sim.exchange(&[ONE, TWO, FOUR]);
+    assert!(sim.leads(ONE));
     assert!(sim.counts().changes_void >= 1);
     assert_eq!(sim.world.chosen_version(), 1);
     sim.run(6);
@@ -311,6 +314,40 @@ fn the_second_of_two_changes_to_one_version_is_void() {
 /// know that it is chosen. When node 2 leads, it must learn that command from the new voters before it proposes in its
 /// slot. If it took the promises as proof that the change is chosen, it would need the new voters to be elected.
 fn a_new_leader_gets_promises_of_new_voters_before_it_proposes() {
+    let mut sim = with_a_value_that_only_new_voters_have();
+    sim.elect(TWO, &[THREE]);
+    sim.exchange(&[TWO, THREE]);
+    // It waits: nodes 4 and 5 have not promised anything yet.
+    sim.append(TWO, "k", "y");
+    sim.exchange(&[TWO, THREE, FOUR, FIVE]);
+    sim.append(TWO, "k", "z");
+    sim.run(4);
+    assert_eq!(sim.value(TWO, "k").as_deref(), Some("xyz"));
+}
+
+/// Node 2 proposes the change again, and nodes 4 and 5 promise before it is chosen.
+fn an_early_prepare_finds_the_value_in_the_first_slot_of_the_new_voters() {
+    let mut sim = with_a_value_that_only_new_voters_have();
+    sim.elect(TWO, &[THREE]);
+    let commit = sim.commit(TWO);
+    sim.write(TWO);
+    for voter in [FOUR, FIVE] {
+        // Until an Accept arrives, the new voters protect node 1 and ignore a Prepare.
+        sim.deliver_kind(TWO, voter, "Accept");
+        assert_eq!(sim.deliver_kind(TWO, voter, "Prepare"), 1, "there is no early Prepare");
+        sim.write(voter);
+        assert_eq!(sim.deliver_kind(voter, TWO, "Promise"), 1, "there is no early promise");
+    }
+    assert_eq!(sim.commit(TWO), commit, "the change is chosen already");
+    sim.exchange(&[TWO, THREE]);
+    sim.append(TWO, "k", "z");
+    sim.exchange(&[TWO, THREE, FOUR, FIVE]);
+    sim.run(4);
+    assert_eq!(sim.value(TWO, "k").as_deref(), Some("xz"));
+}
+
+/// Nodes 1, 4 and 5 have chosen x. Nodes 2 and 3 have accepted the promotion of 4 and 5, and know nothing more.
+fn with_a_value_that_only_new_voters_have() -> Sim<MultiPaxos> {
     let mut config = with_spare_nodes(3, 2, 1);
     config.options.set(&engine_multipaxos::options::CHOSEN_BY_PROMISES, consensus_api::OptionValue::Bool(false));
     let mut sim = Sim::<MultiPaxos>::with(config);
@@ -327,15 +364,7 @@ fn a_new_leader_gets_promises_of_new_voters_before_it_proposes() {
     replicate(&mut sim, ONE, &[FOUR, FIVE]);
     sim.drop_all_packets();
     assert!(sim.acknowledged(x), "the new voters have not chosen x");
-
-    sim.elect(TWO, &[THREE]);
-    sim.exchange(&[TWO, THREE]);
-    // It waits: nodes 4 and 5 have not promised anything yet.
-    sim.append(TWO, "k", "y");
-    sim.exchange(&[TWO, THREE, FOUR, FIVE]);
-    sim.append(TWO, "k", "z");
-    sim.run(4);
-    assert_eq!(sim.value(TWO, "k").as_deref(), Some("xyz"));
+    sim
 }
 
 /// Replicates the leader's pending entries to these nodes.

@@ -1,7 +1,7 @@
 //! Model checking in small scopes. `simulator model` searches larger ones.
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
-use simulator::model::{Bug, Checkable, Invariant, Report, Scope, check};
+use simulator::model::{Bug, Change, Checkable, Invariant, Report, Scope, check};
 
 fn search<P: Checkable>(scope: Scope) -> Report {
     let report = check::<P>(scope, |_| ()).expect("the engine starts on an empty disk");
@@ -170,5 +170,33 @@ fn a_read_without_a_quorum_misses_an_applied_entry() {
     let scope = Scope { bug: Some(Bug::ReadsLocally), ..with_quorum_read() };
     for report in [search::<Raft>(scope.clone()), search::<MultiPaxos>(scope)] {
         assert!(report.found(Invariant::LinearizableReads).is_some(), "{report}");
+    }
+}
+
+scenarios! {
+    both {
+        a_change_of_voters_is_safe,
+        a_change_of_learners_and_then_of_voters_is_safe,
+    }
+    multi_paxos { changes_are_safe_with_two_leaders }
+}
+
+fn with_changes(changes: &[Change]) -> Scope {
+    let scope = Scope { campaigns: 1, commands: 0, crashes: 0, slow_disks: 0, ..Scope::default() };
+    Scope { changes: changes.to_vec(), window: 2, ..scope }
+}
+
+fn a_change_of_voters_is_safe<P: Checkable>() {
+    check_complete::<P>(with_changes(&[Change::LeaderAlone]));
+}
+
+/// A Multi-Paxos leader that nodes 1 and 2 have elected asks for the promise of node 3 together with the second change.
+fn a_change_of_learners_and_then_of_voters_is_safe<P: Checkable>() {
+    check_complete::<P>(with_changes(&[Change::AddLearner, Change::LeaderAndThird]));
+}
+
+fn changes_are_safe_with_two_leaders() {
+    for change in [Change::LeaderAlone, Change::AddLearner] {
+        check_complete::<MultiPaxos>(Scope { campaigns: 2, ..with_changes(&[change]) });
     }
 }

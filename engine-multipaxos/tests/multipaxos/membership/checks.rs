@@ -15,12 +15,12 @@ fn a_change_is_rejected_until_the_inherited_slots_are_chosen() {
     node.receive(2, accepted(b, &[(1, 1)], 0));
     node.receive(4, heartbeat_reply(b, 0, 1));
     node.change(2, members(&[1, 2, 3, 4], &[]));
-    assert_eq!((node.rejections(), node.last()), (vec![], 2));
+    assert_eq!((node.rejections(), node.last()), (vec![], 5), "the change and its no-ops");
 }
 
 #[test]
 fn a_second_change_is_rejected_until_the_first_is_in_force() {
-    let (mut node, b) = leader();
+    let (mut node, b) = textbook_leader();
     let target = |version| Membership { version, ..members(&[1, 2, 3], &[4]) };
     node.change(1, target(0));
     node.change(2, target(0));

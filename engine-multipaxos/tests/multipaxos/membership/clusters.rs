@@ -78,7 +78,7 @@ fn the_remaining_members_continue_after_the_leader_removes_itself() {
 #[test]
 fn a_leader_elected_by_the_old_voters_finds_the_values_chosen_by_the_new_ones() {
     let mut cluster = Cluster::of(5, &members(&[1, 2, 3], &[4, 5]), |config| {
-        config.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
+        as_in_the_textbook(config);
         config.options.set(&engine_multipaxos::options::CHOSEN_BY_PROMISES, OptionValue::Bool(false));
     });
     cluster.run(60);

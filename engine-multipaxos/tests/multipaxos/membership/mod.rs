@@ -2,6 +2,7 @@
 
 mod checks;
 mod clusters;
+mod fast_changes;
 mod new_voters;
 mod peers;
 mod quorums;
@@ -16,10 +17,11 @@ use crate::cluster::Cluster;
 use crate::common::*;
 use consensus_api::leader_transfer::TimeoutNow;
 use consensus_api::{
-    AppliedMembership, Ballot, Engine, Input, LeaseTiming, LogId, LogIndex, LogTime, Membership, NodeId, Payload,
-    ReadMode, Rejection, Role,
+    AppliedMembership, Ballot, Engine, EngineConfig, Input, LeaseTiming, LogId, LogIndex, LogTime, Membership, NodeId,
+    Payload, ReadMode, Rejection, Role,
 };
 use engine_multipaxos::message::{Message, PreVote, PreVoteReply, ReadReport};
+use engine_multipaxos::options::{IMMEDIATE_CHANGES, PIPELINED_CHANGES};
 
 /// α.
 const WINDOW: u64 = 4;
@@ -30,9 +32,30 @@ fn node_of(id: u64, founders: Membership, disk: Disk) -> Node {
     Node::on(settings, founders, disk)
 }
 
+/// Every change has a window, and its no-ops and phase 1 begin once it is chosen.
+fn as_in_the_textbook(settings: &mut EngineConfig) {
+    settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(WINDOW));
+    for option in [IMMEDIATE_CHANGES, PIPELINED_CHANGES] {
+        settings.options.set(&option, OptionValue::Bool(false));
+    }
+}
+
+fn textbook_node_of(id: u64, founders: Membership, disk: Disk) -> Node {
+    let mut settings = config(id);
+    as_in_the_textbook(&mut settings);
+    Node::on(settings, founders, disk)
+}
+
 /// Node 1 of voters 1, 2 and 3 leads by the promises of 1 and 2. The learners 4, 5 and 6 have answered.
 fn leader() -> (Node, Ballot) {
-    let mut node = node_of(1, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
+    lead(node_of(1, members(&[1, 2, 3], &[4, 5, 6]), Disk::default()))
+}
+
+fn textbook_leader() -> (Node, Ballot) {
+    lead(textbook_node_of(1, members(&[1, 2, 3], &[4, 5, 6]), Disk::default()))
+}
+
+fn lead(mut node: Node) -> (Node, Ballot) {
     let b = elect(&mut node);
     for learner in [4, 5, 6] {
         node.receive(learner, heartbeat_reply(b, 0, 0));
@@ -42,7 +65,10 @@ fn leader() -> (Node, Ballot) {
 
 /// As [`leader`], with a change to `target` that is chosen in slot 1.
 fn leader_with_change(target: Membership) -> (Node, Ballot) {
-    let (mut node, b) = leader();
+    choose_change(leader(), target)
+}
+
+fn choose_change((mut node, b): (Node, Ballot), target: Membership) -> (Node, Ballot) {
     node.change(1, target);
     assert_eq!(node.rejected, []);
     node.sync();

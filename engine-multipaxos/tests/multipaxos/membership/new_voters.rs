@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_leader_does_not_propose_in_slots_of_new_voters_until_a_quorum_of_them_has_promised() {
-    let (mut node, b) = leader_with_change(members(&[1, 4, 5], &[]));
+    let (mut node, b) = choose_change(textbook_leader(), members(&[1, 4, 5], &[]));
     assert_eq!(prepares(&mut node), [(4, 5), (5, 5)], "from their first slot on");
     for sequence in 2..=5 {
         node.propose(sequence);
@@ -28,7 +28,7 @@ fn a_prepare_to_new_voters_is_repeated_every_interval() {
 
 #[test]
 fn a_voter_that_has_promised_at_the_election_is_not_asked_again() {
-    let (mut node, _) = leader_with_change(members(&[1, 2, 3], &[4]));
+    let (mut node, _) = choose_change(textbook_leader(), members(&[1, 2, 3], &[4]));
     assert_eq!(prepares(&mut node), [], "1 and 2 have promised for every slot");
     assert_eq!(node.last(), 3, "no-ops bring the change into force");
 }
@@ -117,7 +117,7 @@ fn values_that_only_a_lost_voter_knew_to_be_chosen_are_collected_from_the_others
 fn a_candidate_that_knows_of_a_change_needs_a_quorum_of_both_configurations() {
     let mut disk = disk(&[], ballot(1, 9), 1);
     disk.entries.insert(LogIndex(1), config_at(1, 1, 9, 1, members(&[1, 4, 5], &[])));
-    let mut node = node_of(1, members(&[1, 2, 3], &[4, 5]), disk);
+    let mut node = textbook_node_of(1, members(&[1, 2, 3], &[4, 5]), disk);
     node.step(Input::Campaign);
     node.sync();
     let b = node.ballot();

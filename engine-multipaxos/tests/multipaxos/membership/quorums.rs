@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_change_takes_effect_a_window_after_its_slot_by_no_ops() {
-    let (mut node, b) = leader_with_change(members(&[1, 2], &[]));
+    let (mut node, b) = choose_change(textbook_leader(), members(&[1, 2], &[]));
     assert_eq!((version(&node), node.engine.status().is_changing), (0, true));
     assert_eq!(node.last(), 3, "half of the window at a time");
     node.receive(2, accepted(b, &[(2, 3)], 1));

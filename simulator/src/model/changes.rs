@@ -1,0 +1,59 @@
+//! The membership changes of the model, and the configurations that may have committed an entry.
+
+use std::sync::Arc;
+
+use clap::ValueEnum;
+use consensus_api::membership::Member;
+use consensus_api::{LogIndex, Membership, NodeId, Payload, StoreId};
+
+use crate::model::history::History;
+use crate::model::{Checkable, Scope};
+
+/// A membership change that a leader is asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Change {
+    /// Adds a learner, which never responds
+    AddLearner,
+    /// The leader becomes the only voter, so two leaders propose disjoint quorums
+    LeaderAlone,
+    /// The leader and node 3 become the only voters, so the leader may need another promise
+    LeaderAndThird,
+}
+
+impl Change {
+    /// The members that `leader` is asked for. Voters that are left out become learners.
+    pub(crate) fn target(self, current: &Membership, leader: NodeId, scope: &Scope) -> Membership {
+        let mut target = current.clone();
+        match self {
+            Change::AddLearner => target.members.extend([member(u64::from(scope.nodes) + 1)]),
+            Change::LeaderAlone => target.voters = [leader].into(),
+            Change::LeaderAndThird => target.voters = [leader, NodeId(3)].into(),
+        }
+        target.learners = target.members.keys().copied().filter(|node| !target.voters.contains(node)).collect();
+        target
+    }
+}
+
+fn member(id: u64) -> (NodeId, Member) {
+    (NodeId(id), Member { address: format!("node:{id}"), store: StoreId(u128::from(id)), priority: 0 })
+}
+
+pub(crate) fn founders(scope: &Scope) -> Membership {
+    Membership::of_voters((1..=u64::from(scope.nodes)).map(member))
+}
+
+/// The configurations of which one must hold the applied entry at `index` on a write quorum of disks. In Raft that is any
+/// configuration in a log. In Multi-Paxos it is the last one that was chosen at least α slots earlier and is not void.
+pub(crate) fn deciding<P: Checkable>(index: LogIndex, history: &History, scope: &Scope) -> Vec<Arc<Membership>> {
+    let config_of = |payload: &Payload| match payload {
+        Payload::Membership { membership, .. } => Some(membership.clone()),
+        _ => None,
+    };
+    let founders = Arc::new(founders(scope));
+    if P::ROUND_IS_EPOCH {
+        return history.written().filter_map(config_of).chain([founders]).collect();
+    }
+    let earlier = history.applied().filter(|(slot, _)| slot.0 + scope.window <= index.0);
+    let changes = earlier.filter_map(|(_, payload)| config_of(payload));
+    vec![changes.fold(founders, |before, next| if next.version == before.version + 1 { next } else { before })]
+}
