@@ -26,7 +26,7 @@ BASE ?=
 INSTALL ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
-PREVIOUS ?= b75405e
+PREVIOUS ?= 95c0335
 # The last build with data format 8 and protocol version 7, which `make test-old-format` runs.
 OLD_FORMAT ?= c990115
 
