@@ -2,6 +2,7 @@
 //! given number of election timeouts.
 
 use consensus_api::{NodeId, Timing};
+use engine_multipaxos::MultiPaxos;
 use simulator::WorldConfig;
 
 use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO};
@@ -20,6 +21,10 @@ scenarios! {
         a_follower_that_can_only_receive_deposes_nobody,
         a_returning_node_with_a_high_epoch_causes_at_most_two_elections,
         duelling_candidates_end_with_a_leader,
+        a_node_that_is_far_behind_is_not_elected,
+    }
+    multi_paxos {
+        a_node_that_is_far_behind_is_elected_if_no_other_reaches_a_quorum,
     }
 }
 
@@ -241,5 +246,37 @@ fn duelling_candidates_end_with_a_leader<P: MessageNames>() {
         let id = sim.append(leader, "k", "x");
         sim.converges(&[ONE, TWO, THREE]);
         assert!(sim.acknowledged(id));
+    }
+}
+
+/// Node 3 returns after it has missed 200 kB, just as the leader crashes.
+fn with_node_three_far_behind<P: MessageNames>(nodes: u64, seed: u64) -> Sim<P> {
+    let mut sim = Sim::<P>::running_under_one(nodes, seed);
+    sim.crash(THREE);
+    for number in 0..20 {
+        sim.put(ONE, format!("k{number}"), vec![b'v'; 10_000]);
+    }
+    sim.run(1);
+    sim.crash(ONE);
+    sim.drop_all_packets();
+    sim.restart(THREE);
+    sim
+}
+
+fn a_node_that_is_far_behind_is_not_elected<P: MessageNames>() {
+    for seed in 1..=SEEDS {
+        let mut sim = with_node_three_far_behind::<P>(3, seed);
+        sim.run(3);
+        assert!(sim.leads(TWO), "seed {seed}");
+    }
+}
+
+fn a_node_that_is_far_behind_is_elected_if_no_other_reaches_a_quorum() {
+    for seed in 1..=SEEDS {
+        let mut sim = with_node_three_far_behind::<MultiPaxos>(5, seed);
+        [(TWO, FOUR), (TWO, FIVE), (FOUR, FIVE)].into_iter().for_each(|(one, other)| sim.disconnect(one, other));
+        sim.run(7);
+        assert!(sim.leads(THREE), "seed {seed}");
+        sim.commits_write(THREE);
     }
 }
