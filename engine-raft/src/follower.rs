@@ -47,7 +47,7 @@ impl RaftProtocol {
         }
     }
 
-    /// After each step: accepts the early appends whose gap has closed.
+    /// After each message: accepts the early appends whose gap has closed.
     pub(crate) fn accept_early_appends(&mut self) {
         while let Some(append) = self.follower.early_appends.take_next(self.follower.verified) {
             if !self.conflicts_with_base(&append) && self.conflict_with(&append).is_none() {

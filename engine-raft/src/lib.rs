@@ -164,7 +164,6 @@ impl Protocol for RaftProtocol {
             ProtocolInput::SnapshotInstalled { base, membership } => self.on_snapshot_installed(base, membership),
             ProtocolInput::Trimmed { base } => self.on_trimmed(base),
         }
-        self.accept_early_appends();
         self.update_membership();
         self.check_election_timer();
         self.check_heartbeat_timer();
@@ -303,6 +302,7 @@ impl RaftProtocol {
             Message::Fetched(fetched) => self.on_fetched(from, fetched),
             Message::TimeoutNow(request) => self.on_timeout_now(from, request),
         }
+        self.accept_early_appends();
     }
 
     fn on_persisted(&mut self, write: WriteId) {

@@ -100,7 +100,8 @@ fn check_availability_is_in_force(reports: &[Report]) {
         reports.iter().filter(|it| it.case.profile == *profile).for_each(|it| counts.add(&it.availability));
         println!("{profile}: {counts:?}");
         assert!(counts.in_force * 4 > counts.checks, "{profile}: {counts:?}");
-        assert!(counts.in_force_during_faults * 5 >= counts.checks_during_faults, "{profile}: {counts:?}");
+        // The faults of the disk profile leave a healthy quorum in about a sixth of the checks.
+        assert!(counts.in_force_during_faults * 10 >= counts.checks_during_faults, "{profile}: {counts:?}");
         all.add(&counts);
     }
     assert!(all.without_election_quorum > 0 && all.frozen > 0, "{all:?}");
