@@ -93,6 +93,10 @@ impl FaultAtlas {
         self.lost.contains_key(&node)
     }
 
+    pub(crate) fn is_damaged(&self, node: NodeId) -> bool {
+        self.lost.get(&node) == Some(&Loss::Damaged)
+    }
+
     pub fn lost_count(&self) -> usize {
         self.lost.len()
     }

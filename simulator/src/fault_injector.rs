@@ -166,6 +166,10 @@ impl<P: Protocol> World<P> {
         let after = ids.iter().filter(|id| **id > first).chain(ids.iter().filter(|id| **id < first)).copied();
         let all: Vec<NodeId> = std::iter::once(first).chain(after).filter(|id| !self.atlas.is_lost(*id)).collect();
         let all = match fault {
+            // Damage may be overwritten before any node reads it. Its disk still counts as lost, so it is the only one to wipe.
+            Fault::Wipe(_) if planned.required && !all.iter().any(|id| self.atlas.can_lose(*id)) => {
+                ids.iter().copied().filter(|id| self.atlas.is_damaged(*id)).collect()
+            }
             Fault::Damage(..) | Fault::Wipe(_) | Fault::OldCopy(_) => {
                 all.into_iter().filter(|id| self.atlas.can_lose(*id)).collect()
             }
