@@ -47,7 +47,9 @@ fn raft_is_safe_with_its_optimisations() {
 
 #[test]
 fn multipaxos_is_safe_with_two_commands_of_two_leaders() {
-    check_complete::<MultiPaxos>(Scope { commands: 2, crashes: 0, slow_disks: 0, ..Scope::default() });
+    // Each value may arrive in a promise or be fetched, which makes 4.1 million states.
+    let large = Scope { max_states: 6_000_000, depth_first: true, ..Scope::default() };
+    check_complete::<MultiPaxos>(Scope { commands: 2, crashes: 0, slow_disks: 0, ..large });
 }
 
 #[test]
