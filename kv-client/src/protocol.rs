@@ -419,11 +419,12 @@ mod tests {
     fn the_answer_to_an_added_member_is_one_flat_object() {
         let member = json!({
             "id": 1, "address": "127.0.0.1:7001", "store": "0b", "voter": true, "outgoing": false,
-            "matched_index": 120, "behind": null,
+            "priority": 0, "matched_index": 120, "behind": null,
         });
         let body = json!({
             "version": 3, "changing": false, "leader_id": 1, "cluster_id": "0c", "members": [member],
             "founders": [{"id": 1, "address": "127.0.0.1:7001", "store": "0b"}], "restored_from": null,
+            "engine_options": [],
         });
         let reply: MemberAddedReply = from_value(body.clone()).unwrap();
         assert_eq!((reply.members.version, reply.members.members[0].matched_index), (3, Some(120)));
