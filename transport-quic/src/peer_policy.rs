@@ -340,10 +340,10 @@ mod tests {
             }
         }
         assert_eq!(
-            policy.dial_target(NodeId(2), Some(&hello_with(6, 2, 22))),
+            policy.dial_target(NodeId(2), Some(&hello_with(7, 2, 22))),
             DialTarget::Address("bootstrap:2".to_owned())
         );
-        assert_eq!(policy.dial_target(NodeId(2), Some(&hello_with(6, 2, 99))), DialTarget::Source);
+        assert_eq!(policy.dial_target(NodeId(2), Some(&hello_with(7, 2, 99))), DialTarget::Source);
     }
 
     #[test]
