@@ -77,6 +77,8 @@ impl MultiPaxosProtocol {
             [&self.active.current, &self.active.latest].into_iter().filter(|it| it.version > before.version);
         if let Some(last) = successors.take_while(|members| members.same_quorums(before)).last() {
             leader.prepared_config = last.version;
+            // A change in between may have requested promises, for slots in which this leader now proposes.
+            leader.promises.forget_incomplete();
         }
     }
 

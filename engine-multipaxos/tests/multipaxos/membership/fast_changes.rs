@@ -122,3 +122,27 @@ fn a_node_without_immediate_changes_counts_the_same_voters() {
     }
     assert_eq!(node.membership().voters.len(), 2);
 }
+
+/// The leader learns in one page that the change was chosen and then undone, so it needs no further promise.
+#[test]
+fn a_late_promise_for_an_undone_change_is_ignored() {
+    let mut log = vec![config_at(1, 0, 2, 1, members(&[1, 4, 5], &[2, 3]))];
+    log.extend((2..=4).map(|slot| entry(slot, 0, 2)));
+    let mut node = node_of(1, members(&[1, 2, 3], &[4, 5]), Disk::default());
+    node.step(Input::Campaign);
+    node.sync();
+    let b = node.ballot();
+    node.receive(2, promise(b, 1, log.clone(), None, 0));
+    node.sync();
+    assert!(prepares(&mut node).contains(&(4, 5)));
+    log.push(config_at(5, 0, 2, 2, members(&[1, 2, 3], &[4, 5])));
+    log.extend((6..=8).map(|slot| entry(slot, 0, 2)));
+    node.receive(5, heartbeat_reply(b, 0, 8));
+    node.receive(5, learned(log));
+    node.propose(1);
+    node.sync();
+    assert_eq!((version(&node), node.last()), (2, 9));
+    let accepted_before_the_prepare = node.disk.entries[&LogIndex(9)].clone();
+    node.receive(4, promise(b, 5, vec![accepted_before_the_prepare], None, 0));
+    assert_eq!(node.role(), Role::Leader);
+}
