@@ -69,6 +69,7 @@ impl MultiPaxosProtocol {
             // The reply reveals the promise, so it waits until the promise is durable. It waits for no other write.
             let reply = HeartbeatReply { ballot, round, chosen_through, lease_grant };
             self.send_after(from, self.ballot_write, Message::HeartbeatReply(reply));
+            self.request_window(from, heartbeat.chosen_through);
         }
     }
 

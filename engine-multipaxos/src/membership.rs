@@ -77,6 +77,7 @@ use consensus_api::{LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Qu
 
 use crate::MultiPaxosProtocol;
 use crate::log::Log;
+use crate::message::{Message, ReadQuery};
 use crate::role::{Progress, RoleState};
 
 /// A removed peer is dropped after this many election timeouts, or earlier if it knows of its removal.
@@ -304,6 +305,20 @@ impl MultiPaxosProtocol {
             && self.may_propose()
         {
             self.propose_next(Payload::Noop, LogTime::default());
+        }
+    }
+
+    /// Asks an idle leader to fill the window of a change that alters no quorum. A leader with immediate changes proposes no
+    /// no-ops for that change, so at a follower without the option it would stay pending until clients have filled the window.
+    pub(crate) fn request_window(&mut self, leader: NodeId, leader_chosen: LogIndex) {
+        if !self.is_latest_active()
+            && self.latest().same_quorums(self.current())
+            && leader_chosen >= self.log.last_index()
+        {
+            // No read has this round, so the report is ignored.
+            let query =
+                ReadQuery { boot: self.config.boot, round: u64::MAX, awaited: self.log.effective_from().previous() };
+            self.send(leader, Message::ReadQuery(query));
         }
     }
 

@@ -146,3 +146,18 @@ fn a_late_promise_for_an_undone_change_is_ignored() {
     node.receive(4, promise(b, 5, vec![accepted_before_the_prepare], None, 0));
     assert_eq!(node.role(), Role::Leader);
 }
+
+#[test]
+fn a_change_of_learners_completes_at_a_follower_without_immediate_changes() {
+    let (mut leader, _) = leader();
+    let mut follower = textbook_node_of(2, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
+    leader.change(1, members(&[1, 2, 3], &[4]));
+    for _ in 0..10 {
+        leader.tick(10);
+        leader.sync();
+        leader.sent_to(2).into_iter().for_each(|message| follower.receive(1, message));
+        follower.sync();
+        follower.sent_to(1).into_iter().for_each(|message| leader.receive(2, message));
+    }
+    assert_eq!((version(&leader), version(&follower), is_changing(&follower)), (1, 1, false));
+}
