@@ -38,7 +38,8 @@ impl MultiPaxosProtocol {
             return Ok(());
         }
         let limits = &self.config.limits;
-        let may_wait = !leader.queued.is_empty() || self.check_changeable().is_err();
+        // Afterwards the queue must drain even under load, because no other payload gets a slot until then.
+        let may_wait = self.check_changeable().is_err();
         let has_capacity = leader.queued.proposals.len() < limits.uncommitted_entries_max
             && leader.queued.bytes + leader.open.size_bytes() < limits.uncommitted_bytes_max;
         let bytes = command_bytes(&payload).filter(|_| may_wait && has_capacity).ok_or(Rejection::Busy)?;

@@ -161,3 +161,21 @@ fn a_change_of_learners_completes_at_a_follower_without_immediate_changes() {
     }
     assert_eq!((version(&leader), version(&follower), is_changing(&follower)), (1, 1, false));
 }
+
+/// Clients send a command for each slot that is chosen.
+#[test]
+fn commands_that_have_waited_for_one_change_do_not_block_the_next_forever() {
+    let (mut node, b) = leader_with_change(members(&[1, 2], &[]));
+    (2..=9).for_each(|sequence| node.propose(sequence));
+    let is_proposed = (10..40).any(|sequence| {
+        node.sync();
+        let slot = node.commit() + 1;
+        node.receive(2, accepted(b, &[(slot, slot)], slot - 1));
+        node.rejections();
+        node.change(2 * sequence, Membership { version: 1, ..members(&[1, 2], &[4]) });
+        let is_proposed = node.rejections().is_empty();
+        node.propose(2 * sequence + 1);
+        is_proposed
+    });
+    assert!(is_proposed);
+}
