@@ -228,6 +228,7 @@ impl MultiPaxosProtocol {
 
     /// The source lacks the values, or has compacted them and sends a snapshot, which takes a while.
     fn on_empty_page(&mut self, from: NodeId, chosen_through: LogIndex) {
+        self.renew_outdated_promise(from, chosen_through);
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.source == from) else { return };
         match catch_up.requested.keys().next() {
             Some(first) if *first > chosen_through => self.replace_source(),

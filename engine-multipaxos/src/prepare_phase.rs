@@ -177,6 +177,23 @@ impl MultiPaxosProtocol {
         }
     }
 
+    /// Requests the acceptor's promise again if the acceptor now knows fewer slots to be chosen than it has reported. A
+    /// restart may lower its commit index. The old promise would never count, because no node may be able to send those slots
+    /// as chosen.
+    pub(crate) fn renew_outdated_promise(&mut self, acceptor: NodeId, chosen_through: LogIndex) {
+        let known = self.log.chosen_through();
+        let first = match &self.role {
+            RoleState::Leader(leader) => self.proposal_limit(leader),
+            _ => Some(known.next()),
+        };
+        if let Some((promises, first)) = self.role.promises_mut().zip(first)
+            && promises.chosen_through(acceptor) > chosen_through.max(known)
+        {
+            promises.forget(acceptor);
+            promises.include(acceptor, first);
+        }
+    }
+
     /// Leads if a quorum has promised and this node has every value that it inherits; otherwise requests what is missing.
     pub(crate) fn try_to_lead(&mut self) {
         while self.is_elected() && (self.choose_known_to_acceptors() || self.choose_accepted_by_quorum()) {}

@@ -171,6 +171,11 @@ impl PromiseSet {
         best.map(|(node, report)| (report.chosen_through, node))
     }
 
+    /// The commit index in this acceptor's promise, or zero.
+    pub(crate) fn chosen_through(&self, acceptor: NodeId) -> LogIndex {
+        self.acceptors.get(&acceptor).map_or(LogIndex::ZERO, |report| report.chosen_through)
+    }
+
     /// Whether this acceptor's promise is complete.
     pub(crate) fn has_promised(&self, acceptor: NodeId) -> bool {
         self.acceptors.get(&acceptor).is_some_and(|report| report.is_complete)

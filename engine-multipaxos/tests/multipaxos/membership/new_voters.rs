@@ -147,3 +147,32 @@ fn a_candidate_that_learns_of_a_change_asks_the_new_voters() {
     node.receive(4, promise(b, 2, vec![], None, 0));
     assert_eq!(node.role(), Role::Leader);
 }
+
+/// The commit index is stored only along with other writes, so 4 may lose it in a restart.
+#[test]
+fn a_new_voter_that_has_lost_its_commit_index_is_asked_to_promise_again() {
+    let (mut node, b) = leader_with_change(members(&[1, 4], &[]));
+    let found: Vec<_> = (5..=7).map(|slot| entry(slot, 0, 2)).collect();
+    node.receive(4, promise(b, 5, found.clone(), None, 7));
+    choose_through(&mut node, b, 4);
+    node.sent();
+    node.receive(4, learned_of(Vec::new(), 1));
+    assert_eq!(prepares(&mut node), [(4, 5)]);
+    node.receive(4, promise(b, 5, found, None, 1));
+    assert_eq!(node.last(), 7);
+}
+
+#[test]
+fn a_candidate_asks_a_voter_that_has_lost_its_commit_index_to_promise_again() {
+    let mut node = node_of(1, members(&[1, 2], &[]), Disk::default());
+    node.step(Input::Campaign);
+    node.sync();
+    let (b, found) = (node.ballot(), vec![entry(1, 0, 2)]);
+    node.receive(2, without_values(promise(b, 1, found.clone(), None, 1)));
+    node.sent();
+    node.receive(2, learned_of(Vec::new(), 0));
+    assert!(!node.sent_to(2).contains(&learn_request(1, 1)), "2 would reply the same");
+    node.tick(10);
+    node.receive(2, promise(b, 1, found, None, 0));
+    assert_eq!((node.role(), node.last()), (Role::Leader, 1));
+}
