@@ -20,7 +20,7 @@
 //! **Loss.** A page that does not come may be lost or late, so the node asks ([`consensus_api::inflights`]). The source
 //! replies twice: at once on the control lane, which shows that it hears this node, and behind its pages, which shows what
 //! is lost. Only that is requested again. A source that does not reply at all is replaced by the next peer, because a
-//! node may hear a leader that does not hear it.
+//! node may hear a leader that does not hear it. While quorum reads wait, their queries show earlier that a source is silent.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,10 @@ use consensus_api::{Entries, Limits, LogIndex, MonoTime, NodeId, SharedEntry};
 use crate::MultiPaxosProtocol;
 use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message};
 use crate::role::RoleState;
+
+/// A source is silent if it has not replied to a read query for this many heartbeat intervals. Reports overtake pages, so a
+/// slow link does not make a source silent.
+const SILENT_INTERVALS: u32 = 2;
 
 /// The kind of values that a node requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
@@ -61,6 +65,8 @@ pub(crate) struct CatchUp {
     ask_timer: AskTimer,
     /// Whether the source has sent nothing since the last query.
     is_silent: bool,
+    /// When the first read query was sent since the source's last report or page.
+    read_query_at: Option<MonoTime>,
 }
 
 /// The maximum number of pages in flight to a node: the limits of a leader's messages to one peer.
@@ -77,6 +83,18 @@ impl CatchUp {
             }
             *requested_in >= round
         });
+    }
+
+    /// Records that a read query was sent to this node.
+    pub(crate) fn record_read_query(&mut self, to: NodeId, now: MonoTime) {
+        if to == self.source {
+            self.read_query_at.get_or_insert(now);
+        }
+    }
+
+    /// Records that this node has replied to a read query of any round.
+    pub(crate) fn record_read_report(&mut self, from: NodeId) {
+        self.read_query_at.take_if(|_| from == self.source);
     }
 
     /// Takes the slots of the next request, unless the limit is reached. A gap below early pages is always requested.
@@ -106,7 +124,7 @@ impl CatchUp {
         } else if size_bytes(page) <= bytes_max / 2 {
             self.page_slots = self.page_slots.max(2 * page.len() as u64);
         }
-        (self.ask_timer, self.is_silent) = (AskTimer::new(now), false);
+        (self.ask_timer, self.is_silent, self.read_query_at) = (AskTimer::new(now), false, None);
         true
     }
 
@@ -148,6 +166,7 @@ impl MultiPaxosProtocol {
             page_slots: u64::MAX,
             ask_timer: AskTimer::new(self.now),
             is_silent: false,
+            read_query_at: None,
         });
     }
 
@@ -195,8 +214,18 @@ impl MultiPaxosProtocol {
     /// Asks a source whose pages are late, or replaces it if it has not replied to the last query.
     pub(crate) fn check_catch_up_timer(&mut self) {
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| !catch_up.requested.is_empty()) else { return };
-        if !catch_up.ask_timer.take_due(self.now, self.config.timing.heartbeat_interval) {
+        let interval = self.config.timing.heartbeat_interval;
+        if !catch_up.ask_timer.take_due(self.now, interval) {
             return;
+        }
+        if catch_up.read_query_at.is_some_and(|at| self.now.since(at) >= interval.saturating_mul(SILENT_INTERVALS))
+            && let Some((other, _)) =
+                self.quorum_reads.catch_up_source(self.log.chosen_through(), Some(catch_up.source))
+            && let Some(position) = catch_up.untried.iter().position(|node| *node == other)
+        {
+            // Another voter has reported chosen values, so it is tried next.
+            catch_up.untried[position..].rotate_left(1);
+            return self.replace_source();
         }
         if catch_up.is_silent {
             return self.replace_source();
@@ -215,6 +244,7 @@ impl MultiPaxosProtocol {
             return;
         };
         (catch_up.source, catch_up.ask_timer, catch_up.is_silent) = (source, AskTimer::new(self.now), false);
+        catch_up.read_query_at = None;
         catch_up.repeat_before(u64::MAX);
     }
 

@@ -107,8 +107,7 @@ impl MultiPaxosProtocol {
         let own = self.is_voter().then_some((self.config.node, self.accepted_through()));
         let (repeat_after, chosen_through) = (self.config.timing.heartbeat_interval, self.log.chosen_through());
         if !self.is_catching_up()
-            && let late = self.catch_up_source()
-            && let Some((source, through)) = self.quorum_reads.catch_up_source(chosen_through, late)
+            && let Some((source, through)) = self.quorum_reads.catch_up_source(chosen_through, None)
         {
             self.request_chosen(source, through);
         }
@@ -120,6 +119,9 @@ impl MultiPaxosProtocol {
             for voter in self.other_voters() {
                 if !self.quorum_reads.has_reported(voter) {
                     self.send(voter, Message::ReadQuery(query));
+                    if let Some(catch_up) = &mut self.catch_up {
+                        catch_up.record_read_query(voter, self.now);
+                    }
                 }
             }
         }
@@ -138,6 +140,9 @@ impl MultiPaxosProtocol {
     }
 
     pub(crate) fn on_read_report(&mut self, from: NodeId, report: ReadReport) {
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.record_read_report(from);
+        }
         if (report.boot, report.round) != (self.config.boot, self.quorum_reads.round()) {
             return;
         }

@@ -158,13 +158,28 @@ fn a_lost_learn_request_for_a_read_is_repeated() {
     read(&mut node, 1);
     node.receive(2, report(1, 2, 2));
     let mut requests = 0;
-    for round in 2..=14 {
+    for round in 2..=8 {
         node.sent();
         node.tick(10);
         node.receive(3, report(round, 2, 2));
         requests += node.sent().iter().filter(|(to, message)| (*to, message) == (3, &learn_request(1, 2))).count();
     }
-    assert_eq!(requests, 1, "once 2 has not replied to a query either");
+    assert_eq!(requests, 1, "after four heartbeat intervals");
+}
+
+/// The reports of 2 are always one round late, and its page takes longer.
+#[test]
+fn a_read_keeps_a_slow_source_that_still_reports() {
+    let mut node = acceptor(0, 0);
+    read(&mut node, 1);
+    node.receive(2, report(1, 2, 2));
+    for round in 2..=8 {
+        node.sent();
+        node.tick(10);
+        node.receive(2, report(round - 1, 2, 2));
+        node.receive(3, report(round, 2, 2));
+        assert!(!node.sent().iter().any(|(_, message)| matches!(message, Message::LearnRequest(_))));
+    }
 }
 
 /// It knows neither the configuration of the next slot nor the leader, so its round stays open, and no acceptor reports twice.
