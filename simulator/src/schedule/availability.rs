@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{Ballot, MonoTime, NodeId, ReadMode, RequestId};
+use consensus_api::{Ballot, MonoTime, NodeId, ReadMode, RequestId, Role};
 
 use super::AvailabilityCounts;
 use super::run::{Run, RunError, ScheduledAction};
@@ -29,6 +29,10 @@ const SYNCS_MAX: u32 = 25;
 const FROZEN_AFTER_TIMEOUTS: u32 = 3;
 /// After so many idle election timeouts, the check writes itself. Earlier writes would keep an idle cluster from ticking.
 const IDLE_TIMEOUTS: u32 = 5;
+/// A node is far behind if it lacks committed entries of this size.
+const FAR_BEHIND_BYTES: usize = 3 << 20;
+/// For so many election timeouts after the loss of a leader, only the nodes that are not far behind may campaign.
+const PREFERENCE_TIMEOUTS: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Availability {
@@ -41,6 +45,8 @@ pub(super) struct Availability {
     reads: BTreeMap<RequestId, (MonoTime, Duration)>,
     /// A leader that should hand over because of its disk, and since when.
     hung_leader: Option<(NodeId, MonoTime)>,
+    /// The ballot of the last leader that was seen at work, and the time.
+    last_leader: Option<(Ballot, MonoTime)>,
 }
 
 /// A healthy quorum that has served no write since it was found.
@@ -184,6 +190,42 @@ impl<P: Protocol> Run<P> {
             )));
         }
         self.availability.hung_leader = Some((leader, since));
+        Ok(())
+    }
+
+    /// A node that is far behind must not pass the pre-vote before the other nodes have had their turn. Its campaign stops
+    /// writes until it has caught up or another node replaces it. That is too short for the time limit of writes to notice.
+    pub(super) fn check_candidates(&mut self) -> Result<(), RunError> {
+        let (now, interval) = (self.world.now(), self.world.config.timing.heartbeat_interval);
+        self.schedule(interval, ScheduledAction::CheckCandidates);
+        if let Some((ballot, seen_at)) = self.availability.last_leader {
+            // The voters may have fast clocks, and their last heartbeat may be older than the last sight of the leader.
+            let turn = self.election_timeout() * PREFERENCE_TIMEOUTS;
+            let drift = turn * u32::try_from(self.knobs.drift_ppm_max).unwrap_or(u32::MAX) / 1_000_000;
+            let leaderless = now.since(seen_at);
+            let campaigns = |id: &NodeId| {
+                let status = self.world.status(*id).filter(|status| status.role == Role::Candidate);
+                status.is_some_and(|status| status.ballot.node == *id && status.ballot.round > ballot.round)
+            };
+            let is_early = leaderless + drift + interval * 2 < turn;
+            for id in self.world.ids().into_iter().filter(|id| is_early && campaigns(id)) {
+                let bytes = self.world.missing_committed_bytes(id);
+                if bytes >= FAR_BEHIND_BYTES {
+                    return Err(RunError::NotLive(format!(
+                        "node {id} lacks {bytes} committed bytes, but campaigns {leaderless:?} after the loss of the leader"
+                    )));
+                }
+            }
+        }
+        // A leader that is paused, or has just resumed, still reports its role.
+        let leader = self.world.leader().filter(|leader| {
+            let follows = |id: &NodeId| self.world.status(*id).is_some_and(|status| status.leader == Some(*leader));
+            let followers = self.world.ids().into_iter().filter(follows).collect();
+            !self.world.faults.excuse(*leader) && self.world.atlas.is_quorum(&followers)
+        });
+        if let Some(status) = leader.and_then(|id| self.world.status(id)) {
+            self.availability.last_leader = Some((status.ballot, now));
+        }
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use crate::clients::{ClientError, Clients};
 use crate::linearizability::{self, CheckResult, Model, Outcome};
 use crate::operator::Operator;
 use crate::plan::{FaultPlan, PlannedFault, RequiredFault};
+use crate::profile::Profile;
 use crate::protocol::Protocol;
 use crate::trace::Counts;
 use crate::world::{LinkFaults, SpanUs, World};
@@ -65,6 +66,7 @@ pub(super) enum ScheduledAction {
     Maintain,
     AllowOperations,
     CheckAvailability,
+    CheckCandidates,
     SwitchEngine,
 }
 
@@ -176,6 +178,8 @@ impl<P: Protocol> Run<P> {
         self.schedule(Duration::ZERO, ScheduledAction::CheckAvailability);
         if P::can_switch() {
             self.schedule(Duration::ZERO, ScheduledAction::SwitchEngine);
+        } else if self.plan.profile == Profile::Failover {
+            self.schedule(Duration::ZERO, ScheduledAction::CheckCandidates);
         }
         self.faults_end_at = began + self.plan.duration;
         while self.world.now() < self.faults_end_at {
@@ -381,6 +385,7 @@ impl<P: Protocol> Run<P> {
             ScheduledAction::SwitchEngine => self.switch_engine(),
             ScheduledAction::Maintain => self.maintain(),
             ScheduledAction::CheckAvailability => self.check_availability(),
+            ScheduledAction::CheckCandidates => self.check_candidates(),
             ScheduledAction::AllowOperations => {
                 self.clients.allow_operations(OPERATIONS_PER_TURN, self.world.now());
                 self.schedule(TURN, ScheduledAction::AllowOperations);
