@@ -180,7 +180,11 @@ scenarios! {
         a_change_of_voters_is_safe,
         a_change_of_learners_and_then_of_voters_is_safe,
     }
-    multi_paxos { changes_are_safe_with_two_leaders }
+    multi_paxos {
+        changes_are_safe_with_two_leaders,
+        changes_are_safe_with_a_command,
+        changes_are_safe_with_a_power_failure,
+    }
 }
 
 fn with_changes(changes: &[Change]) -> Scope {
@@ -200,5 +204,17 @@ fn a_change_of_learners_and_then_of_voters_is_safe<P: Checkable>() {
 fn changes_are_safe_with_two_leaders() {
     for change in [Change::LeaderAlone, Change::AddLearner] {
         check_complete::<MultiPaxos>(Scope { campaigns: 2, ..with_changes(&[change]) });
+    }
+}
+
+/// A change of voters with α = 2 and a command has too many states for a test.
+fn changes_are_safe_with_a_command() {
+    check_complete::<MultiPaxos>(Scope { commands: 1, window: 1, ..with_changes(&[Change::LeaderAlone]) });
+    check_complete::<MultiPaxos>(Scope { commands: 1, ..with_changes(&[Change::AddLearner]) });
+}
+
+fn changes_are_safe_with_a_power_failure() {
+    for change in [Change::LeaderAlone, Change::LeaderAndThird] {
+        check_complete::<MultiPaxos>(Scope { crashes: 1, ..with_changes(&[change]) });
     }
 }
