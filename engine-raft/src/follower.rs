@@ -61,6 +61,7 @@ impl RaftProtocol {
         let through = append.last_index();
         self.log.accept_all(&append.entries);
         self.follower.verified = self.follower.verified.max(through).max(self.log.commit());
+        self.follower.accepted_through = self.follower.accepted_through.max(through);
         self.follower.ack_pending = true;
         self.learn_commit(append.commit);
     }
@@ -123,13 +124,17 @@ impl RaftProtocol {
 
     /// Acknowledges everything verified, in one answer for all messages since the last one. The answer waits for the
     /// latest write: an entry that was already in the log may not be durable yet.
+    ///
+    /// Committed entries count only as far as the leader has sent or committed them too. A snapshot may come from a later
+    /// leader, and then the leader of this term may lack its entries.
     pub(crate) fn acknowledge(&mut self) {
         if !std::mem::take(&mut self.follower.ack_pending) {
             return;
         }
         if let Some(leader) = self.follower.leader {
             let ballot = Ballot::new(self.ballot.round, leader);
-            let outcome = AppendOutcome::Matched { through: self.follower.verified };
+            let FollowerState { verified, accepted_through, leader_commit, .. } = self.follower;
+            let outcome = AppendOutcome::Matched { through: verified.min(accepted_through.max(leader_commit)) };
             self.send_durable(leader, Message::AppendReply(AppendReply { ballot, outcome }));
         }
     }

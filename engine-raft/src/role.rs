@@ -130,8 +130,10 @@ pub(crate) enum Phase {
 pub(crate) struct FollowerState {
     /// Known once the leader has sent a message.
     pub(crate) leader: Option<NodeId>,
-    /// This node's log equals the leader's up to here.
+    /// This node's log equals the leader's up to here, or is committed.
     pub(crate) verified: LogIndex,
+    /// The highest index that an accepted `Append` has covered.
+    pub(crate) accepted_through: LogIndex,
     /// The end of the log at a restart within this term. The node may have acknowledged entries up to here before it.
     pub(crate) recovered_through: LogIndex,
     /// The highest commit index that the leader has sent.

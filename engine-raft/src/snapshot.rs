@@ -81,10 +81,14 @@ impl RaftProtocol {
     /// Whether the leader's log has another entry where this one begins. A snapshot contains committed entries, but not
     /// the term that committed them. So it may arrive before the first message of the leader that committed them, while
     /// the leader of this term, already replaced, still sends. None of its entries may follow the snapshot.
+    ///
+    /// Terms never decrease along a log, so an entry of a later term before the base also shows a conflict.
     pub(crate) fn conflicts_with_base(&self, append: &Append) -> bool {
         let base = self.log.base();
         let entry = || append.entries.iter().find(|entry| entry.index == base.index).map(|entry| entry.ballot);
         let theirs = if append.prev.index == base.index { Some(append.prev.ballot) } else { entry() };
+        let last = append.entries.last().map_or(append.prev.ballot, |entry| entry.ballot);
         theirs.is_some_and(|ballot| ballot.round != base.ballot.round)
+            || append.last_index() < base.index && last.round > base.ballot.round
     }
 }

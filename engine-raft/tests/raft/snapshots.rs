@@ -199,6 +199,55 @@ fn a_snapshot_is_not_followed_by_entries_of_a_leader_with_a_conflicting_log() {
     }
 }
 
+/// Figure 8 with seven voters: node 1 is elected in term 5 with entry 1 of term 3. The leader of term 7 commits entries of
+/// term 3 with the nodes 4 to 7, and only its snapshots reach the nodes 1 and 2. Node 1 still waits for its votes.
+fn stale_candidate_and_follower() -> (Node, Node) {
+    let on = |id, terms| Node::on(config(id), voters(&SEVEN), disk(terms, ballot(4, 0), 0));
+    let mut candidate = on(1, &[3]);
+    candidate.step(Input::Campaign);
+    candidate.sync();
+    candidate.sent();
+    (candidate, on(2, &[3]))
+}
+
+const SEVEN: [u64; 7] = [1, 2, 3, 4, 5, 6, 7];
+
+fn deliver_votes(candidate: &mut Node) {
+    (4..=6).for_each(|voter| candidate.receive(voter, vote(5, 1, true)));
+}
+
+/// Delivers the messages of node 1 to node 2, and then the replies.
+fn exchange(leader: &mut Node, follower: &mut Node) {
+    leader.sent_to(2).into_iter().for_each(|message| follower.receive(1, message));
+    follower.sync();
+    follower.sent_to(1).into_iter().for_each(|message| leader.receive(2, message));
+}
+
+#[test]
+fn a_later_leaders_snapshot_acknowledges_no_entries_of_a_deposed_leader() {
+    for proposals in [0, 5] {
+        let (mut leader, mut follower) = stale_candidate_and_follower();
+        deliver_votes(&mut leader);
+        follower.install(log_id(4, 3, 9), initial_members(&SEVEN));
+        let first_messages = leader.sent_to(2);
+        (1..=proposals).for_each(|sequence| leader.propose(sequence));
+        first_messages.into_iter().for_each(|message| follower.receive(1, message));
+        exchange(&mut leader, &mut follower);
+        assert_eq!(leader.status().progress[&NodeId(2)], LogIndex::ZERO, "{proposals} proposals");
+    }
+}
+
+#[test]
+fn a_snapshot_is_acknowledged_only_as_far_as_the_leader_is_known_to_have_it() {
+    let mut node = Node::blank(2);
+    node.install(log_id(4, 3, 9), initial_members(&[1, 2, 3]));
+    for (commit, through) in [(0, 1), (3, 3), (9, 4)] {
+        node.receive(1, append(5, 1, log_id(1, 3, 9), vec![], commit));
+        node.sync();
+        assert_eq!(node.sent_to(1), [matched(5, 1, through)]);
+    }
+}
+
 /// Node 1 of three, whose log of nine entries is committed up to 7 and trimmed up to 5.
 fn compacted() -> Node {
     let mut disk = Disk { applied: LogIndex(7), ..disk(&[2; 9], ballot(2, 9), 7) };
