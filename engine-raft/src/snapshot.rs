@@ -43,6 +43,10 @@ impl RaftProtocol {
     }
 
     /// A snapshot has replaced the log up to `base`. The entries after it are kept if the entry at `base` is the same.
+    ///
+    /// A leader or candidate steps down if the snapshot advances its commit index. A later term may have committed these
+    /// entries, and the leaders of the terms between may lack them. Followers that learned this commit index in the
+    /// current term would still accept such a leader, whose entries contradict their committed entries.
     pub(crate) fn on_snapshot_installed(&mut self, base: LogId, membership: AppliedMembership) {
         if base.index <= self.log.base().index {
             return;
@@ -52,6 +56,10 @@ impl RaftProtocol {
             self.advance_term(base.ballot.round);
         } else if self.proves_newer_term(base) {
             self.advance_term(self.ballot.round + 1);
+        } else if base.index > self.log.commit()
+            && matches!(self.role, RoleState::Leader(_) | RoleState::Candidate { .. })
+        {
+            self.become_follower(None);
         }
         self.log.install(base, membership);
         // Every later leader has all committed entries, so the leader's log equals this one up to here.

@@ -122,10 +122,12 @@ fn a_leader_steps_down_if_a_snapshot_is_ahead_of_it() {
 }
 
 #[test]
-fn a_leader_continues_after_a_snapshot_of_its_own_entries() {
+fn a_leader_continues_after_a_snapshot_of_entries_that_it_has_committed() {
     let mut node = leader();
     node.propose(1);
     node.propose(2);
+    node.sync();
+    node.receive(2, matched(1, 1, 2));
     node.step(snapshot(log_id(2, 1, 1)));
     assert_eq!((node.role(), node.commit(), node.ballot().round, node.last()), (Role::Leader, 2, 1, 3));
     node.propose(3);
@@ -245,6 +247,23 @@ fn a_snapshot_is_acknowledged_only_as_far_as_the_leader_is_known_to_have_it() {
         node.receive(1, append(5, 1, log_id(1, 3, 9), vec![], commit));
         node.sync();
         assert_eq!(node.sent_to(1), [matched(5, 1, through)]);
+    }
+}
+
+/// Node 3 was elected in term 6 without entry 1, before term 7 committed that entry.
+#[test]
+fn a_deposed_leader_does_not_announce_the_commit_index_of_a_later_leaders_snapshot() {
+    for is_elected_first in [true, false] {
+        let (mut leader, mut follower) = stale_candidate_and_follower();
+        if is_elected_first {
+            deliver_votes(&mut leader);
+        }
+        leader.install(log_id(1, 3, 9), initial_members(&SEVEN));
+        deliver_votes(&mut leader);
+        leader.tick(10);
+        exchange(&mut leader, &mut follower);
+        follower.receive(3, append(6, 3, log_start(), vec![entry(1, 4, 3), entry(2, 6, 3)], 0));
+        assert_eq!((leader.role(), follower.commit()), (Role::Follower, 0));
     }
 }
 
