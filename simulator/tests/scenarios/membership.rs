@@ -22,6 +22,7 @@ scenarios! {
         a_cluster_grows_from_one_to_five_and_shrinks_to_three_despite_crashes,
         a_lagging_node_accepts_a_leader_that_was_removed_and_added_again,
         a_lagging_node_cannot_read_with_replies_of_removed_voters,
+        a_reader_that_learns_of_new_voters_must_ask_them,
     }
     raft { a_snapshot_replaces_an_uncommitted_configuration }
     multi_paxos {
@@ -405,4 +406,29 @@ fn a_lagging_node_cannot_read_with_replies_of_removed_voters<P: MessageNames>() 
     let read = sim.read_by(THREE, "k", ReadMode::Quorum);
     sim.run(4);
     assert_eq!(sim.answers(read), []);
+}
+
+/// Nodes 4 and 5 have replaced the voters 1, 2 and 3, which node 3 does not know. It stays a learner, so nodes 1 and 2
+/// remain connected to it, and it can fetch their whole logs.
+fn a_reader_that_learns_of_new_voters_must_ask_them<P: MessageNames>() {
+    let mut sim = led_by_one::<P>(3, 2);
+    sim.change_members(&[ONE, TWO, THREE], &[FOUR, FIVE]);
+    sim.isolate(THREE);
+    sim.change_members(&[FOUR, FIVE], &[THREE]);
+    sim.run(4);
+    let leader = sim.world.leader().expect("4 or 5 leads");
+    let y = sim.append(leader, "k", "y");
+    sim.run(1);
+    assert!(sim.acknowledged(y));
+    for removed in [ONE, TWO] {
+        sim.world.restore_link(removed, THREE);
+        sim.world.restore_link(THREE, removed);
+    }
+    let read = sim.read_by(THREE, "k", ReadMode::Quorum);
+    sim.run(4);
+    assert!(sim.commit(THREE) >= sim.last(ONE).min(sim.last(TWO)), "the reader has not caught up with the old voters");
+    assert_eq!(sim.answers(read), []);
+    sim.world.restore_links();
+    sim.run(4);
+    assert_eq!(sim.read_value(read).as_deref(), Some("y"));
 }
