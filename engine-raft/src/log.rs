@@ -220,12 +220,13 @@ impl Log {
         self.writer.dependency()
     }
 
-    /// Shrinks the cache to `bytes_max`. Entries that are uncommitted or not durable yet stay.
+    /// Shrinks the cache to `bytes_max`. Entries that are uncommitted or not durable yet stay. No other entry may stay:
+    /// a leader with a full cache accepts no proposal, so a large last entry would block it forever.
     pub(crate) fn evict(&mut self, bytes_max: usize) {
         if self.cache.size_bytes() <= bytes_max {
             return;
         }
         let volatile = self.writer.first_volatile().unwrap_or(LogIndex(u64::MAX));
-        self.cache.evict(bytes_max, volatile.min(self.commit.next()).min(self.last_index()));
+        self.cache.evict(bytes_max, volatile.min(self.commit.next()));
     }
 }

@@ -68,6 +68,7 @@ macro_rules! protocol_rules {
             a_heartbeat_reply_waits_for_a_new_ballot_to_be_durable_but_not_for_entries,
             a_leader_sends_entries_before_they_are_durable_and_counts_its_own_copy_afterwards,
             two_followers_commit_an_entry_without_the_leaders_disk,
+            a_committed_entry_that_exceeds_the_cache_blocks_no_proposal,
             a_paused_leader_steps_down_before_it_answers_a_read,
             a_new_leaders_reads_include_the_inherited_entries,
             timeout_now_is_repeated_every_interval_and_the_leader_continues_when_a_transfer_fails,
@@ -282,6 +283,18 @@ pub fn two_followers_commit_an_entry_without_the_leaders_disk<M: ProtocolMessage
     assert_eq!((node.commit(), node.committed.len()), (2, 0), "the state machine must not be ahead of the log on disk");
     node.sync();
     assert_eq!(node.committed.len(), 1);
+}
+
+pub fn a_committed_entry_that_exceeds_the_cache_blocks_no_proposal<M: ProtocolMessages>() {
+    let mut config = config(1);
+    (config.limits.cache_bytes_max, config.limits.uncommitted_bytes_max) = (1000, 1000);
+    let mut node = leader_with::<M>(config);
+    node.step(Input::Propose { id: request(1, 2), data: Data::from(vec![0; 5000]) });
+    node.sync();
+    node.receive(2, M::acknowledgement(LEADER, 2));
+    assert_eq!(node.commit(), 2);
+    node.propose(3);
+    assert_eq!(node.last(), 3);
 }
 
 pub fn an_inactive_peer_gets_only_heartbeats_until_it_answers<M: ProtocolMessages>() {

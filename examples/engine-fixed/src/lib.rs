@@ -169,7 +169,7 @@ impl Protocol for FixedLeaderProtocol {
             self.output.messages.push(Outgoing { to: self.leader, lane: Lane::Replication, after, message: ack });
         }
         (self.output.commit_index, self.output.write) = (self.commit, self.writer.take(self.commit));
-        self.cache.evict(self.config.limits.cache_bytes_max, self.writer.first_volatile().unwrap_or(self.last));
+        self.cache.evict(self.config.limits.cache_bytes_max, self.writer.first_volatile().unwrap_or(self.last.next()));
         std::mem::take(&mut self.output)
     }
 
