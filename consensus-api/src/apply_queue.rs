@@ -14,10 +14,11 @@
 use std::collections::VecDeque;
 
 use crate::engine::{Limits, LogRead};
-use crate::entry::{SharedEntry, size_bytes};
+use crate::entry::SharedEntry;
 use crate::entry_cache::EntryCache;
 use crate::ids::{LogIndex, LogReadId, WriteId};
 use crate::log_store::Write;
+use crate::record::{Record, records};
 
 /// The committed entries that are not applied yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -83,11 +84,12 @@ impl ApplyQueue {
             self.cache.remove_from(from);
             self.last = self.last.min(from.previous()).max(self.commit);
         }
-        let (Some(first), Some(last)) = (write.entries.first(), write.entries.last()) else { return };
+        let (Some(first), Some(last)) = (write.entries.first(), write.entries.last_index()) else { return };
         self.writes.push_back((write.id, first.index));
-        self.last = self.last.max(last.index);
-        let emitted = write.entries.partition_point(|entry| entry.index <= self.emitted);
-        self.cache.insert_all(&write.entries[emitted..]);
+        self.last = self.last.max(last);
+        for mut record in write.entries.records().filter(|record| record.last_index() > self.emitted) {
+            self.cache.insert_record(record.split_off(self.emitted.next()).unwrap_or(record));
+        }
     }
 
     /// Marks this write, and every write before it, as durable.
@@ -115,7 +117,7 @@ impl ApplyQueue {
     /// Moves the next entries to `out` while fewer than `unapplied_bytes_max` bytes wait for the state machine. Returns
     /// a log read if the next entry is not cached.
     #[inline]
-    pub fn emit(&mut self, limits: &Limits, out: &mut Vec<SharedEntry>) -> Option<LogRead> {
+    pub fn emit(&mut self, limits: &Limits, out: &mut Vec<Record>) -> Option<LogRead> {
         let wanted = if self.emitted < self.commit { self.emit_cached(limits, out) } else { None };
         if self.cache.size_bytes() > limits.cache_bytes_max {
             // Entries whose write is in flight cannot be read back yet.
@@ -124,13 +126,12 @@ impl ApplyQueue {
         wanted
     }
 
-    fn emit_cached(&mut self, limits: &Limits, out: &mut Vec<SharedEntry>) -> Option<LogRead> {
+    fn emit_cached(&mut self, limits: &Limits, out: &mut Vec<Record>) -> Option<LogRead> {
         let ready = self.ready_through();
         // Some may have been read from the log store instead.
         self.cache.evict(0, self.emitted.next());
         while self.emitted < ready && self.unapplied_bytes < limits.unapplied_bytes_max && !self.reading {
             let (next, room) = (self.emitted.next(), limits.unapplied_bytes_max - self.unapplied_bytes);
-            let cached_bytes = self.cache.size_bytes();
             let entries = self.cache.pop_run(next, ready, room);
             if entries.is_empty() {
                 self.reading = true;
@@ -138,14 +139,14 @@ impl ApplyQueue {
                 let bytes_max = limits.message_bytes_max;
                 return Some(LogRead { id: self.last_read, first: next, last: ready, bytes_max });
             }
-            self.push(entries, cached_bytes - self.cache.size_bytes(), out);
+            self.push(entries, out);
         }
         None
     }
 
     /// Processes the answer to a log read. Repeats the read if the answer is empty, and ignores answers from before a
     /// snapshot was installed.
-    pub fn entries_read(&mut self, id: LogReadId, entries: Vec<SharedEntry>, out: &mut Vec<SharedEntry>) {
+    pub fn entries_read(&mut self, id: LogReadId, entries: Vec<SharedEntry>, out: &mut Vec<Record>) {
         if id != self.last_read || !self.reading {
             return;
         }
@@ -154,19 +155,20 @@ impl ApplyQueue {
         let next = entries.into_iter().zip(self.emitted.0 + 1..);
         let next = next.take_while(|(entry, index)| entry.index.0 == *index && entry.index <= ready);
         let entries: Vec<SharedEntry> = next.map(|(entry, _)| entry).collect();
-        let bytes = size_bytes(&entries);
-        self.push(entries, bytes, out);
+        self.push(records(&entries).collect(), out);
     }
 
-    /// Emits the next entries, which have `bytes` bytes together.
-    fn push(&mut self, mut entries: Vec<SharedEntry>, bytes: usize, out: &mut Vec<SharedEntry>) {
-        self.emitted = entries.last().map_or(self.emitted, |last| last.index);
-        self.unapplied.extend(entries.iter().map(|entry| entry.size_bytes()));
-        self.unapplied_bytes += bytes;
+    /// Emits the next entries.
+    fn push(&mut self, mut records: Vec<Record>, out: &mut Vec<Record>) {
+        for record in &records {
+            self.emitted = record.last_index();
+            self.unapplied.extend(std::iter::repeat_n(record.first().size_bytes(), record.count()));
+            self.unapplied_bytes += record.size_bytes();
+        }
         if out.is_empty() {
-            *out = entries;
+            *out = records;
         } else {
-            out.append(&mut entries);
+            out.append(&mut records);
         }
     }
 
@@ -218,7 +220,7 @@ mod tests {
     fn emitted(queue: &mut ApplyQueue, limits: &Limits) -> (Vec<u64>, Option<LogRead>) {
         let mut out = Vec::new();
         let wanted = queue.emit(limits, &mut out);
-        (out.iter().map(|entry| entry.index.0).collect(), wanted)
+        (out.into_iter().flat_map(Record::into_entries).map(|entry| entry.index.0).collect(), wanted)
     }
 
     #[test]
@@ -271,7 +273,7 @@ mod tests {
         assert_eq!(emitted(&mut queue, &limits), (vec![], None), "one request at a time");
         let mut out = Vec::new();
         queue.entries_read(wanted.id, entries(1..=2), &mut out);
-        assert_eq!(out.len(), 2);
+        assert_eq!(out.iter().map(Record::count).sum::<usize>(), 2);
         assert_eq!(emitted(&mut queue, &limits).1.expect("another read").first, LogIndex(3));
     }
 

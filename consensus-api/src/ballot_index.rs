@@ -11,7 +11,7 @@
 use bincode::{Decode, Encode};
 
 use crate::engine::LogId;
-use crate::entry::SharedEntry;
+use crate::entries::Entries;
 use crate::ids::{Ballot, LogIndex};
 
 /// Maps indexes to ballots. Stores maximal ranges of equal ballots.
@@ -118,17 +118,19 @@ impl BallotIndex {
         }
     }
 
-    /// Adds entries after the last one, in order of index. Their ballots must not decrease.
-    pub fn append_all(&mut self, entries: &[SharedEntry]) {
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
-        let is_consecutive = last.index.0 - first.index.0 + 1 == entries.len() as u64;
-        if !is_consecutive || first.ballot != last.ballot {
-            return entries.iter().for_each(|entry| self.set(entry.index, entry.ballot));
+    /// Adds the entries `first..=last`, each in place of the entry at its index.
+    #[inline]
+    pub fn set_range(&mut self, first: LogIndex, last: LogIndex, ballot: Ballot) {
+        self.set(first, ballot);
+        match self.ranges.last_mut().filter(|range| range.last == first) {
+            Some(range) => range.last = last,
+            None => (first.0 + 1..=last.0).for_each(|index| self.set(LogIndex(index), ballot)),
         }
-        self.set(first.index, first.ballot);
-        if let Some(range) = self.ranges.last_mut() {
-            range.last = last.index;
-        }
+    }
+
+    /// Adds entries, each in place of the entry at its index.
+    pub fn set_all(&mut self, entries: &Entries) {
+        entries.ranges().for_each(|(entry, last)| self.set_range(entry.index, last, entry.ballot));
     }
 
     /// Adds an entry at an index that holds none.

@@ -33,6 +33,7 @@ use crate::log_store::{RecoveredLog, Write};
 use crate::membership::{AppliedMembership, Membership};
 use crate::options::{EngineOption, EngineOptions};
 use crate::reads::ReadMode;
+use crate::record::Record;
 use crate::store::REPLACE_NODE;
 use crate::time::{LogTime, MonoTime};
 use crate::transport::Lane;
@@ -332,7 +333,7 @@ pub struct Effects<M> {
     /// Messages to send, in order for each peer and lane.
     pub messages: Vec<Outgoing<M>>,
     /// The next entries to apply, in order and without gaps.
-    pub committed: Vec<SharedEntry>,
+    pub committed: Vec<Record>,
     /// Reads whose index is known.
     pub reads_ready: Vec<ReadReady>,
     /// Requests that were not applied.

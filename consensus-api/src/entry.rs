@@ -30,43 +30,9 @@ pub struct Entry {
 
 pub type SharedEntry = Arc<Entry>;
 
-/// Entries in order of index. Never changes, so that a write and the messages to all peers share one list: a clone copies
-/// no entry. It is encoded in [records](crate::record).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Entries(Arc<[SharedEntry]>);
-
 /// The size of these entries that counts towards limits in bytes.
 pub fn size_bytes(entries: &[SharedEntry]) -> usize {
     entries.iter().map(|entry| entry.size_bytes()).sum()
-}
-
-impl Deref for Entries {
-    type Target = [SharedEntry];
-
-    fn deref(&self) -> &[SharedEntry] {
-        &self.0
-    }
-}
-
-impl From<Vec<SharedEntry>> for Entries {
-    fn from(entries: Vec<SharedEntry>) -> Entries {
-        Entries(entries.into())
-    }
-}
-
-impl FromIterator<SharedEntry> for Entries {
-    fn from_iter<I: IntoIterator<Item = SharedEntry>>(entries: I) -> Entries {
-        Entries(entries.into_iter().collect())
-    }
-}
-
-impl<'a> IntoIterator for &'a Entries {
-    type Item = &'a SharedEntry;
-    type IntoIter = std::slice::Iter<'a, SharedEntry>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.iter()
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
@@ -104,11 +70,13 @@ impl Payload {
 }
 
 impl Entry {
+    /// The [size](Self::size_bytes) of an entry without data.
+    pub const FLAT_BYTES: usize = 64;
+
     /// The size that counts towards every limit in bytes: the data, and a flat 64 bytes for the rest.
     #[inline]
     pub fn size_bytes(&self) -> usize {
-        const FLAT_BYTES: usize = 64;
-        FLAT_BYTES + self.payload_bytes()
+        Entry::FLAT_BYTES + self.payload_bytes()
     }
 
     /// The size of the payload: exact for commands, approximate for memberships.

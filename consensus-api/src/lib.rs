@@ -41,6 +41,7 @@ pub mod codec;
 pub mod commit_notice;
 pub mod detector;
 pub mod engine;
+pub mod entries;
 pub mod entry;
 pub mod entry_cache;
 pub mod forwarding;
@@ -83,7 +84,8 @@ pub use engine::{
     Effects, Engine, EngineConfig, EngineError, EngineStatus, Input, LeaseTiming, Limits, LogId, LogRead, Outgoing,
     ReadReady, Recovered, Rejected, Rejection, Role, RoleChange, SendSnapshot, Timing,
 };
-pub use entry::{Data, Entries, Entry, Payload, SharedEntry};
+pub use entries::Entries;
+pub use entry::{Data, Entry, Payload, SharedEntry};
 pub use hard_state::HardState;
 pub use identity::{InitialCluster, StoreIdent, StoreOwner};
 pub use ids::{Ballot, ClusterId, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
@@ -94,6 +96,7 @@ pub use protocol::{Protocol, ProtocolInput, ProtocolOutput, ReadState};
 pub use protocol_engine::{EngineMessage, ProtocolEngine};
 pub use quorum::{Quorums, VoteResult, Votes};
 pub use reads::ReadMode;
+pub use record::Record;
 pub use replicated_log::{Applied, Event, EventStream, ReplicaStatus, ReplicatedLog, RequestError, Stalls};
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
 pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine};

@@ -10,7 +10,8 @@ use bytes::Bytes;
 
 use crate::ballot_index::BallotIndex;
 use crate::engine::LogId;
-use crate::entry::{Entries, Entry, Payload, SharedEntry};
+use crate::entries::Entries;
+use crate::entry::{Entry, Payload, SharedEntry};
 use crate::ids::{LogIndex, WriteId};
 use crate::membership::Membership;
 

@@ -12,9 +12,11 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::entry::{Entries, SharedEntry};
+use crate::entries::Entries;
+use crate::entry::SharedEntry;
 use crate::ids::{LogIndex, WriteId};
 use crate::log_store::Write;
+use crate::record::Record;
 
 /// An engine's pending write and its writes in flight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -24,7 +26,7 @@ pub struct LogWriter {
     remove_from: Option<LogIndex>,
     // The pending entries, in order: first those of a whole message, if they came before all others.
     received: Option<Entries>,
-    puts: Vec<SharedEntry>,
+    puts: Vec<Record>,
     // The writes in flight that contain entries, each with the first index.
     in_flight: VecDeque<(WriteId, LogIndex)>,
 }
@@ -37,19 +39,31 @@ impl LogWriter {
     /// Writes an entry, in place of the one at its index.
     #[inline]
     pub fn put(&mut self, entry: SharedEntry) {
-        let received = self.received.as_ref().and_then(|received| received.last());
-        if self.puts.last().or(received).is_none_or(|last| last.index < entry.index) {
-            return self.puts.push(entry);
-        }
-        self.put_anywhere(entry);
+        self.put_record(entry.into());
     }
 
-    fn put_anywhere(&mut self, entry: SharedEntry) {
-        self.copy_received();
-        match self.puts.binary_search_by_key(&entry.index, |put| put.index) {
-            Ok(at) => self.puts[at] = entry,
-            Err(at) => self.puts.insert(at, entry),
+    #[inline]
+    fn put_record(&mut self, record: Record) {
+        let last = self.puts.last().map(Record::last_index).or_else(|| self.received.as_ref()?.last_index());
+        if last.is_none_or(|last| last < record.first().index) {
+            return self.puts.push(record);
         }
+        self.put_anywhere(record);
+    }
+
+    fn put_anywhere(&mut self, record: Record) {
+        let (start, end) = (self.split_before(record.first().index), self.split_before(record.last_index().next()));
+        self.puts.splice(start..end, [record]);
+    }
+
+    /// Ensures that no pending record contains both `index` and the index before it. Returns the position of the first
+    /// record from `index` on.
+    fn split_before(&mut self, index: LogIndex) -> usize {
+        self.copy_received();
+        let at = self.puts.partition_point(|put| put.last_index() < index);
+        let Some(rest) = self.puts.get_mut(at).and_then(|run| run.split_off(index)) else { return at };
+        self.puts.insert(at + 1, rest);
+        at + 1
     }
 
     /// Writes the entries of a message. If nothing else is pending, the write shares their list.
@@ -57,20 +71,20 @@ impl LogWriter {
         if self.received.is_none() && self.puts.is_empty() && !entries.is_empty() {
             self.received = Some(entries.clone());
         } else {
-            entries.iter().for_each(|entry| self.put(entry.clone()));
+            entries.records().for_each(|record| self.put_record(record));
         }
     }
 
     fn copy_received(&mut self) {
         if let Some(received) = self.received.take() {
-            self.puts.splice(..0, received.iter().cloned());
+            self.puts.splice(..0, received.records());
         }
     }
 
     /// Removes every entry from `index` on, including pending ones.
     pub fn remove_from(&mut self, index: LogIndex) {
-        self.copy_received();
-        self.puts.truncate(self.puts.partition_point(|put| put.index < index));
+        let keep = self.split_before(index);
+        self.puts.truncate(keep);
         self.remove_from = Some(self.remove_from.map_or(index, |earlier| earlier.min(index)));
     }
 
@@ -92,7 +106,7 @@ impl LogWriter {
     #[inline]
     fn first_pending(&self) -> Option<LogIndex> {
         let received = self.received.as_ref().and_then(|received| received.first());
-        received.or(self.puts.first()).map(|entry| entry.index)
+        received.or(self.puts.first().map(Record::first)).map(|entry| entry.index)
     }
 
     /// Returns the pending changes as one write, if there are any. `commit` is stored with them.
@@ -111,7 +125,7 @@ impl LogWriter {
             id: self.last_taken,
             hard_state: self.hard_state.take(),
             remove_from: self.remove_from.take(),
-            entries: self.received.take().unwrap_or_else(|| self.puts.drain(..).collect()),
+            entries: self.received.take().unwrap_or_else(|| Entries::from_records(std::mem::take(&mut self.puts))),
             commit: Some(commit),
         }
     }
@@ -179,6 +193,16 @@ mod tests {
         assert_eq!(indexes(&write), [(3, 1), (4, 1), (5, 2)]);
         assert_eq!(write.remove_from, Some(LogIndex(5)));
         assert_eq!(write.commit, Some(LogIndex(2)));
+    }
+
+    #[test]
+    fn a_pending_run_of_no_ops_is_divided_where_it_is_replaced_or_removed() {
+        let mut writer = LogWriter::default();
+        writer.put_all(&Entries::from_records(vec![Record::noops(Entry::clone(&entry(3, 1)), LogIndex(9))]));
+        writer.put(entry(5, 2));
+        writer.remove_from(LogIndex(8));
+        let write = writer.take(LogIndex::ZERO).expect("entries wait");
+        assert_eq!(indexes(&write), [(3, 1), (4, 1), (5, 2), (6, 1), (7, 1)]);
     }
 
     fn indexes(write: &Write) -> Vec<(u64, u64)> {

@@ -10,6 +10,7 @@
 //! (thesis §4.1). In Multi-Paxos it is a committed one, from some slots after its entry on.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::entry::{Entry, Payload};
@@ -45,6 +46,11 @@ impl MembershipLog {
                 self.uncommitted.remove(&entry.index);
             }
         }
+    }
+
+    /// Removes the uncommitted changes at these indexes, which a run of no-ops replaces.
+    pub fn remove_range(&mut self, indexes: RangeInclusive<LogIndex>) {
+        self.uncommitted.retain(|index, _| !indexes.contains(index));
     }
 
     /// Removes the uncommitted changes from `index` on.

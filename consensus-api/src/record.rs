@@ -1,12 +1,12 @@
-//! Records: the units in which entries are sent and stored. A run of no-ops is one record, and so is every other entry.
+//! Records: the units in which entries are held, sent and stored. A run of no-ops is one record, and so is every other entry.
 //!
 //! ```text
 //!   entries   7 command │ 8 no-op   9 no-op   …   4102 no-op │ 4103 command
 //!   records   7         │ 8, and 4094 more                   │ 4103
 //! ```
 //!
-//! Multi-Paxos proposes up to α no-ops for a membership change ("Paxos Made Simple" §3). In memory each index keeps its own
-//! [`Entry`], so nothing but messages and the log store knows of records.
+//! Multi-Paxos proposes up to α no-ops for a membership change ("Paxos Made Simple" §3). The cost of a record does not
+//! depend on its length, so the change costs about as much as one entry.
 
 use std::sync::Arc;
 
@@ -15,14 +15,17 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
-use crate::entry::{Entries, Entry, Payload, SharedEntry};
+use crate::entries::Entries;
+use crate::entry::{Entry, Payload, SharedEntry};
 use crate::ids::LogIndex;
 
 /// The maximum number of entries in a record. A longer run of no-ops takes several records.
 pub const RECORD_ENTRIES_MAX: usize = 4096;
+/// The decoder knows only the number of entries, which may be far above the number of records.
+const RECORDS_RESERVED_MAX: usize = 256;
 
 /// An entry, or consecutive no-ops with the same ballot and log time.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Record {
     first: SharedEntry,
     // The number of no-ops after the first one.
@@ -44,29 +47,97 @@ fn continues_run(before: &Entry, after: &Entry) -> bool {
         && (before.ballot, before.log_time) == (after.ballot, after.log_time)
 }
 
+impl From<SharedEntry> for Record {
+    #[inline]
+    fn from(first: SharedEntry) -> Record {
+        Record { first, following: 0 }
+    }
+}
+
 impl Record {
-    /// The first entry. The others differ from it only in their index.
-    pub fn first(&self) -> &Entry {
+    /// Creates a run of no-ops from `first` to the index `last`.
+    ///
+    /// # Panics
+    /// If `first` is not a no-op, or if the run does not have 1 to [`RECORD_ENTRIES_MAX`] entries.
+    pub fn noops(first: Entry, last: LogIndex) -> Record {
+        let following = last.0.checked_sub(first.index.0).filter(|count| *count < RECORD_ENTRIES_MAX as u64);
+        let Some(following) = following.filter(|_| first.payload == Payload::Noop) else {
+            panic!("{first:?} cannot begin a run of no-ops through {last}")
+        };
+        Record { first: Arc::new(first), following: following as u16 }
+    }
+
+    /// Returns the first entry. The other entries differ from it only in their index.
+    #[inline]
+    pub fn first(&self) -> &SharedEntry {
         &self.first
     }
 
-    /// The index of the last entry.
+    /// Returns the index of the last entry.
+    #[inline]
     pub fn last_index(&self) -> LogIndex {
         LogIndex(self.first.index.0 + u64::from(self.following))
     }
 
-    /// The entries, in order of index.
+    /// Returns the number of entries, which is at least one.
+    #[inline]
+    pub fn count(&self) -> usize {
+        usize::from(self.following) + 1
+    }
+
+    /// Returns whether the record has several entries. They are then all no-ops.
+    #[inline]
+    pub fn is_run(&self) -> bool {
+        self.following > 0
+    }
+
+    /// Returns the sum of the [sizes](Entry::size_bytes) of the entries.
+    #[inline]
+    pub fn size_bytes(&self) -> usize {
+        self.count() * self.first.size_bytes()
+    }
+
+    /// Returns the entry at `index`.
+    ///
+    /// # Panics
+    /// If the record does not contain `index`.
+    #[inline]
+    pub fn entry_at(&self, index: LogIndex) -> SharedEntry {
+        if index == self.first.index {
+            return self.first.clone();
+        }
+        assert!(self.first.index < index && index <= self.last_index(), "{index} is not in {self:?}");
+        Arc::new(Entry { index, ..Entry::clone(&self.first) })
+    }
+
+    /// Returns the entries `first..=last` as a record.
+    ///
+    /// # Panics
+    /// If the range is empty, or if the record does not contain it.
+    pub fn slice(&self, first: LogIndex, last: LogIndex) -> Record {
+        assert!(first <= last && last <= self.last_index(), "{first} to {last} are not in {self:?}");
+        Record { first: self.entry_at(first), following: (last.0 - first.0) as u16 }
+    }
+
+    /// Removes and returns the entries from `index` on, if the record has entries both before `index` and from it on.
+    pub fn split_off(&mut self, index: LogIndex) -> Option<Record> {
+        let (first, last) = (self.first.index, self.last_index());
+        (first < index && index <= last).then(|| {
+            let rest = self.slice(index, last);
+            self.following = (index.0 - first.0 - 1) as u16;
+            rest
+        })
+    }
+
+    /// Returns the first entry, and drops the others.
+    #[inline]
+    pub fn into_first(self) -> SharedEntry {
+        self.first
+    }
+
+    /// Returns the entries in order of index.
     pub fn into_entries(self) -> impl Iterator<Item = SharedEntry> {
-        let Entry { index, ballot, log_time, .. } = *self.first;
-        let noop = move |offset: u16| {
-            Arc::new(Entry {
-                index: LogIndex(index.0 + u64::from(offset) + 1),
-                ballot,
-                log_time,
-                payload: Payload::Noop,
-            })
-        };
-        std::iter::once(self.first).chain((0..self.following).map(noop))
+        (self.first.index.0..=self.last_index().0).map(move |index| self.entry_at(LogIndex(index)))
     }
 }
 
@@ -93,7 +164,7 @@ impl<C> Decode<C> for Record {
 impl Encode for Entries {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         (self.len() as u64).encode(encoder)?;
-        records(self).try_for_each(|record| record.encode(encoder))
+        self.records().try_for_each(|record| record.encode(encoder))
     }
 }
 
@@ -101,15 +172,16 @@ impl<C> Decode<C> for Entries {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Entries, DecodeError> {
         let count = usize::decode(decoder)?;
         // Checks the limit before it allocates.
-        decoder.claim_container_read::<SharedEntry>(count)?;
-        let mut entries = Vec::with_capacity(count);
-        while entries.len() < count {
-            entries.extend(Record::decode(decoder)?.into_entries());
+        decoder.claim_container_read::<Record>(count)?;
+        let (mut records, mut missing) = (Vec::with_capacity(count.min(RECORDS_RESERVED_MAX)), count);
+        while missing > 0 {
+            let record = Record::decode(decoder)?;
+            missing = missing
+                .checked_sub(record.count())
+                .ok_or(DecodeError::Other("a run of no-ops exceeds the number of entries"))?;
+            records.push(record);
         }
-        if entries.len() > count {
-            return Err(DecodeError::Other("a run of no-ops exceeds the number of entries"));
-        }
-        Ok(entries.into())
+        Ok(Entries::from_records(records))
     }
 }
 
@@ -135,7 +207,7 @@ mod tests {
 
     fn ranges(entries: &Entries) -> Vec<(u64, u64)> {
         assert_eq!(codec::decode(&codec::encode(entries).unwrap()).as_ref(), Ok(entries));
-        records(entries).map(|record| (record.first().index.0, record.last_index().0)).collect()
+        entries.records().map(|record| (record.first().index.0, record.last_index().0)).collect()
     }
 
     #[test]

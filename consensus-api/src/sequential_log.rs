@@ -38,7 +38,7 @@ impl SequentialLog {
         let (base, applied, stored) = (recovered.base, recovered.applied, &recovered.log);
         let ballot = decode_ballot(stored.hard_state.as_deref())?;
         let mut log = SequentialLog { ballot, ballots: stored.ballots.clone(), ..SequentialLog::default() };
-        log.cache.insert_all(&stored.tail);
+        stored.tail.iter().for_each(|entry| log.cache.insert(entry.clone()));
         log.trim(base);
         // Ballots never decrease along a log.
         let conflicts = match stored.ballots.get(applied.index) {

@@ -10,6 +10,7 @@ use crate::engine::LogId;
 use crate::entry::{Entry, Payload, SharedEntry};
 use crate::ids::{LogIndex, RequestId};
 use crate::membership::{AppliedMembership, Membership, VOID_REPLY};
+use crate::record::Record;
 use crate::time::LogTime;
 
 /// How far a state machine has applied the log. Stored in its tables.
@@ -50,7 +51,7 @@ impl AppliedState {
         self.position = LogId { index: entry.index, ballot: entry.ballot };
         // The maximum, because in a Paxos log an entry may have an older time than the entry before it.
         self.log_time = self.log_time.max(entry.log_time);
-        self.hash = next_hash(self.hash, self.log_time, entry);
+        self.hash = next_hash(self.hash, self.log_time, entry.index, &entry.payload);
         match &entry.payload {
             // An empty command is a read.
             Payload::Command { data, .. } if !data.is_empty() => EntryAction::Execute(data),
@@ -65,12 +66,26 @@ impl AppliedState {
             Payload::Command { .. } | Payload::Noop | Payload::Tick => EntryAction::Reply(Bytes::new()),
         }
     }
+
+    /// Advances over no-ops, with the same result as [`advance`](Self::advance) for each of them.
+    ///
+    /// # Panics
+    /// If `run` does not hold no-ops that follow the last entry.
+    pub fn advance_noops(&mut self, run: &Record) {
+        let first = run.first();
+        assert_eq!(first.payload, Payload::Noop);
+        self.advance(first);
+        let next = |hash, index| next_hash(hash, self.log_time, LogIndex(index), &Payload::Noop);
+        self.hash = (first.index.0 + 1..=run.last_index().0).fold(self.hash, next);
+        self.position.index = run.last_index();
+    }
 }
 
 /// The hash after an entry. Nodes compare the results and store them, so a change of this function needs a new data
 /// format and a new protocol version.
-fn next_hash(previous: u64, log_time: LogTime, entry: &Entry) -> u64 {
-    let (kind, id, content) = match &entry.payload {
+#[inline]
+fn next_hash(previous: u64, log_time: LogTime, index: LogIndex, payload: &Payload) -> u64 {
+    let (kind, id, content) = match payload {
         Payload::Noop => (0, RequestId::default(), 0),
         Payload::Tick => (1, RequestId::default(), 0),
         Payload::Command { id, data } => (2, *id, XxHash3_64::oneshot(data)),
@@ -78,7 +93,7 @@ fn next_hash(previous: u64, log_time: LogTime, entry: &Entry) -> u64 {
         Payload::StopSign { id, membership, .. } => (4, *id, membership_hash(membership)),
     };
     let RequestId { origin, boot, sequence } = id;
-    let parts = [previous, entry.index.0, log_time.millis, kind, origin.0, boot, sequence, content];
+    let parts = [previous, index.0, log_time.millis, kind, origin.0, boot, sequence, content];
     XxHash3_64::oneshot(parts.map(u64::to_le_bytes).as_flattened())
 }
 
@@ -110,6 +125,17 @@ pub trait StateMachine: Send + 'static {
     ///
     /// The work for one entry must have a bound that no client can raise, because all other requests wait for it.
     fn apply(&mut self, entries: &[SharedEntry]) -> Result<Vec<Bytes>, Self::Error>;
+
+    /// Applies a whole run of no-ops, with the same result as [`apply`](Self::apply). A membership change in Multi-Paxos
+    /// has thousands of them, so a state machine may replace this default with [`AppliedState::advance_noops`].
+    fn apply_noops(&mut self, run: Record) -> Result<(), Self::Error> {
+        let entries: Vec<SharedEntry> = run.into_entries().collect();
+        let mut count = 0;
+        while count < entries.len() {
+            count += self.apply(&entries[count..])?.len();
+        }
+        Ok(())
+    }
 
     /// Whether [`apply`](StateMachine::apply) takes only microseconds for these entries and waits for no disk. The replica
     /// may then call it on the thread that must never wait.

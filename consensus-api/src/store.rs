@@ -14,7 +14,6 @@ use crate::ballot_index::BallotIndex;
 use crate::identity::{InitialCluster, StoreIdent};
 use crate::ids::{Ballot, ClusterId, LogIndex};
 use crate::log_store::{LogStore, Write};
-use crate::record::records;
 use crate::snapshot::SnapshotStore;
 use crate::state_machine::AppliedState;
 use crate::tables::{TableRead, Tables};
@@ -115,7 +114,7 @@ impl LogCounter {
 
     pub fn add_entries(&self, writes: &[Write]) {
         let Counted { counts, written } = &mut *self.lock();
-        for record in writes.iter().flat_map(|write| records(&write.entries)) {
+        for record in writes.iter().flat_map(|write| write.entries.records()) {
             let (first, bytes) = (record.first().index, record.first().payload_bytes() as u64);
             counts.entries += 1;
             counts.bytes += bytes;
@@ -124,7 +123,7 @@ impl LogCounter {
                 counts.rewritten_bytes += bytes;
             }
             // With one ballot, the index has a single range.
-            (first.0..=record.last_index().0).for_each(|index| written.set(LogIndex(index), Ballot::ZERO));
+            written.set_range(first, record.last_index(), Ballot::ZERO);
         }
     }
 

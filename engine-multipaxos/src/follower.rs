@@ -23,7 +23,7 @@ impl MultiPaxosProtocol {
     /// Accepts the leader's values, and raises the promise in the same write. Take a node that accepts under 5.1 and
     /// leaves its promise at 3.3: it would then accept under 4.2, over a value that 5.1 has chosen with its help.
     pub(crate) fn on_accept(&mut self, from: NodeId, accept: Accept) {
-        let is_one_ballot = accept.entries.iter().all(|entry| entry.ballot == accept.ballot);
+        let is_one_ballot = accept.entries.ranges().all(|(entry, _)| entry.ballot == accept.ballot);
         if !is_one_ballot || !self.accept_leader(from, accept.ballot) {
             return;
         }
@@ -31,8 +31,9 @@ impl MultiPaxosProtocol {
             return self.learn_chosen(accept.chosen_through);
         }
         let (acks, chosen_through) = (self.follower.ack_pending.get_or_insert_default(), self.log.chosen_through());
-        let slots = accept.entries.iter().map(|entry| entry.index);
-        slots.filter(|slot| *slot > chosen_through).for_each(|slot| add(acks, slot));
+        for (entry, last) in accept.entries.ranges().filter(|(_, last)| *last > chosen_through) {
+            add(acks, (entry.index.max(chosen_through.next()), last));
+        }
         self.log.accept_all(&accept.entries);
         self.learn_chosen(accept.chosen_through);
     }
@@ -110,10 +111,10 @@ impl MultiPaxosProtocol {
     }
 }
 
-/// Adds a slot to ranges that mostly grow at their end.
-pub(crate) fn add(ranges: &mut Vec<(LogIndex, LogIndex)>, slot: LogIndex) {
+/// Adds the slots `first..=last` to ranges that mostly grow at their end.
+pub(crate) fn add(ranges: &mut Vec<(LogIndex, LogIndex)>, (first, last): (LogIndex, LogIndex)) {
     match ranges.last_mut() {
-        Some((_, last)) if last.next() == slot => *last = slot,
-        _ => ranges.push((slot, slot)),
+        Some((_, end)) if end.next() == first => *end = last,
+        _ => ranges.push((first, last)),
     }
 }

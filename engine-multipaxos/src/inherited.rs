@@ -149,6 +149,7 @@ impl MultiPaxosProtocol {
         for slot in (first.0..=last.0).map(LogIndex) {
             let is_below = |node, ballot| reports.get(&node).is_some_and(|it| it.ballot_at(slot) < Some(ballot));
             let cached = self.log.cache().get(slot);
+            let cached = cached.as_ref();
             let is_here =
                 |ballot| cached.is_some_and(|it| it.ballot == ballot) || self.value_at(slot, ballot).is_some();
             let ballots = reports.values().filter_map(|report| report.ballot_at(slot));
@@ -206,6 +207,9 @@ fn request_for(
     let holders = reports.iter().filter(|(node, report)| **node != me && holds(report, first));
     let (source, report) = holders.max_by_key(|(node, _)| Some(**node) == current)?;
     let mut slots = Vec::new();
-    missing.iter().filter(|it| holds(report, **it)).for_each(|(slot, _)| crate::follower::add(&mut slots, *slot));
+    missing
+        .iter()
+        .filter(|it| holds(report, **it))
+        .for_each(|(slot, _)| crate::follower::add(&mut slots, (*slot, *slot)));
     Some((*source, slots))
 }

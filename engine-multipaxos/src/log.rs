@@ -177,8 +177,8 @@ impl Log {
     /// nothing.
     pub(crate) fn accept_all(&mut self, entries: &Entries) {
         if entries.first().is_some_and(|first| first.index > self.last_index()) {
-            self.ballots.append_all(entries);
-            entries.iter().for_each(|entry| self.configs.put(entry));
+            self.ballots.set_all(entries);
+            entries.ranges().for_each(|(entry, _)| self.configs.put(entry));
             self.cache.insert_all(entries);
             return self.writer.put_all(entries);
         }

@@ -72,8 +72,7 @@ use std::sync::Arc;
 
 use consensus_api::detector::QuorumActivity;
 use consensus_api::membership::Member;
-use consensus_api::record::RECORD_ENTRIES_MAX;
-use consensus_api::{LogIndex, LogTime, Membership, MonoTime, NodeId, Payload, Quorums, Rejection, WriteQuorum};
+use consensus_api::{LogIndex, Membership, MonoTime, NodeId, Quorums, Rejection, WriteQuorum};
 
 use crate::MultiPaxosProtocol;
 use crate::log::Log;
@@ -297,14 +296,9 @@ impl MultiPaxosProtocol {
         } else {
             return;
         };
-        let end = end.min(LogIndex(leader.open.next().0 + RECORD_ENTRIES_MAX as u64));
-        while let RoleState::Leader(leader) = &self.role
-            && leader.open.next() < end
-            && (leader.open.len() as u64) < open_max
-            && leader.transfer.is_none()
-            && self.may_propose()
-        {
-            self.propose_next(Payload::Noop, LogTime::default());
+        let count = end.0.saturating_sub(leader.open.next().0).min(open_max.saturating_sub(leader.open.len() as u64));
+        if leader.transfer.is_none() {
+            self.propose_run(count as usize);
         }
     }
 

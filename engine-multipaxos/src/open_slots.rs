@@ -57,9 +57,15 @@ impl OpenSlots {
 
     /// Opens the next slot.
     pub(crate) fn push(&mut self, size_bytes: usize) {
-        let slot = self.next();
-        self.sizes.push_back(size_bytes);
-        self.bytes += size_bytes;
+        self.push_many(size_bytes, 1);
+    }
+
+    /// Opens the next `count` slots, for values of the same size.
+    #[inline]
+    pub(crate) fn push_many(&mut self, size_bytes: usize, count: usize) {
+        self.sizes.extend(std::iter::repeat_n(size_bytes, count));
+        self.bytes += count * size_bytes;
+        let slot = self.next().previous();
         match self.ranges.back_mut().filter(|range| range.accepted_by.is_empty() && !range.is_chosen) {
             Some(range) => range.last = slot,
             None => self.ranges.push_back(OpenRange { last: slot, accepted_by: Vec::new(), is_chosen: false }),

@@ -16,10 +16,10 @@
 //! ([`consensus_api::inflights`]), and sends again what is lost. A peer that lags so far that its slots have left the cache
 //! learns the chosen values ([`catch_up`](crate::catch_up)).
 
-use consensus_api::entry::size_bytes;
+use consensus_api::record::RECORD_ENTRIES_MAX;
 use consensus_api::{
     Ballot, EngineConfig, Entries, Entry, LogIndex, LogTime, Membership, MonoTime, NodeId, Outgoing, Payload,
-    ProtocolOutput, SharedEntry, Write, WriteId,
+    ProtocolOutput, Record, SharedEntry, Write, WriteId,
 };
 
 use crate::MultiPaxosProtocol;
@@ -62,14 +62,19 @@ impl MultiPaxosProtocol {
     /// Whether the limits allow a proposal for the next slot, whose configuration must be known and prepared. A quorum
     /// may choose values without this node's disk, so the entries that it has yet to write are bounded too.
     pub(crate) fn has_room(&self) -> bool {
+        self.has_room_after(0)
+    }
+
+    /// Like [`has_room`](Self::has_room), after so many further no-ops.
+    fn has_room_after(&self, noops: usize) -> bool {
         let limits = &self.config.limits;
         let RoleState::Leader(leader) = &self.role else { return false };
-        let next = leader.open.next();
-        leader.open.len() < limits.uncommitted_entries_max
-            && leader.open.size_bytes() < limits.uncommitted_bytes_max
+        let (next, bytes) = (LogIndex(leader.open.next().0 + noops as u64), noops * Entry::FLAT_BYTES);
+        leader.open.len() + noops < limits.uncommitted_entries_max
+            && leader.open.size_bytes() + bytes < limits.uncommitted_bytes_max
             && next <= self.log.config_known_through()
             && self.proposal_limit(leader).is_none_or(|limit| next < limit)
-            && self.log.cache().size_bytes() < limits.cache_bytes_max + limits.uncommitted_bytes_max
+            && self.log.cache().size_bytes() + bytes < limits.cache_bytes_max + limits.uncommitted_bytes_max
     }
 
     /// Whether this leader may propose a new value: it has room, and has proposed all values again that promises have
@@ -93,6 +98,27 @@ impl MultiPaxosProtocol {
         leader.commit_notice.appended(index, &entry.payload, self.config.node);
         leader.open.push(entry.size_bytes());
         self.log.accept(entry);
+    }
+
+    /// Proposes up to `count_max` no-ops as one record, as far as the limits allow.
+    pub(crate) fn propose_run(&mut self, count_max: usize) {
+        if count_max == 0 || !self.may_propose() {
+            return;
+        }
+        // A binary search for the longest run whose last no-op is allowed.
+        let (mut count, mut too_many) = (1, count_max.min(RECORD_ENTRIES_MAX) + 1);
+        while count + 1 < too_many {
+            let middle = count.midpoint(too_many);
+            (count, too_many) = if self.has_room_after(middle - 1) { (middle, too_many) } else { (count, middle) };
+        }
+        let RoleState::Leader(leader) = &mut self.role else { return };
+        let index = leader.open.next();
+        let first = Entry { index, ballot: self.ballot, log_time: LogTime::default(), payload: Payload::Noop };
+        let run = Record::noops(first, LogIndex(index.0 + count as u64 - 1));
+        assert!(run.last_index() <= self.log.config_known_through(), "the configuration of {run:?} is not known");
+        leader.commit_notice.await_index(run.last_index());
+        leader.open.push_many(Entry::FLAT_BYTES, count);
+        self.log.accept_all(&Entries::from_records(vec![run]));
     }
 
     /// As leader, proposes no-ops up to `wanted`, where an acceptor reports an accepted slot. No leader proposes more
@@ -140,7 +166,7 @@ impl MultiPaxosProtocol {
             return leader.commit_notice.schedule(false, sender.now, sender.config.timing.heartbeat_interval);
         }
         let (me, quorums) = (sender.config.node, sender.membership.quorums().for_writes(sender.config.write_quorum));
-        let fits = |entries: &&Entries| size_bytes(entries) <= sender.config.limits.message_bytes_max;
+        let fits = |entries: &&Entries| entries.size_bytes() <= sender.config.limits.message_bytes_max;
         sender.recent = write.map(|write| &write.entries).filter(fits).cloned();
         let reads_wait = leader.reads.wants_round(me, quorums);
         if reads_wait {
@@ -260,7 +286,7 @@ impl Sender<'_> {
                 Some(_) => self.log.cache().shared_run((first, last), limits.message_bytes_max, &mut self.recent),
                 None => Entries::default(),
             };
-            let Some(last) = entries.last().map(|entry| entry.index) else {
+            let Some(last) = entries.last_index() else {
                 // These slots are chosen, and were learnt or have left the cache: the peer learns them.
                 assert!(first <= chosen_through, "open slot {first} is not cached");
                 let skipped = last.min(chosen_through);
@@ -269,7 +295,7 @@ impl Sender<'_> {
                 continue;
             };
             progress.sent_through(last);
-            progress.in_flight.sent(first, last, size_bytes(&entries), self.now);
+            progress.in_flight.sent(first, last, entries.size_bytes(), self.now);
             progress.sent_chosen = chosen_through;
             self.send(peer, Message::Accept(Accept { ballot: self.ballot, entries, chosen_through }));
         }

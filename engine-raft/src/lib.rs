@@ -22,7 +22,7 @@
 //!     for message in effects.messages {
 //!         // Send it once the write `message.after` is durable.
 //!     }
-//!     for entry in effects.committed {
+//!     for entry in effects.committed.into_iter().flat_map(|record| record.into_entries()) {
 //!         inputs.push(Input::Applied { through: entry.index });
 //!         applied.push(entry);
 //!     }

@@ -123,7 +123,7 @@ impl Log {
             self.check_next(last, entry);
             last = LogId { index: entry.index, ballot: entry.ballot };
         }
-        self.ballots.append_all(entries);
+        self.ballots.set_all(entries);
         self.cache.insert_all(entries);
         self.writer.put_all(entries);
     }
@@ -159,7 +159,7 @@ impl Log {
             Some(ballot) if ballot.round == entry.ballot.round => {
                 assert!(ballot == entry.ballot, "two leaders in term {}: {ballot}, {}", ballot.round, entry.ballot);
                 if let Some(current) = self.cache.get(entry.index) {
-                    assert!(*current == entry, "two entries at {} in term {}", entry.index, ballot.round);
+                    assert!(current == entry, "two entries at {} in term {}", entry.index, ballot.round);
                 }
             }
             Some(_) => {

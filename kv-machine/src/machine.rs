@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, DigestTask, EntryAction, LogIndex, Membership, Payload, SharedEntry,
-    StateMachine, Table, TableBatch, TableRead, Tables, codec,
+    AppliedMembership, AppliedState, Ballot, DigestTask, EntryAction, LogIndex, Membership, Payload, Record,
+    SharedEntry, StateMachine, Table, TableBatch, TableRead, Tables, codec,
 };
 
 use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
@@ -312,7 +312,7 @@ impl<T: Tables> StateMachine for KvMachine<T> {
         let mut revision = before;
         let mut replies: Vec<Bytes> = Vec::with_capacity(entries.len());
         let mut slice_bytes = 0;
-        for (at, entry) in entries.iter().enumerate() {
+        for entry in entries {
             if slice_bytes > SLICE_BYTES_MAX {
                 break;
             }
@@ -321,13 +321,6 @@ impl<T: Tables> StateMachine for KvMachine<T> {
                 store.write().set_membership(self.applied.membership.clone());
             }
             let mut sessions = lock(&sessions);
-            // The fast path within a run of no-ops: unless a session expires, the last of them does the work for all.
-            let is_in_run = matches!(entry.payload, Payload::Noop)
-                && entries.get(at + 1).is_some_and(|next| matches!(next.payload, Payload::Noop));
-            if is_in_run && sessions.first_expired(self.applied.log_time).is_none() {
-                replies.push(Bytes::new());
-                continue;
-            }
             let mut executor = Executor::new(&store, &mut sessions);
             executor.begin_entry(entry.index, self.applied.log_time);
             replies.push(match action {
@@ -366,6 +359,22 @@ impl<T: Tables> StateMachine for KvMachine<T> {
             (self.on_new_revision)(revision);
         }
         Ok(replies)
+    }
+
+    /// While sessions have expired, each no-op ends some of them. After that, only the last no-op has anything to do.
+    fn apply_noops(&mut self, mut run: Record) -> Result<(), KvError> {
+        let (now, last) = (self.applied.log_time.max(run.first().log_time), run.last_index());
+        while run.is_run() {
+            let (first, has_expired) = (run.first().index, lock(&self.sessions).first_expired(now).is_some());
+            let Some(rest) = run.split_off(if has_expired { first.next() } else { last }) else { break };
+            if has_expired {
+                self.apply(&[run.into_first()])?;
+            } else {
+                self.applied.advance_noops(&run);
+            }
+            run = rest;
+        }
+        self.apply(&[run.into_first()]).map(drop)
     }
 
     /// A few small puts and deletes, unless they could make a write to the tables due.

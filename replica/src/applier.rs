@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
 use consensus_api::{
-    Applied, DigestTask, LogIndex, SharedEntry, SnapshotId, SnapshotManifest, SnapshotStore, StateMachine,
+    Applied, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest, SnapshotStore, StateMachine,
 };
 
 use crate::clock;
@@ -27,6 +27,8 @@ pub(crate) enum ApplierJob {
         epoch: u64,
         entries: Vec<SharedEntry>,
     },
+    /// Like `Apply`, for a run of no-ops.
+    ApplyNoops { epoch: u64, run: Record },
     /// Replace the tables by this received snapshot.
     Install(Arc<SnapshotManifest>),
     /// Write every applied entry to the tables, then reply.
@@ -42,7 +44,7 @@ pub(crate) enum ApplierJob {
 impl ApplierJob {
     fn iteration(&self) -> Iteration {
         match self {
-            ApplierJob::Apply { .. } => Iteration::ApplierEntries,
+            ApplierJob::Apply { .. } | ApplierJob::ApplyNoops { .. } => Iteration::ApplierEntries,
             ApplierJob::Install(_) => Iteration::ApplierSnapshot,
             ApplierJob::WriteTables(_) | ApplierJob::Persisted(_) | ApplierJob::Digest(_) | ApplierJob::Finish => {
                 Iteration::ApplierQuery
@@ -140,7 +142,8 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
         self.watchdog.applier.set(Some(began));
         let mut put_back = None;
         match job {
-            ApplierJob::Apply { epoch, .. } if epoch != self.epoch => {}
+            ApplierJob::Apply { epoch, .. } | ApplierJob::ApplyNoops { epoch, .. } if epoch != self.epoch => {}
+            ApplierJob::ApplyNoops { run, .. } => self.apply_noops(run).map_err(failed)?,
             ApplierJob::Apply { mut entries, .. } => {
                 put_back = self.add_waiting(&mut entries, jobs);
                 let mut rest = &entries[..];
@@ -193,16 +196,34 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
         counters::lock(&self.counters.apply_durations).record(began.elapsed());
         let count = replies.len();
         assert!(count > 0 && count <= entries.len(), "{count} replies for {} entries", entries.len());
-        let through = entries[count - 1].index;
-        self.applied.store(through.0, Ordering::Release);
-        self.counters.applied_entries.fetch_add(count as u64, Ordering::Relaxed);
+        let applied = self.record_applied(count, entries[count - 1].index)?;
         let answers = entries.iter().zip(replies).filter_map(|(entry, reply)| {
             let id = entry.payload.request_id()?;
             Some((id, Answer::Applied(Applied { index: entry.index, reply })))
         });
         self.pending.answer(answers);
+        Ok((count, applied))
+    }
+
+    /// Applies a run of no-ops, in two parts if a batch must end within it.
+    fn apply_noops(&mut self, mut run: Record) -> Result<(), S::Error> {
+        let first = run.first().index;
+        let rest = run.split_off(LogIndex(first.0 + batch_max(first) as u64));
+        for part in [Some(run), rest].into_iter().flatten() {
+            let (count, through) = (part.count(), part.last_index());
+            self.machine.apply_noops(part)?;
+            let applied = self.record_applied(count, through)?;
+            self.completions.send(Completion::Applied(applied));
+        }
+        Ok(())
+    }
+
+    /// Publishes that the state machine has applied `count` more entries. Returns its hashes.
+    fn record_applied(&mut self, count: usize, through: LogIndex) -> Result<AppliedHash, S::Error> {
+        self.applied.store(through.0, Ordering::Release);
+        self.counters.applied_entries.fetch_add(count as u64, Ordering::Relaxed);
         self.report_tick_interval();
-        Ok((count, (&self.machine.applied()?).into()))
+        Ok((&self.machine.applied()?).into())
     }
 
     /// Tells the engine how often the state machine needs a tick, if that has changed.

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consensus_api::{
-    Engine, Input, LogIndex, LogRead, Membership, MonoTime, Outgoing, Rejected, Rejection, RequestId, RoleChange,
-    SendSnapshot, SharedEntry, Write, WriteId,
+    Engine, Input, LogIndex, LogRead, Membership, MonoTime, Outgoing, Record, Rejected, Rejection, RequestId,
+    RoleChange, SendSnapshot, Write, WriteId,
 };
 
 /// The most messages that wait for the disk. A disk that hangs completes no write, while peers keep sending requests.
@@ -45,7 +45,7 @@ pub struct Actions<M> {
     /// The writes that these waited for are durable.
     pub messages: Vec<Outgoing<M>>,
     /// To be applied in order. Comes back as [`Input::Applied`].
-    pub apply: Vec<SharedEntry>,
+    pub apply: Vec<Record>,
     /// Reads that the state machine can answer now.
     pub reads: Vec<RequestId>,
     /// Requests that were definitely not applied.
@@ -69,7 +69,7 @@ pub trait ActionHandler<M> {
     fn write(&mut self, write: Write) -> Result<(), Self::Error>;
     fn send(&mut self, messages: Vec<Outgoing<M>>) -> Result<(), Self::Error>;
     /// Applies entries, after all earlier ones.
-    fn apply(&mut self, entries: Vec<SharedEntry>) -> Result<(), Self::Error>;
+    fn apply(&mut self, entries: Vec<Record>) -> Result<(), Self::Error>;
     /// Answers reads from the present state.
     fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), Self::Error>;
     fn reject(&mut self, rejected: Vec<Rejected>) -> Result<(), Self::Error>;

@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use consensus_api::{
     Engine, EngineName, EngineStatus, Input, Lane, LogId, LogIndex, LogRead, Membership, MonoTime, NodeId, Outgoing,
-    ReadMode, Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId, codec,
+    ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId,
+    codec,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -94,7 +95,7 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     fn written(&mut self, write: &Write) {
-        let bytes = write.entries.iter().map(|entry| entry.size_bytes()).sum();
+        let bytes = write.entries.size_bytes();
         self.writes.push_back((write.id, bytes, clock::now()));
         self.bytes += bytes;
     }
@@ -347,6 +348,13 @@ impl<E: Engine, T: Transport> Driver<E, T> {
         Ok(None)
     }
 
+    fn send_to_applier(&self, epoch: u64, entries: Vec<SharedEntry>) -> Result<(), String> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        self.jobs.send(ApplierJob::Apply { epoch, entries }).map_err(|_| thread_ended("applier"))
+    }
+
     fn trim(&self, position: LogId) -> Result<(), String> {
         self.changes.send(LogChange::Trim(position)).map_err(|_| thread_ended("writer"))
     }
@@ -420,17 +428,23 @@ impl<E: Engine, T: Transport> ActionHandler<E::Message> for Driver<E, T> {
         Ok(())
     }
 
-    fn apply(&mut self, mut entries: Vec<SharedEntry>) -> Result<(), String> {
-        self.snapshots.policy.count(&entries);
+    fn apply(&mut self, records: Vec<Record>) -> Result<(), String> {
+        self.snapshots.policy.count(&records);
         let epoch = self.snapshots.installations.epoch();
+        let mut entries = Vec::with_capacity(records.len());
+        for record in records {
+            if record.is_run() {
+                self.send_to_applier(epoch, std::mem::take(&mut entries))?;
+                self.jobs.send(ApplierJob::ApplyNoops { epoch, run: record }).map_err(|_| thread_ended("applier"))?;
+            } else {
+                entries.push(record.into_first());
+            }
+        }
         let is_next = entries.first().is_some_and(|entry| entry.index == self.core.applied().next());
         if is_next {
             self.applied_here = self.applier.try_apply(epoch, &mut entries)?;
         }
-        if entries.is_empty() {
-            return Ok(());
-        }
-        self.jobs.send(ApplierJob::Apply { epoch, entries }).map_err(|_| thread_ended("applier"))
+        self.send_to_applier(epoch, entries)
     }
 
     fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), String> {

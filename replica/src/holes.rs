@@ -34,7 +34,7 @@ impl StoredIndexes {
             if let Some(from) = write.remove_from {
                 self.ballots.remove_from(from);
             }
-            write.entries.iter().for_each(|entry| self.ballots.set(entry.index, entry.ballot));
+            self.ballots.set_all(&write.entries);
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::membership::VOID_REPLY;
-use consensus_api::{Input, NodeId, Payload, SharedEntry, SnapshotManifest, StateMachine};
+use consensus_api::{Input, NodeId, Payload, Record, SharedEntry, SnapshotManifest, StateMachine};
 
 use crate::answers::Answer;
 use crate::checks::Violation;
@@ -44,12 +44,13 @@ pub(crate) fn next_job(jobs: &mut VecDeque<Job>, current_epoch: u64) -> Option<J
 }
 
 impl<P: Protocol> World<P> {
-    pub(crate) fn committed(&mut self, id: NodeId, entries: Vec<SharedEntry>) -> Result<(), Violation> {
+    pub(crate) fn committed(&mut self, id: NodeId, records: Vec<Record>) -> Result<(), Violation> {
         let Some(node) = self.nodes.get(&id) else { return Ok(()) };
+        let entries: Vec<SharedEntry> = records.iter().cloned().flat_map(Record::into_entries).collect();
         self.checks.committed((id, &node.disk), &entries, &disks(&self.nodes))?;
         self.record(Event::Committed(id, entries.clone()));
         let Some(process) = self.process_mut(id) else { return Ok(()) };
-        process.snapshots.policy.count(&entries);
+        process.snapshots.policy.count(&records);
         let epoch = process.snapshots.installations.epoch();
         self.enqueue_job(id, Job::Apply { epoch, entries });
         Ok(())

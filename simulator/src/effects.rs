@@ -13,8 +13,8 @@ use std::time::Duration;
 use consensus_api::codec::CodecError;
 use consensus_api::random::SeededRandom;
 use consensus_api::{
-    Input, LogRead, LogStore, Membership, NodeId, Outgoing, Rejected, RequestId, Role, RoleChange, SendSnapshot,
-    SharedEntry, StateMachine, StoreId, Write, codec,
+    Input, LogRead, LogStore, Membership, NodeId, Outgoing, Record, Rejected, RequestId, Role, RoleChange,
+    SendSnapshot, StateMachine, StoreId, Write, codec,
 };
 use kv_machine::KvMachine;
 use replica::core::ActionHandler;
@@ -362,8 +362,8 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
         Ok(())
     }
 
-    fn apply(&mut self, entries: Vec<SharedEntry>) -> Result<(), Stop> {
-        Ok(self.world.committed(self.id, entries)?)
+    fn apply(&mut self, records: Vec<Record>) -> Result<(), Stop> {
+        Ok(self.world.committed(self.id, records)?)
     }
 
     fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), Stop> {

@@ -86,13 +86,13 @@ impl RocksLog {
     fn put_entries(&self, batch: &mut Batch<'_>, writes: &[Write]) -> Result<LogIndex, StorageError> {
         let mut highest = self.highest();
         let is_append = |write: &Write| {
-            let mut is_next = |entry: &SharedEntry| std::mem::replace(&mut highest, entry.index) < entry.index;
-            write.remove_from.is_none() && write.entries.iter().all(&mut is_next)
+            let is_next = |(entry, last): (&SharedEntry, _)| std::mem::replace(&mut highest, last) < entry.index;
+            write.remove_from.is_none() && write.entries.ranges().all(is_next)
         };
         if !writes.iter().all(is_append) {
             return self.replace_entries(batch, writes);
         }
-        for record in writes.iter().flat_map(|write| records(&write.entries)) {
+        for record in writes.iter().flat_map(|write| write.entries.records()) {
             batch.put_record(self.store, &record)?;
         }
         Ok(highest)
@@ -174,8 +174,8 @@ impl LogStore for RocksLog {
         if writes.is_empty() {
             return Ok(());
         }
-        let all_records = writes.iter().flat_map(|write| records(&write.entries));
-        let bytes = all_records.map(|record| record.first().size_bytes() + 64).sum();
+        let ranges = writes.iter().flat_map(|write| write.entries.ranges());
+        let bytes = ranges.map(|(entry, _)| entry.size_bytes() + 64).sum();
         let commit = writes.iter().rev().find_map(|write| write.commit);
         self.database.commit(bytes, commit, Durability::AsOpened, |batch| {
             let highest = self.put_entries(batch, writes)?;

@@ -240,7 +240,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if let Some(write) = &output.write {
             self.apply_queue.written(write);
             self.disk.record_write(write.id, self.now);
-            write.entries.iter().for_each(|entry| self.ticker.observe(entry.log_time, self.now));
+            write.entries.ranges().for_each(|(entry, _)| self.ticker.observe(entry.log_time, self.now));
         }
         self.report_role();
         output

@@ -15,7 +15,8 @@
 use std::collections::BTreeMap;
 
 use crate::engine::{LogRead, Outgoing, SendSnapshot};
-use crate::entry::{Entries, SharedEntry, size_bytes};
+use crate::entries::Entries;
+use crate::entry::{SharedEntry, size_bytes};
 use crate::ids::{LogIndex, LogReadId, NodeId};
 use crate::protocol::Protocol;
 use crate::time::MonoTime;
@@ -96,7 +97,7 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
         // Entries that this node has committed keep their ballots, which its tables may name.
         catch_up.entries.retain(|entry| entry.index > commit);
         let (next, mut log) = (catch_up.next_index(commit), self.log.clone());
-        log.written(None, &catch_up.entries);
+        log.written(None, &catch_up.entries.clone().into());
         if log.commit_through(next.previous()) {
             catch_up.entries.retain(|entry| entry.index <= log.commit());
             self.log = log;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::engine::{EngineError, LogId, Recovered};
-use crate::entry::{Payload, SharedEntry};
+use crate::entries::Entries;
+use crate::entry::Payload;
 use crate::hard_state::encode_ballot;
 use crate::ids::{Ballot, Era, LogIndex, NodeId};
 use crate::log_store::RecoveredLog;
@@ -50,12 +51,17 @@ impl EraLog {
     }
 
     /// Registers a write.
-    pub(super) fn written(&mut self, remove_from: Option<LogIndex>, entries: &[SharedEntry]) {
+    pub(super) fn written(&mut self, remove_from: Option<LogIndex>, entries: &Entries) {
         if let Some(from) = remove_from {
             self.configs.remove_from(from);
             self.stop_signs.split_off(&from);
         }
-        for entry in entries.iter().filter(|entry| entry.index > self.commit) {
+        for (entry, last) in entries.ranges().filter(|(_, last)| *last > self.commit) {
+            if last > entry.index {
+                self.configs.remove_range(entry.index..=last);
+                self.stop_signs.retain(|index, _| !(entry.index..=last).contains(index));
+                continue;
+            }
             self.configs.put(entry);
             match &entry.payload {
                 Payload::StopSign { membership, .. } => self.stop_signs.insert(entry.index, membership.clone()),

@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::entry::Entries;
+use crate::entries::Entries;
 use crate::ids::{Era, LogIndex};
 
 /// Something of the protocol of even eras, or of the protocol of odd eras.

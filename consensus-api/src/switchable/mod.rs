@@ -299,7 +299,7 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
     fn enter_era(&mut self, base: LogId, write: Option<Write>) {
         let write = write.unwrap_or_else(|| self.running.empty_write());
         let void_from = base.index.next();
-        self.log.written(Some(void_from), &[]);
+        self.log.written(Some(void_from), &Default::default());
         let recovered = self.log.empty_after(base);
         self.output.write = Some(Write {
             hard_state: recovered.log.hard_state.clone(),

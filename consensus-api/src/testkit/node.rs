@@ -194,7 +194,7 @@ impl<P: Protocol> Node<P> {
         self.unsynced.extend(effects.write);
         self.held.extend(effects.messages);
         self.release();
-        self.committed.extend(effects.committed);
+        self.committed.extend(effects.committed.into_iter().flat_map(crate::Record::into_entries));
         self.reads_ready.extend(effects.reads_ready);
         self.rejected.extend(effects.rejected);
         self.log_read.extend(effects.log_read);

@@ -45,8 +45,8 @@ impl RaftRsProtocol {
         last.members.retain(|node, _| last.voters.contains(node) || last.learners.contains(node));
         // If the joint entry has left the cache, no request completes, and the client must check the members.
         let since = self.node.store().configs.committed().since;
-        let id = match self.log().cache().get(since).map(|entry| &entry.payload) {
-            Some(Payload::Membership { id, .. }) => *id,
+        let id = match self.log().cache().get(since).map(|entry| entry.payload.clone()) {
+            Some(Payload::Membership { id, .. }) => id,
             _ => RequestId { origin: NodeId::NONE, boot: raft.term, sequence: since.0 },
         };
         self.append_config(id, last, LogTime::default());

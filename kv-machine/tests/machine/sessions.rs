@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Data, StateMachine};
+use consensus_api::{Data, Entry, LogIndex, LogTime, Payload, Record, StateMachine};
 use kv_machine::{
     BATCH_RESULT_BYTES_MAX, Batch, Command, Expect, KvLimits, Operation, OperationResult, Quantity, Replies, Reply,
     Request, SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_MAX, SESSIONS_MAX, SESSIONS_PER_CLIENT_MAX, SessionLimit,
@@ -10,7 +10,7 @@ use kv_machine::{
 };
 
 use crate::snapshots::transfer_snapshot;
-use crate::test_kv::{TestKv, append, data, id, open, open_from, put, tag, unconditional};
+use crate::test_kv::{TestKv, append, data, entry, id, open, open_from, put, tag, unconditional};
 
 /// Appends to `log`, as request `number` of session 1.
 fn append_once(kv: &mut TestKv, number: u64) -> Reply {
@@ -152,6 +152,27 @@ fn an_expired_session_never_executes_a_retry() {
     assert_eq!(kv.keep_alive(1), Reply::SessionExpired);
     assert_eq!(append_once(&mut kv, 2), Reply::SessionExpired);
     assert_eq!(kv.value("log"), Some(data("1,")));
+}
+
+#[test]
+fn a_run_of_no_ops_has_the_effect_of_its_entries() {
+    // The sessions need three entries to expire.
+    for (count, has_expired) in [(2, true), (3, true), (100, true), (100, false)] {
+        let [mut whole, mut one_by_one] = [TestKv::new(), TestKv::new()].map(|mut kv| {
+            for client in 0..3 {
+                kv.run_batch(vec![open_from(client, 1, 1_000).into(); Batch::REQUESTS_MAX]);
+            }
+            kv
+        });
+        let (first, millis) = (whole.applied_index().0 + 1, whole.now() + if has_expired { 1_001 } else { 1 });
+        let noop = Entry { log_time: LogTime { millis }, ..Entry::clone(&entry(first, Payload::Noop)) };
+        let run = Record::noops(noop, LogIndex(first + count - 1));
+        whole.machine.apply_noops(run.clone()).unwrap();
+        run.into_entries().for_each(|entry| drop(one_by_one.machine.apply(&[entry]).unwrap()));
+        assert_eq!(whole.machine.applied().unwrap(), one_by_one.machine.applied().unwrap());
+        assert_eq!(whole.digest(), one_by_one.digest());
+        assert_eq!(whole.session_records() == 0, has_expired && count >= 3);
+    }
 }
 
 #[test]

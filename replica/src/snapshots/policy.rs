@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{LogIndex, MonoTime, SharedEntry, SnapshotManifest};
+use consensus_api::{LogIndex, MonoTime, Record, SnapshotManifest};
 
 use crate::transfer::{RetentionHold, TransferSettings};
 
@@ -98,9 +98,9 @@ impl SnapshotPolicy {
     }
 
     /// Counts entries that go to the state machine.
-    pub fn count(&mut self, entries: &[SharedEntry]) {
-        self.bytes += entries.iter().map(|entry| entry.size_bytes() as u64).sum::<u64>();
-        self.through = entries.last().map_or(self.through, |entry| entry.index);
+    pub fn count(&mut self, records: &[Record]) {
+        self.bytes += records.iter().map(|record| record.size_bytes() as u64).sum::<u64>();
+        self.through = records.last().map_or(self.through, Record::last_index);
     }
 
     /// Whether to take a snapshot now that the tables have applied `applied`. If so, a snapshot counts as in progress.
@@ -149,9 +149,9 @@ mod tests {
 
     use super::*;
 
-    fn entry(index: u64, bytes: usize) -> SharedEntry {
+    fn entry(index: u64, bytes: usize) -> Record {
         let payload = Payload::Command { id: RequestId::default(), data: Data::from(vec![0; bytes]) };
-        Arc::new(Entry { index: LogIndex(index), ballot: Ballot::ZERO, log_time: LogTime::default(), payload })
+        Arc::new(Entry { index: LogIndex(index), ballot: Ballot::ZERO, log_time: LogTime::default(), payload }).into()
     }
 
     fn policy(entries: u64, bytes: u64) -> SnapshotPolicy {

@@ -310,6 +310,16 @@ async fn a_state_machine_may_apply_a_few_entries_at_a_time() {
 }
 
 #[tokio::test]
+async fn runs_of_no_ops_are_applied_in_their_place() {
+    let machine = Counter { is_quick: true, entries_per_batch: Some(1000), ..Counter::default() };
+    let replica = start(&Arc::default(), machine, 16);
+    let proposals = ["x", "no-ops", "x"].map(|command| replica.propose(Bytes::from(command), TEST_TIMEOUT));
+    let applied = futures_util::future::join_all(proposals).await;
+    let counts: Vec<_> = applied.into_iter().map(|applied| applied.unwrap().reply).collect();
+    assert_eq!(counts, ["1", "5002", "5003"]);
+}
+
+#[tokio::test]
 async fn a_failed_flush_at_shutdown_is_reported() {
     let replica = start(&Arc::default(), Counter { flush_fails: true, ..Counter::default() }, 16);
     replica.propose(Bytes::from("a"), TEST_TIMEOUT).await.unwrap();

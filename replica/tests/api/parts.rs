@@ -14,8 +14,8 @@ use replica::{NoSnapshots, Parts, Replica, ReplicaConfig, SnapshotSettings};
 
 use crate::gated::Gate;
 
-/// An engine of a single node, where every durable entry is committed. The command `panic` breaks an invariant. A
-/// leader transfer sends a snapshot instead, and a tick interval causes one tick at once.
+/// An engine of a single node, where every durable entry is committed. The command `panic` breaks an invariant, and
+/// 5,000 no-ops precede the command `no-ops`. A leader transfer sends a snapshot instead, and a tick interval causes one tick at once.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Solo {
     node: NodeId,
@@ -112,7 +112,7 @@ impl Engine for Solo {
         Effects {
             connected_peers,
             write: self.writer.take(self.commit),
-            committed,
+            committed: record::records(&committed).collect(),
             reads_ready: reads.map(|id| ReadReady { id, index: self.commit }).collect(),
             rejected: std::mem::take(&mut self.rejected),
             snapshots: std::mem::take(&mut self.snapshots),
@@ -148,6 +148,9 @@ impl Solo {
 
     fn propose(&mut self, id: RequestId, data: Data) {
         assert!(data.0 != "panic", "asked to panic");
+        if data.0 == "no-ops" {
+            (0..5000).for_each(|_| self.append(Payload::Noop));
+        }
         if self.leads {
             self.append(Payload::Command { id, data });
         } else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use consensus_api::{
     AppliedMembership, Ballot, Data, EngineConfig, EngineError, EngineOptions, Input, Limits, LogId, LogIndex, LogTime,
-    MonoTime, NodeId, OptionKind, OptionValue, Outgoing, ReadMode, Recovered, RequestId, Role, Timing, Write,
+    MonoTime, NodeId, OptionKind, OptionValue, Outgoing, ReadMode, Record, Recovered, RequestId, Role, Timing, Write,
     WriteQuorum,
 };
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
@@ -249,7 +249,7 @@ impl<'a, P: Checkable> Step<'a, P> {
                 self.reaction.update.served = Some(core.applied());
             }
             if let Some(last) = actions.apply.last() {
-                core.step(NOW, Input::Applied { through: last.index });
+                core.step(NOW, Input::Applied { through: last.last_index() });
             }
             for asked in &actions.log_read {
                 core.step(
@@ -261,7 +261,7 @@ impl<'a, P: Checkable> Step<'a, P> {
                 );
             }
             self.send(messages);
-            self.reaction.update.applied.extend(actions.apply);
+            self.reaction.update.applied.extend(actions.apply.into_iter().flat_map(Record::into_entries));
             if let Some(write) = actions.write {
                 self.reaction.update.written.extend(write.entries.iter().cloned());
                 self.reaction.node.pending.push_back(write);

@@ -39,7 +39,7 @@ impl<E: Engine> Cluster<E> {
         state.held.extend(messages);
         state.log_reads.extend(log_read);
         self.send_released(node);
-        for entry in committed {
+        for entry in committed.into_iter().flat_map(crate::Record::into_entries) {
             self.check_committed(node, entry);
         }
         for ready in reads_ready {

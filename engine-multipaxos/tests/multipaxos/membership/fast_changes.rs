@@ -179,3 +179,15 @@ fn commands_that_have_waited_for_one_change_do_not_block_the_next_forever() {
     });
     assert!(is_proposed);
 }
+
+#[test]
+fn the_no_ops_of_a_change_stay_one_record_until_they_are_applied() {
+    let (mut node, b) = leader();
+    node.change(1, members(&[1, 2], &[]));
+    let ranges: Vec<_> = node.unsynced[0].entries.ranges().map(|(first, last)| (first.index.0, last.0)).collect();
+    assert_eq!(ranges, [(1, 1), (2, 4)]);
+    node.receive(2, accepted(b, &[(1, 4)], 0));
+    node.engine.step(node.now, Input::Persisted { write: node.unsynced[0].id });
+    let committed = node.engine.take_effects().committed;
+    assert_eq!(committed.iter().map(|record| record.count()).collect::<Vec<_>>(), [1, 3]);
+}
