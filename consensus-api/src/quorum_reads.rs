@@ -74,13 +74,15 @@ impl QuorumReads {
         self.round
     }
 
-    /// Whether the node has reported in the current round.
-    pub fn has_reported(&self, node: NodeId) -> bool {
-        self.reports.contains_key(&node)
+    /// The highest report of the current round, if the round has no read index yet.
+    pub fn highest_open_report(&self, view: &impl LogView) -> Option<LogIndex> {
+        self.reports.values().copied().max().filter(|_| self.read_index(view).is_none())
     }
 
-    /// Returns the round whose query is to be sent now to the voters that have not reported. `own` is this node's report,
-    /// if it is a voter.
+    /// Returns the round whose query is to be sent now to all voters. `own` is this node's report, if it is a voter.
+    ///
+    /// A repeated query also goes to the voters that have reported. The round may depend on a configuration that this node
+    /// must learn first, and only a new report shows that a voter has committed more entries.
     pub fn next_query(
         &mut self,
         view: &impl LogView,
@@ -116,9 +118,11 @@ impl QuorumReads {
         true
     }
 
-    /// Records that the node holds no committed entry above `last`, in reply to the current round.
+    /// Records that the node holds no committed entry above `last`, in reply to the current round. The node's lowest
+    /// report counts; otherwise a steady flow of writes could keep the round open.
     pub fn record_report(&mut self, node: NodeId, last: LogIndex) {
-        self.reports.insert(node, last);
+        let report = self.reports.entry(node).or_insert(last);
+        *report = last.min(*report);
     }
 
     /// Records a node's commit index, for [`catch_up_source`](Self::catch_up_source).

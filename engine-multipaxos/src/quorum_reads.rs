@@ -112,20 +112,26 @@ impl MultiPaxosProtocol {
             self.request_chosen(source, through);
         }
         let round = self.quorum_reads.next_query(&View::of(&self.log), (self.now, repeat_after), own);
-        let awaited = self.quorum_reads.awaited(chosen_through);
+        let awaited = self.quorum_reads.awaited(chosen_through).max(self.awaited_by_open_round());
         self.propose_through(awaited);
         if let Some(round) = round {
             let query = ReadQuery { boot: self.config.boot, round, awaited };
             for voter in self.other_voters() {
-                if !self.quorum_reads.has_reported(voter) {
-                    self.send(voter, Message::ReadQuery(query));
-                    if let Some(catch_up) = &mut self.catch_up {
-                        catch_up.record_read_query(voter, self.now);
-                    }
+                self.send(voter, Message::ReadQuery(query));
+                if let Some(catch_up) = &mut self.catch_up {
+                    catch_up.record_read_query(voter, self.now);
                 }
             }
         }
         self.output.read_states.extend(self.quorum_reads.take_ready(&View::of(&self.log)));
+    }
+
+    /// The slot that must be chosen before this node knows the configuration by which the highest report counts. Zero if the
+    /// round does not wait for a configuration.
+    fn awaited_by_open_round(&self) -> LogIndex {
+        let report = self.quorum_reads.highest_open_report(&View::of(&self.log));
+        let unknown = report.map(LogIndex::next).filter(|slot| *slot > self.log.config_known_through());
+        unknown.map_or(LogIndex::ZERO, |slot| LogIndex(slot.0.saturating_sub(self.options.reconfiguration_window)))
     }
 
     /// Reports the accepted slots. A leader also ensures that the slot for which reads wait gets chosen.

@@ -87,7 +87,7 @@ impl RaftProtocol {
         let mut voters: Vec<NodeId> = self.log.configs().iter().flat_map(|members| members.all_voters()).collect();
         voters.sort_unstable();
         voters.dedup();
-        voters.retain(|voter| *voter != self.config.node && !self.quorum_reads.has_reported(*voter));
+        voters.retain(|voter| *voter != self.config.node);
         for voter in voters {
             self.send(voter, Message::ReadQuery(ReadQuery { boot: self.config.boot, round }));
         }

@@ -329,3 +329,19 @@ fn a_queued_read_is_served_although_the_queries_of_the_current_round_are_lost() 
     node.receive(3, report(3, 6, 6));
     assert_eq!(node.reads_ready, [ready(1, 6), ready(2, 6)]);
 }
+
+#[test]
+fn a_round_that_waits_for_a_configuration_queries_the_acceptors_that_have_reported() {
+    let mut settings = config(1);
+    settings.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(4));
+    let mut node = Node::on(settings, voters(&[1, 2, 3]), Disk::default());
+    read(&mut node, 1);
+    node.receive(3, report(1, 4, 0));
+    node.sent();
+    node.tick(10);
+    assert_eq!(node.sent_to(3), [query_awaiting(1, 1)], "slot 1 determines the configuration of slot 5");
+    node.receive(3, report(1, 8, 4));
+    assert_eq!(node.sent_to(3), [learn_request(1, 4)]);
+    node.receive(3, learned((1..=4).map(|slot| entry(slot, 1, 2)).collect()));
+    assert_eq!(node.reads_ready, [ready(1, 4)], "the lower report counts");
+}

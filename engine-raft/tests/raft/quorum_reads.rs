@@ -123,3 +123,15 @@ fn the_report_of_a_new_disk_does_not_count_for_the_old_one() {
     node.receive(2, report(1, log_id(2, 1, 2), 2));
     assert_eq!(fetches(&mut node), [(2, fetch(1))]);
 }
+
+#[test]
+fn an_open_round_queries_the_voters_that_have_reported() {
+    let mut node = Node::on(config(1), voters(&[1, 2, 3, 4, 5]), disk(&[1], ballot(1, 0), 1));
+    read(&mut node);
+    node.receive(2, report(1, log_id(2, 1, 9), 1));
+    node.sent();
+    node.tick(10);
+    assert!(matches!(node.sent_to(2)[..], [Message::ReadQuery(_)]), "entry 2 may remove the silent voters");
+    node.receive(2, report(1, log_id(2, 1, 9), 2));
+    assert_eq!(fetches(&mut node), [(2, fetch(2))]);
+}
