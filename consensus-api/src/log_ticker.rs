@@ -16,9 +16,15 @@
 //! clients cannot renew what expires by the log time. If the whole gap counted, all of it would expire before the first
 //! client is heard. One interval passes between two ticks, and the second allows a tick to be late. So choose an interval
 //! of which two are much shorter than the time that a client has left when it renews something.
+//!
+//! The timestamp of a removed entry does not count. A leader without a quorum may have advanced its own log time by
+//! seconds, and if it continued from there after a later election, a single entry would add all of that time.
 
 use std::time::Duration;
 
+use crate::entry::SharedEntry;
+use crate::ids::LogIndex;
+use crate::log_store::Write;
 use crate::time::{LogTime, MonoTime};
 
 /// The precision of [`LogTime`].
@@ -34,13 +40,25 @@ pub struct LogTicker {
     // The highest timestamp in this node's log, and when it was the present log time.
     latest: LogTime,
     latest_at: MonoTime,
+    // The index of the last written entry that has raised `latest`.
+    latest_index: LogIndex,
+    // The highest timestamp that is known to be committed.
+    committed: LogTime,
     // When the interval before the next tick began.
     waits_since: MonoTime,
 }
 
 impl LogTicker {
-    pub fn new(latest: LogTime, now: MonoTime) -> LogTicker {
-        LogTicker { interval: None, latest, latest_at: now, waits_since: now }
+    /// Creates a ticker that continues from a committed timestamp.
+    pub fn new(committed: LogTime, now: MonoTime) -> LogTicker {
+        LogTicker {
+            interval: None,
+            latest: committed,
+            latest_at: now,
+            latest_index: LogIndex::ZERO,
+            committed,
+            waits_since: now,
+        }
     }
 
     /// Sets how often the log time must advance. `None` disables ticks.
@@ -48,8 +66,48 @@ impl LogTicker {
         self.interval = interval.map(|interval| interval.max(PRECISION));
     }
 
-    /// Registers the timestamp of an entry or snapshot that this node appended or received.
+    /// Registers a write to the log. If it removes or replaces the entry with the latest timestamp, the ticker returns to the
+    /// committed timestamp. The remaining entries count again when they are committed.
+    pub fn observe_write(&mut self, write: &Write, now: MonoTime) {
+        if write.remove_from.is_some_and(|first| first <= self.latest_index) {
+            self.discard_uncommitted();
+        }
+        write.entries.ranges().for_each(|(entry, last)| self.observe_range(entry, last, now));
+    }
+
+    /// Registers an entry that is in the log and may be uncommitted.
+    pub fn observe_entry(&mut self, entry: &SharedEntry, now: MonoTime) {
+        self.observe_range(entry, entry.index, now);
+    }
+
+    /// Registers the entries from `entry` to the index `last`, which all have the same timestamp.
+    fn observe_range(&mut self, entry: &SharedEntry, last: LogIndex, now: MonoTime) {
+        if (entry.index..=last).contains(&self.latest_index) && entry.log_time < self.latest {
+            self.discard_uncommitted();
+        }
+        if entry.log_time > self.latest {
+            self.latest_index = entry.index;
+            self.advance(entry.log_time, now);
+        }
+    }
+
+    /// Registers the timestamp of an installed snapshot, which may replace any entry.
+    pub fn observe_snapshot(&mut self, log_time: LogTime, now: MonoTime) {
+        self.discard_uncommitted();
+        self.observe(log_time, now);
+    }
+
+    /// Registers a committed timestamp.
     pub fn observe(&mut self, log_time: LogTime, now: MonoTime) {
+        self.committed = self.committed.max(log_time);
+        self.advance(log_time, now);
+    }
+
+    fn discard_uncommitted(&mut self) {
+        (self.latest, self.latest_index) = (self.committed, LogIndex::ZERO);
+    }
+
+    fn advance(&mut self, log_time: LogTime, now: MonoTime) {
         if log_time <= self.latest {
             return;
         }

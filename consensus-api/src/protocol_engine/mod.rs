@@ -28,7 +28,7 @@ use crate::placement::{Placement, SLOW_DISK_HANDOVER};
 use crate::probe::{Probe, Reports};
 use crate::protocol::{Protocol, ProtocolInput, ProtocolOutput};
 use crate::reads::ReadMode;
-use crate::time::{LogTime, MonoTime};
+use crate::time::MonoTime;
 
 use self::admin::Transfers;
 use self::probes::QuorumProbe;
@@ -102,7 +102,8 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         if P::name_in(Era(1)) == P::NAME && (recovered.membership.era > Era(0) || !log.stop_signs.is_empty()) {
             return Err(EngineError::Switched);
         }
-        let latest = log.tail.iter().map(|entry| entry.log_time).fold(recovered.log_time, LogTime::max);
+        let mut ticker = LogTicker::new(recovered.log_time, now);
+        log.tail.iter().for_each(|entry| ticker.observe_entry(entry, now));
         let apply_queue = ApplyQueue::recovered(applied, log.ballots.last().unwrap_or_default(), &log.tail);
         let protocol = P::recover(config.clone(), recovered, now)?;
         let reported = RoleChange { role: protocol.role(), leader: protocol.leader(), ballot: protocol.ballot() };
@@ -123,7 +124,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             reports: Reports::default(),
             quorum_probe: None,
             disk: DiskActivity::default(),
-            ticker: LogTicker::new(latest, now),
+            ticker,
             apply_queue,
             compacted,
             has_output: true,
@@ -171,7 +172,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
                     return;
                 }
                 self.compacted = base.index;
-                self.ticker.observe(log_time, self.now);
+                self.ticker.observe_snapshot(log_time, self.now);
                 self.apply_queue.restart_after(base.index);
                 // These entries precede the snapshot.
                 self.effects.committed.clear();
@@ -189,6 +190,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         let ProtocolOutput { write, commit_index, mut log_read, snapshots, connected_peers, .. } = output;
         self.apply_queue.commit_through(commit_index);
         log_read.extend(self.apply_queue.emit(&self.config.limits, &mut self.effects.committed));
+        self.effects.committed.iter().for_each(|record| self.ticker.observe(record.first().log_time, self.now));
         Effects {
             write,
             messages: std::mem::take(&mut self.effects.messages),
@@ -240,7 +242,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if let Some(write) = &output.write {
             self.apply_queue.written(write);
             self.disk.record_write(write.id, self.now);
-            write.entries.ranges().for_each(|(entry, _)| self.ticker.observe(entry.log_time, self.now));
+            self.ticker.observe_write(write, self.now);
         }
         self.report_role();
         output

@@ -7,6 +7,7 @@ mod cluster;
 mod common;
 mod election;
 mod inherited;
+mod log_time;
 mod membership;
 mod quorum_reads;
 mod rules;

@@ -5,6 +5,7 @@
 mod common;
 mod early_appends;
 mod election;
+mod log_time;
 mod membership;
 mod quorum_reads;
 mod rules;
