@@ -74,8 +74,15 @@ impl MultiPaxosProtocol {
 
     /// Sends the requested values, as far as this node has them and one message can hold them. Compacted values are sent
     /// as a snapshot; until then the reply says how far the log is chosen.
+    ///
+    /// Only a connected peer can get a snapshot. Any other node is told that this node lacks the values, so that it tries
+    /// another source: this node may have been removed, or may not know yet that the requesting node was added.
     pub(crate) fn on_learn_request(&mut self, to: NodeId, request: LearnRequest) {
         if request.from <= self.log.base().index {
+            if !self.connected_peers.members.contains_key(&to) {
+                let refusal = Learned { entries: Entries::default(), chosen_through: LogIndex::ZERO };
+                return self.send(to, Message::Learned(refusal));
+            }
             self.request_snapshot(to);
             return self.send_learned(to, Entries::default());
         }

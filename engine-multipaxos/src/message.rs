@@ -235,7 +235,8 @@ pub struct Learned {
     /// The values from the first requested slot on, without a hole. Empty if the sender lacks that slot, or has compacted
     /// it: then a snapshot follows.
     pub entries: Entries,
-    /// The sender knows everything up to here to be chosen. Later entries are only accepted.
+    /// The sender knows everything up to here to be chosen. Later entries are only accepted. Zero if the sender has
+    /// compacted the slot and cannot send a snapshot to the requesting node.
     pub chosen_through: LogIndex,
 }
 

@@ -18,11 +18,11 @@ use crate::MultiPaxosProtocol;
 use crate::role::RoleState;
 
 impl MultiPaxosProtocol {
-    /// Requests a snapshot for a peer, and again every election timeout while the peer needs compacted entries.
+    /// Requests a snapshot for a connected peer, and again every election timeout while the peer needs compacted entries.
     pub(crate) fn request_snapshot(&mut self, to: NodeId) {
         let repeat_after = self.config.timing.election_timeout;
         let is_recent = self.snapshots_requested.get(&to).is_some_and(|at| self.now.since(*at) < repeat_after);
-        if !is_recent && self.connected_peers.members.contains_key(&to) {
+        if !is_recent {
             self.snapshots_requested.insert(to, self.now);
             self.output.snapshots.push(SendSnapshot { to, at_least: self.log.base().index });
         }

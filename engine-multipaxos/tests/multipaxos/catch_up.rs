@@ -1,6 +1,6 @@
 //! Fetching chosen values: pipelining, lost pages, and sources that do not reply.
 
-use consensus_api::SharedEntry;
+use consensus_api::{LogId, LogIndex, SharedEntry};
 use engine_multipaxos::message::{LearnQuery, LearnReport, Message};
 use engine_multipaxos::options::PIPELINED_CATCH_UP;
 
@@ -123,4 +123,18 @@ fn a_source_reports_behind_its_pages_only_once_it_has_read_them() {
     assert_eq!(source.sent_to(1).len(), 2, "both pages");
     source.receive(1, Message::LearnQuery(LearnQuery { round: 2 }));
     assert_eq!(source.sent_to(1), [report(2, false), report(2, true)]);
+}
+
+#[test]
+fn a_source_that_cannot_send_a_snapshot_is_replaced_at_once() {
+    let slots: Vec<(u64, u64)> = (1..=9).map(|slot| (slot, 2)).collect();
+    let disk = Disk { applied: LogIndex(9), ..disk(&slots, ballot(2, 9), 9) };
+    // The source does not know that node 1 is a member.
+    let mut source = Node::on(config(2), voters(&[2, 3, 4]), disk);
+    source.trim(LogId { index: LogIndex(5), ballot: ballot(2, 9) });
+    source.receive(1, learn_request(1, 100));
+    assert_eq!(source.snapshots, []);
+    let mut node = lagging(true);
+    source.sent_to(1).into_iter().for_each(|reply| node.receive(2, reply));
+    assert_eq!(requests(&mut node), [(3, 1, 100)]);
 }
