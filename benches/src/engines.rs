@@ -161,7 +161,7 @@ impl<E: Engine> Cluster<E> {
             busy = true;
         }
         if let Some(last) = actions.apply.last() {
-            node.applied_bytes += actions.apply.iter().map(command_bytes).sum::<u64>();
+            node.applied_bytes += actions.apply.iter().map(|record| command_bytes(record.first())).sum::<u64>();
             node.core.step(self.now, Input::Applied { through: last.index });
             busy = true;
         }
