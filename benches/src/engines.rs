@@ -162,7 +162,7 @@ impl<E: Engine> Cluster<E> {
         }
         if let Some(last) = actions.apply.last() {
             node.applied_bytes += actions.apply.iter().map(|record| command_bytes(record.first())).sum::<u64>();
-            node.core.step(self.now, Input::Applied { through: last.index });
+            node.core.step(self.now, Input::Applied { through: last.last_index() });
             busy = true;
         }
         busy

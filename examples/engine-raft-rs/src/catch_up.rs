@@ -26,7 +26,7 @@ impl RaftRsProtocol {
         let raft = &mut self.node.raft;
         let waiting = raft.prs().iter().filter(|(id, progress)| **id != raft.id && progress.next_idx == first.index.0);
         let waiting: Vec<u64> = waiting.map(|(id, _)| *id).collect();
-        raft.mut_store().fetched.insert_all(&entries);
+        raft.mut_store().fetched.insert_all(&entries.into());
         waiting.into_iter().for_each(|peer| raft.send_append(peer));
         raft.mut_store().fetched = EntryCache::default();
     }
