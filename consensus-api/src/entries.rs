@@ -137,6 +137,8 @@ impl<'a> IntoIterator for &'a Entries {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::expect_used)]
+
     use super::*;
     use crate::codec;
     use crate::entry::{Entry, Payload};

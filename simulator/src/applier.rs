@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::membership::VOID_REPLY;
+use consensus_api::record::records;
 use consensus_api::{Input, NodeId, Payload, Record, SharedEntry, SnapshotManifest, StateMachine};
 
 use crate::answers::Answer;
@@ -88,21 +89,22 @@ impl<P: Protocol> World<P> {
 
     fn apply_entries(&mut self, id: NodeId, entries: Vec<SharedEntry>) -> Result<(), Violation> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        let Some(process) = node.process.as_mut() else { return Ok(()) };
+        if node.process.is_none() {
+            return Ok(());
+        }
         // Most reads are served from memory.
         if let Err(error) = node.disk.read_tables()
             && self.random.below(4) == 0
         {
             return self.disk_failed(id, error);
         }
-        let replies = process.apply(&entries).map_err(|error| Violation::engine(id, error))?;
+        let replies = self.apply_batches(id, &entries)?;
         let Some(through) = entries.last().map(|entry| entry.index) else { return Ok(()) };
         self.checks.applied(id, &entries)?;
         self.check_members(id, &entries, &replies)?;
         for news in self.checks.replied(id, &entries, &replies)? {
             self.record(Event::Session(id, news));
         }
-        self.record_changes(id)?;
         if through.0.is_multiple_of(DIGEST_EVERY) {
             self.compare_digest(id)?;
         }
@@ -115,6 +117,19 @@ impl<P: Protocol> World<P> {
         let boot = self.step_untraced(id, Input::Applied { through });
         self.update_tick_interval(id);
         boot.map_or(Ok(()), |boot| self.dispatch_soon(id, boot))
+    }
+
+    /// Passes the entries to the state machine, and returns its replies. As in the driver, a run of no-ops is a batch of its own.
+    fn apply_batches(&mut self, id: NodeId, entries: &[SharedEntry]) -> Result<Vec<Bytes>, Violation> {
+        let records: Vec<Record> = records(entries).collect();
+        let mut replies = Vec::with_capacity(entries.len());
+        for batch in records.chunk_by(|one, next| !one.is_run() && !next.is_run()) {
+            let batch = &entries[replies.len()..][..batch.iter().map(Record::count).sum()];
+            let Some(process) = self.process_mut(id) else { break };
+            replies.extend(process.apply(batch).map_err(|error| Violation::engine(id, error))?);
+            self.record_changes(id)?;
+        }
+        Ok(replies)
     }
 
     /// Compares the membership in the tables with the expected one after a configuration entry.

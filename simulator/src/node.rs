@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::record::{Record, records};
+use consensus_api::record::records;
 use consensus_api::{
     EngineConfig, EngineStatus, LogIndex, LogRead, Membership, MonoTime, NodeId, RequestId, Role, SharedEntry,
     SnapshotStore, StateMachine, StoreId, Tables, Write, WriteId, codec,
@@ -297,17 +297,11 @@ impl<P: Protocol> Process<P> {
     }
 
     pub(crate) fn apply(&mut self, entries: &[SharedEntry]) -> Result<Vec<Bytes>, KvError> {
-        let mut replies = Vec::with_capacity(entries.len());
-        let records: Vec<Record> = records(entries).collect();
-        // As the driver does, this passes runs of no-ops separately.
-        for part in records.chunk_by(|one, next| !one.is_run() && !next.is_run()) {
-            if part[0].is_run() {
-                self.machine.apply_noops(part[0].clone())?;
-                replies.resize(replies.len() + part[0].count(), Bytes::new());
-            } else {
-                replies.extend(self.machine.apply(&entries[replies.len()..][..part.len()])?);
-            }
+        if let Some(run) = records(entries).next().filter(|run| run.is_run() && run.count() == entries.len()) {
+            self.machine.apply_noops(run)?;
+            return Ok(vec![Bytes::new(); entries.len()]);
         }
+        let replies = self.machine.apply(entries)?;
         assert_eq!(entries.len(), replies.len(), "one reply for each entry");
         Ok(replies)
     }
