@@ -130,6 +130,12 @@ impl QuorumReads {
         self.commits.insert(node, commit);
     }
 
+    /// Discards the commit indexes after no node has sent its entries. The next attempt then waits for a new report, instead
+    /// of following the last refusal at once.
+    pub fn forget_commits(&mut self) {
+        self.commits.clear();
+    }
+
     /// Discards the report of a node that returns with another disk.
     pub fn forget(&mut self, node: NodeId) {
         self.reports.remove(&node);

@@ -241,7 +241,7 @@ impl MultiPaxosProtocol {
         let Some(catch_up) = &mut self.catch_up else { return };
         let Some(source) = catch_up.untried.pop() else {
             self.catch_up = None;
-            return;
+            return self.quorum_reads.forget_commits();
         };
         (catch_up.source, catch_up.ask_timer, catch_up.is_silent) = (source, AskTimer::new(self.now), false);
         catch_up.read_query_at = None;

@@ -3,7 +3,7 @@
 use crate::common::*;
 use consensus_api::engine::encode_ballot;
 use consensus_api::{Engine, Input, LogId, LogIndex, Payload, ReadMode, ReadReady, Rejection, Role};
-use engine_multipaxos::message::{Message, ReadQuery, ReadReport};
+use engine_multipaxos::message::{Learned, Message, ReadQuery, ReadReport};
 
 fn read(node: &mut Node, sequence: u64) {
     node.step(Input::Read { id: request(1, sequence), mode: ReadMode::Quorum });
@@ -165,6 +165,21 @@ fn a_lost_learn_request_for_a_read_is_repeated() {
         requests += node.sent().iter().filter(|(to, message)| (*to, message) == (3, &learn_request(1, 2))).count();
     }
     assert_eq!(requests, 1, "after four heartbeat intervals");
+}
+
+#[test]
+fn a_read_waits_for_a_new_report_after_every_source_has_refused() {
+    let mut node = acceptor(0, 0);
+    read(&mut node, 1);
+    node.receive(2, report(1, 2, 2));
+    for source in [2, 3] {
+        assert!(node.sent().contains(&(source, learn_request(1, 2))));
+        node.receive(source, Message::Learned(Learned { entries: Default::default(), chosen_through: LogIndex::ZERO }));
+    }
+    assert_eq!(node.sent(), []);
+    node.tick(10);
+    node.receive(3, report(2, 2, 2));
+    assert!(node.sent().contains(&(3, learn_request(1, 2))));
 }
 
 /// The reports of 2 are always one round late, and its page takes longer.
