@@ -2,7 +2,7 @@
 //!
 //! - Each node runs, is not paused, has no fault of its process or its disk, and needs no snapshot.
 //! - The links among them are neither cut, clogged nor slower than the other links. They lose at most 5 % of the packets,
-//!   and a round trip with a sync fits into an election timeout.
+//!   and a round trip with a sync fits into an election timeout. No delayed packet blocks an ordered lane for longer.
 //! - They are an election quorum and a write quorum of every active configuration. A write quorum suffices if it contains
 //!   a leader that nobody can have replaced.
 //! - The leader is not slow itself: as long as its heartbeats arrive, neither protocol replaces it.
@@ -33,7 +33,8 @@ impl<P: Protocol> World<P> {
     fn are_linked(&self, one: NodeId, other: NodeId) -> bool {
         let works = |from, to| {
             let is_faulty = self.network.is_cut(from, to) || self.network.is_clogged(from, to);
-            !is_faulty && !self.network.is_slow(from, to) && self.is_connected(from, to)
+            let is_blocked = self.network.blocked_for(from, to, self.now) > self.config.timing.election_timeout;
+            !is_faulty && !is_blocked && !self.network.is_slow(from, to) && self.is_connected(from, to)
         };
         works(one, other) && works(other, one)
     }

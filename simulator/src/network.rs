@@ -183,6 +183,13 @@ impl Network {
         self.links[self.place((from, to))].lanes.iter().map(|lane| lane.busy_until).max().unwrap_or_default()
     }
 
+    /// Returns for how long a delayed packet blocks one of the link's ordered lanes from `now` on. The time that packets wait
+    /// for the link's rate does not count.
+    pub(crate) fn blocked_for(&self, from: NodeId, to: NodeId, now: MonoTime) -> Duration {
+        let lanes = self.links[self.place((from, to))].lanes.iter();
+        lanes.map(|lane| lane.latest_arrival.since(lane.busy_until.max(now))).max().unwrap_or_default()
+    }
+
     pub(crate) fn restore_links(&mut self) {
         for link in &mut self.links {
             (link.cuts, link.clogs) = (0, 0);
