@@ -120,7 +120,7 @@ lint: deps
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
 
-# Known bugs, applied to a copy of the source: mutants/README.md.
+# Known bugs, applied to a copy of the source: testing/mutants/README.md.
 mutants:
 	$(CARGO) run --release --package mutants
 
@@ -151,7 +151,7 @@ schemathesis: deps
 sim:
 	$(CARGO) run --release --package simulator -- --engine all --seeds 1..$$(( $(SEEDS) + 1 ))
 
-# soak/README.md. Both engines, unless one is chosen on the command line.
+# testing/soak/README.md. Both engines, unless one is chosen on the command line.
 soak: ENGINE = both
 soak: deps
 	$(BUILD) --bin kv-service --bin soak

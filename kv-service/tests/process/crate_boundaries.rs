@@ -139,7 +139,7 @@ fn assert_no_words(folders: &[&str], words: &[&str], except: Option<&str>) {
 #[test]
 fn shared_crates_name_no_protocol() {
     let words = ["raft", "paxos", "Raft", "Paxos", "RAFT", "PAXOS"];
-    assert_no_words(&["replica", "storage-rocks", "transport-quic"], &words, None);
+    assert_no_words(&["crates/replica", "storage-rocks", "transport-quic"], &words, None);
 }
 
 #[test]

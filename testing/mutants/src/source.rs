@@ -84,7 +84,10 @@ pub(crate) fn mutated_files(root: &Path, mutants: &[Mutant]) -> Result<BTreeMap<
     }
     let mutated = by_file.into_iter().map(|(file, edits)| -> Result<(PathBuf, String)> {
         let text = fs::read_to_string(root.join(file)).map_err(|error| {
-            format!("mutant {}: {file} cannot be read: {error}; correct `file` in mutants/catalogue", edits[0].0)
+            format!(
+                "mutant {}: {file} cannot be read: {error}; correct `file` in testing/mutants/catalogue",
+                edits[0].0
+            )
         })?;
         Ok((file.into(), mutated(&text, &edits)? + SWITCH))
     });
@@ -114,7 +117,7 @@ fn place<'a>(text: &str, mutant: &'a str, edit: &'a Edit) -> Result<Placed<'a>> 
                 let times = if first.is_none() { "does not occur" } else { "occurs more than once" };
                 Err(format!(
                     "mutant {mutant} no longer applies: in {} this text {times}:\n{wanted}\n\
-                     Find the code that prevents the bug now, and correct the mutant's edits in mutants/catalogue.",
+                     Find the code that prevents the bug now, and correct the mutant's edits in testing/mutants/catalogue.",
                     edit.file
                 ))
             }

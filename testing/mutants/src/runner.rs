@@ -105,7 +105,7 @@ impl Programs {
         }
         if !build.wait()?.success() {
             let what = "the workspace does not compile with the mutants. If it does without them, the code above names the \
-                        mutant whose edit no longer fits: correct it in mutants/catalogue";
+                        mutant whose edit no longer fits: correct it in testing/mutants/catalogue";
             return Err(what.into());
         }
         let (simulator, scenarios) = simulator.zip(scenarios).ok_or("cargo has built no simulator")?;

@@ -31,7 +31,7 @@ struct Arguments {
     /// A fixed sample, and the mutants of files that differ from the upstream branch or the parent commit
     #[arg(long, conflicts_with = "names")]
     sample: bool,
-    /// Write the results to mutants/README.md; the rows of mutants that are not run stay
+    /// Write the results to testing/mutants/README.md; the rows of mutants that are not run stay
     #[arg(long)]
     write_readme: bool,
 }
@@ -83,7 +83,7 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
 
 fn select<'a>(arguments: &Arguments, mutants: &'a [Mutant], root: &Path) -> Result<Vec<&'a Mutant>> {
     if let Some(unknown) = arguments.names.iter().find(|name| mutants.iter().all(|mutant| mutant.name != **name)) {
-        return Err(format!("no mutant is named {unknown}; mutants/catalogue lists them").into());
+        return Err(format!("no mutant is named {unknown}; testing/mutants/catalogue lists them").into());
     }
     let changed = if arguments.sample { selection::changed_files(root) } else { Default::default() };
     let is_selected = |mutant: &&Mutant| {

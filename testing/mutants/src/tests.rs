@@ -12,7 +12,7 @@ fn here() -> &'static Path {
 #[test]
 fn every_mutant_applies_to_the_current_source() {
     let mutants = catalogue::read(&here().join("catalogue")).unwrap();
-    source::mutated_files(here().parent().unwrap(), &mutants).unwrap_or_else(|error| panic!("{error}"));
+    source::mutated_files(&here().join("../.."), &mutants).unwrap_or_else(|error| panic!("{error}"));
     let names: BTreeSet<_> = mutants.iter().map(|mutant| &mutant.name).collect();
     assert_eq!(names.len(), mutants.len(), "two mutants have one name");
     assert!(mutants.iter().any(|mutant| mutant.sample), "the sample of `make test` is empty");

@@ -50,7 +50,7 @@ impl fmt::Display for Engine {
 pub(crate) enum FoundBy {
     /// Random schedules, from seed 1 on.
     Seeds,
-    /// A test of `simulator/tests/scenarios`, for bugs that random schedules rarely trigger.
+    /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger.
     Scenario(String),
 }
 
