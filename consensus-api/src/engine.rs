@@ -32,7 +32,7 @@ use crate::ids::{Ballot, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId
 use crate::log_store::{RecoveredLog, Write};
 use crate::membership::{AppliedMembership, Membership};
 use crate::options::{EngineOption, EngineOptions};
-use crate::reads::ReadMode;
+use crate::read_mode::ReadMode;
 use crate::record::Record;
 use crate::store::REPLACE_NODE;
 use crate::time::{LogTime, MonoTime};
@@ -45,7 +45,7 @@ use crate::write_quorum::WriteQuorum;
 /// [`take_effects`](Self::take_effects). The same inputs and times with the same seed give the same effects, byte for
 /// byte, so a simulator can replay every run.
 ///
-/// To add a protocol, implement [`Protocol`](crate::Protocol) instead: [`ProtocolEngine`](crate::ProtocolEngine) turns
+/// To add a protocol, implement [`Protocol`](crate::Protocol) instead: `engine_core::ProtocolEngine` turns
 /// it into an engine.
 pub trait Engine: Debug + Send + Sized + 'static {
     /// The messages between nodes.
@@ -137,7 +137,7 @@ pub struct Timing {
     /// other node (Raft thesis §6.2).
     pub check_quorum: bool,
     /// Enables leases for reads. A lease grant that was given before stays valid if this is `None`
-    /// ([`lease`](crate::lease)).
+    /// (`engine_core::lease`).
     pub lease: Option<LeaseTiming>,
 }
 
@@ -149,7 +149,7 @@ impl Timing {
     }
 }
 
-/// The assumption behind [leases](crate::lease).
+/// The assumption behind leases (`engine_core::lease`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseTiming {
     /// The maximum drift of a node's clock, in parts per million. Quartz clocks stay below 200; a clock that NTP
@@ -290,7 +290,7 @@ pub enum Input<M> {
         /// The next leader. `None` selects the most up-to-date voter.
         to: Option<NodeId>,
     },
-    /// End the era, unless `to` runs in it ([`switchable`](crate::switchable)). Completes when an entry with this id is
+    /// End the era, unless `to` runs in it (`engine_core::switchable`). Completes when an entry with this id is
     /// applied.
     SwitchEngine {
         id: RequestId,

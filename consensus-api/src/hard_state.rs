@@ -19,7 +19,7 @@ pub struct HardState {
     /// The promised ballot in Paxos; the term and the vote in Raft.
     pub ballot: Ballot,
     /// The longest lease grant that the node has given to a leader. After a restart it votes for no node until this
-    /// time has passed ([`lease`](crate::lease)).
+    /// time has passed (`engine_core::lease`).
     pub lease_grant: Duration,
 }
 

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 pub use self::agreed::AgreedOptions;
 pub use self::limits::{INFLIGHT_MESSAGES_MAX, UNCOMMITTED_ENTRIES_MAX};
-pub(crate) use self::limits::{LIMITS, limits_with};
+pub use self::limits::{LIMITS, limits_with};
 pub use self::text::OptionError;
 
 /// The declaration of an option.
@@ -119,7 +119,7 @@ impl EngineOptions {
 ///
 /// # Panics
 /// If two options with the same name differ in anything but their help.
-pub(crate) fn union(mut options: Vec<EngineOption>, more: Vec<EngineOption>) -> Vec<EngineOption> {
+pub fn union(mut options: Vec<EngineOption>, more: Vec<EngineOption>) -> Vec<EngineOption> {
     for option in more {
         match options.iter().find(|known| known.name == option.name) {
             Some(known) => assert_eq!(EngineOption { help: option.help, ..*known }, option, "rename one option"),

@@ -27,12 +27,12 @@ use crate::ids::{Ballot, EngineName, Era, LogIndex, LogReadId, NodeId, WriteId};
 use crate::log_store::Write;
 use crate::membership::{AppliedMembership, Membership};
 use crate::options::EngineOption;
-use crate::reads::ReadMode;
+use crate::read_mode::ReadMode;
 use crate::time::{LogTime, MonoTime};
 
 /// A consensus protocol, such as Raft or Multi-Paxos.
 ///
-/// [`ProtocolEngine`](crate::ProtocolEngine) turns it into an [`Engine`](crate::Engine). It forwards requests to the
+/// `engine_core::ProtocolEngine` turns it into an [`Engine`](crate::Engine). It forwards requests to the
 /// leader, removes duplicates, batches reads, queues committed entries for the state machine, and checks membership
 /// changes. The protocol never sees a request id.
 pub trait Protocol: Debug + Send + Sized + 'static {
@@ -43,7 +43,7 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     const NAME: EngineName;
 
     /// The supported read modes. [`ReadMode::Log`] works with every protocol. To support [`ReadMode::Lease`], implement
-    /// [`lease`](crate::lease).
+    /// `engine_core::lease`.
     const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Log];
 
     /// Whether quorums follow [`EngineConfig::write_quorum`]. If not, a node starts only with majorities.
@@ -115,12 +115,12 @@ pub trait Protocol: Debug + Send + Sized + 'static {
         Err(Rejection::Unsupported { what: "a leadership transfer".into() })
     }
 
-    /// Called before each step: whether this node's disk hangs ([`DiskActivity`](crate::detector::DiskActivity)). A node
+    /// Called before each step: whether this node's disk hangs (`engine_core::detector::DiskActivity`). A node
     /// whose disk hangs must not campaign, since it could not lead.
     fn set_disk_stalled(&mut self, _is_stalled: bool) {}
 
     /// Whether this node has lost its quorum, but has kept its ballot and its state as a leader
-    /// ([`QuorumActivity::suspend`](crate::detector::QuorumActivity::suspend)). It then reports the role of a follower
+    /// (`engine_core::detector::QuorumActivity::suspend`). It then reports the role of a follower
     /// without a leader, and sends no heartbeats.
     fn is_suspended_leader(&self) -> bool {
         false
@@ -129,7 +129,7 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// At a suspended leader: continues to lead in the same ballot, because a write quorum responds again.
     fn resume_leadership(&mut self) {}
 
-    /// The protocol that runs in this era. Only [`Switchable`](crate::Switchable) has more than one.
+    /// The protocol that runs in this era. Only `engine_core::Switchable` has more than one.
     fn name_in(_era: Era) -> EngineName {
         Self::NAME
     }

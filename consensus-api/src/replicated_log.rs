@@ -11,7 +11,7 @@ use futures_core::Stream;
 use crate::engine::{EngineStatus, Rejection, RoleChange};
 use crate::ids::{EngineName, Era, LogIndex, NodeId};
 use crate::membership::Membership;
-use crate::reads::ReadMode;
+use crate::read_mode::ReadMode;
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,7 +109,7 @@ pub trait ReplicatedLog: Send + Sync {
 
     /// Makes the cluster continue with the engine `to`, and returns the era once this node is in it. Changes nothing if
     /// `to` runs already. Waits up to `timeout` for a membership change to end; other requests wait for the election in the
-    /// new era. [`Rejection::Unsupported`] unless the replica runs a [`Switchable`](crate::Switchable) with that engine.
+    /// new era. [`Rejection::Unsupported`] unless the replica runs a `engine_core::Switchable` with that engine.
     async fn switch_engine(&self, to: EngineName, timeout: Duration) -> Result<Era, RequestError>;
 
     /// Starts an election at this node.

@@ -54,7 +54,7 @@ impl fmt::Display for MonoTime {
 }
 
 /// The timestamp of an entry. It goes at the pace of real time, except that an outage, a pause or a clock jump advances it
-/// only a little; see [`log_ticker`](crate::log_ticker).
+/// only a little; see `engine_core::log_ticker`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct LogTime {
     /// Milliseconds since the log began.

@@ -17,7 +17,7 @@
 //! node requests as many pages at a time as a Raft leader would send. Pages that overtake others wait in memory, and are
 //! learnt in order. A node whose disk is behind requests no more until some of its writes are done.
 //!
-//! **Loss.** A page that does not come may be lost or late, so the node asks ([`consensus_api::inflights`]). The source
+//! **Loss.** A page that does not come may be lost or late, so the node asks ([`engine_core::inflights`]). The source
 //! replies twice: at once on the control lane, which shows that it hears this node, and behind its pages, which shows what
 //! is lost. Only that is requested again. A source that does not reply at all is replaced by the next peer, because a
 //! node may hear a leader that does not hear it. While quorum reads wait, their queries show earlier that a source is silent.
@@ -26,8 +26,8 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 use consensus_api::entry::size_bytes;
-use consensus_api::inflights::AskTimer;
 use consensus_api::{Entries, Limits, LogIndex, MonoTime, NodeId, SharedEntry};
+use engine_core::inflights::AskTimer;
 
 use crate::MultiPaxosProtocol;
 use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message};

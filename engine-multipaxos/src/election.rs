@@ -15,7 +15,7 @@
 //! - a voter denies the pre-vote of a node that is far behind it, unless it has failed to be elected itself. So an
 //!   up-to-date node wins if one can, and any node wins if it is the only one that reaches a quorum;
 //! - a voter that has granted a lease promises no other node, not even itself, until the grant expires
-//!   ([`consensus_api::lease`]). A forced election succeeds all the same: the leader steps down if the request reaches
+//!   ([`engine_core::lease`]). A forced election succeeds all the same: the leader steps down if the request reaches
 //!   it, and other voters grant no more leases, in case it does not. The candidate waits until the existing grants have
 //!   expired.
 

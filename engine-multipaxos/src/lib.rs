@@ -4,7 +4,7 @@
 //! the effects. The `replica` crate is such a driver. The loop in short, for a cluster of one node:
 //!
 //! ```
-//! use consensus_api::testkit::node::{Disk, config, request, voters};
+//! use testkit::node::{Disk, config, request, voters};
 //! use consensus_api::{Data, Engine, Input, MonoTime};
 //! use engine_multipaxos::MultiPaxos;
 //!
@@ -101,15 +101,15 @@ mod transfer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::detector::{FailureDetector, QuorumActivity};
-use consensus_api::leader_transfer::Transfer;
-use consensus_api::lease::LeaseGrant;
-use consensus_api::quorum_reads::QuorumReads;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, LogIndex, LogTime, Membership, MonoTime,
-    NodeId, Outgoing, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection,
-    Role, WriteId,
+    NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, Rejection, Role, WriteId,
 };
+use engine_core::ProtocolEngine;
+use engine_core::detector::{FailureDetector, QuorumActivity};
+use engine_core::leader_transfer::Transfer;
+use engine_core::lease::LeaseGrant;
+use engine_core::quorum_reads::QuorumReads;
 
 use crate::catch_up::CatchUp;
 use crate::inherited::CollectedValues;

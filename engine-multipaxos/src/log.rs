@@ -21,13 +21,13 @@
 use std::sync::Arc;
 
 use consensus_api::ballot_index::{BallotIndex, BallotRange};
-use consensus_api::entry_cache::EntryCache;
-use consensus_api::log_writer::LogWriter;
-use consensus_api::membership_log::MembershipLog;
 use consensus_api::{
     AppliedMembership, Ballot, Entries, Entry, LogId, LogIndex, Membership, NodeId, SharedEntry, Write, WriteId,
     WriteQuorum,
 };
+use engine_core::entry_cache::EntryCache;
+use engine_core::log_writer::LogWriter;
+use engine_core::membership_log::MembershipLog;
 
 use crate::options::Options;
 

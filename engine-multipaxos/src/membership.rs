@@ -70,9 +70,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consensus_api::detector::QuorumActivity;
 use consensus_api::membership::Member;
 use consensus_api::{LogIndex, Membership, MonoTime, NodeId, Quorums, Rejection, WriteQuorum};
+use engine_core::detector::QuorumActivity;
 
 use crate::MultiPaxosProtocol;
 use crate::log::Log;

@@ -29,8 +29,8 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use consensus_api::ballot_index::BallotRange;
-use consensus_api::leader_transfer::TimeoutNow;
 use consensus_api::{Ballot, Entries, Lane, LogId, LogIndex};
+use engine_core::leader_transfer::TimeoutNow;
 
 pub use crate::catch_up::Wanted;
 
@@ -179,7 +179,7 @@ pub struct AcceptReport {
 }
 
 /// "I lead." Sent every heartbeat interval, for every read round, and if the commit index has advanced and no entries
-/// bring it in time ([`consensus_api::commit_notice`]).
+/// bring it in time ([`engine_core::commit_notice`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Heartbeat {
     /// The leader's ballot.
@@ -205,7 +205,7 @@ pub struct HeartbeatReply {
     /// The follower knows everything up to here to be chosen.
     pub chosen_through: LogIndex,
     /// How long the follower promises no other node, by its own clock, from when it received the heartbeat
-    /// ([`consensus_api::lease`]). Zero: no lease, or the grant is not durable yet.
+    /// ([`engine_core::lease`]). Zero: no lease, or the grant is not durable yet.
     pub lease_grant: Duration,
 }
 

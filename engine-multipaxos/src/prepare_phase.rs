@@ -23,11 +23,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::commit_notice::CommitNotice;
-use consensus_api::detector::QuorumActivity;
-use consensus_api::lease::Lease;
-use consensus_api::reads::ReadQueue;
 use consensus_api::{Ballot, Entries, LogIndex, LogTime, MonoTime, NodeId, Payload, SharedEntry};
+use engine_core::commit_notice::CommitNotice;
+use engine_core::detector::QuorumActivity;
+use engine_core::lease::Lease;
+use engine_core::reads::ReadQueue;
 
 use crate::MultiPaxosProtocol;
 use crate::message::{Message, Prepare, Promise};

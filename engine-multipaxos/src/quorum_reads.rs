@@ -44,12 +44,12 @@
 //! A has nothing to propose, and the read would wait for the next write. So the query contains the slot for which reads
 //! wait, and a leader that receives it proposes no-ops up to there, within its limits.
 //!
-//! [`consensus_api::quorum_reads`] runs the rounds. If others know more to be chosen than this node, it learns that from them, page after
+//! [`engine_core::quorum_reads`] runs the rounds. If others know more to be chosen than this node, it learns that from them, page after
 //! page, and from another one if the first does not answer. So if no slot is open, reads are served without a leader,
 //! however far this node lags.
 
-use consensus_api::quorum_reads::LogView;
 use consensus_api::{LogIndex, Membership, NodeId, WriteQuorum};
+use engine_core::quorum_reads::LogView;
 
 use crate::MultiPaxosProtocol;
 use crate::log::Log;
@@ -166,8 +166,8 @@ impl MultiPaxosProtocol {
 mod tests {
     #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-    use consensus_api::quorum_reads::QuorumReads;
     use consensus_api::{Member, StoreId};
+    use engine_core::quorum_reads::QuorumReads;
 
     use super::*;
 

@@ -26,7 +26,7 @@
 //!                               confirm that 1 leads: served from I, the read misses what 2 has acknowledged
 //! ```
 //!
-//! A lease ([`consensus_api::lease`]) saves the round once the inherited slots are chosen. For reads without a leader
+//! A lease ([`engine_core::lease`]) saves the round once the inherited slots are chosen. For reads without a leader
 //! see [`quorum_reads`](crate::quorum_reads).
 
 use consensus_api::{LogIndex, ReadMode, ReadState};

@@ -8,13 +8,13 @@
 //! Everything recovered is durable. The commit index on disk may be lower than the last known one; the next leader
 //! sends it again. A node starts as a follower without a leader.
 
-use consensus_api::detector::FailureDetector;
-use consensus_api::lease::LeaseGrant;
-use consensus_api::membership_log::MembershipLog;
-use consensus_api::quorum_reads::QuorumReads;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, HardState, LogIndex, MonoTime, ProtocolOutput, Recovered, WriteId,
 };
+use engine_core::detector::FailureDetector;
+use engine_core::lease::LeaseGrant;
+use engine_core::membership_log::MembershipLog;
+use engine_core::quorum_reads::QuorumReads;
 
 use crate::MultiPaxosProtocol;
 use crate::inherited::CollectedValues;

@@ -13,7 +13,7 @@
 //! not wait for the leader's disk; its own acceptance counts once it is durable.
 //!
 //! No Accept depends on another. If a peer does not acknowledge one for some time, the leader asks what has arrived
-//! ([`consensus_api::inflights`]), and sends again what is lost. A peer that lags so far that its slots have left the cache
+//! ([`engine_core::inflights`]), and sends again what is lost. A peer that lags so far that its slots have left the cache
 //! learns the chosen values ([`catch_up`](crate::catch_up)).
 
 use consensus_api::record::RECORD_ENTRIES_MAX;

@@ -14,7 +14,7 @@
 //! expire.
 
 use consensus_api::NodeId;
-use consensus_api::leader_transfer::{TimeoutNow, Transfer};
+use engine_core::leader_transfer::{TimeoutNow, Transfer};
 
 use crate::MultiPaxosProtocol;
 use crate::message::Message;

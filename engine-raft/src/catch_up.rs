@@ -12,12 +12,12 @@
 //! still follows. Leaders and candidates fetch nothing: votes were requested for the log as it is.
 //!
 //! One request is in flight at a time. If the reply is late, the reader asks whether it is lost
-//! ([`consensus_api::inflights`]), and turns to another peer only if this one is silent for an election timeout.
+//! ([`engine_core::inflights`]), and turns to another peer only if this one is silent for an election timeout.
 
 use std::collections::BTreeMap;
 
-use consensus_api::inflights::AskTimer;
 use consensus_api::{Entries, LogIndex, LogRead, LogReadId, MonoTime, NodeId, Protocol, SendSnapshot, SharedEntry};
+use engine_core::inflights::AskTimer;
 
 use crate::RaftProtocol;
 use crate::message::{Fetch, Fetched, Message};

@@ -12,7 +12,7 @@
 //! - pre-vote (thesis §9.6); a voter with a working leader elects no other node, and a leader without a quorum steps
 //!   down (thesis §6.2, §4.2.3);
 //! - a voter that has granted a lease votes for no other node, not even for itself, until the grant expires
-//!   ([`consensus_api::lease`]). A forced election succeeds all the same: the leader steps down if the request reaches
+//!   ([`engine_core::lease`]). A forced election succeeds all the same: the leader steps down if the request reaches
 //!   it, and other voters grant no more leases, in case it does not. The candidate waits until the existing grants have
 //!   expired.
 //!
@@ -22,11 +22,11 @@
 
 use std::time::Duration;
 
-use consensus_api::commit_notice::CommitNotice;
-use consensus_api::detector::QuorumActivity;
-use consensus_api::lease::Lease;
-use consensus_api::reads::ReadQueue;
 use consensus_api::{Ballot, LogId, LogTime, MonoTime, NodeId, Payload, VoteResult, Votes, WriteId};
+use engine_core::commit_notice::CommitNotice;
+use engine_core::detector::QuorumActivity;
+use engine_core::lease::Lease;
+use engine_core::reads::ReadQueue;
 
 use crate::RaftProtocol;
 use crate::message::{Message, Nack, PreVote, PreVoteReply, RequestVote, Vote};

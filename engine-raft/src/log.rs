@@ -16,10 +16,10 @@
 //! - each configuration has the next version.
 
 use consensus_api::ballot_index::BallotIndex;
-use consensus_api::entry_cache::EntryCache;
-use consensus_api::log_writer::LogWriter;
-use consensus_api::membership_log::MembershipLog;
 use consensus_api::{AppliedMembership, Ballot, Entries, Entry, LogId, LogIndex, Payload, SharedEntry, Write, WriteId};
+use engine_core::entry_cache::EntryCache;
+use engine_core::log_writer::LogWriter;
+use engine_core::membership_log::MembershipLog;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Log {

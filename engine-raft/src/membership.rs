@@ -48,10 +48,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::detector::QuorumActivity;
 use consensus_api::{
     LogIndex, LogTime, Member, Membership, MonoTime, NodeId, Payload, Rejection, RequestId, WriteQuorum,
 };
+use engine_core::detector::QuorumActivity;
 
 use crate::RaftProtocol;
 use crate::role::{Leader, Phase, Progress, RoleState};

@@ -24,8 +24,8 @@
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use consensus_api::leader_transfer::TimeoutNow;
 use consensus_api::{Ballot, Entries, Lane, LogId, LogIndex};
+use engine_core::leader_transfer::TimeoutNow;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Message {
@@ -157,7 +157,7 @@ pub struct Conflict {
 }
 
 /// "I lead." Sent every heartbeat interval, for every read round, and if the commit index has advanced and no entries
-/// bring it in time ([`consensus_api::commit_notice`]).
+/// bring it in time ([`engine_core::commit_notice`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Heartbeat {
     /// The leader's term and id.
@@ -178,7 +178,7 @@ pub struct HeartbeatReply {
     pub ballot: Ballot,
     pub round: u64,
     /// How long the follower votes for no other node, by its own clock, from when it received the heartbeat
-    /// ([`consensus_api::lease`]). Zero: no lease. The grant is durable before the first such reply is sent.
+    /// ([`engine_core::lease`]). Zero: no lease. The grant is durable before the first such reply is sent.
     pub lease_grant: Duration,
 }
 

@@ -1,5 +1,5 @@
 //! Linearizable reads without the leader: any node asks the voters where their logs end, waits until that much is
-//! committed, and reads. [`consensus_api::quorum_reads`] runs the rounds, and finds the least index v such that an
+//! committed, and reads. [`engine_core::quorum_reads`] runs the rounds, and finds the least index v such that an
 //! election quorum reports "v or less". This file shows that v+1 was not committed when the round began.
 //!
 //! **Logs are truncated, but not below a committed entry.** The leader that first committed v+1 has counted a write quorum
@@ -32,8 +32,8 @@
 //! leader can commit an entry, and no node can tell whether an entry in a quorum's logs was acknowledged to a client. So
 //! if every election quorum holds an entry that no reachable node knows to be committed, the read waits for a leader.
 
-use consensus_api::quorum_reads::LogView;
 use consensus_api::{LogId, LogIndex, Membership, NodeId, WriteQuorum};
+use engine_core::quorum_reads::LogView;
 
 use crate::RaftProtocol;
 use crate::log::Log;

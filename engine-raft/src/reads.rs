@@ -10,7 +10,7 @@
 //! Its predecessor may have acknowledged a write that this leader still counts as uncommitted, and a read at its commit
 //! index would miss that write.
 //!
-//! A lease ([`consensus_api::lease`]) saves the round once the no-op is committed: the answers to earlier heartbeats
+//! A lease ([`engine_core::lease`]) saves the round once the no-op is committed: the answers to earlier heartbeats
 //! have shown that no other node leads yet. For reads without the leader see [`quorum_reads`](crate::quorum_reads).
 
 use consensus_api::{ReadMode, ReadState};

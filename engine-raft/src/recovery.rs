@@ -10,13 +10,13 @@
 //! sends it again. A node starts as a follower without a leader, with the last configuration of its log.
 
 use consensus_api::ballot_index::BallotIndex;
-use consensus_api::detector::FailureDetector;
-use consensus_api::lease::LeaseGrant;
-use consensus_api::membership_log::MembershipLog;
-use consensus_api::quorum_reads::QuorumReads;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, HardState, LogIndex, MonoTime, NodeId, ProtocolOutput, Recovered, WriteId,
 };
+use engine_core::detector::FailureDetector;
+use engine_core::lease::LeaseGrant;
+use engine_core::membership_log::MembershipLog;
+use engine_core::quorum_reads::QuorumReads;
 
 use crate::RaftProtocol;
 use crate::catch_up::CatchUp;

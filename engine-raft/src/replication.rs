@@ -15,7 +15,7 @@
 //! Entries are sent when the output is taken, so all entries appended since the last output go in one message. They do
 //! not wait for the leader's disk (thesis §10.2.1); its own copy counts once it is durable.
 //!
-//! If a peer acknowledges nothing for some time, the leader asks what has arrived ([`consensus_api::inflights`]) by an
+//! If a peer acknowledges nothing for some time, the leader asks what has arrived ([`engine_core::inflights`]) by an
 //! empty `Append` after the last entry sent. If everything has arrived, `Matched` follows once it is durable. A peer that
 //! keeps [early appends](crate::early_appends) reports the gaps, and only these are sent again; an `Early` reply makes the
 //! leader ask with its next heartbeat. Any other peer replies with `Conflict`, and is sent everything after its log's end.

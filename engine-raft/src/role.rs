@@ -18,13 +18,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::commit_notice::CommitNotice;
-use consensus_api::detector::QuorumActivity;
-use consensus_api::inflights::InFlight;
-use consensus_api::leader_transfer::Transfer;
-use consensus_api::lease::Lease;
-use consensus_api::reads::ReadQueue;
 use consensus_api::{Ballot, HardState, Limits, LogIndex, LogReadId, MonoTime, NodeId, Timing, Votes, WriteId};
+use engine_core::commit_notice::CommitNotice;
+use engine_core::detector::QuorumActivity;
+use engine_core::inflights::InFlight;
+use engine_core::leader_transfer::Transfer;
+use engine_core::lease::Lease;
+use engine_core::reads::ReadQueue;
 
 use crate::RaftProtocol;
 use crate::early_appends::EarlyAppends;

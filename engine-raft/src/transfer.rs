@@ -13,8 +13,8 @@
 //! The leader waits until the successor has the whole log, or voters would reject it (§5.4.1). It gives up its lease
 //! first, or voters would have to wait until their grants expire.
 
-use consensus_api::leader_transfer::{TimeoutNow, Transfer};
 use consensus_api::{LogIndex, NodeId};
+use engine_core::leader_transfer::{TimeoutNow, Transfer};
 
 use crate::RaftProtocol;
 use crate::message::Message;

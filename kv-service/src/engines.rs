@@ -5,9 +5,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consensus_api::{
-    Engine, EngineName, EngineOption, Era, LogStore, ProtocolEngine, ReadMode, SnapshotStore, StateMachine, Switchable,
-    Transport,
+    Engine, EngineName, EngineOption, Era, LogStore, ReadMode, SnapshotStore, StateMachine, Transport,
 };
+use engine_core::{ProtocolEngine, Switchable};
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
 
 use crate::error::ServiceError;

@@ -1,4 +1,4 @@
-//! The options that every [`ProtocolEngine`](crate::ProtocolEngine) has. Each one overrides a field of [`Limits`].
+//! The options that every `engine_core::ProtocolEngine` has. Each one overrides a field of [`Limits`].
 
 use super::{EngineOption, EngineOptions, OptionKind, OptionValue};
 use crate::engine::Limits;
@@ -14,14 +14,15 @@ pub const UNCOMMITTED_ENTRIES_MAX: EngineOption = count(
 pub const INFLIGHT_MESSAGES_MAX: EngineOption =
     count("inflight-messages-max", "The maximum number of unacknowledged messages with entries to one peer.", 1024);
 
-pub(crate) const LIMITS: [EngineOption; 2] = [UNCOMMITTED_ENTRIES_MAX, INFLIGHT_MESSAGES_MAX];
+/// The options that override a limit.
+pub const LIMITS: [EngineOption; 2] = [UNCOMMITTED_ENTRIES_MAX, INFLIGHT_MESSAGES_MAX];
 
 const fn count(name: &'static str, help: &'static str, default: u64) -> EngineOption {
     EngineOption { name, help, kind: OptionKind::Number { default, min: 1, max: 1 << 16 }, must_agree: false }
 }
 
 /// Returns the limits with the values of the options that are set.
-pub(crate) fn limits_with(limits: Limits, options: &EngineOptions) -> Limits {
+pub fn limits_with(limits: Limits, options: &EngineOptions) -> Limits {
     let given = |option| match options.given(option) {
         Some(OptionValue::Number(number)) => usize::try_from(number).ok(),
         _ => None,

@@ -14,7 +14,7 @@ use kv_api::SessionId;
 /// How often the log time advances within the shortest time to live.
 ///
 /// While the leader is paused or missing, no client can renew its session. Afterwards the log time continues at most two
-/// ticks later ([`consensus_api::log_ticker`]), which is a quarter of the time to live. Clients renew a session three times
+/// ticks later ([`engine_core::log_ticker`]), which is a quarter of the time to live. Clients renew a session three times
 /// within it, so a session that was alive still has 1 - 1/3 - 1/4 = 5/12 of it, and its client is heard in time.
 const TICKS_PER_TTL: u64 = 8;
 const TICK_INTERVAL_MAX_MS: u64 = 1_000;

@@ -1,4 +1,4 @@
-//! Switches the engine of a running cluster; see [`consensus_api::switchable`].
+//! Switches the engine of a running cluster; see [`engine_core::switchable`].
 //!
 //! The request names the engine, and changes nothing if that engine runs. So it may be repeated until it is answered.
 

@@ -6,11 +6,11 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
 
-use consensus_api::testkit::log_store::{self, LogStoreFactory, WrittenPart};
-use consensus_api::testkit::snapshot_store::{self, OpenStore, SnapshotDisk};
-use consensus_api::testkit::store;
 use consensus_api::*;
 use storage_memory::{MemoryLog, MemorySnapshotError, MemorySnapshots, MemoryStore, MemoryTables};
+use testkit::log_store::{LogStoreFactory, WrittenPart};
+use testkit::snapshot_store::{OpenStore, SnapshotDisk};
+use testkit::{log_store, snapshot_store, store};
 
 const META: Table = Table(1);
 const APPLIED: &[u8] = b"applied";

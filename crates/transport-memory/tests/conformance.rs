@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use consensus_api::testkit::transport::{self as suite, Testbed};
 use consensus_api::{Member, Membership, NodeId, StoreId};
+use testkit::transport as suite;
+use testkit::transport::Testbed;
 use transport_memory::{MemoryNetwork, MemoryTransport};
 
 #[derive(Default)]

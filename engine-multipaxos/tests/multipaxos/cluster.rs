@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use consensus_api::{
-    Data, Engine, EngineConfig, EngineMessage, Input, Membership, NodeId, RequestId, Role, SharedEntry,
-};
+use consensus_api::{Data, Engine, EngineConfig, Input, Membership, NodeId, RequestId, Role, SharedEntry};
+use engine_core::EngineMessage;
 use engine_multipaxos::Message;
 
 use crate::common::*;

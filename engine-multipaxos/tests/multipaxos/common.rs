@@ -5,16 +5,16 @@ use std::time::Duration;
 
 pub(crate) use consensus_api::OptionValue;
 use consensus_api::ballot_index::BallotIndex;
-pub(crate) use consensus_api::testkit::node::{Disk, ballot, config, entry, request, voters};
-use consensus_api::testkit::node::{config_entry, members as members_at};
 use consensus_api::{Ballot, Input, LogId, LogIndex, Membership, Role, SharedEntry};
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_multipaxos::message::{
     Accept, Accepted, Heartbeat, HeartbeatReply, LearnRequest, Learned, Message, Prepare, Promise, Wanted,
 };
 pub(crate) use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+pub(crate) use testkit::node::{Disk, ballot, config, entry, request, voters};
+use testkit::node::{config_entry, members as members_at};
 
-pub(crate) type Node = consensus_api::testkit::node::Node<MultiPaxosProtocol>;
+pub(crate) type Node = testkit::node::Node<MultiPaxosProtocol>;
 
 /// A disk with these slots, each accepted under a ballot of node 9 in this round, and a hard state.
 pub(crate) fn disk(slots: &[(u64, u64)], promised: Ballot, commit: u64) -> Disk {

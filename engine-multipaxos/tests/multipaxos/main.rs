@@ -15,4 +15,4 @@ mod shared_rules;
 mod snapshots;
 mod transfer;
 
-consensus_api::engine_conformance!(engine_multipaxos::MultiPaxos, consensus_api::testkit::engine::Capabilities::ALL);
+testkit::engine_conformance!(engine_multipaxos::MultiPaxos, testkit::engine::Capabilities::ALL);

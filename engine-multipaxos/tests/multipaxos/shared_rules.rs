@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use crate::common::*;
-use consensus_api::leader_transfer::TimeoutNow;
-use consensus_api::testkit::protocol_rules::{ProtocolMessages, first_entry};
 use consensus_api::{Ballot, LogId, LogIndex};
+use engine_core::leader_transfer::TimeoutNow;
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_multipaxos::message::{HeartbeatReply, Message, Nack, PreVote, PreVoteReply, Prepare};
+use testkit::protocol_rules::{ProtocolMessages, first_entry};
+
+use crate::common::*;
 
 struct MultiPaxosMessages;
 
-consensus_api::protocol_rules!(MultiPaxosMessages);
-consensus_api::lease_rules!(MultiPaxosMessages);
+testkit::protocol_rules!(MultiPaxosMessages);
+testkit::lease_rules!(MultiPaxosMessages);
 
 impl ProtocolMessages for MultiPaxosMessages {
     type Protocol = MultiPaxosProtocol;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::common::*;
 use consensus_api::{
-    AppliedMembership, Engine, EngineMessage, Input, LogId, LogIndex, LogTime, MonoTime, NodeId, Payload, Role,
-    SendSnapshot,
+    AppliedMembership, Engine, Input, LogId, LogIndex, LogTime, MonoTime, NodeId, Payload, Role, SendSnapshot,
 };
+use engine_core::EngineMessage;
 use engine_multipaxos::MultiPaxos;
 use engine_multipaxos::message::Message;
+
+use crate::common::*;
 
 #[test]
 fn a_peer_that_needs_trimmed_entries_gets_a_snapshot_and_then_the_rest() {

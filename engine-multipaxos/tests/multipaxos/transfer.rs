@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use consensus_api::{Ballot, LeaseTiming, LogIndex};
+use engine_core::leader_transfer::TimeoutNow;
+use engine_multipaxos::message::{Message, Prepare, ReadQuery};
+
 use crate::cluster::Cluster;
 use crate::common::*;
-use consensus_api::leader_transfer::TimeoutNow;
-use consensus_api::{Ballot, LeaseTiming, LogIndex};
-use engine_multipaxos::message::{Message, Prepare, ReadQuery};
 
 fn timeout_now(ballot: Ballot) -> Message {
     Message::TimeoutNow(TimeoutNow { ballot })

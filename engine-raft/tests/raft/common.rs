@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use consensus_api::testkit::node::*;
 use consensus_api::{
-    AppliedMembership, Ballot, Engine, EngineConfig, EngineMessage, Input, LogId, LogIndex, Membership, NodeId, Role,
-    SharedEntry,
+    AppliedMembership, Ballot, Engine, EngineConfig, Input, LogId, LogIndex, Membership, NodeId, Role, SharedEntry,
 };
+use engine_core::EngineMessage;
 use engine_raft::RaftProtocol;
 use engine_raft::message::{Append, AppendOutcome, AppendReply, Heartbeat, HeartbeatReply, Message, RequestVote, Vote};
+pub(crate) use testkit::node::*;
 
-pub(crate) type Node = consensus_api::testkit::node::Node<RaftProtocol>;
+pub(crate) type Node = testkit::node::Node<RaftProtocol>;
 
 /// A disk with a log of these terms, all led by node 9, and a hard state.
 pub(crate) fn disk(terms: &[u64], hard_state: Ballot, commit: u64) -> Disk {

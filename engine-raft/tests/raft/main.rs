@@ -13,4 +13,4 @@ mod shared_rules;
 mod snapshots;
 mod transfer;
 
-consensus_api::engine_conformance!(engine_raft::Raft, consensus_api::testkit::engine::Capabilities::ALL);
+testkit::engine_conformance!(engine_raft::Raft, testkit::engine::Capabilities::ALL);

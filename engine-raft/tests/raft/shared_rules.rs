@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
-use crate::common::*;
-use consensus_api::leader_transfer::TimeoutNow;
-use consensus_api::testkit::protocol_rules::{ProtocolMessages, first_entry};
 use consensus_api::{Ballot, LogId, LogIndex};
+use engine_core::leader_transfer::TimeoutNow;
 use engine_raft::RaftProtocol;
 use engine_raft::message::{
     Append, Heartbeat, HeartbeatReply, Message, Nack, PreVote, PreVoteReply, RequestVote, Vote,
 };
+use testkit::protocol_rules::{ProtocolMessages, first_entry};
+
+use crate::common::*;
 
 struct RaftMessages;
 
-consensus_api::protocol_rules!(RaftMessages);
-consensus_api::lease_rules!(RaftMessages);
+testkit::protocol_rules!(RaftMessages);
+testkit::lease_rules!(RaftMessages);
 
 impl ProtocolMessages for RaftMessages {
     type Protocol = RaftProtocol;

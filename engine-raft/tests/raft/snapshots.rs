@@ -1,10 +1,12 @@
 //! Log compaction: trimming, snapshots for peers, and installed snapshots.
 
-use crate::common::*;
 use consensus_api::engine::encode_ballot;
-use consensus_api::{Engine, EngineMessage, Input, LogId, LogIndex, LogTime, NodeId, Role, SendSnapshot};
+use consensus_api::{Engine, Input, LogId, LogIndex, LogTime, NodeId, Role, SendSnapshot};
+use engine_core::EngineMessage;
 use engine_raft::Raft;
 use engine_raft::message::{AppendOutcome, AppendReply, Conflict, Message, Nack};
+
+use crate::common::*;
 
 #[test]
 fn a_peer_that_needs_trimmed_entries_gets_a_snapshot_and_then_the_rest() {

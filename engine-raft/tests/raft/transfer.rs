@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::common::*;
-use consensus_api::leader_transfer::TimeoutNow;
 use consensus_api::{Engine, Input, LeaseTiming, LogIndex, NodeId, ReadMode, Rejection, Role};
+use engine_core::leader_transfer::TimeoutNow;
 use engine_raft::message::Message;
+
+use crate::common::*;
 
 fn timeout_now(term: u64, leader: u64) -> Message {
     Message::TimeoutNow(TimeoutNow { ballot: ballot(term, leader) })

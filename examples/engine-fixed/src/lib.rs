@@ -15,13 +15,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use consensus_api::entry_cache::EntryCache;
-use consensus_api::log_writer::LogWriter;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineName, EngineStatus, Entries, Entry, Lane, LogIndex, LogRead, LogReadId,
-    LogTime, Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput,
-    ReadState, Recovered, Rejection, Role, SendSnapshot, SharedEntry, WriteId,
+    LogTime, Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadState,
+    Recovered, Rejection, Role, SendSnapshot, SharedEntry, WriteId,
 };
+use engine_core::ProtocolEngine;
+use engine_core::entry_cache::EntryCache;
+use engine_core::log_writer::LogWriter;
 
 pub type FixedLeader = ProtocolEngine<FixedLeaderProtocol>;
 

@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::reads::ReadQueue;
 use consensus_api::{Ballot, Entry, LogIndex, LogTime, MonoTime, NodeId, Payload, Protocol, SharedEntry};
+use engine_core::reads::ReadQueue;
 use omnipaxos::messages::sequence_paxos::{Accepted, PaxosMsg};
 
 use crate::storage::Value;

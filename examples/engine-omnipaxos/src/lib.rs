@@ -28,11 +28,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use consensus_api::sequential_log::SequentialLog;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineName, EngineStatus, Entry, LogReadId, LogTime, Membership, MonoTime,
-    NodeId, Payload, Protocol, ProtocolEngine, ProtocolInput, ProtocolOutput, Recovered, Rejection, Role,
+    NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Rejection, Role,
 };
+use engine_core::ProtocolEngine;
+use engine_core::sequential_log::SequentialLog;
 
 use crate::leader::Leader;
 use crate::message::Voters;

@@ -4,11 +4,11 @@ mod guards;
 #[cfg(feature = "simulation")]
 mod simulation;
 
-use consensus_api::testkit::engine::Capabilities;
+use testkit::engine::Capabilities;
 
 use crate::OmniPaxos;
 
-consensus_api::engine_conformance!(
+testkit::engine_conformance!(
     OmniPaxos,
     Capabilities { elects_leaders: true, changes_members: false, transfers_leadership: false }
 );

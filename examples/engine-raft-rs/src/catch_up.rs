@@ -1,7 +1,7 @@
 //! Entries that are no longer cached: log reads, trimming and snapshots.
 
-use consensus_api::entry_cache::EntryCache;
 use consensus_api::{AppliedMembership, LogId, LogRead, LogReadId, SendSnapshot, SharedEntry};
+use engine_core::entry_cache::EntryCache;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::RaftRsProtocol;

@@ -3,10 +3,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use consensus_api::entry_cache::EntryCache;
-use consensus_api::membership_log::MembershipLog;
-use consensus_api::sequential_log::SequentialLog;
 use consensus_api::{Ballot, EngineConfig, EngineError, LogIndex, NodeId, Recovered};
+use engine_core::entry_cache::EntryCache;
+use engine_core::membership_log::MembershipLog;
+use engine_core::sequential_log::SequentialLog;
 use raft::eraftpb::{Entry, EntryType, HardState, Snapshot};
 use raft::{Config, GetEntriesContext, RaftState, RawNode, StorageError};
 

@@ -4,8 +4,8 @@ mod guards;
 #[cfg(feature = "simulation")]
 mod simulation;
 
-use consensus_api::testkit::engine::Capabilities;
+use testkit::engine::Capabilities;
 
 use crate::RaftRs;
 
-consensus_api::engine_conformance!(RaftRs, Capabilities::ALL);
+testkit::engine_conformance!(RaftRs, Capabilities::ALL);

@@ -9,12 +9,18 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 /// dependencies (except in tests).
 const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("consensus-api", &[], &["tokio", "rocksdb", "quinn", "rand"]),
-    ("engine-raft", &["consensus-api"], &["tokio", "rocksdb", "quinn", "rand"]),
-    ("engine-multipaxos", &["consensus-api"], &["tokio", "rocksdb", "quinn", "rand"]),
-    ("engine-fixed", &["consensus-api"], &["tokio", "rocksdb", "quinn", "rand"]),
+    ("engine-core", &["consensus-api"], &["tokio", "rocksdb", "quinn", "rand"]),
+    ("testkit", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
+    ("engine-raft", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
+    ("engine-multipaxos", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
+    ("engine-fixed", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
     // raft-rs links `rand`. The conformance suite checks that the seed alone decides.
-    ("engine-raft-rs", &["consensus-api", "simulator"], &["tokio", "rocksdb", "quinn", "simulator"]),
-    ("engine-omnipaxos", &["consensus-api", "simulator"], &["tokio", "rocksdb", "quinn", "rand", "simulator"]),
+    ("engine-raft-rs", &["consensus-api", "engine-core", "simulator"], &["tokio", "rocksdb", "quinn", "simulator"]),
+    (
+        "engine-omnipaxos",
+        &["consensus-api", "engine-core", "simulator"],
+        &["tokio", "rocksdb", "quinn", "rand", "simulator"],
+    ),
     // `make cluster` builds it.
     ("kv-examples", &["kv-client"], &["rocksdb", "raft", "omnipaxos"]),
     // Compiles within a minute, because many users compile it first.
@@ -70,6 +76,8 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         &["power-loss", "simulator", "raft", "omnipaxos"],
     ),
 ];
+/// The tests of every crate may depend on these crates.
+const FOR_ALL_TESTS: [&str; 2] = ["engine-core", "testkit"];
 /// May depend on every crate.
 const UNRESTRICTED: [&str; 3] = ["benches", "kv-engines", "soak"];
 
@@ -91,6 +99,8 @@ fn crates_have_only_the_allowed_dependencies() {
     for (name, allowed, forbidden) in CRATES {
         for dependency in &ours[name].dependencies {
             let is_allowed = !ours.contains_key(dependency.name.as_str())
+                || (dependency.kind == DependencyKind::Development
+                    && FOR_ALL_TESTS.contains(&dependency.name.as_str()))
                 || dependency.name == *name
                 || allowed.contains(&dependency.name.as_str());
             assert!(is_allowed, "{name} must not depend on {}", dependency.name);
@@ -146,7 +156,7 @@ fn shared_crates_name_no_protocol() {
 fn engines_use_no_clock_disk_socket_or_randomness() {
     let words =
         ["std::time::Instant", "SystemTime", "std::fs", "std::net", "std::thread", "HashMap", "HashSet", "tokio::"];
-    assert_no_words(&["engine-raft", "engine-multipaxos", "examples/engine-fixed"], &words, None);
+    assert_no_words(&["crates/engine-core", "engine-raft", "engine-multipaxos", "examples/engine-fixed"], &words, None);
     assert_no_words(&["examples/engine-raft-rs", "examples/engine-omnipaxos"], &words, None);
 }
 

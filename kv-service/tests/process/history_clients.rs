@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 use kv_client::{Client, ClientError};
 use simulator::linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check, write_history};
 use tokio::task::JoinHandle;

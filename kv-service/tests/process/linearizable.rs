@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 use simulator::linearizability::Outcome;
 use udp_fault_proxy::{Change, LinkPattern};
 

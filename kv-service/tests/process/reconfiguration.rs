@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 use kv_client::protocol::{BallotReply, MembersReply};
 use simulator::linearizability::Outcome;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 use kv_client::protocol::StatusReply;
 use power_loss::UnsyncedData;
 use simulator::linearizability::Outcome;

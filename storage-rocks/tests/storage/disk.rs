@@ -7,10 +7,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::testkit::log_store::{LogStoreFactory, WrittenPart};
 use consensus_api::{EngineName, LogStore, NodeId, ReadApplied, Store, StoreOwner, Write};
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksLog, RocksStore, StorageError, StoreOptions};
 use tempfile::TempDir;
+use testkit::log_store::{LogStoreFactory, WrittenPart};
 
 use crate::snapshot_disk::applied;
 

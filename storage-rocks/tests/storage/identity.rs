@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use consensus_api::testkit::store;
 use consensus_api::{EngineName, NodeId, Store, StoreOwner};
 use storage_rocks::{RocksStore, StorageError, StoreOptions};
 use tempfile::TempDir;
+use testkit::store;
 
 use crate::disk::{Disk, OPTIONS, OWNER};
 

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use consensus_api::engine::encode_ballot;
-use consensus_api::membership_log::MembershipLog;
-use consensus_api::testkit::log_store::{LogStoreFactory, WrittenPart, entry, put};
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, Entry, LogId, LogIndex, LogStore, Member, Membership, NodeId, Payload,
     RequestId, Store, StoreId, TableBatch, Tables, Write,
 };
+use engine_core::membership_log::MembershipLog;
 use storage_rocks::StorageError;
 use tempfile::TempDir;
+use testkit::log_store::{LogStoreFactory, WrittenPart, entry, put};
 
 use crate::disk::{Disk, OPTIONS, length, truncate};
 use crate::snapshot_disk::{applied, inspect, put_applied};

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use consensus_api::codec::VALUE_BYTES_MAX;
-use consensus_api::testkit::log_store::{self, LogStoreFactory, entry, put};
 use consensus_api::{Data, Entry, LogCounts, LogId, LogIndex, LogStore, Payload, RequestId, Write};
 use rocksdb::{DB, Options};
 use storage_rocks::StorageError;
+use testkit::log_store;
+use testkit::log_store::{LogStoreFactory, entry, put};
 
 use crate::disk::{Disk, files_of, length};
 use crate::snapshot_disk::inspect;

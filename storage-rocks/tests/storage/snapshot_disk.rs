@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 
-use consensus_api::testkit::snapshot_store::{OpenStore, SnapshotDisk};
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, LogId, LogIndex, Member, Membership, NodeId, SnapshotId, SnapshotManifest,
     SnapshotStore, Store, StoreId, Table, TableBatch, TableRead, Tables, codec,
@@ -15,6 +14,7 @@ use consensus_api::{
 use power_loss::UnsyncedData;
 use storage_rocks::{Inspection, RocksSnapshots, RocksStore, RocksTables, StorageError};
 use tempfile::TempDir;
+use testkit::snapshot_store::{OpenStore, SnapshotDisk};
 
 use crate::disk::{Disk, OPTIONS, copy};
 

@@ -5,13 +5,13 @@ use std::fs;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use consensus_api::testkit::log_store::LogStoreFactory;
-use consensus_api::testkit::snapshot_store;
 use consensus_api::{
     AppliedState, LogIndex, LogStore, SnapshotId, SnapshotManifest, SnapshotStore, Store, TableRead, Tables, codec,
 };
 use power_loss::UnsyncedData;
 use storage_rocks::{RocksTables, StorageError, check_export};
+use testkit::log_store::LogStoreFactory;
+use testkit::snapshot_store;
 
 use crate::disk::{Disk, length, open, truncate};
 use crate::snapshot_disk::{

@@ -26,23 +26,21 @@ mod workload;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
 use consensus_api::{MonoTime, NodeId, ReadMode, RequestId};
+use engine_core::random::SeededRandom;
+use exactly_once::DuplicateDetector;
+use keep_alive::KeepAlive;
 use kv_machine::{Item, KeyRange, Reply, SessionId};
+use operation::ClientOp;
+use session::Session;
+use watcher::Watcher;
+pub use workload::{SessionWorkload, Workload};
 
 use crate::answers::Answer;
 use crate::checks::Violation;
 use crate::linearizability::Operation;
 use crate::protocol::Protocol;
 use crate::world::World;
-
-use exactly_once::DuplicateDetector;
-use keep_alive::KeepAlive;
-use operation::ClientOp;
-use session::Session;
-use watcher::Watcher;
-
-pub use workload::{SessionWorkload, Workload};
 
 #[derive(Debug)]
 struct Client {

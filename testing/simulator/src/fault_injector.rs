@@ -18,7 +18,8 @@ mod stalls;
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::NodeId;
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
+pub use repair::ResidualFault;
 
 use crate::checks::Violation;
 use crate::disk::DiskError;
@@ -27,8 +28,6 @@ use crate::plan::{CrashPoint, Fault, PlannedFault, Target};
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
-
-pub use repair::ResidualFault;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ArmedCrash {

@@ -8,16 +8,13 @@ mod switchable;
 use std::fmt;
 use std::hash::Hash;
 
-use consensus_api::forwarding::{AdminRequest, Forwarded};
-use consensus_api::probe::Probe;
-use consensus_api::{
-    Ballot, Engine, EngineMessage, EngineName, Era, LogId, LogIndex, ProtocolEngine, ReadMode, Rejected, RequestId,
-    SharedEntry,
-};
+use consensus_api::{Ballot, Engine, EngineName, Era, LogId, LogIndex, ReadMode, Rejected, RequestId, SharedEntry};
+use engine_core::forwarding::{AdminRequest, Forwarded};
+use engine_core::probe::Probe;
+use engine_core::{EngineMessage, ProtocolEngine};
+pub use switchable::Switching;
 
 use crate::transcript;
-
-pub use switchable::Switching;
 
 /// Whether all ballots of a round are one epoch, in even and in odd eras. It selects Raft's invariants or those of Paxos.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,30 +14,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::random::SeededRandom;
 use consensus_api::{
     Data, EngineConfig, EngineOptions, EngineStatus, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId,
     OptionValue, RequestId, Role, StateMachine, StoreId, Timing, WriteQuorum,
 };
-
+use engine_core::random::SeededRandom;
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use replica::SnapshotSettings;
 
 use crate::answers::{Answer, PendingRead};
 use crate::checks::{Checks, IdentifiedDisk, Identity, Violation};
 use crate::clock::{Clock, PPM_MAX};
+pub use crate::cpu::CpuCost;
 use crate::disk::Disk;
 use crate::event_queue::{EventQueue, QueueKey, Scope, Task};
 use crate::fault_atlas::FaultAtlas;
 use crate::fault_injector::ActiveFaults;
+pub use crate::fault_injector::ResidualFault;
 use crate::network::Network;
+pub use crate::network::{LinkFaults, Shape, SpanUs};
 use crate::node::{Node, Process, first_store};
 use crate::protocol::Protocol;
 use crate::trace::{Counts, Event, Trace};
-
-pub use crate::cpu::CpuCost;
-pub use crate::fault_injector::ResidualFault;
-pub use crate::network::{LinkFaults, Shape, SpanUs};
 
 #[derive(Clone, Debug)]
 pub struct WorldConfig {

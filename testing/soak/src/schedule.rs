@@ -3,11 +3,10 @@
 //! A step names its node as the leader or by its place among the members, because the ids of both depend on what happened
 //! before.
 
-use std::fmt;
-use std::iter;
 use std::time::Duration;
+use std::{fmt, iter};
 
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 use udp_fault_proxy::{Change, Share};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,8 +6,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use consensus_api::testkit::transport::{self as suite, Testbed};
 use consensus_api::{Membership, NodeId};
+use testkit::transport as suite;
+use testkit::transport::Testbed;
 
 use super::{TestCluster, member};
 use crate::{QuicTransport, REPLICATION_STREAMS_MAX};

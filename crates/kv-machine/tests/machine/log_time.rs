@@ -1,7 +1,7 @@
 //! Sessions by the log time, as the tickers of three nodes make it.
 
-use consensus_api::log_ticker::LogTicker;
 use consensus_api::{LogTime, MonoTime, Payload, StateMachine};
+use engine_core::log_ticker::LogTicker;
 use kv_machine::Reply;
 
 use crate::test_kv::TestKv;

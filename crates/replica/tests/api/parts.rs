@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::log_writer::LogWriter;
 use consensus_api::*;
+use engine_core::log_writer::LogWriter;
 use replica::{NoSnapshots, Parts, Replica, ReplicaConfig, SnapshotSettings};
 
 use crate::gated::Gate;

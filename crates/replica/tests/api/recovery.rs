@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::parts::{Counter, MemoryLog, engine_config};
-use consensus_api::testkit::log_store::{entry, put};
 use consensus_api::*;
 use replica::ReplicaError;
+use testkit::log_store::{entry, put};
+
+use crate::parts::{Counter, MemoryLog, engine_config};
 
 /// An engine that keeps what it was recovered from.
 #[derive(Clone, Debug)]

@@ -13,15 +13,16 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use crate::cluster::Cluster;
-use crate::common::*;
-use consensus_api::leader_transfer::TimeoutNow;
 use consensus_api::{
     AppliedMembership, Ballot, Engine, EngineConfig, Input, LeaseTiming, LogId, LogIndex, LogTime, Membership, NodeId,
     Payload, ReadMode, Rejection, Role,
 };
+use engine_core::leader_transfer::TimeoutNow;
 use engine_multipaxos::message::{Message, PreVote, PreVoteReply, ReadReport};
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, PIPELINED_CHANGES};
+
+use crate::cluster::Cluster;
+use crate::common::*;
 
 /// α.
 const WINDOW: u64 = 4;

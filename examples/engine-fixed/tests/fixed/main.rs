@@ -2,9 +2,9 @@
 
 mod suite_finds_errors;
 
-use consensus_api::testkit::engine::Capabilities;
+use testkit::engine::Capabilities;
 
-consensus_api::engine_conformance!(
+testkit::engine_conformance!(
     engine_fixed::FixedLeader,
     Capabilities { elects_leaders: false, changes_members: false, transfers_leadership: false }
 );

@@ -4,9 +4,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use consensus_api::testkit::engine::{Capabilities, durability, leader_failure, normal_operation, reads, schedules};
 use consensus_api::*;
+use engine_core::EngineMessage;
 use engine_fixed::{FixedLeader, Message};
+use testkit::engine::{Capabilities, durability, leader_failure, normal_operation, reads, schedules};
 
 type Wrapped = EngineMessage<Message>;
 

@@ -1,7 +1,8 @@
 //! Cases in which the library alone would go wrong.
 
-use consensus_api::testkit::node::{Disk, Node, ballot, entry, request};
-use consensus_api::{Ballot, Data, Engine, EngineMessage, Input, LogId, LogIndex, NodeId};
+use consensus_api::{Ballot, Data, Engine, Input, LogId, LogIndex, NodeId};
+use engine_core::EngineMessage;
+use testkit::node::{Disk, Node, ballot, entry, request};
 
 use crate::{LogState, Message, OmniPaxosProtocol, Suffix};
 

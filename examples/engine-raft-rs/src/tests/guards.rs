@@ -1,7 +1,7 @@
 //! Rare cases in which the library alone would go wrong.
 
-use consensus_api::testkit::node::{Disk, Node, ballot, config, config_entry, entry, members, request, voters};
 use consensus_api::{Data, Entries, Input, ReadMode, Role};
+use testkit::node::{Disk, Node, ballot, config, config_entry, entry, members, request, voters};
 
 use crate::{Kind, Message, RaftRsProtocol};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use consensus_api::Data;
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 use kv_machine::{Command, Expect, Item, Reply};
 
 use super::Workload;

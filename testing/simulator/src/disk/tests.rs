@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use consensus_api::WriteId;
-use consensus_api::testkit::log_store::entry;
+use testkit::log_store::entry;
 
 use super::*;
 

@@ -10,7 +10,7 @@
 //! Each record has a number and the number of the last record that was synced before it was written. So recovery can
 //! tell a missing record that no node has acknowledged from a lost one that may be acknowledged.
 
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 
 use super::DiskError;
 

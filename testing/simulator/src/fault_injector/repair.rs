@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use consensus_api::NodeId;
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 
 use super::ActiveFaults;
 use crate::checks::Violation;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 
 /// A range of durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

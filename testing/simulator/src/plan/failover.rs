@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 
 use super::draw::one_of;
 use super::{Burst, CrashPoint, Fault, Target};

@@ -1,7 +1,7 @@
 //! The messages of a cluster that switches its engine.
 
-use consensus_api::switchable::{Either, EraMessage, Wanted};
-use consensus_api::{ProtocolEngine, Switchable};
+use engine_core::switchable::{Either, EraMessage, Wanted};
+use engine_core::{ProtocolEngine, Switchable};
 use engine_multipaxos::MultiPaxosProtocol;
 use engine_raft::RaftProtocol;
 

@@ -1,9 +1,9 @@
 //! The simulator's disk passes the tests of all log stores.
 
-use consensus_api::testkit::log_store::{LogStoreFactory, WrittenPart, entry, put, run_all};
 use consensus_api::{LogIndex, LogStore, Write};
 use simulator::Disk;
 use simulator::disk::{DiskError, DiskFault, WriteOutcome};
+use testkit::log_store::{LogStoreFactory, WrittenPart, entry, put, run_all};
 
 #[derive(Default)]
 struct Disks(Disk);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use consensus_api::testkit::node::{config, voters};
 use consensus_api::{
     Engine, EngineError, EngineName, Era, LeaseTiming, Limits, MonoTime, NodeId, ReadMode, Recovered, Rejection,
     RequestId, Timing,
 };
 use simulator::answers::Answer;
 use simulator::{Switching, WorldConfig};
+use testkit::node::{config, voters};
 
 use super::sim::members::with_spare_nodes;
 use super::sim::{FIVE, FOUR, ONE, Sim, THREE, TWO, no_violation};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::random::SeededRandom;
+use engine_core::random::SeededRandom;
 use simulator::linearizability::{Action, Operation, Outcome};
 
 #[derive(Clone, Debug)]

@@ -1,0 +1,37 @@
+//! The parts that consensus protocols share. Nothing in this crate does I/O.
+//!
+//! [`ProtocolEngine`] turns a [`Protocol`](consensus_api::Protocol) into an [`Engine`](consensus_api::Engine). It adds
+//! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_ticker`]) and leader
+//! [`placement`]. [`Switchable`] combines two protocols, so that a running cluster can switch between them.
+//!
+//! A protocol uses the other modules as it needs them:
+//!
+//! | concern | modules |
+//! | --- | --- |
+//! | the log in memory | [`entry_cache`], [`log_writer`], [`membership_log`], [`sequential_log`] |
+//! | replication | [`inflights`], [`commit_notice`] |
+//! | elections | [`detector`], [`leader_transfer`], [`random`] |
+//! | linearizable reads | [`reads`], [`lease`], [`quorum_reads`] |
+
+pub mod apply_queue;
+pub mod commit_notice;
+pub mod detector;
+pub mod entry_cache;
+pub mod forwarding;
+pub mod inflights;
+pub mod leader_transfer;
+pub mod lease;
+pub mod log_ticker;
+pub mod log_writer;
+pub mod membership_log;
+pub mod placement;
+pub mod probe;
+pub mod protocol_engine;
+pub mod quorum_reads;
+pub mod random;
+pub mod reads;
+pub mod sequential_log;
+pub mod switchable;
+
+pub use protocol_engine::{EngineMessage, ProtocolEngine};
+pub use switchable::Switchable;

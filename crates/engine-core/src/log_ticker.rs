@@ -1,0 +1,200 @@
+//! The log time. A leader adds a timestamp to each entry, and appends a [`Payload::Tick`](consensus_api::Payload::Tick)
+//! if the state machine needs time to advance and there are no writes.
+//!
+//! ```text
+//!   SetTickInterval{1 s}    append            Tick             Tick
+//!   ─────┬────────────────────┬──── 1 s ────────┬───── 1 s ──────┬────▶
+//! ```
+//!
+//! Every node stores the interval, since any node may become the leader.
+//!
+//! The log time goes at the pace of real time, and changes of leader do not stop it: a new leader continues from the
+//! latest timestamp in its log plus the time since it received that entry. Otherwise a cluster whose leaders change every
+//! second would never end a session.
+//!
+//! **No entry advances the log time by more than two intervals.** While the leader is paused, or while there is none,
+//! clients cannot renew what expires by the log time. If the whole gap counted, all of it would expire before the first
+//! client is heard. One interval passes between two ticks, and the second allows a tick to be late. So choose an interval
+//! of which two are much shorter than the time that a client has left when it renews something.
+//!
+//! The timestamp of a removed entry does not count. A leader without a quorum may have advanced its own log time by
+//! seconds, and if it continued from there after a later election, a single entry would add all of that time.
+
+use std::time::Duration;
+
+use consensus_api::{LogIndex, LogTime, MonoTime, SharedEntry, Write};
+
+/// The precision of [`LogTime`].
+const PRECISION: Duration = Duration::from_millis(1);
+/// The most that an entry advances the log time before the state machine has asked for ticks. The log may already
+/// contain the entry after which it will.
+const ADVANCE_MAX_DEFAULT: Duration = Duration::from_millis(200);
+
+/// Sets the timestamps of entries and the times of ticks.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct LogTicker {
+    interval: Option<Duration>,
+    // The highest timestamp in this node's log, and when it was the present log time.
+    latest: LogTime,
+    latest_at: MonoTime,
+    // The index of the last written entry that has raised `latest`.
+    latest_index: LogIndex,
+    // The highest timestamp that is known to be committed.
+    committed: LogTime,
+    // When the interval before the next tick began.
+    waits_since: MonoTime,
+}
+
+impl LogTicker {
+    /// Creates a ticker that continues from a committed timestamp.
+    pub fn new(committed: LogTime, now: MonoTime) -> LogTicker {
+        LogTicker {
+            interval: None,
+            latest: committed,
+            latest_at: now,
+            latest_index: LogIndex::ZERO,
+            committed,
+            waits_since: now,
+        }
+    }
+
+    /// Sets how often the log time must advance. `None` disables ticks.
+    pub fn set_interval(&mut self, interval: Option<Duration>) {
+        self.interval = interval.map(|interval| interval.max(PRECISION));
+    }
+
+    /// Registers a write to the log. If it removes or replaces the entry with the latest timestamp, the ticker returns to the
+    /// committed timestamp. The remaining entries count again when they are committed.
+    pub fn observe_write(&mut self, write: &Write, now: MonoTime) {
+        if write.remove_from.is_some_and(|first| first <= self.latest_index) {
+            self.discard_uncommitted();
+        }
+        write.entries.ranges().for_each(|(entry, last)| self.observe_range(entry, last, now));
+    }
+
+    /// Registers an entry that is in the log and may be uncommitted.
+    pub fn observe_entry(&mut self, entry: &SharedEntry, now: MonoTime) {
+        self.observe_range(entry, entry.index, now);
+    }
+
+    /// Registers the entries from `entry` to the index `last`, which all have the same timestamp.
+    fn observe_range(&mut self, entry: &SharedEntry, last: LogIndex, now: MonoTime) {
+        if (entry.index..=last).contains(&self.latest_index) && entry.log_time < self.latest {
+            self.discard_uncommitted();
+        }
+        if entry.log_time > self.latest {
+            self.latest_index = entry.index;
+            self.advance(entry.log_time, now);
+        }
+    }
+
+    /// Registers the timestamp of an installed snapshot, which may replace any entry.
+    pub fn observe_snapshot(&mut self, log_time: LogTime, now: MonoTime) {
+        self.discard_uncommitted();
+        self.observe(log_time, now);
+    }
+
+    /// Registers a committed timestamp.
+    pub fn observe(&mut self, log_time: LogTime, now: MonoTime) {
+        self.committed = self.committed.max(log_time);
+        self.advance(log_time, now);
+    }
+
+    fn discard_uncommitted(&mut self) {
+        (self.latest, self.latest_index) = (self.committed, LogIndex::ZERO);
+    }
+
+    fn advance(&mut self, log_time: LogTime, now: MonoTime) {
+        if log_time <= self.latest {
+            return;
+        }
+        // A timestamp has no fraction of a millisecond. If each entry dropped one, the log time would be slow under load.
+        let exact = self.latest_at + Duration::from_millis(log_time.millis - self.latest.millis);
+        self.latest_at = if now.since(exact) < PRECISION { exact.min(now) } else { now };
+        self.latest = log_time;
+    }
+
+    /// Starts the ticks of a new leader. The first is due as if the node had led since the latest timestamp.
+    pub fn start_leading(&mut self) {
+        self.waits_since = self.latest_at;
+    }
+
+    /// The timestamp of an entry that is appended now.
+    pub fn stamp(&self, now: MonoTime) -> LogTime {
+        let advance_max = self.interval.map_or(ADVANCE_MAX_DEFAULT, |interval| 2 * interval);
+        let advance = now.since(self.latest_at).min(advance_max).as_millis();
+        LogTime { millis: self.latest.millis.saturating_add(u64::try_from(advance).unwrap_or(u64::MAX)) }
+    }
+
+    /// Restarts the interval after an entry was appended, or could not be.
+    pub fn restart(&mut self, now: MonoTime) {
+        self.waits_since = now;
+    }
+
+    /// When the next tick is due if no entry is appended before.
+    pub fn deadline(&self) -> MonoTime {
+        self.interval.map_or(MonoTime::NEVER, |interval| self.waits_since + interval)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn at(millis: u64) -> MonoTime {
+        MonoTime::from_micros(1000 * millis)
+    }
+
+    fn log_time(millis: u64) -> LogTime {
+        LogTime { millis }
+    }
+
+    fn ticker(interval: Duration) -> LogTicker {
+        let mut ticker = LogTicker::new(log_time(0), at(0));
+        ticker.set_interval(Some(interval));
+        ticker
+    }
+
+    #[test]
+    fn an_idle_leader_ticks_at_the_requested_interval() {
+        let mut ticker = LogTicker::new(log_time(0), at(0));
+        assert_eq!(ticker.deadline(), MonoTime::NEVER);
+        ticker.set_interval(Some(Duration::ZERO));
+        assert_eq!(ticker.deadline(), at(1), "at most one tick per millisecond");
+        ticker.set_interval(Some(Duration::from_millis(5)));
+        ticker.restart(at(2));
+        assert_eq!(ticker.deadline(), at(7));
+    }
+
+    #[test]
+    fn a_new_leader_continues_from_the_time_at_which_it_received_the_latest_timestamp() {
+        let mut ticker = ticker(SECOND);
+        ticker.observe(log_time(40), at(100));
+        ticker.observe(log_time(30), at(900));
+        ticker.start_leading();
+        assert_eq!((ticker.stamp(at(950)), ticker.deadline()), (log_time(890), at(1100)));
+    }
+
+    #[test]
+    fn a_gap_advances_the_log_time_by_at_most_two_intervals() {
+        let mut ticker = ticker(SECOND);
+        assert_eq!(ticker.stamp(at(1900)), log_time(1900), "a late tick loses nothing");
+        assert_eq!(ticker.stamp(at(60_000)), log_time(2000));
+        ticker.observe(log_time(2000), at(60_000));
+        assert_eq!(ticker.stamp(at(60_500)), log_time(2500), "the rest of the gap never counts");
+    }
+
+    #[test]
+    fn frequent_entries_do_not_slow_the_log_time_down() {
+        for every_us in [70, 999, 1_001, 1_900] {
+            let mut ticker = ticker(SECOND);
+            for entry in 1..=10_000 {
+                let now = MonoTime::from_micros(entry * every_us);
+                ticker.observe(ticker.stamp(now), now);
+            }
+            assert_eq!(ticker.latest, log_time(10 * every_us), "one entry every {every_us} µs");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Probes, with which a node learns which voters it reaches and what state they are in.
+//!
+//! A probe changes no ballot, restarts no election timer and renews no lease, so it cannot disturb a leader or delay an
+//! election. Safety never depends on a probe: it only decides when a node campaigns, resumes its leadership or transfers
+//! it, and each of these is safe at any time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use consensus_api::{Ballot, LogIndex, MonoTime, NodeId};
+
+/// A probe or its response.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub enum Probe {
+    /// Requests a report. A node whose disk hangs does not respond, since it can neither vote nor acknowledge entries.
+    Request {
+        /// The sender's clock, which the report repeats.
+        sent_at_micros: u64,
+        /// Whether the receiver should probe all voters itself, to fill [`Report::reached`] in its next reports.
+        probes_voters: bool,
+    },
+    Report(Report),
+}
+
+/// The state of a node that was probed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Report {
+    /// When the request was sent, by the clock of its sender.
+    pub requested_at_micros: u64,
+    pub ballot: Ballot,
+    pub applied: LogIndex,
+    /// The median duration of the node's last writes.
+    pub disk_latency: Duration,
+    /// The peers that have responded to this node's probes within an election timeout.
+    pub reached: BTreeSet<NodeId>,
+}
+
+impl Report {
+    pub fn requested_at(&self) -> MonoTime {
+        MonoTime::from_micros(self.requested_at_micros)
+    }
+}
+
+/// The latest report of each peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Reports(BTreeMap<NodeId, Report>);
+
+impl Reports {
+    /// Keeps the report unless a later one is known. A report from the future was requested before a restart.
+    pub(crate) fn record(&mut self, from: NodeId, report: Report, now: MonoTime) {
+        let is_latest = self.0.get(&from).is_none_or(|known| known.requested_at() <= report.requested_at());
+        if is_latest && report.requested_at() <= now {
+            self.0.insert(from, report);
+        }
+    }
+
+    /// Removes the reports that were requested `age_max` ago or earlier.
+    pub(crate) fn expire(&mut self, now: MonoTime, age_max: Duration) {
+        self.0.retain(|_, report| now.since(report.requested_at()) < age_max);
+    }
+
+    pub(crate) fn senders(&self) -> BTreeSet<NodeId> {
+        self.0.keys().copied().collect()
+    }
+
+    pub(crate) fn get(&self, node: NodeId) -> Option<&Report> {
+        self.0.get(&node)
+    }
+}

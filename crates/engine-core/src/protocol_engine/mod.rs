@@ -1,0 +1,335 @@
+//! Turns any [`Protocol`] into an [`Engine`].
+//!
+//! ```text
+//!   Propose · Read · admin requests ──▶ this node leads?  yes ──▶ append · ReadIndex ──▶ ┌──────────┐
+//!                                               │ no                                     │ Protocol │
+//!                                               └──▶ ForwardQueue ──▶ the leader         └──────────┘
+//!   Message · Tick · Persisted · … ─────────────────────────────────────────────────────────▶ │
+//!                                                                                             │ take_output
+//!   committed entries ◀── ApplyQueue ◀── writes, commit index ◀───────────────────────────────┘
+//! ```
+
+mod admin;
+mod probes;
+mod reads;
+mod requests;
+
+use bincode::{Decode, Encode};
+use consensus_api::{
+    Ballot, Effects, Engine, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, Era, Input, LogIndex,
+    MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered, RoleChange,
+    options,
+};
+
+use self::admin::Transfers;
+use self::probes::QuorumProbe;
+use self::reads::ReadBatches;
+use crate::apply_queue::ApplyQueue;
+use crate::detector::DiskActivity;
+use crate::forwarding::{AdminRequest, ForwardQueue, Forwarded, RequestDedup};
+use crate::log_ticker::LogTicker;
+use crate::placement::{Placement, SLOW_DISK_HANDOVER};
+use crate::probe::{Probe, Reports};
+
+/// The messages between the nodes of an engine.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub enum EngineMessage<M> {
+    Protocol(M),
+    /// A forwarded request or its answer.
+    Forwarded(Forwarded),
+    Probe(Probe),
+}
+
+/// A [`Protocol`] with request routing, deduplication, read batching and an apply queue.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ProtocolEngine<P: Protocol> {
+    protocol: P,
+    config: EngineConfig,
+    now: MonoTime,
+    // When the protocol was last stepped.
+    stepped_at: MonoTime,
+    // The leader and its ballot after the last step.
+    leader: Option<NodeId>,
+    ballot: Ballot,
+    forward_queue: ForwardQueue,
+    // The requests that this node has seen as the leader of a ballot. Kept after it has stepped down.
+    seen: (Ballot, RequestDedup),
+    // The same from an earlier era. After a switch it may lead again before the requests of a distant follower arrive.
+    seen_before_switch: Option<(Ballot, RequestDedup)>,
+    reads: ReadBatches,
+    reads_repeated_at: MonoTime,
+    transfers: Transfers,
+    placement: Placement,
+    reports: Reports,
+    quorum_probe: Option<QuorumProbe>,
+    disk: DiskActivity,
+    ticker: LogTicker,
+    apply_queue: ApplyQueue,
+    // The last trimmed index.
+    compacted: LogIndex,
+    // Whether the protocol may have output: not after `Applied` alone.
+    has_output: bool,
+    effects: Effects<EngineMessage<P::Message>>,
+    reported: RoleChange,
+}
+
+impl<P: Protocol> Engine for ProtocolEngine<P> {
+    type Message = EngineMessage<P::Message>;
+
+    const NAME: EngineName = P::NAME;
+
+    const READS: &'static [ReadMode] = P::READS;
+    const FLEXIBLE_QUORUMS: bool = P::FLEXIBLE_QUORUMS;
+
+    fn options() -> Vec<EngineOption> {
+        options::union(P::options(), shared_options())
+    }
+
+    fn options_in(era: Era) -> Vec<EngineOption> {
+        options::union(P::options_in(era), shared_options())
+    }
+
+    fn name_in(era: Era) -> EngineName {
+        P::name_in(era)
+    }
+
+    fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
+        let config = EngineConfig { limits: options::limits_with(config.limits, &config.options), ..config };
+        let (applied, compacted, log) = (recovered.applied.index, recovered.base.index, &recovered.log);
+        if P::name_in(Era(1)) == P::NAME && (recovered.membership.era > Era(0) || !log.stop_signs.is_empty()) {
+            return Err(EngineError::Switched);
+        }
+        let mut ticker = LogTicker::new(recovered.log_time, now);
+        log.tail.iter().for_each(|entry| ticker.observe_entry(entry, now));
+        let apply_queue = ApplyQueue::recovered(applied, log.ballots.last().unwrap_or_default(), &log.tail);
+        let protocol = P::recover(config.clone(), recovered, now)?;
+        let reported = RoleChange { role: protocol.role(), leader: protocol.leader(), ballot: protocol.ballot() };
+        // A protocol without elections may lead from the start. Otherwise the stored ballot belongs to an earlier boot.
+        let leads_in = if reported.leader == Some(config.node) { reported.ballot } else { Ballot::ZERO };
+        Ok(ProtocolEngine {
+            now,
+            stepped_at: now,
+            leader: reported.leader,
+            ballot: reported.ballot,
+            forward_queue: ForwardQueue::default(),
+            seen: (leads_in, RequestDedup::default()),
+            seen_before_switch: None,
+            reads: ReadBatches::default(),
+            reads_repeated_at: now,
+            transfers: Transfers::default(),
+            placement: Placement::default(),
+            reports: Reports::default(),
+            quorum_probe: None,
+            disk: DiskActivity::default(),
+            ticker,
+            apply_queue,
+            compacted,
+            has_output: true,
+            effects: Effects::default(),
+            reported,
+            protocol,
+            config,
+        })
+    }
+
+    fn step(&mut self, now: MonoTime, input: Input<Self::Message>) {
+        self.now = self.now.max(now);
+        self.has_output |= !matches!(input, Input::Applied { .. });
+        match input {
+            Input::Tick => self.step_protocol(ProtocolInput::Tick),
+            Input::Message { from, message: EngineMessage::Protocol(message) } => {
+                self.step_protocol(ProtocolInput::Message { from, message });
+                if self.leader == Some(from) {
+                    self.repeat_reads();
+                }
+            }
+            Input::Message { from, message: EngineMessage::Forwarded(forwarded) } => self.on_forwarded(from, forwarded),
+            Input::Message { from, message: EngineMessage::Probe(probe) } => self.on_probe(from, probe),
+            Input::Propose { id, data } => self.on_propose(id, data),
+            Input::Read { id, mode } => self.on_read(id, mode),
+            Input::SetTickInterval { every } => self.ticker.set_interval(every),
+            Input::ChangeMembership { id, target } => {
+                self.on_admin_request(id, AdminRequest::ChangeMembership(target));
+            }
+            Input::TransferLeadership { id, to } => self.on_admin_request(id, AdminRequest::TransferLeadership(to)),
+            Input::SwitchEngine { id, to } => self.on_admin_request(id, AdminRequest::SwitchEngine(to)),
+            Input::Campaign => self.on_campaign(),
+            Input::Persisted { write } => {
+                self.apply_queue.persisted(write);
+                self.disk.record_persisted(write, self.now);
+                self.step_protocol(ProtocolInput::Persisted { write });
+            }
+            Input::Applied { through } => self.apply_queue.applied_through(through),
+            Input::EntriesRead { id, entries } if self.apply_queue.owns(id) => {
+                self.apply_queue.entries_read(id, entries, &mut self.effects.committed);
+            }
+            Input::EntriesRead { id, entries } => self.step_protocol(ProtocolInput::EntriesRead { id, entries }),
+            Input::SnapshotInstalled { base, log_time, membership } => {
+                if base.index <= self.compacted || base.index < self.apply_queue.applied() {
+                    return;
+                }
+                self.compacted = base.index;
+                self.ticker.observe_snapshot(log_time, self.now);
+                self.apply_queue.restart_after(base.index);
+                // These entries precede the snapshot.
+                self.effects.committed.clear();
+                self.step_protocol(ProtocolInput::SnapshotInstalled { base, membership });
+            }
+            Input::Trimmed { base } => {
+                self.compacted = self.compacted.max(base.index);
+                self.step_protocol(ProtocolInput::Trimmed { base });
+            }
+        }
+    }
+
+    fn take_effects(&mut self) -> Effects<Self::Message> {
+        let output = if std::mem::take(&mut self.has_output) { self.take_output() } else { ProtocolOutput::default() };
+        let ProtocolOutput { write, commit_index, mut log_read, snapshots, connected_peers, .. } = output;
+        self.apply_queue.commit_through(commit_index);
+        log_read.extend(self.apply_queue.emit(&self.config.limits, &mut self.effects.committed));
+        self.effects.committed.iter().for_each(|record| self.ticker.observe(record.first().log_time, self.now));
+        Effects {
+            write,
+            messages: std::mem::take(&mut self.effects.messages),
+            committed: std::mem::take(&mut self.effects.committed),
+            reads_ready: std::mem::take(&mut self.effects.reads_ready),
+            rejected: std::mem::take(&mut self.effects.rejected),
+            log_read,
+            snapshots,
+            role: self.effects.role.take(),
+            connected_peers,
+        }
+    }
+
+    fn deadline(&self) -> MonoTime {
+        self.protocol
+            .deadline()
+            .min(self.tick_deadline())
+            .min(self.transfer_deadline())
+            .min(self.quorum_probe_deadline())
+    }
+
+    fn status(&self) -> EngineStatus {
+        self.protocol.status()
+    }
+}
+
+impl<P: Protocol> ProtocolEngine<P> {
+    pub fn protocol(&self) -> &P {
+        &self.protocol
+    }
+
+    /// Takes the protocol's output, and processes its messages and reads.
+    fn take_output(&mut self) -> ProtocolOutput<P::Message> {
+        if self.reads.is_waiting() {
+            for (context, mode) in self.reads.start() {
+                self.step_protocol(ProtocolInput::ReadIndex { context, mode });
+            }
+        }
+        let mut output = self.protocol.take_output();
+        // An era may have ended.
+        self.follow_leadership();
+        self.forward_requests();
+        if !output.messages.is_empty() {
+            self.send_messages(std::mem::take(&mut output.messages));
+        }
+        if !output.read_states.is_empty() {
+            self.on_read_states(std::mem::take(&mut output.read_states));
+        }
+        if let Some(write) = &output.write {
+            self.apply_queue.written(write);
+            self.disk.record_write(write.id, self.now);
+            self.ticker.observe_write(write, self.now);
+        }
+        self.report_role();
+        output
+    }
+
+    fn send_messages(&mut self, messages: Vec<Outgoing<P::Message>>) {
+        let messages = messages.into_iter().map(|outgoing| outgoing.map(EngineMessage::Protocol));
+        if self.effects.messages.is_empty() {
+            // Wraps them in place, where the sizes allow it.
+            self.effects.messages = messages.collect();
+        } else {
+            self.effects.messages.extend(messages);
+        }
+    }
+
+    fn is_leader(&self) -> bool {
+        self.leader == Some(self.config.node)
+    }
+
+    fn is_disk_stalled(&self) -> bool {
+        self.now >= self.disk.stalls_at(&self.config.timing)
+    }
+
+    fn step_protocol(&mut self, input: ProtocolInput<P::Message>) {
+        self.stepped_at = self.now;
+        self.protocol.set_disk_stalled(self.is_disk_stalled());
+        self.protocol.step(self.now, input);
+        self.follow_leadership();
+        self.check_quorum_probe();
+        self.check_transfer();
+        self.check_placement();
+        self.check_tick();
+    }
+
+    /// Shows the protocol the present time before a request is answered, so that a leader that was paused steps down
+    /// first. Does nothing if no time has passed.
+    fn observe_time(&mut self) {
+        if self.now > self.stepped_at {
+            self.step_protocol(ProtocolInput::Tick);
+        }
+    }
+
+    /// After a change of leader or round, rejects the requests that were meant for the old leader.
+    fn follow_leadership(&mut self) {
+        let (leader, ballot) = (self.protocol.leader(), self.protocol.ballot());
+        let before = (std::mem::replace(&mut self.leader, leader), std::mem::replace(&mut self.ballot, ballot));
+        if (before.0, before.1.round) == (leader, ballot.round) {
+            return;
+        }
+        let abandoned = self.forward_queue.abandon(leader);
+        self.effects.rejected.extend(abandoned);
+        let is_new_era = before.1.era() != ballot.era();
+        if is_new_era || before.0 == Some(self.config.node) {
+            self.transfers = Transfers::default();
+            self.placement.forget_candidates();
+            self.abandon_reads(is_new_era);
+        }
+        // A leader that resumes keeps its ballot, so copies of the requests that it has seen may still arrive.
+        if self.is_leader() && self.seen.0 != ballot {
+            let seen = std::mem::replace(&mut self.seen, (ballot, RequestDedup::default()));
+            self.seen_before_switch = Some(seen).filter(|(led_in, _)| led_in.era() < ballot.era());
+        }
+        if self.is_leader() {
+            self.ticker.start_leading();
+        }
+    }
+
+    fn report_role(&mut self) {
+        let change = RoleChange { role: self.protocol.role(), leader: self.leader, ballot: self.ballot };
+        if self.reported != change {
+            self.reported = change;
+            self.effects.role = Some(change);
+        }
+    }
+
+    /// When an idle leader appends a tick. There is none while entries are uncommitted: they advance the log time
+    /// themselves, and a leader without a quorum must not fill its log.
+    fn tick_deadline(&self) -> MonoTime {
+        let is_idle = self.is_leader() && !self.transfers.is_pending() && !self.apply_queue.has_uncommitted();
+        if is_idle { self.ticker.deadline() } else { MonoTime::NEVER }
+    }
+
+    fn check_tick(&mut self) {
+        if self.now >= self.tick_deadline() && self.append(Payload::Tick).is_err() {
+            self.ticker.restart(self.now);
+        }
+    }
+}
+
+/// The options that every protocol has.
+fn shared_options() -> Vec<EngineOption> {
+    options::union(options::LIMITS.to_vec(), vec![SLOW_DISK_HANDOVER])
+}

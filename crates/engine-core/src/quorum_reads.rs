@@ -1,0 +1,314 @@
+//! The rounds of reads that need no leader (Charapko, Ailijani & Demirbas, "Linearizable Quorum Reads in Paxos",
+//! HotStorage 2019). Any node asks the voters where their logs end, waits until that much is committed, and reads.
+//!
+//! ```text
+//!   reads ──▶ queued ──▶ querying: one round for all ──query──▶ voters: where does your log end?
+//!                           │◀────────────────reports─── 12 · 9 · 10
+//!                           ▼
+//!                        indexed: the least v such that an election quorum for v+1 reports "v or less"
+//!                           │
+//!                           └──committed through v──▶ ReadState
+//! ```
+//!
+//! If v+1 was committed before the round began, a write quorum holds it. That quorum shares a voter with the election
+//! quorum, and this voter reports v+1 or more. So v covers every entry that was committed before the read arrived. Each
+//! protocol must say what a voter reports and which configuration counts for an index ([`LogView`]); the file
+//! `quorum_reads.rs` of each engine has that part of the proof.
+//!
+//! An entry that is reported and not committed delays the read. A voter outside the first quorum may report less, and so
+//! may a later round. The least index counts, because each report was given after the read had arrived. So while reads
+//! wait, the query is repeated. One round is in flight at a time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use consensus_api::{LogIndex, Membership, MonoTime, NodeId, ReadState, WriteQuorum};
+
+/// What the reading node knows of the log.
+pub trait LogView {
+    /// The node's commit index.
+    fn commit(&self) -> LogIndex;
+
+    /// The size of the cluster's write quorums.
+    fn write_quorum(&self) -> WriteQuorum;
+
+    /// The configuration whose reports count for an index above the commit index, or `None` if it is not known yet.
+    fn config_at(&self, index: LogIndex) -> Option<&Membership>;
+}
+
+/// A node's read batches that need no leader. [`Limits::reads_max`](consensus_api::Limits::reads_max) bounds them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct QuorumReads {
+    round: u64,
+    // When the current round's query was last sent; `None` if there is no current round.
+    sent_at: Option<MonoTime>,
+    // The reports of the current round.
+    reports: BTreeMap<NodeId, LogIndex>,
+    // The commit index of each node that has reported.
+    commits: BTreeMap<NodeId, LogIndex>,
+    // The batches that wait for the next round.
+    queued: Vec<u64>,
+    // The batches that wait for the reports of the current round.
+    querying: Vec<u64>,
+    // The batches that wait until their read index is committed. The indexes never decrease.
+    indexed: VecDeque<(LogIndex, u64)>,
+}
+
+impl QuorumReads {
+    /// Adds a batch, which waits for the next round.
+    pub fn push(&mut self, context: u64) {
+        self.queued.push(context);
+    }
+
+    /// Whether no batch waits.
+    pub fn is_idle(&self) -> bool {
+        self.queued.is_empty() && self.querying.is_empty() && self.indexed.is_empty()
+    }
+
+    /// The latest round. Reports of other rounds, or of an earlier boot, must not be recorded.
+    pub fn round(&self) -> u64 {
+        self.round
+    }
+
+    /// The highest report of the current round, if the round has no read index yet.
+    pub fn highest_open_report(&self, view: &impl LogView) -> Option<LogIndex> {
+        self.reports.values().copied().max().filter(|_| self.read_index(view).is_none())
+    }
+
+    /// Returns the round whose query is to be sent now to all voters. `own` is this node's report, if it is a voter.
+    ///
+    /// A repeated query also goes to the voters that have reported. The round may depend on a configuration that this node
+    /// must learn first, and only a new report shows that a voter has committed more entries.
+    pub fn next_query(
+        &mut self,
+        view: &impl LogView,
+        (now, repeat_after): (MonoTime, Duration),
+        own: Option<(NodeId, LogIndex)>,
+    ) -> Option<u64> {
+        self.apply_reports(view);
+        let is_open = self.sent_at.is_some() && self.read_index(view).is_none();
+        self.start_or_repeat((now, repeat_after), own, is_open).then_some(self.round)
+    }
+
+    /// Starts the next round if reads are queued and a quorum has answered the current one, which is otherwise `open`.
+    /// Returns whether to send the query, of the new round or of the current one again.
+    fn start_or_repeat(
+        &mut self,
+        (now, repeat_after): (MonoTime, Duration),
+        own: Option<(NodeId, LogIndex)>,
+        open: bool,
+    ) -> bool {
+        let is_late = now >= self.deadline(repeat_after);
+        if !open && (!self.queued.is_empty() || !self.indexed.is_empty() && is_late) {
+            assert!(self.querying.is_empty(), "round {} was answered by a quorum and not counted", self.round);
+            self.round += 1;
+            self.querying = std::mem::take(&mut self.queued);
+            self.reports = own.into_iter().collect();
+        } else if !(open && is_late) {
+            return false;
+        } else if let Some((node, last)) = own {
+            // This node may have become a voter since the round began.
+            self.reports.entry(node).or_insert(last);
+        }
+        self.sent_at = Some(now);
+        true
+    }
+
+    /// Records that the node holds no committed entry above `last`, in reply to the current round. The node's lowest
+    /// report counts; otherwise a steady flow of writes could keep the round open.
+    pub fn record_report(&mut self, node: NodeId, last: LogIndex) {
+        let report = self.reports.entry(node).or_insert(last);
+        *report = last.min(*report);
+    }
+
+    /// Records a node's commit index, for [`catch_up_source`](Self::catch_up_source).
+    pub fn record_commit(&mut self, node: NodeId, commit: LogIndex) {
+        self.commits.insert(node, commit);
+    }
+
+    /// Discards the commit indexes after no node has sent its entries. The next attempt then waits for a new report, instead
+    /// of following the last refusal at once.
+    pub fn forget_commits(&mut self) {
+        self.commits.clear();
+    }
+
+    /// Discards the report of a node that returns with another disk.
+    pub fn forget(&mut self, node: NodeId) {
+        self.reports.remove(&node);
+        self.commits.remove(&node);
+    }
+
+    /// Discards all reports and read indexes. Every batch waits for a new round.
+    pub fn restart(&mut self) {
+        let indexed = self.indexed.drain(..).map(|(_, context)| context);
+        let queued = indexed.chain(self.querying.drain(..)).chain(self.queued.drain(..)).collect();
+        *self = QuorumReads { round: self.round, queued, ..QuorumReads::default() };
+    }
+
+    /// The node from which to fetch the committed entries after `commit`, and its commit index. `avoided` is the last
+    /// choice.
+    pub fn catch_up_source(&self, commit: LogIndex, avoided: Option<NodeId>) -> Option<(NodeId, LogIndex)> {
+        let ahead = self.commits.iter().filter(|(_, known)| **known > commit);
+        let best = ahead.max_by_key(|(node, known)| (Some(**node) != avoided, **known, **node));
+        best.map(|(node, known)| (*node, *known))
+    }
+
+    /// Applies the current round's reports to the reads that arrived before it.
+    fn apply_reports(&mut self, view: &impl LogView) {
+        let Some(read_index) = self.read_index(view) else { return };
+        for (index, _) in self.indexed.iter_mut().rev().take_while(|(index, _)| *index > read_index) {
+            *index = read_index;
+        }
+        self.indexed.extend(self.querying.drain(..).map(|context| (read_index, context)));
+    }
+
+    /// The least index, from the commit index on, such that an election quorum for the next index has reported it or
+    /// less in the current round.
+    pub fn read_index(&self, view: &impl LogView) -> Option<LogIndex> {
+        let mut candidates: Vec<LogIndex> = self.reports.values().map(|report| view.commit().max(*report)).collect();
+        candidates.sort_unstable();
+        let within = |node: NodeId, limit: LogIndex| self.reports.get(&node).is_some_and(|report| *report <= limit);
+        candidates.into_iter().find(|limit| {
+            let members = view.config_at(limit.next());
+            members.is_some_and(|members| {
+                members.quorums().for_elections(view.write_quorum()).reached(|node| within(node, *limit))
+            })
+        })
+    }
+
+    /// Removes the batches whose read index is committed.
+    pub fn take_ready(&mut self, view: &impl LogView) -> impl Iterator<Item = ReadState> {
+        // A node that is a quorum by itself has all reports as soon as a round starts.
+        self.apply_reports(view);
+        let ready = self.indexed.partition_point(|(index, _)| *index <= view.commit());
+        self.indexed.drain(..ready).map(|(index, context)| ReadState { context, index })
+    }
+
+    /// The highest index above `commit` that a read waits for; zero if there is none.
+    pub fn awaited(&self, commit: LogIndex) -> LogIndex {
+        let highest = self.indexed.back().map(|(index, _)| *index);
+        highest.filter(|index| *index > commit).unwrap_or_default()
+    }
+
+    /// When to repeat a query. This also applies if all reads are queued: the reads of the current round may be served
+    /// already, and its queries lost.
+    pub fn deadline(&self, repeat_after: Duration) -> MonoTime {
+        if self.is_idle() { MonoTime::NEVER } else { self.sent_at.unwrap_or_default() + repeat_after }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::{Member, StoreId};
+
+    use super::*;
+
+    struct View<'a> {
+        commit: LogIndex,
+        members: &'a Membership,
+    }
+
+    impl LogView for View<'_> {
+        fn commit(&self) -> LogIndex {
+            self.commit
+        }
+
+        fn write_quorum(&self) -> WriteQuorum {
+            WriteQuorum::Majority
+        }
+
+        fn config_at(&self, _: LogIndex) -> Option<&Membership> {
+            Some(self.members)
+        }
+    }
+
+    fn voters(ids: &[u64]) -> Membership {
+        let member = Member { address: "127.0.0.1:1".to_owned(), store: StoreId(1), priority: 0 };
+        Membership::of_voters(ids.iter().map(|id| (NodeId(*id), member.clone())))
+    }
+
+    fn view_of(members: &Membership) -> View<'_> {
+        View { commit: LogIndex::ZERO, members }
+    }
+
+    fn next_query(reads: &mut QuorumReads, own: u64, open: bool) -> bool {
+        reads.start_or_repeat((MonoTime::default(), Duration::from_millis(1)), Some((NodeId(1), LogIndex(own))), open)
+    }
+
+    #[test]
+    fn a_later_report_may_lower_a_read_index_but_never_raises_it() {
+        let voters = voters(&[1, 2, 3]);
+        let mut reads = QuorumReads::default();
+        reads.push(1);
+        assert!(next_query(&mut reads, 10, false));
+        reads.apply_reports(&view_of(&voters));
+        assert_eq!(reads.querying, [1], "one node is not a quorum");
+        reads.record_report(NodeId(2), LogIndex(12));
+        reads.apply_reports(&view_of(&voters));
+        assert_eq!(reads.indexed, [(LogIndex(12), 1)]);
+        reads.record_report(NodeId(3), LogIndex(9));
+        reads.apply_reports(&view_of(&voters));
+        assert_eq!(reads.indexed, [(LogIndex(10), 1)]);
+        reads.push(2);
+        assert!(next_query(&mut reads, 15, false));
+        reads.record_report(NodeId(2), LogIndex(14));
+        reads.apply_reports(&view_of(&voters));
+        assert_eq!(reads.indexed, [(LogIndex(10), 1), (LogIndex(15), 2)]);
+        assert_eq!(reads.take_ready(&View { commit: LogIndex(12), members: &voters }).count(), 1);
+    }
+
+    #[test]
+    fn a_report_of_an_earlier_disk_does_not_count() {
+        let voters = voters(&[1, 2, 3]);
+        let mut reads = QuorumReads::default();
+        reads.push(1);
+        assert!(next_query(&mut reads, 10, false));
+        reads.record_report(NodeId(2), LogIndex(10));
+        reads.forget(NodeId(2));
+        reads.apply_reports(&view_of(&voters));
+        assert_eq!(reads.querying, [1]);
+    }
+
+    #[test]
+    fn a_node_that_becomes_a_voter_during_a_round_reports_too() {
+        let voters = voters(&[1, 2]);
+        let mut reads = QuorumReads::default();
+        reads.push(1);
+        assert!(reads.start_or_repeat((MonoTime::default(), Duration::from_millis(1)), None, false));
+        reads.record_report(NodeId(2), LogIndex(10));
+        reads.apply_reports(&view_of(&voters));
+        assert_eq!(reads.querying, [1]);
+        let later = MonoTime::from_micros(1000);
+        assert!(reads.start_or_repeat((later, Duration::from_millis(1)), Some((NodeId(1), LogIndex(9))), true));
+        reads.apply_reports(&view_of(&voters));
+        assert_eq!(reads.indexed, [(LogIndex(10), 1)]);
+    }
+
+    #[test]
+    fn reads_that_arrive_during_a_round_wait_for_the_next() {
+        let mut reads = QuorumReads::default();
+        reads.push(1);
+        assert!(next_query(&mut reads, 1, false));
+        reads.push(2);
+        assert!(!next_query(&mut reads, 1, true), "one round at a time");
+        assert_eq!((&reads.querying, &reads.queued), (&vec![1], &vec![2]));
+    }
+
+    /// By enumeration of all sets of answers that five acceptors may have given.
+    #[test]
+    fn the_read_index_is_the_lowest_maximum_over_a_quorum() {
+        let voters = voters(&[1, 2, 3, 4, 5]);
+        for case in 0..4_u64.pow(5) {
+            let answer = |at: u64| (case / 4_u64.pow(at as u32)) % 4;
+            // Three is no answer.
+            let given: Vec<(NodeId, LogIndex)> =
+                (0..5).filter(|at| answer(*at) < 3).map(|at| (NodeId(at + 1), LogIndex(answer(at)))).collect();
+            let subsets = (0_u32..1 << given.len()).map(|subset| {
+                (0..given.len()).filter(|bit| subset & (1 << bit) != 0).map(|bit| given[bit].1).collect::<Vec<_>>()
+            });
+            let lowest = subsets.filter(|subset| subset.len() >= 3).filter_map(|subset| subset.into_iter().max()).min();
+            let reads = QuorumReads { reports: given.iter().copied().collect(), ..QuorumReads::default() };
+            assert_eq!(reads.read_index(&view_of(&voters)), lowest);
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! Two protocols that take turns on one log (Balakrishnan et al., "Virtual Consensus in Delos", OSDI 2020).
+//!
+//! ```text
+//!   index   1 ……………… 40 │ 41 ……………… 97 │ 98 …
+//!           era 0: A  StopSign │ era 1: B  StopSign │ era 2: A
+//! ```
+//!
+//! An era ends at its first committed [StopSign](consensus_api::Payload::StopSign) that is not void. Three rules make that safe;
+//! `docs/switch.md` has the counter-examples.
+//!
+//! 1. Nothing leaves a protocol once it has committed the StopSign: no commit index above it, no message, no read.
+//! 2. A node enters the next era by one atomic write, after which it has every entry up to the StopSign and none above.
+//! 3. A protocol sees only its own era: its entries, its messages, and the completions of its own writes and reads.
+
+mod catch_up;
+mod era_log;
+mod message;
+mod running;
+
+use std::sync::Arc;
+
+use consensus_api::hard_state::decode_ballot;
+use consensus_api::{
+    AppliedMembership, Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, Era, LogId, LogIndex,
+    LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered,
+    Rejection, Role, SharedEntry, Write, WriteId, options,
+};
+
+use self::catch_up::{CatchUp, LaggingPeers};
+use self::era_log::EraLog;
+pub use self::message::{Either, EraMessage, Wanted};
+use self::running::{Running, either};
+
+/// A protocol that runs `A` in even eras and `B` in odd ones. [`Input::SwitchEngine`](consensus_api::Input::SwitchEngine) ends
+/// an era.
+///
+/// Both must store a [`HardState`](consensus_api::HardState), continue from its round, and treat a StopSign like a command. A new
+/// leader must not read by a lease before it has committed the entries of earlier leaders. All nodes must run the same
+/// pair for ever, with a store that takes snapshots: a node that lacks much of an earlier era needs one.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Switchable<A: Protocol, B: Protocol> {
+    config: EngineConfig,
+    now: MonoTime,
+    running: Running<A, B>,
+    log: EraLog,
+    // The log store's last trimmed index. The protocol's log begins at the start of its era at the earliest.
+    compacted: LogIndex,
+    persisted: WriteId,
+    // The ballot in which this node has appended a StopSign.
+    sealed_in: Option<Ballot>,
+    catch_up: Option<CatchUp>,
+    // The last message from a later era, usually a request for a vote. Its repetition would take a heartbeat interval.
+    deferred: Option<(NodeId, MessageOf<A, B>)>,
+    lagging_peers: LaggingPeers,
+    // What this type adds to the protocol's output. Its write enters an era.
+    output: ProtocolOutput<EraMessage<A::Message, B::Message>>,
+}
+
+type MessageOf<A, B> = EraMessage<<A as Protocol>::Message, <B as Protocol>::Message>;
+
+impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
+    type Message = MessageOf<A, B>;
+
+    const NAME: EngineName = A::NAME;
+
+    const READS: &'static [ReadMode] = A::READS;
+    const FLEXIBLE_QUORUMS: bool = A::FLEXIBLE_QUORUMS && B::FLEXIBLE_QUORUMS;
+
+    /// The options of both protocols, since either may run after a switch.
+    fn options() -> Vec<EngineOption> {
+        options::union(A::options(), B::options())
+    }
+
+    fn options_in(era: Era) -> Vec<EngineOption> {
+        if era.is_even() { A::options() } else { B::options() }
+    }
+
+    fn name_in(era: Era) -> EngineName {
+        if era.is_even() { A::NAME } else { B::NAME }
+    }
+
+    /// After a switch, clients still ask for the modes of the other protocol. They get reads that are as strong.
+    fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
+        let has_switched = self.era() > Era(0) || self.catch_up.is_some();
+        either!(&self.running, it => it.read_mode(mode)).or(has_switched.then_some(ReadMode::Index))
+    }
+
+    fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
+        let stored = decode_ballot(recovered.log.hard_state.as_deref())?.era();
+        let (compacted, applied) = (recovered.base.index, recovered.applied);
+        let log = EraLog::recovered(&recovered, stored)?;
+        // The node has stopped after it applied a StopSign or installed a snapshot, and before the write of rule 2.
+        let is_behind_tables = stored < recovered.membership.era;
+        let visible = if is_behind_tables { log.empty_after(applied) } else { log.hide_earlier_eras(recovered) };
+        let mut switchable = Switchable {
+            running: Running::recover(&config, visible, now)?,
+            config,
+            now,
+            log,
+            compacted,
+            persisted: WriteId(0),
+            sealed_in: None,
+            catch_up: None,
+            deferred: None,
+            lagging_peers: LaggingPeers::default(),
+            output: ProtocolOutput::default(),
+        };
+        if is_behind_tables {
+            switchable.enter_era(applied, None);
+        }
+        Ok(switchable)
+    }
+
+    fn step(&mut self, now: MonoTime, input: ProtocolInput<Self::Message>) {
+        self.now = self.now.max(now);
+        let input = self.intercept(input).unwrap_or(ProtocolInput::Tick);
+        self.running.step(now, input);
+    }
+
+    fn append(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
+        if self.is_sealed() {
+            return Err(Rejection::NotLeader { leader: None });
+        }
+        let seals = matches!(payload, Payload::StopSign { .. });
+        either!(&mut self.running, it => it.append(payload, log_time))?;
+        if seals {
+            self.sealed_in = Some(self.ballot());
+        }
+        Ok(())
+    }
+
+    fn take_output(&mut self) -> ProtocolOutput<Self::Message> {
+        if self.output.write.is_none() {
+            let mut output = self.running.take_output();
+            if let Some(write) = &output.write {
+                self.log.written(write.remove_from, &write.entries);
+            }
+            if self.log.commit_through(output.commit_index) {
+                self.end_era(output.write, Vec::new());
+            } else if let Some(fetched) = self.advance_catch_up() {
+                self.end_era(output.write, fetched);
+            } else {
+                output.messages.append(&mut self.output.messages);
+                output.log_read.append(&mut self.output.log_read);
+                output.snapshots.append(&mut self.output.snapshots);
+                return output;
+            }
+        }
+        // An output has one write. The new protocol's output follows when this one completes.
+        let write = self.output.write.take();
+        self.output.take(write, self.log.commit())
+    }
+
+    fn deadline(&self) -> MonoTime {
+        either!(&self.running, it => it.deadline())
+    }
+
+    fn role(&self) -> Role {
+        either!(&self.running, it => it.role())
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        either!(&self.running, it => it.leader())
+    }
+
+    fn ballot(&self) -> Ballot {
+        either!(&self.running, it => it.ballot())
+    }
+
+    fn status(&self) -> EngineStatus {
+        EngineStatus { base_index: self.compacted, ..either!(&self.running, it => it.status()) }
+    }
+
+    fn is_active(&self, peer: NodeId) -> bool {
+        either!(&self.running, it => it.is_active(peer))
+    }
+
+    fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {
+        if self.is_sealed() {
+            return Err(Rejection::NotLeader { leader: None });
+        }
+        either!(&self.running, it => it.changeable_members())
+    }
+
+    fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Rejection> {
+        either!(&mut self.running, it => it.transfer_leadership(to))
+    }
+
+    fn set_disk_stalled(&mut self, is_stalled: bool) {
+        either!(&mut self.running, it => it.set_disk_stalled(is_stalled));
+    }
+
+    fn is_suspended_leader(&self) -> bool {
+        either!(&self.running, it => it.is_suspended_leader())
+    }
+
+    fn resume_leadership(&mut self) {
+        either!(&mut self.running, it => it.resume_leadership());
+    }
+
+    fn is_removed_leader(&self) -> bool {
+        either!(&self.running, it => it.is_removed_leader())
+    }
+}
+
+impl<A: Protocol, B: Protocol> Switchable<A, B> {
+    fn era(&self) -> Era {
+        self.log.members().era
+    }
+
+    fn era_base(&self) -> LogIndex {
+        self.log.members().era_base
+    }
+
+    /// Whether this node has appended a StopSign in its present ballot. Further entries would be void.
+    fn is_sealed(&self) -> bool {
+        self.sealed_in.is_some_and(|ballot| ballot == self.ballot())
+    }
+
+    /// Processes what concerns other eras. Returns the input for the protocol, if there is one.
+    fn intercept(&mut self, input: ProtocolInput<MessageOf<A, B>>) -> Option<ProtocolInput<MessageOf<A, B>>> {
+        match input {
+            ProtocolInput::Message { from, message } => {
+                self.on_message(from, message).map(|message| ProtocolInput::Message { from, message })
+            }
+            // Lease grants end with their era, and a protocol may let followers learn of a commit before the leader.
+            ProtocolInput::ReadIndex { context, mode: ReadMode::Lease } if self.is_sealed() => {
+                Some(ProtocolInput::ReadIndex { context, mode: ReadMode::Index })
+            }
+            ProtocolInput::Persisted { write } => {
+                self.persisted = write;
+                Some(input)
+            }
+            ProtocolInput::EntriesRead { id, entries } if LaggingPeers::owns(id) => {
+                self.on_entries_read(id, entries);
+                None
+            }
+            ProtocolInput::SnapshotInstalled { base, ref membership } => {
+                self.on_snapshot_installed(base, membership).then_some(input)
+            }
+            ProtocolInput::Trimmed { base } => {
+                self.compacted = self.compacted.max(base.index);
+                (base.index > self.era_base()).then_some(input)
+            }
+            input => Some(input),
+        }
+    }
+
+    /// Returns the message if it is for the protocol.
+    fn on_message(&mut self, from: NodeId, message: MessageOf<A, B>) -> Option<MessageOf<A, B>> {
+        match message {
+            EraMessage::Protocol { era, .. } if era == self.era() => return Some(message),
+            EraMessage::Protocol { era, .. } | EraMessage::EraNotice { era } if era > self.era() => {
+                self.on_later_era(from);
+                if self.deferred.is_none() || matches!(message, EraMessage::Protocol { .. }) {
+                    self.deferred = Some((from, message));
+                }
+            }
+            EraMessage::Protocol { .. } => self.send(from, EraMessage::EraNotice { era: self.era() }),
+            EraMessage::EraNotice { .. } => {}
+            EraMessage::Fetch { request, wanted } => self.on_fetch(from, request, wanted),
+            EraMessage::Fetched { request, entries } => self.on_fetched(from, request, &entries),
+        }
+        None
+    }
+
+    /// Returns whether the snapshot concerns the protocol that was running.
+    fn on_snapshot_installed(&mut self, base: LogId, membership: &AppliedMembership) -> bool {
+        let is_later = membership.era > self.era();
+        self.compacted = self.compacted.max(base.index);
+        self.catch_up = None;
+        self.log.install(membership.clone(), base.index);
+        if is_later {
+            let unissued = self.output.write.take();
+            self.enter_era(base, unissued);
+        }
+        !is_later && base.index > self.era_base()
+    }
+
+    /// Ends the era at the StopSign that was just committed. `write` is the protocol's last one, and `fetched` are the
+    /// entries between the protocol's commit index and the StopSign.
+    fn end_era(&mut self, write: Option<Write>, fetched: Vec<SharedEntry>) {
+        let (base, was_leader) = (self.era_base(), self.role() == Role::Leader);
+        let mut write = write.unwrap_or_else(|| self.running.empty_write());
+        let end = fetched.first().map_or(base.next(), |entry| entry.index);
+        write.entries = write.entries.iter().filter(|entry| entry.index < end).cloned().chain(fetched).collect();
+        self.enter_era(self.log.era_start(), Some(write));
+        // The others would wait for an election timeout. A leader that had to be told is outdated.
+        if was_leader && end > base {
+            self.running.step(self.now, ProtocolInput::Campaign);
+        }
+    }
+
+    /// Starts the protocol of the log's era with no entries after `base`, and completes `write` to the one of rule 2.
+    fn enter_era(&mut self, base: LogId, write: Option<Write>) {
+        let write = write.unwrap_or_else(|| self.running.empty_write());
+        let void_from = base.index.next();
+        self.log.written(Some(void_from), &Default::default());
+        let recovered = self.log.empty_after(base);
+        self.output.write = Some(Write {
+            hard_state: recovered.log.hard_state.clone(),
+            remove_from: Some(write.remove_from.map_or(void_from, |from| from.min(void_from))),
+            commit: Some(base.index),
+            ..write
+        });
+        self.output.connected_peers = Some(recovered.membership.latest.clone());
+        self.running.replace(&self.config, recovered, self.now);
+        (self.sealed_in, self.catch_up) = (None, None);
+        if let Some((from, message)) = self.deferred.take() {
+            self.step(self.now, ProtocolInput::Message { from, message });
+        }
+    }
+}

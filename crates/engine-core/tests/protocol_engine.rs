@@ -1,0 +1,432 @@
+//! Tests of [`ProtocolEngine`], with a scripted protocol.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use consensus_api::{
+    Ballot, Data, Engine, EngineConfig, EngineError, EngineName, EngineStatus, Entry, Input, LogIndex, LogTime,
+    Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, ReadReady, ReadState,
+    Recovered, Rejected, Rejection, Role, SharedEntry,
+};
+use engine_core::EngineMessage;
+use engine_core::forwarding::{AdminRequest, Forwarded, Proposal};
+use engine_core::log_writer::LogWriter;
+use testkit::node::{Disk, Node, ballot, config, members, request, voters};
+
+/// A protocol that changes its leader, commit index and read index on request.
+#[derive(Debug)]
+struct Scripted {
+    config: EngineConfig,
+    now: MonoTime,
+    members: Arc<Membership>,
+    ballot: Ballot,
+    leads_until: MonoTime,
+    last: LogIndex,
+    writer: LogWriter,
+    batches: Vec<(u64, ReadMode)>,
+    output: ProtocolOutput<Script>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+enum Script {
+    SetLeader(Ballot),
+    Commit(LogIndex),
+    /// The oldest batch of reads has this index.
+    ConfirmRead(LogIndex),
+}
+
+impl Protocol for Scripted {
+    type Message = Script;
+    const NAME: EngineName = EngineName::new("scripted");
+    const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Lease, ReadMode::Log];
+
+    fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Scripted, EngineError> {
+        Ok(Scripted {
+            now,
+            members: recovered.membership.latest,
+            ballot: Ballot::new(config.boot, NodeId::NONE),
+            leads_until: MonoTime::NEVER,
+            last: recovered.log.ballots.last().unwrap_or_default(),
+            writer: LogWriter::default(),
+            batches: Vec::new(),
+            output: ProtocolOutput::default(),
+            config,
+        })
+    }
+
+    fn step(&mut self, now: MonoTime, input: ProtocolInput<Script>) {
+        self.now = now;
+        if now >= self.leads_until {
+            self.ballot = Ballot::new(self.ballot.round, NodeId::NONE);
+        }
+        match input {
+            // Leads for one election timeout, as without a quorum.
+            ProtocolInput::Campaign => {
+                self.ballot = Ballot::new(self.ballot.round + 1, self.config.node);
+                self.leads_until = now + self.config.timing.election_timeout;
+            }
+            ProtocolInput::Message { message: Script::SetLeader(ballot), .. } => {
+                (self.ballot, self.leads_until) = (ballot, MonoTime::NEVER);
+            }
+            ProtocolInput::Message { message: Script::Commit(index), .. } => self.output.commit_index = index,
+            ProtocolInput::Message { message: Script::ConfirmRead(index), .. } => {
+                self.output.read_states.push(ReadState { context: self.batches.remove(0).0, index });
+            }
+            ProtocolInput::ReadIndex { context, mode } => self.batches.push((context, mode)),
+            ProtocolInput::StepDown => self.ballot.node = NodeId::NONE,
+            _ => {}
+        }
+    }
+
+    fn append(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
+        if self.last.0 >= self.config.limits.uncommitted_entries_max as u64 {
+            return Err(Rejection::Busy);
+        }
+        self.last = self.last.next();
+        self.writer.put(SharedEntry::new(Entry { index: self.last, ballot: self.ballot, log_time, payload }));
+        Ok(())
+    }
+
+    fn take_output(&mut self) -> ProtocolOutput<Script> {
+        self.output.write = self.writer.take(self.output.commit_index);
+        let next = ProtocolOutput { commit_index: self.output.commit_index, ..ProtocolOutput::default() };
+        std::mem::replace(&mut self.output, next)
+    }
+
+    fn deadline(&self) -> MonoTime {
+        self.leads_until
+    }
+
+    fn role(&self) -> Role {
+        if self.leader() == Some(self.config.node) { Role::Leader } else { Role::Follower }
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        Some(self.ballot.node).filter(|node| *node != NodeId::NONE)
+    }
+
+    fn ballot(&self) -> Ballot {
+        self.ballot
+    }
+
+    fn status(&self) -> EngineStatus {
+        EngineStatus {
+            role: self.role(),
+            leader: self.leader(),
+            ballot: self.ballot,
+            commit_index: self.output.commit_index,
+            last_index: self.last,
+            base_index: LogIndex::ZERO,
+            membership: self.members.clone(),
+            is_changing: false,
+            progress: [(NodeId(2), LogIndex(1)), (NodeId(3), LogIndex(2))].into(),
+        }
+    }
+
+    fn is_active(&self, peer: NodeId) -> bool {
+        peer == NodeId(2) || peer == NodeId(3)
+    }
+
+    fn transfer_leadership(&mut self, _: NodeId) -> Result<(), Rejection> {
+        Ok(())
+    }
+}
+
+type Tested = Node<Scripted>;
+
+fn leader() -> Tested {
+    let mut node = Tested::blank(1);
+    node.step(Input::Campaign);
+    node
+}
+
+/// Node 2 with leader 1.
+fn follower() -> Tested {
+    let mut node = Tested::blank(2);
+    node.receive(1, Script::SetLeader(ballot(5, 1)));
+    node
+}
+
+fn commit(node: &mut Tested) {
+    node.sync();
+    node.receive(3, Script::Commit(LogIndex(node.last())));
+}
+
+fn forwarded(node: &mut Tested) -> Vec<(u64, Forwarded)> {
+    let forwarded = |(to, message)| match message {
+        EngineMessage::Forwarded(forwarded) => Some((to, forwarded)),
+        EngineMessage::Protocol(_) | EngineMessage::Probe(_) => None,
+    };
+    node.sent_any().into_iter().filter_map(forwarded).collect()
+}
+
+fn proposal(ballot: Ballot, sequence: u64) -> Forwarded {
+    Forwarded::Propose { ballot, proposals: vec![Proposal { id: request(2, sequence), data: Data::from("value") }] }
+}
+
+fn rejection(sequence: u64, reason: Rejection) -> (u64, Forwarded) {
+    (2, Forwarded::Reject { rejected: vec![Rejected { id: request(2, sequence), reason }] })
+}
+
+// Proposals.
+
+#[test]
+fn a_forwarded_proposal_is_appended_once() {
+    let mut node = leader();
+    let ballot = node.ballot();
+    node.receive_forwarded(2, proposal(ballot, 1));
+    node.receive_forwarded(2, proposal(ballot, 1));
+    assert_eq!((node.last(), forwarded(&mut node)), (1, vec![]));
+}
+
+#[test]
+fn a_copy_that_arrives_after_the_leader_stepped_down_is_not_rejected() {
+    let mut node = leader();
+    let ballot = node.ballot();
+    node.receive_forwarded(2, proposal(ballot, 1));
+    node.advance_clock(101);
+    node.receive_forwarded(2, proposal(ballot, 1));
+    assert_eq!((node.role(), forwarded(&mut node)), (Role::Follower, vec![]), "the next leader may commit it");
+    node.receive_forwarded(2, proposal(ballot, 2));
+    assert_eq!(
+        forwarded(&mut node),
+        [rejection(2, Rejection::NotLeader { leader: None })],
+        "the first copy may be rejected"
+    );
+}
+
+#[test]
+fn a_copy_that_arrives_after_a_restart_is_ignored() {
+    let mut node = leader();
+    let ballot = node.ballot();
+    node.receive_forwarded(2, proposal(ballot, 1));
+    node.sync();
+    node.restart(0);
+    node.step(Input::Campaign);
+    node.receive_forwarded(2, proposal(ballot, 1));
+    assert_eq!((node.last(), forwarded(&mut node)), (1, vec![]));
+}
+
+#[test]
+fn a_follower_forwards_a_proposal_once() {
+    let mut node = follower();
+    node.propose(1);
+    assert_eq!(forwarded(&mut node), [(1, proposal(ballot(5, 1), 1))]);
+    node.receive(1, Script::SetLeader(ballot(6, 3)));
+    assert_eq!((forwarded(&mut node), node.rejections()), (vec![], vec![]), "the old leader may have appended it");
+}
+
+#[test]
+fn proposals_over_a_limit_are_rejected() {
+    let mut settings = config(1);
+    (settings.limits.uncommitted_entries_max, settings.limits.command_bytes_max) = (1, 100);
+    let mut node = Tested::on(settings, voters(&[1, 2, 3]), Disk::default());
+    node.propose(1);
+    node.step(Input::Campaign);
+    node.propose(2);
+    node.propose(3);
+    node.step(Input::Propose { id: request(1, 4), data: Data::from(vec![0; 101]) });
+    assert_eq!(
+        node.rejections(),
+        [Rejection::NoLeader, Rejection::Busy, Rejection::TooLarge { bytes: 101, limit: 100 }]
+    );
+}
+
+// Reads.
+
+#[test]
+fn reads_of_one_mode_share_a_batch() {
+    let mut node = leader();
+    for (sequence, mode) in [(1, ReadMode::Index), (2, ReadMode::Lease), (3, ReadMode::Index)] {
+        node.engine.step(node.now, Input::Read { id: request(1, sequence), mode });
+    }
+    node.take();
+    let modes: Vec<ReadMode> = node.engine.protocol().batches.iter().map(|(_, mode)| *mode).collect();
+    assert_eq!(modes, [ReadMode::Index, ReadMode::Lease]);
+    node.receive(3, Script::ConfirmRead(LogIndex(7)));
+    let ready = |sequence| ReadReady { id: request(1, sequence), index: LogIndex(7) };
+    assert_eq!(node.reads_ready, [ready(1), ready(3)]);
+}
+
+#[test]
+fn a_forwarded_read_is_answered_or_rejected_at_its_origin() {
+    let mut node = leader();
+    let ballot = node.ballot();
+    let read = |sequence| Forwarded::Read { ballot, mode: ReadMode::Index, ids: vec![request(2, sequence)] };
+    node.receive_forwarded(2, read(1));
+    node.receive(3, Script::ConfirmRead(LogIndex(4)));
+    let ready = vec![ReadReady { id: request(2, 1), index: LogIndex(4) }];
+    assert_eq!(forwarded(&mut node), [(2, Forwarded::ReadIndex { ready })]);
+    node.receive_forwarded(2, read(2));
+    node.receive(3, Script::SetLeader(self::ballot(9, 3)));
+    assert_eq!(forwarded(&mut node), [rejection(2, Rejection::NotLeader { leader: Some(NodeId(3)) })]);
+}
+
+#[test]
+fn a_follower_repeats_an_unanswered_read() {
+    let mut node = follower();
+    node.step(Input::Read { id: request(2, 1), mode: ReadMode::Lease });
+    let read = (1, Forwarded::Read { ballot: ballot(5, 1), mode: ReadMode::Lease, ids: vec![request(2, 1)] });
+    assert_eq!(forwarded(&mut node), std::slice::from_ref(&read));
+    node.advance_clock(100);
+    node.receive(1, Script::SetLeader(ballot(5, 1)));
+    assert_eq!(forwarded(&mut node), [read]);
+    let ready = vec![ReadReady { id: request(2, 1), index: LogIndex(3) }];
+    node.receive_forwarded(1, Forwarded::ReadIndex { ready: ready.clone() });
+    node.receive_forwarded(1, Forwarded::ReadIndex { ready: ready.clone() });
+    assert_eq!(node.reads_ready, ready, "once");
+}
+
+#[test]
+fn an_unsupported_mode_is_rejected_and_a_log_read_is_an_empty_command() {
+    for mut node in [leader(), follower()] {
+        node.step(Input::Read { id: request(node.id().0, 1), mode: ReadMode::Quorum });
+        assert!(matches!(&node.rejections()[..], [Rejection::Unsupported { what }] if what.contains("quorum")));
+    }
+    let mut node = leader();
+    node.step(Input::Read { id: request(1, 1), mode: ReadMode::Log });
+    assert!(matches!(&node.unsynced[0].entries[0].payload, Payload::Command { data, .. } if data.0.is_empty()));
+}
+
+#[test]
+fn reads_over_the_limit_are_rejected() {
+    let mut settings = config(1);
+    settings.limits.reads_max = 2;
+    let mut node = Tested::on(settings, voters(&[1, 2, 3]), Disk::default());
+    node.step(Input::Campaign);
+    (1..=3).for_each(|sequence| node.step(Input::Read { id: request(1, sequence), mode: ReadMode::Index }));
+    assert_eq!(node.rejections(), [Rejection::Busy]);
+    node.receive(3, Script::ConfirmRead(LogIndex(4)));
+    node.step(Input::Read { id: request(1, 4), mode: ReadMode::Index });
+    assert_eq!(node.rejections(), []);
+}
+
+// Log time.
+
+fn ticks(node: &Tested) -> usize {
+    let entries = node.unsynced.iter().flat_map(|write| &write.entries).chain(node.disk.entries.values());
+    entries.filter(|entry| entry.payload == Payload::Tick).count()
+}
+
+#[test]
+fn an_idle_leader_ticks_when_asked_and_the_log_time_advances() {
+    let mut node = follower();
+    node.step(Input::SetTickInterval { every: Some(Duration::from_millis(30)) });
+    node.tick(60);
+    assert_eq!(ticks(&node), 0, "a follower does not tick");
+    node.step(Input::Campaign);
+    assert_eq!(ticks(&node), 1, "the latest timestamp is older than the interval");
+    node.propose(1);
+    commit(&mut node);
+    assert!(node.engine.deadline() <= node.now + Duration::from_millis(30));
+    node.tick(29);
+    assert_eq!(ticks(&node), 1);
+    node.tick(1);
+    node.tick(30);
+    assert_eq!(ticks(&node), 2, "there is no further tick before this one is committed");
+    node.sync();
+    let time = |index| node.disk.entries[&LogIndex(index)].log_time.millis;
+    assert_eq!(time(3), time(2) + 30);
+}
+
+#[test]
+fn a_pause_of_the_leader_advances_the_log_time_by_two_intervals_at_most() {
+    let mut node = leader();
+    node.receive(3, Script::SetLeader(node.ballot()));
+    node.step(Input::SetTickInterval { every: Some(Duration::from_millis(30)) });
+    node.propose(1);
+    commit(&mut node);
+    node.tick(10_000);
+    node.sync();
+    let time = |index| node.disk.entries[&LogIndex(index)].log_time.millis;
+    assert_eq!((ticks(&node), time(2)), (1, time(1) + 60));
+}
+
+#[test]
+fn a_busy_leader_does_not_tick() {
+    let mut node = leader();
+    node.step(Input::SetTickInterval { every: Some(Duration::from_millis(20)) });
+    for sequence in 1..=5 {
+        node.propose(sequence);
+        commit(&mut node);
+        node.tick(15);
+    }
+    node.step(Input::SetTickInterval { every: None });
+    node.tick(20);
+    assert_eq!(ticks(&node), 0);
+}
+
+// Admin requests.
+
+#[test]
+fn requests_are_rejected_during_a_transfer_and_its_failure_is_reported() {
+    let mut node = leader();
+    let ballot = node.ballot();
+    let transfer = |sequence, to| {
+        let request = AdminRequest::TransferLeadership(Some(NodeId(to)));
+        Forwarded::Admin { ballot, id: self::request(2, sequence), request }
+    };
+    node.receive_forwarded(2, transfer(1, 9));
+    assert_eq!(forwarded(&mut node), [rejection(1, Rejection::NotAVoter { node: NodeId(9) })]);
+    node.receive_forwarded(2, transfer(2, 3));
+    node.propose(1);
+    node.change(2, voters(&[1, 2]));
+    node.transfer(3, Some(2));
+    let elsewhere = || Rejection::NotLeader { leader: Some(NodeId(3)) };
+    assert_eq!(node.rejections(), [elsewhere(), elsewhere(), elsewhere()]);
+    node.tick(99);
+    assert_eq!(forwarded(&mut node), []);
+    // Without a quorum it would step down now.
+    node.receive(3, Script::SetLeader(ballot));
+    node.tick(1);
+    assert_eq!(forwarded(&mut node), [rejection(2, Rejection::TransferFailed { to: Some(NodeId(3)) })]);
+    node.propose(4);
+    assert_eq!((node.rejections(), node.last()), (vec![], 1));
+}
+
+#[test]
+fn the_most_up_to_date_voter_is_the_default_successor() {
+    let mut node = leader();
+    node.transfer(1, None);
+    node.propose(2);
+    assert_eq!(node.rejections(), [Rejection::NotLeader { leader: Some(NodeId(3)) }], "3 has a longer log than 2");
+    let mut alone = Tested::on(config(1), voters(&[1]), Disk::default());
+    alone.step(Input::Campaign);
+    alone.transfer(1, None);
+    assert_eq!(alone.rejections(), [Rejection::TransferFailed { to: None }]);
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_tries_one_successor_after_the_other() {
+    let mut node = leader();
+    let ballot = node.ballot();
+    node.receive(3, Script::SetLeader(ballot));
+    node.propose(1);
+    node.tick(400);
+    node.propose(2);
+    assert_eq!((node.rejections(), node.last()), (vec![], 2), "nothing is committed without this disk");
+    node.receive(3, Script::Commit(LogIndex(1)));
+    for successor in [3, 2, 3] {
+        assert!(node.engine.deadline() <= node.now + Duration::from_millis(400));
+        node.tick(399);
+        node.propose(3);
+        assert_eq!(node.rejections(), [], "it continues for four election timeouts");
+        node.tick(1);
+        node.propose(4);
+        assert_eq!(node.rejections(), [Rejection::NotLeader { leader: Some(NodeId(successor)) }]);
+    }
+    node.sync();
+    node.tick(10_000);
+    node.propose(5);
+    assert_eq!(node.rejections(), []);
+}
+
+#[test]
+fn a_protocol_without_membership_changes_rejects_them() {
+    let mut node = leader();
+    node.change(1, members(0, &[1, 2, 3], &[4]));
+    assert!(matches!(&node.rejections()[..], [Rejection::Unsupported { .. }]));
+}

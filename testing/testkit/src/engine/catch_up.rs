@@ -1,0 +1,40 @@
+//! Followers that restart after a long time. The limits are small, so the leader must read from its log store.
+
+use consensus_api::{Engine, Limits};
+
+use super::Capabilities;
+use super::cluster::Cluster;
+
+fn small() -> Limits {
+    Limits { message_bytes_max: 300, cache_bytes_max: 400, unapplied_bytes_max: 1_000, ..Limits::default() }
+}
+
+/// A cluster in which a follower was down for a while.
+fn with_stopped_follower<E: Engine>() -> (Cluster<E>, consensus_api::NodeId) {
+    let mut cluster = Cluster::<E>::seeded(0, 3, small());
+    let leader = cluster.await_leader();
+    let follower = cluster.followers(leader)[0];
+    cluster.assert_progress();
+    cluster.stop(follower);
+    (0..60).for_each(|_| cluster.assert_progress());
+    (cluster, follower)
+}
+
+pub fn a_restarted_node_catches_up<E: Engine>(_: Capabilities) {
+    let (mut cluster, follower) = with_stopped_follower::<E>();
+    cluster.start(follower);
+    cluster.run_until("the follower has caught up", Cluster::is_caught_up);
+    assert_eq!(cluster.node(follower).tables.applied, cluster.last_committed());
+}
+
+pub fn a_node_behind_the_trimmed_log_gets_a_snapshot<E: Engine>(_: Capabilities) {
+    let (mut cluster, follower) = with_stopped_follower::<E>();
+    cluster.running().into_iter().for_each(|node| cluster.trim(node));
+    cluster.start(follower);
+    cluster.run_until("the follower has caught up", Cluster::is_caught_up);
+    assert!(cluster.node(follower).disk.base.index > consensus_api::LogIndex(60), "the follower has no snapshot");
+    cluster.assert_progress();
+    cluster.stop(follower);
+    cluster.start(follower);
+    cluster.assert_progress();
+}

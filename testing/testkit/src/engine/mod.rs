@@ -1,0 +1,63 @@
+//! Conformance tests for an [`Engine`](consensus_api::Engine).
+//!
+//! ```text
+//!   test ──▶ cluster: virtual time, network, disks ──▶ step, take_effects ──▶ checks of every effect
+//! ```
+//!
+//! [`engine_conformance!`](consensus_api::engine_conformance) generates all tests for an engine. If the engine lacks one of the
+//! [`Capabilities`], the tests check that it rejects such requests. Properties that depend on the protocol, such as one
+//! leader per term, need tests of their own.
+
+pub mod admin;
+pub mod catch_up;
+mod cluster;
+pub mod durability;
+mod invariants;
+pub mod leader_failure;
+mod node;
+pub mod normal_operation;
+pub mod reads;
+pub mod schedules;
+
+/// What an engine supports. Every engine must pass all tests within these limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capabilities {
+    /// Another node takes over when the leader fails.
+    pub elects_leaders: bool,
+    pub changes_members: bool,
+    pub transfers_leadership: bool,
+}
+
+impl Capabilities {
+    pub const ALL: Capabilities =
+        Capabilities { elects_leaders: true, changes_members: true, transfers_leadership: true };
+}
+
+/// Generates the conformance tests for an engine: `engine_conformance!(Raft, Capabilities::ALL);`
+#[macro_export]
+macro_rules! engine_conformance {
+    ($engine:ty, $capabilities:expr) => {
+        $crate::engine_conformance! { @tests $engine, $capabilities;
+            normal_operation: a_single_node_commits, all_nodes_apply_the_same_entries_in_order,
+                duplicated_messages_do_not_duplicate_commands,
+                a_follower_forwards_a_proposal_or_names_the_leader,
+                proposals_over_a_limit_are_rejected, a_minority_commits_nothing, an_idle_leader_appends_ticks;
+            admin: leadership_is_transferred_on_request, an_added_learner_receives_the_log;
+            reads: a_read_sees_acknowledged_writes, a_read_after_a_full_restart_sees_acknowledged_writes,
+                a_partitioned_leader_serves_no_stale_reads;
+            durability: an_unsynced_write_does_not_count_towards_a_quorum, a_restart_keeps_the_log,
+                a_crash_of_all_nodes_loses_no_committed_entry;
+            catch_up: a_restarted_node_catches_up, a_node_behind_the_trimmed_log_gets_a_snapshot;
+            schedules: committed_entries_survive_random_faults, the_same_inputs_give_the_same_effects;
+            leader_failure: the_cluster_handles_a_leader_crash, a_restarted_leader_rejoins;
+        }
+    };
+    (@tests $engine:ty, $capabilities:expr; $($group:ident: $($test:ident),*;)*) => {
+        $($(
+            #[test]
+            fn $test() {
+                $crate::engine::$group::$test::<$engine>($capabilities);
+            }
+        )*)*
+    };
+}

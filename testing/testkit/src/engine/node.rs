@@ -1,0 +1,147 @@
+//! A node of the test cluster: an engine, a disk that loses unsynced writes, and tables that lose unflushed changes.
+//!
+//! ```text
+//!   effects ──▶ write ─────▶ unsynced ──sync──▶ disk, then Persisted
+//!          ├──▶ messages ──▶ held until their write is synced ──▶ network
+//!          └──▶ committed ─▶ unapplied ──apply──▶ tables, then Applied
+//! ```
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use consensus_api::{
+    AppliedMembership, Ballot, Engine, EngineConfig, LogId, LogIndex, LogRead, LogTime, Membership, MonoTime, NodeId,
+    Outgoing, Payload, Recovered, SharedEntry, Write, WriteId,
+};
+
+use crate::node::Disk;
+
+/// The state machine's tables, as far as an engine depends on them.
+#[derive(Clone, Debug)]
+pub(crate) struct Tables {
+    pub(crate) applied: LogIndex,
+    pub(crate) log_time: LogTime,
+    pub(crate) members: AppliedMembership,
+}
+
+impl Disk {
+    /// Whether the log holds this value, or has held it.
+    pub(crate) fn holds(&self, entry: &SharedEntry) -> bool {
+        let is_same = |own: &SharedEntry| own.with_ballot(Ballot::ZERO) == entry.with_ballot(Ballot::ZERO);
+        self.base.index >= entry.index || self.entries.get(&entry.index).is_some_and(is_same)
+    }
+
+    pub(crate) fn position(&self, index: LogIndex) -> LogId {
+        let ballot = self.entries.get(&index).map_or(self.base.ballot, |entry| entry.ballot);
+        LogId { index, ballot }
+    }
+}
+
+pub(crate) struct Node<E: Engine> {
+    pub(crate) config: EngineConfig,
+    /// `None` while the node is down.
+    pub(crate) engine: Option<E>,
+    pub(crate) disk: Disk,
+    /// The disk completes no writes.
+    pub(crate) is_disk_frozen: bool,
+    pub(crate) unsynced: VecDeque<Write>,
+    pub(crate) last_write: WriteId,
+    pub(crate) durable: WriteId,
+    pub(crate) held: Vec<Outgoing<E::Message>>,
+    pub(crate) log_reads: Vec<LogRead>,
+    pub(crate) unapplied: Vec<SharedEntry>,
+    pub(crate) tables: Tables,
+    pub(crate) durable_tables: Tables,
+    pub(crate) sequence: u64,
+}
+
+impl<E: Engine> Node<E> {
+    /// A node with a blank disk, which is not started yet.
+    pub(crate) fn blank(config: EngineConfig, founders: &Membership) -> Node<E> {
+        let members = AppliedMembership::initial(Arc::new(founders.clone()));
+        let tables = Tables { applied: LogIndex::ZERO, log_time: LogTime::default(), members };
+        Node {
+            config,
+            engine: None,
+            disk: Disk::default(),
+            is_disk_frozen: false,
+            unsynced: VecDeque::new(),
+            last_write: WriteId(0),
+            durable: WriteId(0),
+            held: Vec::new(),
+            log_reads: Vec::new(),
+            unapplied: Vec::new(),
+            durable_tables: tables.clone(),
+            tables,
+            sequence: 0,
+        }
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.config.node
+    }
+
+    /// Loses everything that is not durable.
+    pub(crate) fn crash(&mut self) {
+        let mut config = self.config.clone();
+        config.boot += 1;
+        let (disk, durable_tables) = (self.disk.clone(), self.durable_tables.clone());
+        let tables = durable_tables.clone();
+        *self = Node { disk, durable_tables, tables, ..Node::blank(config, &Membership::default()) };
+    }
+
+    pub(crate) fn start(&mut self, now: MonoTime) {
+        let recovered = self.recovered();
+        self.engine = Some(E::recover(self.config.clone(), recovered, now).expect("the engine accepts its own disk"));
+    }
+
+    fn recovered(&self) -> Recovered {
+        let mut recovered = self.disk.recovered(Membership::default());
+        let (mut tail, mut bytes) = (VecDeque::new(), 0);
+        for entry in self.disk.entries.values().rev() {
+            bytes += entry.size_bytes();
+            if bytes <= self.config.limits.cache_bytes_max || tail.is_empty() {
+                tail.push_front(entry.clone());
+            }
+        }
+        recovered.log.tail = tail.into();
+        let Tables { applied, log_time, members } = self.durable_tables.clone();
+        Recovered { applied: self.disk.position(applied), log_time, membership: members, ..recovered }
+    }
+
+    /// Completes the oldest `count` writes. Returns whether there were any.
+    pub(crate) fn sync(&mut self, count: usize) -> bool {
+        let count = if self.is_disk_frozen { 0 } else { count.min(self.unsynced.len()) };
+        for write in self.unsynced.drain(..count) {
+            self.disk.apply(&write);
+            self.disk.trim(self.disk.base);
+            self.durable = write.id;
+        }
+        count > 0
+    }
+
+    /// Takes the messages whose write is durable.
+    pub(crate) fn take_sendable(&mut self) -> Vec<Outgoing<E::Message>> {
+        let durable = self.durable;
+        let (free, held) = std::mem::take(&mut self.held).into_iter().partition(|message| message.after <= durable);
+        self.held = held;
+        free
+    }
+
+    /// Applies all committed entries and returns the applied index.
+    pub(crate) fn apply(&mut self) -> Option<LogIndex> {
+        for entry in std::mem::take(&mut self.unapplied) {
+            self.tables.applied = entry.index;
+            self.tables.log_time = self.tables.log_time.max(entry.log_time);
+            if let Payload::Membership { membership, .. } = &entry.payload {
+                self.tables.members.apply(entry.index, membership);
+            }
+        }
+        let through = self.tables.applied;
+        (through > LogIndex::ZERO).then_some(through)
+    }
+
+    pub(crate) fn flush(&mut self) {
+        self.durable_tables = self.tables.clone();
+    }
+}

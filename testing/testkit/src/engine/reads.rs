@@ -1,0 +1,77 @@
+//! Linearizable reads. `invariants.rs` checks the index of each.
+
+use consensus_api::{Engine, ReadMode, Rejection};
+
+use super::Capabilities;
+use super::cluster::{Cluster, ELECTION_TIMEOUT};
+
+const MODES: [ReadMode; 4] = [ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum];
+
+/// Reads in every mode at every node, and waits for the answers.
+fn read_at_every_node<E: Engine>(cluster: &mut Cluster<E>) {
+    for node in cluster.ids() {
+        for mode in MODES {
+            let id = cluster.read(node, mode);
+            let is_supported = E::READS.contains(&mode);
+            cluster.run_until(&format!("a read by {mode:?} is answered"), |cluster| {
+                let is_served = cluster.ready.contains_key(&id) || cluster.completed.contains_key(&id);
+                if is_supported { is_served } else { cluster.rejected.contains_key(&id) }
+            });
+            if let Some(index) = cluster.ready.get(&id).copied() {
+                cluster.run_until("the read index is applied", |cluster| cluster.node(node).tables.applied >= index);
+            }
+            if !is_supported {
+                assert!(matches!(cluster.rejected[&id], Rejection::Unsupported { .. }), "{mode:?} is not supported");
+            }
+        }
+    }
+}
+
+pub fn a_read_sees_acknowledged_writes<E: Engine>(_: Capabilities) {
+    let mut cluster = Cluster::<E>::of(3);
+    let leader = cluster.await_leader();
+    for _ in 0..5 {
+        cluster.assert_progress();
+        cluster.propose_three(leader);
+        read_at_every_node(&mut cluster);
+    }
+}
+
+/// Stored commit indexes and unflushed tables are lost. No client writes after the restart.
+pub fn a_read_after_a_full_restart_sees_acknowledged_writes<E: Engine>(_: Capabilities) {
+    for count in [1, 3] {
+        let mut cluster = Cluster::<E>::of(count);
+        cluster.flushes_tables = false;
+        (0..10).for_each(|_| cluster.assert_progress());
+        for node in cluster.ids() {
+            cluster.stop(node);
+            let disk = &mut cluster.node_mut(node).disk;
+            disk.commit = disk.base.index;
+        }
+        cluster.ids().into_iter().for_each(|node| cluster.start(node));
+        // Reads from the new leader before it has committed an entry.
+        cluster.run_until("a node leads", |cluster| cluster.leader().is_some());
+        let leader = cluster.leader().expect("a leader exists");
+        cluster.read(leader, ReadMode::Index);
+        cluster.await_leader();
+        read_at_every_node(&mut cluster);
+    }
+}
+
+/// A partitioned leader may not know that another node leads.
+pub fn a_partitioned_leader_serves_no_stale_reads<E: Engine>(capabilities: Capabilities) {
+    let mut cluster = Cluster::<E>::of(3);
+    let old = cluster.await_leader();
+    cluster.assert_progress();
+    cluster.partitioned.insert(old);
+    if capabilities.elects_leaders {
+        cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
+        cluster.assert_progress();
+    }
+    for mode in E::READS {
+        cluster.read(old, *mode);
+    }
+    cluster.run_for(10 * ELECTION_TIMEOUT);
+    cluster.partitioned.clear();
+    cluster.assert_progress();
+}

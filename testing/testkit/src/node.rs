@@ -1,0 +1,423 @@
+//! A single node with a protocol under test. It executes no effect by itself: a test syncs writes, delivers messages
+//! and advances the clock. The disk loses unsynced writes.
+//!
+//! ```text
+//!   step ──▶ engine ──take──▶ write ──▶ unsynced ──sync──▶ disk, then Persisted
+//!                       └───▶ messages ──▶ held until their write is synced ──▶ outbox
+//! ```
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_api::ballot_index::BallotIndex;
+use consensus_api::hard_state::encode_ballot;
+use consensus_api::{
+    AppliedMembership, Ballot, Data, Engine, EngineConfig, EngineStatus, Entry, Input, Limits, LogId, LogIndex,
+    LogRead, LogTime, Member, Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ReadReady, Recovered,
+    RecoveredLog, Rejected, Rejection, RequestId, Role, SendSnapshot, SharedEntry, StoreId, Timing, Write, WriteId,
+    WriteQuorum,
+};
+use engine_core::forwarding::Forwarded;
+use engine_core::protocol_engine::{EngineMessage, ProtocolEngine};
+
+/// The durable state of a node.
+#[derive(Clone, Debug, Default)]
+pub struct Disk {
+    pub hard_state: Option<Bytes>,
+    pub commit: LogIndex,
+    pub entries: BTreeMap<LogIndex, SharedEntry>,
+    /// The last trimmed entry.
+    pub base: LogId,
+    /// The last applied entry in the durable tables.
+    pub applied: LogIndex,
+    /// The members in the tables, if the log no longer has them.
+    pub members: Option<AppliedMembership>,
+}
+
+impl Disk {
+    /// A disk with these entries and an encoded ballot as its hard state.
+    pub fn of(entries: impl IntoIterator<Item = SharedEntry>, promised: Ballot, commit: u64) -> Disk {
+        let entries = entries.into_iter().map(|entry| (entry.index, entry)).collect();
+        Disk { hard_state: Some(encode_ballot(promised)), entries, commit: LogIndex(commit), ..Disk::default() }
+    }
+
+    pub fn apply(&mut self, write: &Write) {
+        self.hard_state = write.hard_state.clone().or(self.hard_state.take());
+        if let Some(from) = write.remove_from {
+            self.entries.split_off(&from);
+        }
+        self.entries.extend(write.entries.iter().map(|entry| (entry.index, entry.clone())));
+        self.commit = self.commit.max(write.commit.unwrap_or_default());
+    }
+
+    /// Removes the entries up to `base`.
+    pub fn trim(&mut self, base: LogId) {
+        self.entries = self.entries.split_off(&base.index.next());
+        self.base = base;
+    }
+
+    /// The recovered state for an engine that starts from this disk.
+    pub fn recovered(&self, founders: Membership) -> Recovered {
+        let mut ballots = BallotIndex::default();
+        self.entries.values().for_each(|entry| ballots.set(entry.index, entry.ballot));
+        Recovered {
+            base: self.base,
+            applied: LogId { index: self.applied, ballot: ballots.get(self.applied).unwrap_or(self.base.ballot) },
+            log_time: LogTime::default(),
+            membership: self.applied_members(Arc::new(founders)),
+            log: RecoveredLog {
+                hard_state: self.hard_state.clone(),
+                commit: self.commit,
+                ballots,
+                tail: self.entries.values().rev().take(3).rev().cloned().collect(),
+                memberships: self.configs().collect(),
+                ..RecoveredLog::default()
+            },
+        }
+    }
+
+    fn configs(&self) -> impl Iterator<Item = (LogIndex, Arc<Membership>)> + '_ {
+        self.entries.values().filter_map(|entry| match &entry.payload {
+            Payload::Membership { membership, .. } => Some((entry.index, membership.clone())),
+            _ => None,
+        })
+    }
+
+    /// The members in the tables.
+    pub fn applied_members(&self, founders: Arc<Membership>) -> AppliedMembership {
+        let mut members = self.members.clone().unwrap_or_else(|| AppliedMembership::initial(founders));
+        for (index, named) in self.configs().filter(|(index, _)| *index <= self.applied) {
+            if index > members.since {
+                members.apply(index, &named);
+            }
+        }
+        members
+    }
+
+    pub fn read(&self, request: LogRead) -> Vec<SharedEntry> {
+        if request.first > request.last {
+            return Vec::new();
+        }
+        let mut bytes = 0;
+        let fits = |entry: &&SharedEntry| {
+            let is_first = bytes == 0;
+            bytes += entry.size_bytes();
+            is_first || bytes <= request.bytes_max
+        };
+        self.entries.range(request.first..=request.last).map(|(_, entry)| entry).take_while(fits).cloned().collect()
+    }
+}
+
+/// A protocol with its disk and its pending effects.
+pub struct Node<P: Protocol> {
+    pub engine: ProtocolEngine<P>,
+    pub config: EngineConfig,
+    pub members: Membership,
+    pub now: MonoTime,
+    pub disk: Disk,
+    pub unsynced: VecDeque<Write>,
+    /// The last durable write.
+    pub durable: WriteId,
+    /// Messages that wait for a write.
+    pub held: Vec<Outgoing<EngineMessage<P::Message>>>,
+    /// Messages that may be sent.
+    pub outbox: Vec<Outgoing<EngineMessage<P::Message>>>,
+    /// Emitted and not yet applied.
+    pub committed: Vec<SharedEntry>,
+    /// The last applied entry. The disk's tables may lag behind.
+    pub applied: LogIndex,
+    pub reads_ready: Vec<ReadReady>,
+    pub rejected: Vec<Rejected>,
+    pub log_read: Vec<LogRead>,
+    pub snapshots: Vec<SendSnapshot>,
+    pub connected_peers: Arc<Membership>,
+}
+
+impl<P: Protocol> Node<P> {
+    /// One of three voters, with a blank disk.
+    pub fn blank(id: u64) -> Node<P> {
+        Node::on(config(id), voters(&[1, 2, 3]), Disk::default())
+    }
+
+    /// One of three voters, with this disk.
+    pub fn with_disk(id: u64, disk: Disk) -> Node<P> {
+        Node::on(config(id), voters(&[1, 2, 3]), disk)
+    }
+
+    /// One of these founders, with this disk.
+    pub fn on(config: EngineConfig, members: Membership, disk: Disk) -> Node<P> {
+        let now = MonoTime::from_micros(1_000_000);
+        let engine = Engine::recover(config.clone(), disk.recovered(members.clone()), now)
+            .expect("the engine accepts its own disk");
+        let connected_peers = ProtocolEngine::status(&engine).membership;
+        Node {
+            engine,
+            config,
+            members,
+            now,
+            applied: disk.applied,
+            disk,
+            unsynced: VecDeque::new(),
+            durable: WriteId(0),
+            held: Vec::new(),
+            outbox: Vec::new(),
+            committed: Vec::new(),
+            reads_ready: Vec::new(),
+            rejected: Vec::new(),
+            log_read: Vec::new(),
+            snapshots: Vec::new(),
+            connected_peers,
+        }
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.config.node
+    }
+
+    /// Steps the engine and takes its effects.
+    pub fn step(&mut self, input: Input<EngineMessage<P::Message>>) {
+        self.engine.step(self.now, input);
+        self.take();
+    }
+
+    /// Takes the engine's effects.
+    pub fn take(&mut self) {
+        let effects = self.engine.take_effects();
+        self.unsynced.extend(effects.write);
+        self.held.extend(effects.messages);
+        self.release();
+        self.committed.extend(effects.committed.into_iter().flat_map(consensus_api::Record::into_entries));
+        self.reads_ready.extend(effects.reads_ready);
+        self.rejected.extend(effects.rejected);
+        self.log_read.extend(effects.log_read);
+        self.snapshots.extend(effects.snapshots);
+        self.connected_peers = effects.connected_peers.unwrap_or_else(|| self.connected_peers.clone());
+    }
+
+    fn release(&mut self) {
+        let durable = self.durable;
+        let (free, held): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.held).into_iter().partition(|outgoing| outgoing.after <= durable);
+        self.outbox.extend(free);
+        self.held = held;
+    }
+
+    /// Delivers a protocol message from node `from`.
+    pub fn receive(&mut self, from: u64, message: P::Message) {
+        self.receive_any(from, EngineMessage::Protocol(message));
+    }
+
+    /// Delivers a forwarded request or an answer.
+    pub fn receive_forwarded(&mut self, from: u64, forwarded: Forwarded) {
+        self.receive_any(from, EngineMessage::Forwarded(forwarded));
+    }
+
+    pub fn receive_any(&mut self, from: u64, message: EngineMessage<P::Message>) {
+        self.step(Input::Message { from: NodeId(from), message });
+    }
+
+    pub fn propose(&mut self, sequence: u64) {
+        self.step(Input::Propose { id: self.request(sequence), data: Data::from("value") });
+    }
+
+    pub fn change(&mut self, sequence: u64, target: Membership) {
+        self.step(Input::ChangeMembership { id: self.request(sequence), target: Arc::new(target) });
+    }
+
+    pub fn transfer(&mut self, sequence: u64, to: Option<u64>) {
+        self.step(Input::TransferLeadership { id: self.request(sequence), to: to.map(NodeId) });
+    }
+
+    fn request(&self, sequence: u64) -> RequestId {
+        RequestId { origin: self.id(), boot: self.config.boot, sequence }
+    }
+
+    /// Completes the oldest `count` writes.
+    pub fn sync_some(&mut self, count: usize) {
+        for write in self.unsynced.drain(..count) {
+            self.disk.apply(&write);
+            self.durable = write.id;
+        }
+        self.release();
+        self.step(Input::Persisted { write: self.durable });
+    }
+
+    /// Completes all writes.
+    pub fn sync(&mut self) {
+        while !self.unsynced.is_empty() {
+            self.sync_some(self.unsynced.len());
+        }
+    }
+
+    /// Answers the engine's log reads.
+    pub fn answer_log_reads(&mut self) {
+        for request in std::mem::take(&mut self.log_read) {
+            let entries = self.disk.read(request);
+            self.step(Input::EntriesRead { id: request.id, entries });
+        }
+    }
+
+    /// Applies all committed entries durably.
+    pub fn apply(&mut self) {
+        let Some(last) = self.committed.drain(..).next_back() else { return };
+        self.applied = last.index;
+        self.disk.applied = last.index;
+        self.step(Input::Applied { through: last.index });
+    }
+
+    /// Trims the log up to `base`.
+    pub fn trim(&mut self, base: LogId) {
+        self.disk.members = Some(self.disk.applied_members(Arc::new(self.members.clone())));
+        self.disk.trim(base);
+        self.step(Input::Trimmed { base });
+    }
+
+    /// Installs a snapshot that covers everything up to `base`.
+    pub fn install(&mut self, base: LogId, membership: AppliedMembership) {
+        self.disk.trim(base);
+        self.disk.members = Some(membership.clone());
+        (self.disk.applied, self.applied) = (base.index, base.index);
+        self.committed.clear();
+        self.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership });
+    }
+
+    /// Advances the clock without a tick.
+    pub fn advance_clock(&mut self, millis: u64) {
+        self.now = self.now + Duration::from_millis(millis);
+    }
+
+    /// Advances the clock and ticks.
+    pub fn tick(&mut self, millis: u64) {
+        self.advance_clock(millis);
+        self.step(Input::Tick);
+    }
+
+    /// Crashes after `synced` more writes and starts again.
+    pub fn restart(&mut self, synced: usize) {
+        for write in self.unsynced.drain(..synced) {
+            self.disk.apply(&write);
+        }
+        let mut config = self.config.clone();
+        (config.boot, config.seed) = (config.boot + 1, config.seed + 100);
+        let now = self.now;
+        *self = Node::on(config, self.members.clone(), self.disk.clone());
+        self.now = now.max(self.now);
+    }
+
+    /// Takes the messages that may be sent.
+    pub fn sent_any(&mut self) -> Vec<(u64, EngineMessage<P::Message>)> {
+        std::mem::take(&mut self.outbox).into_iter().map(|outgoing| (outgoing.to.0, outgoing.message)).collect()
+    }
+
+    /// Takes the messages that may be sent, and returns those of the protocol.
+    pub fn sent(&mut self) -> Vec<(u64, P::Message)> {
+        let of_protocol = |(to, message)| match message {
+            EngineMessage::Protocol(message) => Some((to, message)),
+            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => None,
+        };
+        self.sent_any().into_iter().filter_map(of_protocol).collect()
+    }
+
+    /// Like [`sent`](Self::sent), but returns only the messages to `peer`.
+    pub fn sent_to(&mut self, peer: u64) -> Vec<P::Message> {
+        self.sent().into_iter().filter(|(to, _)| *to == peer).map(|(_, message)| message).collect()
+    }
+
+    /// Takes the reasons of all rejections.
+    pub fn rejections(&mut self) -> Vec<Rejection> {
+        std::mem::take(&mut self.rejected).into_iter().map(|rejected| rejected.reason).collect()
+    }
+
+    pub fn status(&self) -> EngineStatus {
+        self.engine.status()
+    }
+
+    pub fn role(&self) -> Role {
+        self.status().role
+    }
+
+    /// The term and vote, or the promised ballot.
+    pub fn ballot(&self) -> Ballot {
+        self.status().ballot
+    }
+
+    pub fn commit(&self) -> u64 {
+        self.status().commit_index.0
+    }
+
+    pub fn last(&self) -> u64 {
+        self.status().last_index.0
+    }
+
+    pub fn membership(&self) -> Membership {
+        Membership::clone(&self.status().membership)
+    }
+
+    pub fn connected_ids(&self) -> Vec<u64> {
+        self.connected_peers.members.keys().map(|node| node.0).collect()
+    }
+}
+
+/// Timeouts of 10 ms and 100 ms.
+pub fn timing() -> Timing {
+    Timing {
+        heartbeat_interval: Duration::from_millis(10),
+        election_timeout: Duration::from_millis(100),
+        pre_vote: true,
+        check_quorum: true,
+        lease: None,
+    }
+}
+
+pub fn config(id: u64) -> EngineConfig {
+    EngineConfig {
+        node: NodeId(id),
+        store: None,
+        boot: 1,
+        seed: id,
+        timing: timing(),
+        limits: Limits::default(),
+        write_quorum: WriteQuorum::Majority,
+        options: Default::default(),
+    }
+}
+
+pub fn voters(ids: &[u64]) -> Membership {
+    let member = |id: u64| Member { address: format!("node-{id}:1"), store: StoreId(u128::from(id)), priority: 0 };
+    Membership::of_voters(ids.iter().map(|id| (NodeId(*id), member(*id))))
+}
+
+pub fn members(version: u64, voting: &[u64], learning: &[u64]) -> Membership {
+    let mut membership = Membership { version, ..voters(voting) };
+    membership.learners = learning.iter().copied().map(NodeId).collect();
+    membership.members.extend(voters(learning).members);
+    membership
+}
+
+pub fn ballot(round: u64, node: u64) -> Ballot {
+    Ballot::new(round, NodeId(node))
+}
+
+/// A command that `leader` has proposed.
+pub fn entry(index: u64, round: u64, leader: u64) -> SharedEntry {
+    let id = RequestId { origin: NodeId(leader), boot: round, sequence: index };
+    let payload = Payload::Command { id, data: Data::from("value") };
+    Arc::new(Entry { index: LogIndex(index), ballot: ballot(round, leader), log_time: LogTime::default(), payload })
+}
+
+/// A membership change that `leader` has proposed.
+pub fn config_entry(index: u64, round: u64, leader: u64, membership: Membership) -> SharedEntry {
+    let id = RequestId { origin: NodeId(leader), boot: 1, sequence: 1_000 + index };
+    let payload = Payload::Membership { id, membership: Arc::new(membership) };
+    Arc::new(Entry { payload, ..Entry::clone(&entry(index, round, leader)) })
+}
+
+pub fn log_id(index: u64, round: u64, leader: u64) -> LogId {
+    LogId { index: LogIndex(index), ballot: ballot(round, leader) }
+}
+
+pub fn request(origin: u64, sequence: u64) -> RequestId {
+    RequestId { origin: NodeId(origin), boot: 1, sequence }
+}
