@@ -38,7 +38,8 @@ BUILD = $(CARGO) build --release --workspace --examples
 TEST = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(CARGO) nextest run --release,$(CARGO) test --release --lib --bins --tests)
 
 # The crates that do without RocksDB: the protocols, the driver, the state machine and the simulator.
-PURE = consensus-api engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine simulator
+PURE = consensus-api engine-core engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine \
+	testkit linearizability simulator
 
 .PHONY: help cluster test check build lint mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
 

@@ -6,7 +6,7 @@ use std::io::BufReader;
 use std::path::Path;
 use std::time::Duration;
 
-use simulator::linearizability::{CheckResult, Limits, Model, Operation, UnknownReason, check, read_history};
+use linearizability::{CheckResult, Limits, Model, Operation, UnknownReason, check, read_history};
 
 use super::results::History;
 use crate::BoxError;
@@ -49,7 +49,7 @@ pub fn check_operations(operations: &[Operation]) -> History {
 
 #[cfg(test)]
 mod tests {
-    use simulator::linearizability::{Action, Outcome};
+    use linearizability::{Action, Outcome};
 
     use super::*;
 

@@ -143,9 +143,7 @@ mod tests {
     use std::fs::File;
     use std::io::BufReader;
 
-    use simulator::linearizability::{
-        Action as Seen, CheckResult, Limits, Model, Operation, Outcome, check, read_history,
-    };
+    use linearizability::{Action as Seen, CheckResult, Limits, Model, Operation, Outcome, check, read_history};
 
     use super::*;
 

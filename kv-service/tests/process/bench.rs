@@ -5,8 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use linearizability::{Action, Operation, Outcome, read_history};
 use serde_json::Value;
-use simulator::linearizability::{Action, Operation, Outcome, read_history};
 
 use crate::cli::run;
 use crate::harness::{Cluster, signal};

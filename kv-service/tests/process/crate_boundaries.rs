@@ -49,10 +49,11 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("udp-fault-proxy", &[], &["rocksdb", "quinn"]),
     ("power-loss", &[], &["tokio", "rocksdb", "quinn"]),
+    ("linearizability", &[], &["tokio", "rocksdb", "quinn"]),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (
         "simulator",
-        &["consensus-api", "engine-raft", "engine-multipaxos", "kv-machine", "replica", "storage-memory"],
+        &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "kv-machine", "linearizability", "replica", "storage-memory"],
         &["rocksdb", "quinn"],
     ),
     (
@@ -71,9 +72,9 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
             "etcd-proto",
             "udp-fault-proxy",
             "power-loss",
-            "simulator",
+            "linearizability",
         ],
-        &["power-loss", "simulator", "raft", "omnipaxos"],
+        &["power-loss", "linearizability", "raft", "omnipaxos"],
     ),
 ];
 /// The tests of every crate may depend on these crates.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use engine_core::random::SeededRandom;
 use kv_client::{Client, ClientError};
-use simulator::linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check, write_history};
+use linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check, write_history};
 use tokio::task::JoinHandle;
 
 use crate::harness::{Cluster, TIMEOUT, wait_for};

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use engine_core::random::SeededRandom;
-use simulator::linearizability::Outcome;
+use linearizability::Outcome;
 use udp_fault_proxy::{Change, LinkPattern};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};

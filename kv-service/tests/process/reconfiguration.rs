@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use engine_core::random::SeededRandom;
 use kv_client::protocol::{BallotReply, MembersReply};
-use simulator::linearizability::Outcome;
+use linearizability::Outcome;
 
 use crate::harness::{Cluster, HttpTestClient, TIMEOUT, wait_for};
 use crate::history_clients::{HistoryClients, check_history, choose_victim, count};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use engine_core::random::SeededRandom;
 use kv_client::protocol::StatusReply;
+use linearizability::Outcome;
 use power_loss::UnsyncedData;
-use simulator::linearizability::Outcome;
 use udp_fault_proxy::{Change, LinkPattern};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};

@@ -31,6 +31,7 @@ use engine_core::random::SeededRandom;
 use exactly_once::DuplicateDetector;
 use keep_alive::KeepAlive;
 use kv_machine::{Item, KeyRange, Reply, SessionId};
+use linearizability::Operation;
 use operation::ClientOp;
 use session::Session;
 use watcher::Watcher;
@@ -38,7 +39,6 @@ pub use workload::{SessionWorkload, Workload};
 
 use crate::answers::Answer;
 use crate::checks::Violation;
-use crate::linearizability::Operation;
 use crate::protocol::Protocol;
 use crate::world::World;
 

@@ -49,7 +49,6 @@ pub mod fault_atlas;
 mod fault_injector;
 pub mod faults;
 mod health;
-pub mod linearizability;
 pub mod model;
 mod network;
 mod node;

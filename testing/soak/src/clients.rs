@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use engine_core::random::SeededRandom;
 use kv_client::{Operation as TxnOperation, OperationResult, ReadOptions, Txn, WriteOptions};
-use simulator::linearizability::{Action, Operation, Outcome};
+use linearizability::{Action, Operation, Outcome};
 use tokio::task::JoinSet;
 
 use crate::cluster::within;

@@ -11,7 +11,7 @@ use kv_client::{
     Client, ClientBuilder, ClientError, Compare, HttpClient, HttpError, HttpSession, Operation, ReadOptions, Txn,
     TxnReply, WriteOptions,
 };
-use simulator::linearizability::Outcome;
+use linearizability::Outcome;
 use tokio::process::Command;
 
 /// Longer than an election, so that most operations succeed and some time out.

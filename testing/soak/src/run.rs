@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use benches::BoxError;
-use simulator::linearizability::{CheckResult, Limits, Model, Operation, check, page, write_history};
+use linearizability::{CheckResult, Limits, Model, Operation, check, page, write_history};
 
 use crate::clients::{Clients, PREFIX, Recorded};
 use crate::cluster::{Cluster, PERMANENT};

@@ -12,7 +12,7 @@ use benches::comparison::results::History;
 use benches::comparison::stats::quantile;
 use kv_client::protocol::Consistency;
 use kv_client::{HttpClient, HttpError, ReadOptions, WriteOptions};
-use simulator::linearizability::{Action, Operation, Outcome};
+use linearizability::{Action, Operation, Outcome};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use udp_fault_proxy::Timer;

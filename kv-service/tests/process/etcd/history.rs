@@ -14,7 +14,7 @@ use etcd_proto::request_op::Request;
 use etcd_proto::response_op::Response;
 use etcd_proto::{Compare, DeleteRangeRequest, RangeResponse, RequestOp, TxnRequest};
 use kv_client::{Change, Client};
-use simulator::linearizability::{Action, Operation, Outcome};
+use linearizability::{Action, Operation, Outcome};
 use tokio::sync::watch;
 use tonic::{Code, Status};
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use consensus_api::Data;
 use engine_core::random::SeededRandom;
 use kv_machine::{Command, Expect, Item, Reply};
+use linearizability::{Action, Outcome};
 
 use super::Workload;
-use crate::linearizability::{Action, Outcome};
 
 #[derive(Clone, Debug)]
 pub(super) struct ClientOp {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use consensus_api::{MonoTime, NodeId, Rejection};
 use kv_machine::{Item, Reply};
+use linearizability::{Action, Outcome};
 
 use super::{ClientError, Clients, nanoseconds, operation};
-use crate::linearizability::{Action, Outcome};
 
 /// Attempts before an operation fails as rejected.
 const TRIES_MAX: u32 = 8;

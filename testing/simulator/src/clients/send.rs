@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{MonoTime, NodeId, Rejection, RequestId};
 use kv_machine::{Batch, Command, Request, SessionTag};
+use linearizability::{Operation, Outcome};
 
 use super::operation::ClientOp;
 use super::{ClientError, Clients, PendingOperation, nanoseconds};
-use crate::linearizability::{Operation, Outcome};
 use crate::protocol::Protocol;
 use crate::world::World;
 

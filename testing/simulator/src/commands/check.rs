@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use crate::linearizability::{CheckResult, HistoryError, Limits, Model, Operation, check, page, read_history_for};
+use linearizability::{CheckResult, HistoryError, Limits, Model, Operation, check, page, read_history_for};
 
 const NOT_LINEARIZABLE: u8 = 1;
 const UNUSABLE: u8 = 2;

@@ -1,21 +1,20 @@
 //! `simulator --engine both --seeds 1..10000`: runs seeds on all cores, or prints the events of one.
 
-use std::fs;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::thread;
 use std::time::Instant;
+use std::{fs, thread};
 
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use indicatif::{ProgressBar, ProgressStyle};
+use linearizability::{Limits, Model, page, write_history};
 
 use super::totals::Totals;
-use crate::linearizability::{self, Limits, Model, page, write_history};
 use crate::profile::Profile;
 use crate::protocol::Switching;
 use crate::schedule::{Case, Failure, Report, replay, run_case};

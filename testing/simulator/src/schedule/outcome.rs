@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use consensus_api::EngineName;
+use linearizability::Operation;
 
-use crate::linearizability::Operation;
 use crate::plan::FaultPlan;
 use crate::schedule::{Case, Knobs};
 use crate::trace::Counts;

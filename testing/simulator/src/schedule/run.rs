@@ -6,12 +6,12 @@ use std::time::Duration;
 use consensus_api::{Data, LogIndex, MonoTime, NodeId, ReadMode, RequestId};
 use engine_core::random::SeededRandom;
 use kv_machine::{Command, Expect};
+use linearizability::{CheckResult, Model, Outcome};
 
 use super::availability::Availability;
 use super::{Case, Knobs, Operations, Report};
 use crate::checks::Violation;
 use crate::clients::{ClientError, Clients};
-use crate::linearizability::{self, CheckResult, Model, Outcome};
 use crate::operator::Operator;
 use crate::plan::{FaultPlan, PlannedFault, RequiredFault};
 use crate::profile::Profile;

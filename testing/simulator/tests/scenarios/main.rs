@@ -4,7 +4,7 @@
 //! Each scenario also asserts that the dangerous situation occurred: the crash lost a write, the late vote arrived, the
 //! follower lagged behind.
 //!
-//! The crate's other tests are here too: golden scripts, random schedules, model checking, linearizability and the
+//! The crate's other tests are here too: golden scripts, random schedules, model checking and the
 //! command line.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
@@ -33,7 +33,6 @@ mod election;
 mod flow;
 mod golden;
 mod leases;
-mod linearizability;
 mod membership;
 mod model;
 mod placement;

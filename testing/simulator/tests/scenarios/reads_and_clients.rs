@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use consensus_api::{Limits, ReadMode};
+use linearizability::{Action, CheckResult, Model, Outcome};
 use simulator::answers::Answer;
 use simulator::clients::{Clients, SessionWorkload, Workload};
 use simulator::faults::Survivors;
-use simulator::linearizability::{self, Action, CheckResult, Model, Outcome};
 
 use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO, no_violation};
 

@@ -1,6 +1,6 @@
 //! The page loads nothing, shows every operation and escapes everything from the history.
 
-use simulator::linearizability::{Action, Limits, Model, Operation, check, page};
+use linearizability::{Action, Limits, Model, Operation, check, page};
 
 use super::generator::{self, Shape};
 use super::{get, ok, put, unknown};

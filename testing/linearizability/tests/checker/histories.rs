@@ -1,8 +1,6 @@
 //! The text format of histories.
 
-use simulator::linearizability::{
-    Action, HistoryError, Model, Operation, Outcome, read_history, read_history_for, write_history,
-};
+use linearizability::{Action, HistoryError, Model, Operation, Outcome, read_history, read_history_for, write_history};
 
 use super::generator::{self, Shape};
 use super::{failed, get_absent, ok, put, unknown};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine_core::random::SeededRandom;
-use simulator::linearizability::{Action, Operation, Outcome};
+use linearizability::{Action, Operation, Outcome};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {

@@ -1,6 +1,6 @@
 //! The meaning of each operation and outcome.
 
-use simulator::linearizability::{Action, CheckResult, Counterexample, Limits, Model, Operation, UnknownReason, check};
+use linearizability::{Action, CheckResult, Counterexample, Limits, Model, Operation, UnknownReason, check};
 
 use super::{append, cas, delete, failed, get, get_absent, ok, put, unknown};
 

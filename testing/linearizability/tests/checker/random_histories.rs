@@ -1,7 +1,7 @@
 //! Compares the checker with the brute-force search on thousands of small histories.
 
 use engine_core::random::SeededRandom;
-use simulator::linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check};
+use linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check};
 
 use super::brute_force;
 use super::generator::{self, Shape};

@@ -2,7 +2,7 @@
 //! found.
 
 use engine_core::random::SeededRandom;
-use simulator::linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check};
+use linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check};
 
 use super::generator::{self, Shape};
 

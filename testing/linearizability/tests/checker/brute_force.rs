@@ -1,7 +1,7 @@
 //! Tries every subset of the unknown operations in every order that respects real time. It shares only the types with the
 //! checker.
 
-use simulator::linearizability::{Action, Operation, Outcome};
+use linearizability::{Action, Operation, Outcome};
 
 /// The history has one key.
 pub(crate) fn is_linearizable(history: &[Operation]) -> bool {

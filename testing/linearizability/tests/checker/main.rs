@@ -1,6 +1,8 @@
 //! Tests the linearizability checker against a brute-force search, against histories of a linearizable store, and against
 //! limits on the number of visited states.
 
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
 mod brute_force;
 mod generator;
 mod histories;
@@ -9,7 +11,7 @@ mod meaning;
 mod pages;
 mod random_histories;
 
-use simulator::linearizability::{Action, Operation, Outcome};
+use linearizability::{Action, Operation, Outcome};
 
 fn ok(client: u64, action: Action, call: u64, returned: u64) -> Operation {
     Operation { client, action, call, returned: Some(returned), outcome: Outcome::Ok }
