@@ -24,14 +24,17 @@ pub struct BallotIndex {
 /// Consecutive entries with the same ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct BallotRange {
+    /// The first index of the range.
     pub first: LogIndex,
+    /// The last index of the range, inclusive.
     pub last: LogIndex,
+    /// The ballot of every entry in the range.
     pub ballot: Ballot,
 }
 
 impl BallotIndex {
-    /// The position of the first range that ends at or after `index`. Tries the last range first: most lookups are for
-    /// recent entries.
+    /// Returns the position of the first range that ends at or after `index`. Tries the last range first: most lookups
+    /// are for recent entries.
     #[inline]
     fn position(&self, index: LogIndex) -> usize {
         match self.ranges.last() {
@@ -41,40 +44,41 @@ impl BallotIndex {
         }
     }
 
-    /// The ballot of the entry at `index`, if there is one.
+    /// Returns the ballot of the entry at `index`, if there is one.
     #[inline]
     pub fn get(&self, index: LogIndex) -> Option<Ballot> {
         self.range_at(index).map(|range| range.ballot)
     }
 
-    /// The range that contains `index`.
+    /// Returns the range that contains `index`.
     #[inline]
     pub fn range_at(&self, index: LogIndex) -> Option<BallotRange> {
         self.ranges.get(self.position(index)).filter(|range| range.first <= index).copied()
     }
 
-    /// The ranges from `from` on, in order. The first one is clipped to `from`.
+    /// Returns the ranges that end at or after `from`, in order. The first range is clipped to `from`.
     pub fn iter_from(&self, from: LogIndex) -> impl DoubleEndedIterator<Item = BallotRange> + '_ {
         let ranges = self.ranges[self.position(from)..].iter();
         ranges.map(move |range| BallotRange { first: range.first.max(from), ..*range })
     }
 
-    /// The first index that holds an entry.
+    /// Returns the first index that holds an entry.
     pub fn first(&self) -> Option<LogIndex> {
         self.ranges.first().map(|range| range.first)
     }
 
-    /// The last index that holds an entry.
+    /// Returns the last index that holds an entry.
     pub fn last(&self) -> Option<LogIndex> {
         self.last_range().map(|range| range.last)
     }
 
+    /// Returns the range with the highest indexes, or `None` if there are no entries.
     #[inline]
     pub fn last_range(&self) -> Option<&BallotRange> {
         self.ranges.last()
     }
 
-    /// The first index at or after `from` that holds no entry.
+    /// Returns the first index at or after `from` that holds no entry.
     pub fn first_hole(&self, from: LogIndex) -> LogIndex {
         let mut hole = from;
         for range in self.iter_from(from) {
@@ -86,11 +90,11 @@ impl BallotIndex {
         hole
     }
 
-    /// Whether the entries of a Raft log after `snapshot` follow another entry than the snapshot's last one.
+    /// Returns whether a Raft log's entries after `snapshot` follow an entry other than the snapshot's last entry.
     ///
-    /// If the log still has its own entry at that index, comparing the two terms is enough. After a trim it does not; then
-    /// decreasing terms show it: if the snapshot ends in 19 at term 3 and the log continues with 20 at term 2, the log's 19
-    /// was another entry.
+    /// If the log still has its own entry at that index, comparing the two terms is enough. After a trim the entry is
+    /// gone, and a decreasing term reveals the conflict: if the snapshot ends in 19 at term 3 and the log continues
+    /// with 20 at term 2, the log's 19 was a different entry.
     pub fn conflicts_with(&self, snapshot: LogId) -> bool {
         match self.get(snapshot.index) {
             Some(own) => own.round != snapshot.ballot.round,
@@ -98,7 +102,7 @@ impl BallotIndex {
         }
     }
 
-    /// Adds an entry or replaces the one at `index`.
+    /// Adds an entry or replaces the entry at `index`.
     #[inline]
     pub fn set(&mut self, index: LogIndex, ballot: Ballot) {
         if let Some(last) = self.ranges.last_mut()
@@ -118,7 +122,7 @@ impl BallotIndex {
         }
     }
 
-    /// Adds the entries `first..=last`, each in place of the entry at its index.
+    /// Adds the entries `first..=last`, replacing any existing entries at their indexes.
     #[inline]
     pub fn set_range(&mut self, first: LogIndex, last: LogIndex, ballot: Ballot) {
         self.set(first, ballot);
@@ -128,7 +132,7 @@ impl BallotIndex {
         }
     }
 
-    /// Adds entries, each in place of the entry at its index.
+    /// Adds entries, replacing any existing entries at their indexes.
     pub fn set_all(&mut self, entries: &Entries) {
         entries.ranges().for_each(|(entry, last)| self.set_range(entry.index, last, entry.ballot));
     }

@@ -18,37 +18,55 @@ use bytes::Bytes;
 
 /// The version of the encoding that this build writes and reads.
 pub const VERSION: u8 = 1;
-/// Bytes before the payload.
+/// The size of a frame's header, in bytes.
 pub const HEADER_BYTES: usize = 9;
-/// The maximum encoded size of a value. Higher than every limit that can be configured.
+/// The maximum encoded size of a value, in bytes. It is higher than every configurable limit.
 pub const VALUE_BYTES_MAX: usize = 64 << 20;
 
-/// Shorter data is always copied out of its frame, which may be part of a larger buffer.
+/// The minimum size of data that shares its frame's memory. Shorter data is always copied, because the frame may be
+/// part of a larger buffer.
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 thread_local! {
-    /// The frame that [`decode_shared`] is decoding. As the decoder's context it would have to be named by every type that
-    /// contains [`Data`](crate::Data), including the messages of other engines.
+    /// The frame that [`decode_shared`] is decoding. If it were the decoder's context, every type that contains
+    /// [`Data`](crate::Data) would have to name it, including the messages of other engines.
     static FRAME: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
 }
 
-/// Why bytes cannot be decoded, or a value not encoded.
+/// The reason why a value cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// Another version of the program wrote the value.
     #[error("encoding version {found}, but this build reads version {VERSION}; run the same build on every node")]
-    Version { found: u8 },
-    /// The header announces another length.
+    Version {
+        /// The version in the header.
+        found: u8,
+    },
+    /// The frame is truncated or has trailing bytes.
     #[error("{found} bytes instead of {expected}; the record is truncated or padded")]
-    Length { expected: usize, found: usize },
+    Length {
+        /// The expected length, in bytes.
+        expected: usize,
+        /// The actual length, in bytes.
+        found: usize,
+    },
+    /// The payload does not match the header's checksum.
     #[error("checksum {found:08x} instead of {expected:08x}; the record is damaged")]
-    Checksum { expected: u32, found: u32 },
-    /// The checksum is right, but the payload is not a value of the type.
+    Checksum {
+        /// The CRC-32 in the header.
+        expected: u32,
+        /// The CRC-32 of the payload.
+        found: u32,
+    },
+    /// The checksum is correct but the payload is not a value of the type, or the value's encoder failed.
     #[error("not a valid value: {0}")]
     Invalid(String),
     /// The value is larger than [`VALUE_BYTES_MAX`].
     #[error("{bytes} bytes encoded, over the limit of {VALUE_BYTES_MAX}")]
-    TooLarge { bytes: usize },
+    TooLarge {
+        /// The encoded size of the value, in bytes.
+        bytes: usize,
+    },
 }
 
 fn configuration() -> impl Config {
@@ -56,6 +74,9 @@ fn configuration() -> impl Config {
 }
 
 /// Appends the framed encoding of `value` to `out`.
+///
+/// # Errors
+/// [`CodecError::TooLarge`] above [`VALUE_BYTES_MAX`], or [`CodecError::Invalid`] if the value's encoder fails.
 pub fn encode_into<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
@@ -74,8 +95,8 @@ pub fn encode_into<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecE
     Ok(())
 }
 
-/// The size of the frame that [`encode_into`] appends. A buffer of this size never grows, which would copy it and leave up to
-/// half of it unused.
+/// Returns the size of the frame that [`encode_into`] appends. A buffer of this size never grows, which would copy it
+/// and leave up to half of it unused.
 pub fn encoded_bytes<T: Encode>(value: &T) -> Result<usize, CodecError> {
     let mut size = SizeWriter::default();
     bincode::encode_into_writer(value, &mut size, configuration())
@@ -84,6 +105,9 @@ pub fn encoded_bytes<T: Encode>(value: &T) -> Result<usize, CodecError> {
 }
 
 /// Encodes `value` in a frame.
+///
+/// # Errors
+/// As for [`encode_into`].
 pub fn encode<T: Encode>(value: &T) -> Result<Bytes, CodecError> {
     let mut out = Vec::with_capacity(encoded_bytes(value)?);
     encode_into(value, &mut out)?;
@@ -91,6 +115,9 @@ pub fn encode<T: Encode>(value: &T) -> Result<Bytes, CodecError> {
 }
 
 /// Decodes the value in `bytes`, which must hold exactly one frame.
+///
+/// # Errors
+/// [`CodecError`] if the version, length or checksum is wrong, or if the payload is not a valid `T`.
 pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, CodecError> {
     let (header, payload) = bytes
         .split_at_checked(HEADER_BYTES)
@@ -115,8 +142,8 @@ pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, CodecError> {
     Ok(value)
 }
 
-/// Like [`decode`], but [`Data`](crate::Data) of at least 16 KiB and a quarter of the frame shares the frame's memory. Smaller
-/// data is copied, so that it does not keep a large frame in memory.
+/// Decodes like [`decode`], but [`Data`](crate::Data) shares the frame's memory if it has at least 16 KiB and fills at
+/// least a quarter of the frame. Smaller data is copied, so that it does not keep a large frame in memory.
 pub fn decode_shared<T: Decode<()>>(frame: &Bytes) -> Result<T, CodecError> {
     if frame.len() < SHARED_BYTES_MIN {
         return decode(frame);
@@ -127,7 +154,7 @@ pub fn decode_shared<T: Decode<()>>(frame: &Bytes) -> Result<T, CodecError> {
     value
 }
 
-/// Takes data out of the frame that is being decoded.
+/// Returns `data` as a slice of the frame that is being decoded if `data` is large enough, and as a copy otherwise.
 pub(crate) fn share_or_copy(data: &[u8]) -> Bytes {
     if data.len() < SHARED_BYTES_MIN {
         return Bytes::copy_from_slice(data);

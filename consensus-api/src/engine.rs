@@ -12,8 +12,8 @@
 //!   one write · messages, each with the write it waits for · committed entries · reads · rejections · …
 //! ```
 //!
-//! A driver steps the engine through all waiting inputs before it takes the effects. Batches thus form by themselves
-//! while the disk is busy, and an idle system answers at once.
+//! A driver steps the engine through all waiting inputs before it takes the effects. Batches therefore form naturally
+//! while the disk is busy, and an idle system responds immediately.
 //!
 //! **The durability rule.** [`Outgoing::after`] names the write that must be durable before a message may be sent. A
 //! vote, a promise or an acknowledgement waits for the write that holds it. A leader sends new entries in parallel with
@@ -48,10 +48,10 @@ use crate::write_quorum::WriteQuorum;
 /// To add a protocol, implement [`Protocol`](crate::Protocol) instead: `engine_core::ProtocolEngine` turns
 /// it into an engine.
 pub trait Engine: Debug + Send + Sized + 'static {
-    /// The messages between nodes.
+    /// The type of the messages between nodes.
     type Message: Encode + Decode<()> + PartialEq + Debug + Send + 'static;
 
-    /// Identifies the engine in data directories, in handshakes and on the command line.
+    /// The name that identifies the engine in data directories, in handshakes and on the command line.
     const NAME: EngineName;
 
     /// The supported read modes. The engine rejects others.
@@ -60,17 +60,17 @@ pub trait Engine: Debug + Send + Sized + 'static {
     /// Whether quorums follow [`EngineConfig::write_quorum`]. If not, a node starts only with majorities.
     const FLEXIBLE_QUORUMS: bool = false;
 
-    /// The options that the engine reads from [`EngineConfig::options`].
+    /// Returns the options that the engine reads from [`EngineConfig::options`].
     fn options() -> Vec<EngineOption> {
         Vec::new()
     }
 
-    /// Those of the [options](Engine::options) that have an effect in this era.
+    /// Returns the [options](Engine::options) that have an effect in the given era.
     fn options_in(_era: Era) -> Vec<EngineOption> {
         Self::options()
     }
 
-    /// The engine that runs in this era.
+    /// Returns the name of the engine that runs in the given era.
     fn name_in(_era: Era) -> EngineName {
         Self::NAME
     }
@@ -82,40 +82,44 @@ pub trait Engine: Debug + Send + Sized + 'static {
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError>;
 
     /// Processes one input. Read `now` after the input arrived, so that a leader that was paused steps down before it
-    /// answers.
+    /// responds.
     fn step(&mut self, now: MonoTime, input: Input<Self::Message>);
 
     /// Returns the effects of all steps since the last call.
     fn take_effects(&mut self) -> Effects<Self::Message>;
 
-    /// The latest time for the next [`Input::Tick`].
+    /// Returns the time by which the driver must deliver the next [`Input::Tick`].
     fn deadline(&self) -> MonoTime;
 
-    /// The engine's state, for monitoring and tests.
+    /// Returns the engine's state, for monitoring and tests.
     fn status(&self) -> EngineStatus;
 }
 
 /// The settings of an engine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct EngineConfig {
+    /// The id of this node.
     pub node: NodeId,
-    /// The id of this node's store. If the members list another one, this node has lost its disk and the promises on
-    /// it, so it does not vote. `None` disables the check.
+    /// The id of this node's store. If the configuration lists a different store id, this node has lost its disk and
+    /// the promises on it, so it does not vote. `None` disables the check.
     pub store: Option<StoreId>,
-    /// The number of this start. Greater than at every earlier start.
+    /// The node's boot count, which must be greater than at every earlier start.
     pub boot: u64,
     /// The seed of the random election timeouts.
     pub seed: u64,
+    /// The heartbeat, election and lease settings.
     pub timing: Timing,
+    /// The bounds on memory and on messages in flight.
     pub limits: Limits,
-    /// **Must be the same at every node and never change**: otherwise quorums may not intersect.
+    /// The size of a write quorum. **It must be the same at every node and never change**: otherwise quorums may not
+    /// intersect.
     pub write_quorum: WriteQuorum,
     /// The values of the options that the engine [declares](Engine::options).
     pub options: EngineOptions,
 }
 
 impl EngineConfig {
-    /// Whether this node votes in this configuration, with its present store.
+    /// Returns whether this node, with its current store, is a voter in `members`.
     pub fn is_voter_in(&self, members: &Membership) -> bool {
         let is_known = |store| members.members.get(&self.node).is_none_or(|member| member.store == store);
         members.is_voter(self.node) && self.store.is_none_or(is_known)
@@ -130,20 +134,20 @@ pub struct Timing {
     /// The minimum time without a leader before a node campaigns. The actual timeout is random, from one to two times
     /// this value.
     pub election_timeout: Duration,
-    /// Ask the voters before a campaign whether they would vote, so that a node that returns from a partition does not
-    /// disturb a working leader (Raft thesis §9.6; before Prepare in Multi-Paxos).
+    /// Enables pre-vote: before a campaign, a node asks the voters whether they would vote for it, so that a node that
+    /// returns from a partition does not disturb a working leader (Raft thesis §9.6; before Prepare in Multi-Paxos).
     pub pre_vote: bool,
-    /// A leader steps down if no quorum answers for an election timeout, and voters with an active leader vote for no
-    /// other node (Raft thesis §6.2).
+    /// Enables check-quorum: a leader steps down if no quorum responds for an election timeout, and voters with an
+    /// active leader vote for no other node (Raft thesis §6.2).
     pub check_quorum: bool,
-    /// Enables leases for reads. A lease grant that was given before stays valid if this is `None`
+    /// Enables leases for reads. An earlier lease grant stays valid even if this is `None`
     /// (`engine_core::lease`).
     pub lease: Option<LeaseTiming>,
 }
 
 impl Timing {
-    /// Whether a leader without a quorum steps down. Always true with leases: a leader without a quorum loses its lease
-    /// and could only delay its clients' reads.
+    /// Returns whether a leader without a quorum steps down. This is always true with leases: a leader without a quorum
+    /// loses its lease and could only delay its clients' reads.
     pub fn checks_quorum(&self) -> bool {
         self.check_quorum || self.lease.is_some()
     }
@@ -175,12 +179,14 @@ impl Default for Timing {
     }
 }
 
-/// Bounds on memory and on messages in flight.
+/// Bounds on memory and on messages in flight. Entries are measured with
+/// [`Entry::size_bytes`](crate::Entry::size_bytes).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Limits {
     /// The maximum size of the entries in one message. A single larger entry is sent alone.
     pub message_bytes_max: usize,
-    /// The maximum size of a command. Must fit in a frame of the transport, with some room for the rest of the message.
+    /// The maximum size of a command, in bytes. It must fit in a frame of the transport, with some space left for the
+    /// rest of the message.
     pub command_bytes_max: usize,
     /// The maximum size of the entries that were sent to a peer and not acknowledged.
     pub inflight_bytes_max: usize,
@@ -217,12 +223,13 @@ impl Default for Limits {
 /// The index and ballot of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct LogId {
+    /// The entry's position in the log.
     pub index: LogIndex,
     /// The ballot under which the entry was accepted.
     pub ballot: Ballot,
 }
 
-/// What a node has stored when it starts.
+/// The state that a node reads from its storage when it starts.
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// The last trimmed entry.
@@ -230,6 +237,7 @@ pub struct Recovered {
     /// The last applied entry, at or above `base`. If the node crashed while it installed a snapshot, the log may hold
     /// another entry at this index.
     pub applied: LogId,
+    /// The highest log time of the applied entries.
     pub log_time: LogTime,
     /// The members as of `applied`.
     pub membership: AppliedMembership,
@@ -238,7 +246,7 @@ pub struct Recovered {
 }
 
 impl Recovered {
-    /// The state of a new node in a cluster with these founders.
+    /// Creates the state of a new node in a cluster with the given initial members.
     pub fn blank(membership: Membership) -> Recovered {
         Recovered {
             base: LogId::default(),
@@ -253,79 +261,99 @@ impl Recovered {
 /// An event for the engine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input<M> {
+    /// Time has passed. The driver sends this input no later than [`Engine::deadline`].
     Tick,
     /// A message from a peer, which the transport has authenticated.
     Message {
+        /// The sender.
         from: NodeId,
+        /// The decoded message.
         message: M,
     },
     /// Append this command to the log. Completes when an entry with this id is applied.
     Propose {
-        /// Unique forever. The sequence grows by one with each request since the node's start.
+        /// The request id, which is never reused. Its sequence number grows by one with each request since the node
+        /// started.
         id: RequestId,
+        /// The command, of at most [`Limits::command_bytes_max`] bytes.
         data: Data,
     },
-    /// Determine the index from which on a read is linearizable. The answer is a [`ReadReady`]. In [`ReadMode::Log`]
-    /// the read completes as a proposal does.
+    /// Determine the index that must be applied before a read is linearizable. The result is a [`ReadReady`]. In
+    /// [`ReadMode::Log`] the read completes as a proposal does.
     Read {
+        /// The request id, which the result repeats.
         id: RequestId,
+        /// The way in which the read is made linearizable.
         mode: ReadMode,
     },
-    /// How often the state machine wants the log time to advance. A leader appends a
+    /// Set how often the log time must advance for the state machine. A leader appends a
     /// [`Payload::Tick`](crate::entry::Payload::Tick) if it has appended nothing else for this time. `None` disables
     /// ticks.
     SetTickInterval {
+        /// The idle time after which a leader appends a tick, or `None` for no ticks.
         every: Option<Duration>,
     },
     /// Change the members in one step. New voters must be learners that have caught up
     /// ([`membership_change`](crate::membership_change)). Completes when the last entry of the change is applied.
     ChangeMembership {
+        /// The request id, which the entries of the change carry.
         id: RequestId,
-        /// The new members, with the version of the present ones.
+        /// The new members, with the version of the current configuration.
         target: Arc<Membership>,
     },
     /// Transfer leadership. Completes when another node leads; rejected if no node takes over in time.
     TransferLeadership {
+        /// The request id, which a rejection repeats.
         id: RequestId,
         /// The next leader. `None` selects the most up-to-date voter.
         to: Option<NodeId>,
     },
-    /// End the era, unless `to` runs in it (`engine_core::switchable`). Completes when an entry with this id is
-    /// applied.
+    /// End the current era, unless `to` is already its engine (`engine_core::switchable`). Completes when an entry with
+    /// this id is applied.
     SwitchEngine {
+        /// The request id, which the StopSign carries.
         id: RequestId,
+        /// The engine for the next era.
         to: EngineName,
     },
     /// Start an election at this node even if there is a leader. Leases are still honoured.
     Campaign,
     /// This write, and every write before it, is durable.
     Persisted {
+        /// The id of the latest durable write.
         write: WriteId,
     },
     /// The state machine has applied everything up to `through`.
     Applied {
+        /// The new applied index.
         through: LogIndex,
     },
-    /// The answer to a [`LogRead`]: the entries that the log holds in that range, in order, up to the byte limit. They
+    /// The result of a [`LogRead`]: the entries that the log holds in that range, in order, up to the byte limit. They
     /// may have been overwritten since the request, so the engine compares their ballots.
     EntriesRead {
+        /// The id of the [`LogRead`].
         id: LogReadId,
+        /// The entries that were read, in index order.
         entries: Vec<SharedEntry>,
     },
     /// A snapshot has replaced the state machine's tables, and the log up to `base`.
     SnapshotInstalled {
         /// The last entry that the snapshot covers.
         base: LogId,
+        /// The highest log time up to `base`.
         log_time: LogTime,
+        /// The members as of `base`.
         membership: AppliedMembership,
     },
     /// The log store has removed the entries up to `base`, which are durable in the state machine's tables.
     Trimmed {
+        /// The last removed entry.
         base: LogId,
     },
 }
 
-/// What the driver must do. Everything may run in parallel, except that a message waits for the write that it names.
+/// The actions that the driver must perform. Everything may run in parallel, except that a message waits for the write
+/// that it names.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Effects<M> {
     /// At most one atomic write to the log store.
@@ -342,7 +370,7 @@ pub struct Effects<M> {
     pub log_read: Vec<LogRead>,
     /// Peers that need a snapshot.
     pub snapshots: Vec<SendSnapshot>,
-    /// The new role, leader or ballot, if one of them has changed.
+    /// The new role, leader and ballot, if any of them has changed.
     pub role: Option<RoleChange>,
     /// The peers to connect to, if they have changed: the members of every configuration that may be in effect, and
     /// removed members that have yet to learn of their removal.
@@ -366,6 +394,7 @@ impl<M> Default for Effects<M> {
 }
 
 impl<M> Effects<M> {
+    /// Returns whether the driver has nothing to do.
     pub fn is_empty(&self) -> bool {
         self.write.is_none()
             && self.messages.is_empty()
@@ -382,10 +411,13 @@ impl<M> Effects<M> {
 /// A message to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Outgoing<M> {
+    /// The recipient.
     pub to: NodeId,
+    /// The transport lane that carries the message.
     pub lane: Lane,
     /// The write that must be durable before the message is sent. Zero if there is none.
     pub after: WriteId,
+    /// The message, not yet encoded.
     pub message: M,
 }
 
@@ -399,7 +431,9 @@ impl<M> Outgoing<M> {
 /// A read that may be served once the state machine has applied `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct ReadReady {
+    /// The id of the read request.
     pub id: RequestId,
+    /// The read index.
     pub index: LogIndex,
 }
 
@@ -407,18 +441,24 @@ pub struct ReadReady {
 /// [`Rejection::TransferFailed`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Rejected {
+    /// The id of the rejected request.
     pub id: RequestId,
+    /// The reason for the rejection.
     pub reason: Rejection,
 }
 
-/// Why a request was not applied.
+/// The reason why a request was not applied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode, thiserror::Error)]
 pub enum Rejection {
+    /// This node knows of no leader.
     #[error("no leader is known; check that a quorum of the nodes runs, then retry")]
     NoLeader,
     /// A leader is known, but no quorum has confirmed it in time.
     #[error("no quorum answered within {waited_ms} ms; check that a quorum of the nodes runs")]
-    NoQuorum { waited_ms: u64 },
+    NoQuorum {
+        /// How long the request waited, in milliseconds.
+        waited_ms: u64,
+    },
     /// Another node leads, or an election is in progress.
     #[error("the leader has changed{}; retry", .leader.map_or(String::new(), |node| format!(" to node {node}")))]
     NotLeader {
@@ -430,14 +470,20 @@ pub enum Rejection {
     Busy,
     /// The command exceeds [`Limits::command_bytes_max`].
     #[error("the command has {bytes} bytes, over the limit of {limit}; split it")]
-    TooLarge { bytes: u64, limit: u64 },
-    /// The members have changed since the client looked at them.
+    TooLarge {
+        /// The size of the command, in bytes.
+        bytes: u64,
+        /// The maximum size, in bytes.
+        limit: u64,
+    },
+    /// The members have changed since the client read them.
     #[error(
         "the members are at version {present}, but the change expects version {expected}; check the members and retry"
     )]
     MembershipChanged {
-        /// The version that the request was meant for.
+        /// The configuration version that the request expects.
         expected: u64,
+        /// The current configuration version.
         present: u64,
     },
     /// Only one membership change may be in progress.
@@ -446,22 +492,35 @@ pub enum Rejection {
     /// A new leader does not know yet which of its entries are committed.
     #[error("the leader was just elected and is not ready yet; retry in a moment")]
     NotReady,
+    /// The requested members fail a check in [`membership_change`](crate::membership_change).
     #[error("invalid members: {reason}")]
-    InvalidMembership { reason: String },
+    InvalidMembership {
+        /// The problem and its remedy.
+        reason: String,
+    },
     /// A learner lags too far behind to become a voter.
     #[error("node {node} is {behind} entries behind; retry when it has caught up")]
-    LearnerLags { node: NodeId, behind: u64 },
-    /// After the change, no quorum would be alive, not even to undo it.
+    LearnerLags {
+        /// The learner.
+        node: NodeId,
+        /// The number of entries by which the learner lags.
+        behind: u64,
+    },
+    /// Too few of the new voters are active to form a quorum, so the cluster could not even undo the change.
     #[error("only {answering} of the {voters} new voters responded; start the others, or remove dead nodes first")]
     NoLiveMajority {
         /// The number of new voters.
         voters: usize,
-        /// How many of them are active.
+        /// The number of new voters that are active.
         answering: usize,
     },
+    /// The target of a leadership transfer is not a voter.
     #[error("node {node} is not a voter, so it cannot lead; choose a voter")]
-    NotAVoter { node: NodeId },
-    /// The successor has not taken over in time, and the old leader continues. The successor may still win an election
+    NotAVoter {
+        /// The requested leader.
+        node: NodeId,
+    },
+    /// The successor did not take over in time, and the old leader continues. The successor may still win an election
     /// later, if it received the request late.
     #[error("{}", .to.map_or_else(
         || "no other voter is active, so leadership cannot be transferred; check that the others run".to_owned(),
@@ -470,29 +529,42 @@ pub enum Rejection {
         ),
     ))]
     TransferFailed {
-        /// `None` if no successor was named and no other voter is active.
+        /// The successor, or `None` if the request named no successor and no other voter is active.
         to: Option<NodeId>,
     },
+    /// The engine does not support the request.
     #[error("{what} is not supported by this engine")]
-    Unsupported { what: String },
+    Unsupported {
+        /// The unsupported feature, as a noun phrase such as "a membership change".
+        what: String,
+    },
     /// The leader can commit, but no successor could be elected.
     #[error("only {answering} voters responded, and an election needs {needed}; start the others, then retry")]
-    NoElectionQuorum { answering: usize, needed: usize },
+    NoElectionQuorum {
+        /// The number of active voters.
+        answering: usize,
+        /// The size of an election quorum.
+        needed: usize,
+    },
 }
 
 /// A range of entries that the engine needs and no longer caches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LogRead {
+    /// The id that [`Input::EntriesRead`] must repeat.
     pub id: LogReadId,
+    /// The first index to read.
     pub first: LogIndex,
+    /// The last index to read, inclusive.
     pub last: LogIndex,
-    /// Return entries up to this size, but at least one.
+    /// The maximum total size of the returned entries. The first entry is returned even if it is larger.
     pub bytes_max: usize,
 }
 
-/// A peer needs entries that this node has trimmed.
+/// A request to send a snapshot to a peer that needs entries which this node has trimmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SendSnapshot {
+    /// The peer that needs the snapshot.
     pub to: NodeId,
     /// The snapshot must cover this index.
     pub at_least: LogIndex,
@@ -505,22 +577,27 @@ pub enum Role {
     Learner,
     /// Follows a leader, or waits for one.
     Follower,
-    /// Campaigns.
+    /// Campaigns to become the leader.
     Candidate,
+    /// Proposes entries and replicates them to the other members.
     Leader,
 }
 
-/// A node's present role, leader and ballot.
+/// A node's current role, leader and ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RoleChange {
+    /// The node's role after the change.
     pub role: Role,
+    /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
+    /// The highest ballot that the node has promised or voted in.
     pub ballot: Ballot,
 }
 
 /// The state of an engine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct EngineStatus {
+    /// The node's current role.
     pub role: Role,
     /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
@@ -536,23 +613,34 @@ pub struct EngineStatus {
     pub membership: Arc<Membership>,
     /// Whether a membership change is in progress.
     pub is_changing: bool,
-    /// At a leader: the last index that each peer is known to hold.
+    /// The last index that each peer is known to hold. Only a leader tracks this.
     pub progress: BTreeMap<NodeId, LogIndex>,
 }
 
-/// Why an engine cannot start.
+/// The reason why an engine cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
     /// The engine cannot have written this hard state.
     #[error("invalid hard state: {reason}; {}", REPLACE_NODE)]
-    HardState { reason: String },
-    /// The log does not fit the hard state or itself.
+    HardState {
+        /// What is wrong with the hard state.
+        reason: String,
+    },
+    /// The log is inconsistent with the hard state or with itself.
     #[error("the log is damaged: {reason}; {}", REPLACE_NODE)]
-    Log { reason: String },
-    /// A single protocol would take the entries of another one for its own.
+    Log {
+        /// A description of the inconsistency.
+        reason: String,
+    },
+    /// The log has switched engines, so a single protocol would mistake the other protocol's entries for its own.
     #[error("this log has switched its engine; start it with the `Switchable` pair of protocols that wrote it")]
     Switched,
-    /// See [`Engine::FLEXIBLE_QUORUMS`].
+    /// A fixed write quorum is configured, but the engine lacks [`Engine::FLEXIBLE_QUORUMS`].
     #[error("engine {engine} supports only majorities, but the write quorum is {found}; choose another engine")]
-    WriteQuorum { engine: EngineName, found: WriteQuorum },
+    WriteQuorum {
+        /// The engine that supports only majorities.
+        engine: EngineName,
+        /// The configured write quorum.
+        found: WriteQuorum,
+    },
 }

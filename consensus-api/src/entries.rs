@@ -1,8 +1,8 @@
 //! The list of entries in a message or a write.
 //!
-//! The list keeps a run of no-ops as one [`Record`]. It also dereferences to a slice with one entry for each index, which is
-//! built on first use. Code that handles every write or message uses the list's own methods instead, because they take
-//! constant time for a run.
+//! The list keeps a run of no-ops as one [`Record`]. It also dereferences to a slice with one entry for each index,
+//! which is built on first use. Code that handles every write or message uses the list's own methods instead, because
+//! they take constant time for a run.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -13,8 +13,8 @@ use crate::entry::SharedEntry;
 use crate::ids::LogIndex;
 use crate::record::{Record, records};
 
-/// An immutable list of entries in order of index. A clone copies no entry, so a write and the messages to all peers share
-/// one list. Two lists are equal if they have the same entries, however these are divided into records.
+/// An immutable list of entries in order of index. A clone copies no entry, so a write and the messages to all peers
+/// share one list. Two lists are equal if they have the same entries, however these are divided into records.
 #[derive(Clone, Default)]
 pub struct Entries {
     // Empty if there are runs.
@@ -47,7 +47,8 @@ impl Entries {
         records(&self.plain).chain(self.held_records().iter().cloned())
     }
 
-    /// Returns each entry with its own index, but of a run of no-ops only the first entry, with the index of the last.
+    /// Returns each entry with its own index. For a run of no-ops, returns only the first entry, with the run's last
+    /// index.
     #[inline]
     pub fn ranges(&self) -> impl DoubleEndedIterator<Item = (&SharedEntry, LogIndex)> {
         let runs = self.held_records().iter().map(|record| (record.first(), record.last_index()));

@@ -15,9 +15,11 @@ use crate::ids::{Ballot, EngineName, LogIndex, RequestId};
 use crate::membership::Membership;
 use crate::time::LogTime;
 
-/// One entry of the log. Reference-counted: the entry cache, a write to the log and several messages share it.
+/// One entry of the log. Entries are reference-counted, because the entry cache, a write to the log and several
+/// messages share them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Entry {
+    /// The entry's position in the log, from 1.
     pub index: LogIndex,
     /// The ballot under which this node accepted the entry. In Paxos, two nodes may hold the same chosen value under
     /// different ballots.
@@ -25,16 +27,19 @@ pub struct Entry {
     /// The leader's timestamp. It never decreases along a Raft log. A Paxos leader may adopt an older value with a
     /// later timestamp for the preceding slot, so a state machine must take the running maximum.
     pub log_time: LogTime,
+    /// The content of the entry.
     pub payload: Payload,
 }
 
+/// A reference-counted entry, which is cheap to clone.
 pub type SharedEntry = Arc<Entry>;
 
-/// The size of these entries that counts towards limits in bytes.
+/// Returns the total [size](Entry::size_bytes) of the entries, as counted against byte limits.
 pub fn size_bytes(entries: &[SharedEntry]) -> usize {
     entries.iter().map(|entry| entry.size_bytes()).sum()
 }
 
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Payload {
     /// Does nothing: a new Raft leader's first entry, a hole that a new Paxos leader filled, or a slot before a Paxos
@@ -45,21 +50,33 @@ pub enum Payload {
         /// The client's request. A proposal completes when an entry with its id is applied, not when some index is
         /// reached.
         id: RequestId,
-        /// Only the state machine interprets it.
+        /// The command, which only the state machine interprets.
         data: Data,
     },
-    /// Changes the members. The protocol decides from which index on the change is effective.
-    Membership { id: RequestId, membership: Arc<Membership> },
+    /// Changes the members. The protocol decides at which index the change takes effect.
+    Membership {
+        /// The request that asked for the change.
+        id: RequestId,
+        /// The new configuration.
+        membership: Arc<Membership>,
+    },
     /// Advances the log time while there are sessions and no client writes.
     Tick,
-    /// Ends an era: its entries after this one are void, and `engine` continues with the same members. If these are no
-    /// longer `membership`, the StopSign itself is void.
-    StopSign { id: RequestId, engine: EngineName, membership: Arc<Membership> },
+    /// Ends an era: the era's later entries are void, and `engine` continues with the same members. If the members have
+    /// changed since `membership`, the StopSign itself is void.
+    StopSign {
+        /// The request that asked for the switch.
+        id: RequestId,
+        /// The engine for the next era.
+        engine: EngineName,
+        /// The configuration at the time of the proposal.
+        membership: Arc<Membership>,
+    },
 }
 
 impl Payload {
-    /// The request that completes when this entry is applied. `None` for a joint configuration, since the entry that
-    /// leaves it has the same id.
+    /// Returns the request that completes when this entry is applied, if any. Returns `None` for a joint configuration,
+    /// because the entry that leaves the joint configuration has the same id.
     pub fn request_id(&self) -> Option<RequestId> {
         match self {
             Payload::Membership { membership, .. } if membership.is_joint() => None,
@@ -73,13 +90,13 @@ impl Entry {
     /// The [size](Self::size_bytes) of an entry without data.
     pub const FLAT_BYTES: usize = 64;
 
-    /// The size that counts towards every limit in bytes: the data, and a flat 64 bytes for the rest.
+    /// Returns the size that counts against every byte limit: the payload plus a flat 64 bytes for the rest.
     #[inline]
     pub fn size_bytes(&self) -> usize {
         Entry::FLAT_BYTES + self.payload_bytes()
     }
 
-    /// The size of the payload: exact for commands, approximate for memberships.
+    /// Returns the size of the payload: exact for commands, approximate for memberships.
     #[inline]
     pub fn payload_bytes(&self) -> usize {
         match &self.payload {
@@ -89,13 +106,13 @@ impl Entry {
         }
     }
 
-    /// The same value under another ballot, for a new Paxos leader to propose again.
+    /// Returns the same value under another ballot, for a new Paxos leader to propose again.
     pub fn with_ballot(&self, ballot: Ballot) -> Entry {
         Entry { ballot, ..self.clone() }
     }
 }
 
-/// Reference-counted bytes. A base64 string in JSON.
+/// Reference-counted bytes, which JSON represents as a base64 string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Data(pub Bytes);
 
@@ -146,7 +163,7 @@ impl<C> Decode<C> for Data {
             decoder.reader().consume(length);
             return Ok(Data(bytes));
         }
-        // A reader that is no slice needs a buffer, which is written twice.
+        // A reader that is not a slice needs a buffer, which is written twice.
         let mut bytes = vec![0; length];
         decoder.reader().read(&mut bytes)?;
         Ok(Data(bytes.into()))

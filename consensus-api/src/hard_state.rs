@@ -1,4 +1,4 @@
-//! The hard state: what a node must store before it answers.
+//! The hard state: what a node must store durably before it responds.
 //!
 //! ```text
 //!   ┌───────┬──────┬─────────────────┐
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crate::engine::EngineError;
 use crate::ids::{Ballot, NodeId};
 
-/// What a node must store before it answers.
+/// The state that a node must store durably before it responds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// The promised ballot in Paxos; the term and the vote in Raft.
@@ -24,6 +24,7 @@ pub struct HardState {
 }
 
 impl HardState {
+    /// Encodes the hard state in 16 bytes, or in 24 bytes if it has a lease grant.
     pub fn encode(&self) -> Bytes {
         let grant_micros = u64::try_from(self.lease_grant.as_micros()).unwrap_or(u64::MAX);
         let words = [self.ballot.round, self.ballot.node.0, grant_micros];
@@ -31,7 +32,7 @@ impl HardState {
         words.iter().take(count).flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>().into()
     }
 
-    /// Decodes a stored hard state. `None` gives the initial one.
+    /// Decodes a stored hard state. Returns the initial hard state for `None`.
     ///
     /// # Errors
     /// [`EngineError::HardState`] if the length is wrong.
@@ -51,12 +52,12 @@ impl HardState {
     }
 }
 
-/// A hard state without a lease grant.
+/// Encodes a hard state without a lease grant.
 pub fn encode_ballot(ballot: Ballot) -> Bytes {
     HardState { ballot, lease_grant: Duration::ZERO }.encode()
 }
 
-/// The ballot of a stored hard state, or [`Ballot::ZERO`].
+/// Returns the ballot of a stored hard state, or [`Ballot::ZERO`] if nothing is stored.
 ///
 /// # Errors
 /// As for [`HardState::decode`].

@@ -15,32 +15,34 @@ use crate::write_quorum::WriteQuorum;
 /// The node and engine that a store belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct StoreOwner {
+    /// The node that created the store.
     pub node: NodeId,
     /// The cluster's first engine. A switch of engines does not change it.
     pub engine: EngineName,
 }
 
 impl StoreOwner {
+    /// Creates an owner from a node id and the cluster's first engine.
     pub const fn new(node: NodeId, engine: EngineName) -> StoreOwner {
         StoreOwner { node, engine }
     }
 }
 
-/// The founders of a cluster. Their hash is the cluster's id.
+/// The members and settings with which a cluster is bootstrapped. Their hash is the cluster's id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct InitialCluster {
     /// The first voters, sorted by node id.
     pub founders: Vec<(NodeId, Member)>,
-    /// The snapshot that the founders started from, if any.
+    /// The snapshot from which the cluster was bootstrapped, if any.
     pub restored_from: Option<SnapshotId>,
-    /// It holds for the whole life of the cluster.
+    /// The size of a write quorum, which is fixed for the lifetime of the cluster.
     pub write_quorum: WriteQuorum,
-    /// They hold for the whole life of the cluster, too.
+    /// The engine options on which all members must agree, which are fixed for the lifetime of the cluster.
     pub options: AgreedOptions,
 }
 
 impl InitialCluster {
-    /// A cluster whose quorums are majorities, and whose options have their defaults.
+    /// Creates a cluster whose quorums are majorities, and whose options have their defaults.
     pub fn new(
         founders: impl IntoIterator<Item = (NodeId, Member)>,
         restored_from: Option<SnapshotId>,
@@ -55,8 +57,9 @@ impl InitialCluster {
         }
     }
 
-    /// The first half of the SHA-256 of all fields. It is unique because store ids are. It covers addresses and the
-    /// snapshot, since founders that disagree on them would have different tables.
+    /// Returns the first half of the SHA-256 of all fields except the members' priorities. The id is unique because
+    /// store ids are unique. It covers the addresses and the snapshot, because initial members that disagree on them
+    /// would have different tables.
     pub fn cluster_id(&self) -> ClusterId {
         let mut hash = Sha256::new();
         for (node, Member { address, store, .. }) in &self.founders {
@@ -66,7 +69,7 @@ impl InitialCluster {
             hash.update(address);
         }
         if let Some(snapshot) = self.restored_from {
-            // A founder has more bytes, so no other cluster has this hash.
+            // A member adds more bytes than a snapshot id, so the two cannot be confused.
             hash.update(snapshot.0.to_be_bytes());
         }
         if let Some(size) = self.write_quorum.fixed_size() {
@@ -88,27 +91,29 @@ pub(crate) fn first_half(hash: &[u8; 32]) -> u128 {
 /// A store's identity.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct StoreIdent {
-    /// Random.
+    /// The random id that was chosen when the store was created.
     pub store: StoreId,
+    /// The node and engine that the store belongs to.
     pub owner: StoreOwner,
-    /// `None` until the node has founded or joined a cluster.
+    /// The cluster's id, or `None` until the node has bootstrapped or joined a cluster.
     pub cluster: Option<ClusterId>,
-    /// Empty until then.
+    /// The cluster's initial members and settings. They are empty while `cluster` is `None`.
     pub initial: InitialCluster,
-    /// The number of times that the store was opened. Distinguishes a node's messages and requests from those before a
-    /// restart.
+    /// The number of times that the store was opened. It distinguishes a node's messages and requests from those sent
+    /// before a restart.
     pub boots: u64,
 }
 
 impl StoreIdent {
+    /// Creates the identity of a blank store, which belongs to no cluster and has a boot count of zero.
     pub fn new(store: StoreId, owner: StoreOwner) -> StoreIdent {
         StoreIdent { store, owner, cluster: None, initial: InitialCluster::default(), boots: 0 }
     }
 
-    /// The identity after the node has founded or joined a cluster.
+    /// Returns the identity after the node has bootstrapped or joined a cluster.
     ///
     /// # Errors
-    /// The present cluster's id if that is another one: a store never changes its cluster.
+    /// The current cluster's id if the store belongs to a different cluster: a store never changes its cluster.
     pub fn bound_to(&self, initial: InitialCluster) -> Result<StoreIdent, ClusterId> {
         let cluster = initial.cluster_id();
         match self.cluster {
@@ -121,16 +126,17 @@ impl StoreIdent {
 /// One start of a store, as its peers remember it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct StoreStart {
+    /// The id of the store that started.
     pub store: StoreId,
-    /// The number of the start: [`StoreIdent::boots`].
+    /// The value of [`StoreIdent::boots`] at this start.
     pub boots: u64,
     /// A random number that changes with each start.
     pub incarnation: u64,
 }
 
 impl StoreStart {
-    /// Whether a store that has started like this went back in time since `earlier`. Then its data are an old copy,
-    /// which lacks the promises made since. If the original and a copy both reach the same number, the random one tells
+    /// Returns whether the store has gone back in time between `earlier` and this start. Its data is then an old copy,
+    /// which lacks the promises made since. If the original and a copy reach the same boot count, the incarnation tells
     /// them apart.
     pub fn went_back_since(&self, earlier: &StoreStart) -> bool {
         let is_other = self.boots == earlier.boots && self.incarnation != earlier.incarnation;

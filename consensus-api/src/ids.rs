@@ -27,8 +27,8 @@ number!(
     LogIndex(u64), ""
 );
 number!(
-    /// Identifies an atomic write to the log store. Grows by one with each write since the node's start; zero is always
-    /// durable.
+    /// Identifies an atomic write to the log store. The id grows by one with each write since the node started; zero is
+    /// always durable.
     ///
     /// An index and a ballot would not identify a write: in Raft, an index can change from term 2 to term 3 and back to
     /// 2, and the late completion of the first write says nothing about the third.
@@ -44,26 +44,28 @@ number!(
 );
 
 impl Era {
-    /// The bits of a ballot's round below its era. At one election per second they last for 136 years.
+    /// The number of low bits of a ballot's round that count within an era. At one election per second they last for
+    /// 136 years.
     const ROUND_BITS: u32 = 32;
 
+    /// Returns the era that follows this era's StopSign.
     pub fn next(self) -> Era {
         Era(self.0 + 1)
     }
 
-    /// Whether the cluster's first engine runs in this era.
+    /// Returns whether the cluster's first engine runs in this era.
     pub fn is_even(self) -> bool {
         self.0.is_multiple_of(2)
     }
 
-    /// Lower than every ballot in use in this era, and higher than those of earlier eras.
+    /// Returns a ballot that is lower than every ballot used in this era, and higher than every ballot of earlier eras.
     pub fn first_ballot(self) -> Ballot {
         Ballot::new(u64::from(self.0) << Era::ROUND_BITS, NodeId::NONE)
     }
 }
 
 impl NodeId {
-    /// No node: no vote was given, or no leader is known.
+    /// The id that stands for no node: no vote was given, or no leader is known.
     pub const NONE: NodeId = NodeId(0);
 }
 
@@ -71,11 +73,12 @@ impl LogIndex {
     /// The position before the first entry.
     pub const ZERO: LogIndex = LogIndex(0);
 
+    /// Returns the following index.
     pub fn next(self) -> LogIndex {
         LogIndex(self.0 + 1)
     }
 
-    /// The previous index, or zero.
+    /// Returns the preceding index, saturating at zero.
     pub fn previous(self) -> LogIndex {
         LogIndex(self.0.saturating_sub(1))
     }
@@ -85,7 +88,7 @@ impl LogIndex {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct StoreId(pub u128);
 
-/// The id of a cluster: a hash of its founders.
+/// The id of a cluster: a hash of its [`InitialCluster`](crate::InitialCluster).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct ClusterId(pub u128);
 
@@ -106,7 +109,10 @@ impl fmt::Display for ClusterId {
 pub struct EngineName(pub [u8; 8]);
 
 impl EngineName {
-    /// Panics if the name has more than eight bytes, at compile time in a `const`.
+    /// Creates an engine name.
+    ///
+    /// # Panics
+    /// If the name has more than eight bytes. In a `const`, this is a compile-time error.
     pub const fn new(name: &str) -> EngineName {
         let bytes = name.as_bytes();
         assert!(bytes.len() <= 8, "an engine name has at most eight bytes");
@@ -119,7 +125,7 @@ impl EngineName {
         EngineName(packed)
     }
 
-    /// The name, or `?` if the bytes are not text.
+    /// Returns the name, or `?` if the bytes are not valid UTF-8.
     pub const fn as_str(&self) -> &str {
         let mut length = 0;
         while length < self.0.len() && self.0[length] != 0 {
@@ -150,26 +156,27 @@ impl fmt::Debug for EngineName {
 /// rounds are compared there, and the node is the vote or the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Ballot {
-    /// The term in Raft.
+    /// The round number, which is the term in Raft. Its upper 32 bits hold the [era](Ballot::era).
     pub round: u64,
     /// The vote or the leader in Raft; the owner of the ballot in Paxos.
     pub node: NodeId,
 }
 
 impl Ballot {
-    /// Lower than every ballot in use.
+    /// A ballot that is lower than every ballot in use.
     pub const ZERO: Ballot = Ballot { round: 0, node: NodeId::NONE };
 
+    /// Creates a ballot. `round` includes the era in its upper 32 bits.
     pub const fn new(round: u64, node: NodeId) -> Ballot {
         Ballot { round, node }
     }
 
-    /// The upper half of the round, so that ballots keep growing when the engine is switched.
+    /// Returns the era. It is the upper half of the round, so that ballots keep growing when the engine is switched.
     pub fn era(self) -> Era {
         Era((self.round >> Era::ROUND_BITS) as u32)
     }
 
-    /// The lower half of the round, which begins anew in each era.
+    /// Returns the lower half of the round, which restarts in each era.
     pub fn round_in_era(self) -> u64 {
         self.round - self.era().first_ballot().round
     }
@@ -187,11 +194,11 @@ impl fmt::Display for Ballot {
 /// Identifies a client's request forever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct RequestId {
-    /// The node that the client has asked.
+    /// The node that received the request from the client.
     pub origin: NodeId,
-    /// The number of that node's start.
+    /// The boot count of that node.
     pub boot: u64,
-    /// Counts the requests since that start, from 1.
+    /// The number of the request since that node started, from 1.
     pub sequence: u64,
 }
 

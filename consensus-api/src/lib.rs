@@ -1,4 +1,4 @@
-//! The traits and types of a replicated log whose consensus engine can be exchanged.
+//! The traits and types of a replicated log with a pluggable consensus engine.
 //!
 //! ```text
 //!                 ReplicatedLog              the handle that a service uses
@@ -27,9 +27,9 @@
 //! }
 //! ```
 //!
-//! To write an engine, implement [`Protocol`]. The crate `engine-core` turns it into an [`Engine`], and has the parts that
-//! protocols share. To write a storage backend, implement [`Store`]. The crate `testkit` has conformance tests for engines,
-//! stores and transports. Nothing in this crate does I/O.
+//! To write an engine, implement [`Protocol`]. The crate `engine-core` turns it into an [`Engine`], and provides the
+//! parts that protocols share. To write a storage backend, implement [`Store`]. The crate `testkit` has conformance
+//! tests for engines, stores and transports. Nothing in this crate does I/O.
 
 pub mod ballot_index;
 pub mod codec;

@@ -1,7 +1,7 @@
 //! Storage for log entries and the hard state.
 //!
-//! A store keeps entries by index and never compares ballots. Raft may replace an entry by one of a lower term (figure
-//! 8 of the paper), and Multi-Paxos fills slots in any order and leaves holes.
+//! A store keeps entries by index and never compares ballots. Raft may replace an entry with an entry of a lower term
+//! (figure 8 of the paper), and Multi-Paxos fills slots in any order and leaves holes.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -18,14 +18,15 @@ use crate::membership::Membership;
 /// An atomic change: either all of it becomes durable, or none of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Write {
-    /// Grows by one with each write.
+    /// The id of the write, which grows by one with each write.
     pub id: WriteId,
+    /// The new encoded [`HardState`](crate::HardState), or `None` to keep the stored value.
     pub hard_state: Option<Bytes>,
-    /// Remove every entry from this index on, before `entries` are written.
+    /// If set, every entry at or above this index is removed before `entries` are written.
     pub remove_from: Option<LogIndex>,
-    /// In order of index. Each replaces the entry at its index.
+    /// The entries to store, in index order. Each replaces any existing entry at its index.
     pub entries: Entries,
-    /// The highest index known to be committed. Never causes a write by itself, and a store may lose it.
+    /// The highest index known to be committed. It never causes a write by itself, and a store may lose it.
     pub commit: Option<LogIndex>,
 }
 
@@ -41,6 +42,7 @@ impl Write {
 /// The content of a log store when it is opened.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveredLog {
+    /// The last stored [`HardState`](crate::HardState), still encoded, or `None` if none was written.
     pub hard_state: Option<Bytes>,
     /// The last stored commit index.
     pub commit: LogIndex,
@@ -55,7 +57,7 @@ pub struct RecoveredLog {
 }
 
 impl RecoveredLog {
-    /// Registers the next entry of the log, everywhere but in `tail`.
+    /// Records the next entry of the log in `ballots`, `memberships` and `stop_signs`. Does not change `tail`.
     pub fn add(&mut self, entry: &Entry) {
         self.ballots.set(entry.index, entry.ballot);
         match &entry.payload {
@@ -66,17 +68,17 @@ impl RecoveredLog {
     }
 }
 
-/// A durable log. One thread writes, others may read at the same time.
+/// A durable log. One thread writes, while other threads may read concurrently.
 pub trait LogStore: Send + Sync + 'static {
-    /// Every error is fatal for the replica. After a failed fsync, the state of the disk is unknown.
+    /// The error type. Every error is fatal for the replica: after a failed fsync, the state of the disk is unknown.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Whether writes are synced. If not, a power loss may lose the last ones.
+    /// Returns whether writes are synced. If they are not, a power loss may lose the latest writes.
     fn is_synced(&self) -> bool {
         true
     }
 
-    /// The last trimmed entry, or zero.
+    /// Returns the last trimmed entry, or the zero id if nothing was trimmed.
     fn base(&self) -> LogId;
 
     /// Reads and verifies the whole log. Returns at most `tail_bytes_max` bytes of recent entries, but at least one
@@ -86,8 +88,8 @@ pub trait LogStore: Send + Sync + 'static {
     /// Performs these writes in order, as one atomic write with one sync. They are durable when it returns.
     fn write(&self, writes: &[Write]) -> Result<(), Self::Error>;
 
-    /// The entries in this range, in order. Skips holes, stops before `bytes_max` is exceeded, and returns at least one
-    /// entry if there is one.
+    /// Returns the entries in `range`, in order. Skips holes and stops before `bytes_max` is exceeded, but returns at
+    /// least one entry unless the range holds none.
     fn read(&self, range: RangeInclusive<LogIndex>, bytes_max: usize) -> Result<Vec<SharedEntry>, Self::Error>;
 
     /// Removes all entries up to and including `base`. Does nothing if `base` is already trimmed.

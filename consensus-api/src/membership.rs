@@ -15,9 +15,10 @@ use crate::write_quorum::WriteQuorum;
 /// A voter or a learner.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Member {
-    /// `host:port` of the member's peer endpoint.
+    /// The `host:port` of the member's peer endpoint.
     pub address: String,
-    /// A member that returns with another store id has lost its promises, and must not vote.
+    /// The id of the member's store. A member that returns with a different store id has lost its promises, and must
+    /// not vote.
     pub store: StoreId,
     /// The leader priority. A leader transfers its leadership to a healthy voter whose priority is higher than its own.
     /// The default is zero.
@@ -50,80 +51,84 @@ bincode::impl_borrow_decode!(Member);
 /// A configuration of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Membership {
-    /// The number of changes before this one. Each change names the version that it follows, so of two changes to the
-    /// same configuration only one takes effect.
+    /// The number of changes before this configuration. Each change names the version that it follows, so of two
+    /// changes to the same configuration only one takes effect.
     pub version: u64,
-    /// The voters. During a change, the future ones.
+    /// The voters. During a change, these are the incoming voters.
     pub voters: BTreeSet<NodeId>,
-    /// The previous voters during a change, when both majorities must agree (Raft's joint consensus). Empty otherwise.
+    /// The previous voters during a change, when both majorities must agree (Raft's joint consensus). The set is empty
+    /// otherwise.
     pub outgoing: BTreeSet<NodeId>,
     /// Members that receive the log but do not vote.
     pub learners: BTreeSet<NodeId>,
-    /// All members.
+    /// The address, store and priority of every voter and learner.
     pub members: BTreeMap<NodeId, Member>,
 }
 
 impl Membership {
+    /// Creates a configuration at version zero in which all the given members are voters.
     pub fn of_voters(members: impl IntoIterator<Item = (NodeId, Member)>) -> Membership {
         let members: BTreeMap<NodeId, Member> = members.into_iter().collect();
         Membership { voters: members.keys().copied().collect(), members, ..Membership::default() }
     }
 
-    /// The majorities of the voters. With flexible quorums, add [`Quorums::for_writes`] or [`Quorums::for_elections`].
+    /// Returns the majorities of the voters. With flexible quorums, add [`Quorums::for_writes`] or
+    /// [`Quorums::for_elections`].
     pub fn quorums(&self) -> Quorums<'_> {
         Quorums::new(&self.voters, &self.outgoing)
     }
 
-    /// Whether some voters can commit although they are too few to elect a leader.
+    /// Returns whether some voters can commit although they are too few to elect a leader.
     pub fn has_small_write_quorum(&self, quorum: WriteQuorum) -> bool {
         [self.voters.len(), self.outgoing.len()].into_iter().any(|it| quorum.write_size(it) < quorum.election_size(it))
     }
 
-    /// Whether this is a joint configuration, in which two majorities decide.
+    /// Returns whether this is a joint configuration, in which two majorities decide.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether the node votes, in either half of a joint configuration.
+    /// Returns whether the node votes, in either half of a joint configuration.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
 
-    /// Whether the node is a voter or a learner.
+    /// Returns whether the node is a voter or a learner.
     pub fn contains(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.learners.contains(&node)
     }
 
-    /// The voters of both halves, in order of id.
+    /// Returns the voters of both halves, in order of id.
     pub fn all_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.voters.union(&self.outgoing).copied()
     }
 
-    /// All voters and learners except `me`, in order of id.
+    /// Returns all voters and learners except `me`, in order of id.
     pub fn peers_of(&self, me: NodeId) -> impl Iterator<Item = NodeId> + '_ {
         let everyone: BTreeSet<NodeId> = self.all_voters().chain(self.learners.iter().copied()).collect();
         everyone.into_iter().filter(move |node| *node != me)
     }
 
-    /// The node's leader priority; zero if the node is not a member.
+    /// Returns the node's leader priority, or zero if the node is not a member.
     pub fn priority(&self, node: NodeId) -> u8 {
         self.members.get(&node).map_or(0, |member| member.priority)
     }
 
-    /// Whether both have the same members in the same roles, whatever their versions.
+    /// Returns whether both configurations have the same members in the same roles, ignoring their versions.
     pub fn same_members(&self, other: &Membership) -> bool {
         let Membership { version: _, voters, outgoing, learners, members } = self;
         (voters, outgoing, learners, members) == (&other.voters, &other.outgoing, &other.learners, &other.members)
     }
 
-    /// Whether both have the same voters with the same stores. They may differ in learners, addresses and the like.
+    /// Returns whether both configurations have the same voters with the same stores. They may differ in learners,
+    /// addresses and priorities.
     pub fn same_quorums(&self, other: &Membership) -> bool {
         let store = |membership: &Membership, node| membership.members.get(&node).map(|member| member.store);
         (&self.voters, &self.outgoing) == (&other.voters, &other.outgoing)
             && self.all_voters().all(|node| store(self, node) == store(other, node))
     }
 
-    /// The size that counts towards limits in bytes.
+    /// Returns the approximate size that counts against byte limits.
     pub fn size_bytes(&self) -> usize {
         self.members.values().map(|member| 48 + member.address.len()).sum::<usize>()
             + 8 * (self.voters.len() + self.outgoing.len() + self.learners.len())
@@ -133,7 +138,7 @@ impl Membership {
 /// A state machine's reply to a membership change or a StopSign that is void.
 pub const VOID_REPLY: &[u8] = b"void";
 
-/// The members in the state machine's tables. The same at every replica.
+/// The members in the state machine's tables, which are the same at every replica.
 ///
 /// ```text
 ///   entries    … members v3 at 40 …………… members v4 at 90 …………………… applied
@@ -141,24 +146,24 @@ pub const VOID_REPLY: &[u8] = b"void";
 /// ```
 ///
 /// It has two configurations because in Multi-Paxos a change takes effect some slots after its entry. A node that
-/// restarts in between needs the previous one.
+/// restarts in between needs the previous configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode)]
 pub struct AppliedMembership {
-    /// The configuration of the latest change, or the founders.
+    /// The configuration of the latest change, or the initial configuration.
     pub latest: Arc<Membership>,
-    /// The index of that change; zero for the founders.
+    /// The index of the latest change, or zero for the initial configuration.
     pub since: LogIndex,
-    /// The configuration before it.
+    /// The configuration before the latest change. It is `None` until the first change of an era.
     pub previous: Option<Arc<Membership>>,
     /// Every node that has ever voted, with its store.
     pub voted: BTreeMap<NodeId, StoreId>,
     /// The era of the next entry.
     pub era: Era,
-    /// The index of the StopSign before that era; zero in the first one.
+    /// The index of the StopSign before the current era, or zero in the first era.
     pub era_base: LogIndex,
 }
 
-/// Decodes a whole record only: in backups of version 0.1 it ends before the era.
+/// The value must be the whole input, because in backups of version 0.1 it ends before the era.
 impl<C> Decode<C> for AppliedMembership {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (latest, since, previous, voted) = Decode::decode(decoder)?;
@@ -171,7 +176,7 @@ impl<C> Decode<C> for AppliedMembership {
 }
 
 impl AppliedMembership {
-    /// The founders, before any change.
+    /// Creates the state of a newly bootstrapped cluster, before any change.
     pub fn initial(founders: Arc<Membership>) -> AppliedMembership {
         let mut applied = AppliedMembership {
             latest: founders,
@@ -191,10 +196,11 @@ impl AppliedMembership {
     }
 
     /// Applies the membership change at `index`. Returns false if the change is void because it does not follow the
-    /// present version. Every replica decides alike, since this depends on committed entries only.
+    /// current version. Every replica reaches the same decision, since this depends on committed entries only.
     ///
-    /// Void changes occur in Multi-Paxos. A leader proposes v4 at 90 and is cut off. The next leader has not seen that
-    /// and proposes another v4 at 95, after a hole at 90. A third leader finds both, and each may have been chosen.
+    /// Void changes occur in Multi-Paxos. A leader proposes v4 at 90 and is partitioned. The next leader has not seen
+    /// that entry and proposes another v4 at 95, after a hole at 90. A third leader finds both, and each may have been
+    /// chosen.
     pub fn apply(&mut self, index: LogIndex, members: &Arc<Membership>) -> bool {
         if members.version != self.latest.version + 1 {
             return false;
@@ -211,17 +217,18 @@ impl AppliedMembership {
         if members.version != self.latest.version {
             return false;
         }
-        // With the previous members, Multi-Paxos would let them decide for α slots after a change that Raft has completed.
+        // With the previous members, Multi-Paxos would let them decide for α slots after a change that Raft has
+        // completed.
         (self.latest, self.previous) = (members.clone(), None);
         (self.era, self.era_base) = (self.era.next(), index);
         true
     }
 
-    /// The first of these members that has another store than the one that has voted under its id, with that store.
+    /// Returns the first member whose store differs from the store that has voted under its id, and that earlier store.
     /// Such a change must be rejected: a node id keeps its store forever.
     ///
     /// Otherwise a member that lags behind would trust the new store's vote. Take nodes 1, 2 and 3, where 3 lags and 2
-    /// has lost its disk and was added again with a blank one. Node 3 could be elected by itself and the new 2,
+    /// has lost its disk and was added again with a blank store. Node 3 could be elected by itself and the new 2,
     /// although neither has the entries that 1 and the old 2 have committed.
     pub fn replaced_store(&self, members: &Membership) -> Option<(NodeId, StoreId)> {
         let voted = |node| self.voted.get(node).copied();
@@ -229,8 +236,8 @@ impl AppliedMembership {
         differs.into_iter().find(|(_, known, store)| known != store).map(|(node, known, _)| (node, known))
     }
 
-    /// The configuration at `index`, if a change takes effect `window` slots after its entry. `index` must be above the
-    /// applied index, by at most `window`.
+    /// Returns the configuration at `index`, if a change takes effect `window` slots after its entry. `index` must be
+    /// above the applied index, by at most `window`.
     pub fn config_at(&self, index: LogIndex, window: u64) -> &Arc<Membership> {
         match &self.previous {
             Some(previous) if index.0 < self.effective_from(window).0 => previous,
@@ -238,7 +245,8 @@ impl AppliedMembership {
         }
     }
 
-    /// The index from which on the latest configuration is in effect.
+    /// Returns the first index at which the latest configuration is in effect, if a change takes effect `window` slots
+    /// after its entry.
     pub fn effective_from(&self, window: u64) -> LogIndex {
         if self.previous.is_none() { LogIndex::ZERO } else { LogIndex(self.since.0.saturating_add(window)) }
     }

@@ -1,4 +1,4 @@
-//! Checks and steps of membership changes, the same for every protocol.
+//! Validates membership changes and splits them into steps, in the same way for every protocol.
 //!
 //! ```text
 //!   target ──next_step──▶ add new voters as learners ──they catch up──▶ change to the target
@@ -17,9 +17,10 @@ use crate::write_quorum::WriteQuorum;
 
 /// The maximum number of members, learners included.
 pub const MEMBERS_MAX: usize = 32;
+/// The maximum length of a member's `host:port` address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 300;
-/// How many entries a learner may lag and still become a voter. It can catch up on so few within some round trips.
-/// Until then it would enlarge the quorum without helping to reach it.
+/// The maximum number of entries by which a learner may lag and still become a voter. It can catch up on this many
+/// entries within a few round trips. Until then it would enlarge the quorum without helping to reach it.
 pub const LEARNER_LAG_MAX: u64 = 1024;
 
 /// Checks whether `target` may follow `present`.
@@ -94,7 +95,7 @@ fn check_address(address: &str) -> Result<(), &'static str> {
         Ok(literal) if literal.ip().to_canonical().is_unspecified() => Err(UNSPECIFIED),
         Ok(_) => Ok(()),
         Err(_) if host.is_empty() || host.chars().any(is_invalid_in_host_name) => Err(FORM),
-        // Resolvers take "0" and the like for 0.0.0.0.
+        // Resolvers treat "0" and similar names as 0.0.0.0.
         Err(_) if host.chars().all(|char| matches!(char, '0' | '.')) => Err(UNSPECIFIED),
         Err(_) => Ok(()),
     }
@@ -126,8 +127,8 @@ pub fn check_learner(
     if is_active && behind <= LEARNER_LAG_MAX { Ok(()) } else { Err(Rejection::LearnerLags { node, behind }) }
 }
 
-/// If the voters change, checks that enough of the new ones are active to elect and to commit. Otherwise the cluster could
-/// not even undo the change.
+/// If the voters change, checks that enough of the new voters are active to elect a leader and to commit. Otherwise the
+/// cluster could not even undo the change.
 ///
 /// Take voters 1 to 4, where 4 is dead. After 3 is removed, 1 and 2 are still a majority of 1, 2 and 4.
 /// After 2 is removed too, 1 alone is not a majority of 1 and 4.
@@ -152,12 +153,13 @@ pub fn check_live(
     Err(Rejection::NoLiveMajority { voters, answering })
 }
 
+/// Returns the nodes that are voters in `target` but not in `present`, in order of id.
 pub fn new_voters<'a>(present: &'a Membership, target: &'a Membership) -> impl Iterator<Item = NodeId> + 'a {
     target.voters.difference(&present.voters).copied()
 }
 
-/// The next change on the way from `present` to `target`, or `None` if the target is reached. A new voter, or a node
-/// with a new store, is added as a learner first.
+/// Returns the next change on the way from `present` to `target`, or `None` if the target is reached. A new voter, or a
+/// node with a new store, is added as a learner first.
 pub fn next_step(present: &Membership, target: &Membership) -> Option<Membership> {
     if present.same_members(target) {
         return None;

@@ -1,8 +1,8 @@
 //! Engine options: typed settings that an engine declares, each with a default.
 //!
 //! An engine lists its options in [`Protocol::options`](crate::Protocol::options), and reads their values from
-//! [`EngineConfig::options`](crate::EngineConfig::options) when it starts. [`EngineOptions::parse`] reads what a user
-//! has typed, and [`AgreedOptions`] are the values that a cluster keeps for its lifetime.
+//! [`EngineConfig::options`](crate::EngineConfig::options) when it starts. [`EngineOptions::parse`] reads a user's
+//! input, and [`AgreedOptions`] are the values that a cluster keeps for its lifetime.
 
 mod agreed;
 mod limits;
@@ -23,6 +23,7 @@ pub struct EngineOption {
     pub name: &'static str,
     /// One sentence that says what the option does.
     pub help: &'static str,
+    /// The option's type, default and bounds.
     pub kind: OptionKind,
     /// Whether safety depends on all members having the same value for the lifetime of the cluster. An engine has at
     /// most eight such options.
@@ -32,13 +33,18 @@ pub struct EngineOption {
 /// The type of an option, with its default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OptionKind {
+    /// An option that is on or off.
     Bool {
+        /// The value if the option is not set.
         default: bool,
     },
-    /// The bounds are inclusive.
+    /// An unsigned integer within inclusive bounds.
     Number {
+        /// The value if the option is not set.
         default: u64,
+        /// The minimum allowed value.
         min: u64,
+        /// The maximum allowed value.
         max: u64,
     },
 }
@@ -46,7 +52,9 @@ pub enum OptionKind {
 /// The value of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, bincode::Encode, bincode::Decode)]
 pub enum OptionValue {
+    /// The value of an [`OptionKind::Bool`] option.
     Bool(bool),
+    /// The value of an [`OptionKind::Number`] option.
     Number(u64),
 }
 
@@ -60,6 +68,7 @@ impl EngineOption {
         EngineOption { name, help, kind: OptionKind::Bool { default: true }, must_agree: false }
     }
 
+    /// Returns the value that the option has if it is not set.
     pub fn default_value(&self) -> OptionValue {
         match self.kind {
             OptionKind::Bool { default } => OptionValue::Bool(default),
@@ -80,23 +89,23 @@ impl EngineOptions {
     /// Sets an option.
     ///
     /// # Panics
-    /// If the value has another type than the option, or is out of its bounds.
+    /// If the value has a different type from the option, or is out of its bounds.
     pub fn set(&mut self, option: &EngineOption, value: OptionValue) {
         assert!(option.allows(value), "{value:?} is no value of the option {}", option.name);
         self.0.insert(option.name, value);
     }
 
-    /// The value that is set, if any.
+    /// Returns the option's value if it was set explicitly.
     pub fn given(&self, option: &EngineOption) -> Option<OptionValue> {
         self.0.get(option.name).copied()
     }
 
-    /// The value that is set, or else the default.
+    /// Returns the option's value, or its default if it is not set.
     pub fn get(&self, option: &EngineOption) -> OptionValue {
         self.given(option).unwrap_or_else(|| option.default_value())
     }
 
-    /// The value of a Boolean option.
+    /// Returns the value of a Boolean option.
     ///
     /// # Panics
     /// If the option is a number.
@@ -105,7 +114,7 @@ impl EngineOptions {
         is_on
     }
 
-    /// The value of a numeric option.
+    /// Returns the value of a numeric option.
     ///
     /// # Panics
     /// If the option is Boolean.
@@ -115,7 +124,7 @@ impl EngineOptions {
     }
 }
 
-/// The options of both lists. Two engines that declare an option with the same name share its value.
+/// Returns the options of both lists. Two engines that declare an option with the same name share its value.
 ///
 /// # Panics
 /// If two options with the same name differ in anything but their help.

@@ -36,10 +36,10 @@ use crate::time::{LogTime, MonoTime};
 /// leader, removes duplicates, batches reads, queues committed entries for the state machine, and checks membership
 /// changes. The protocol never sees a request id.
 pub trait Protocol: Debug + Send + Sized + 'static {
-    /// The messages between nodes.
+    /// The type of the messages between nodes.
     type Message: Encode + Decode<()> + PartialEq + Debug + Send + 'static;
 
-    /// Identifies the protocol in data directories, in handshakes and on the command line.
+    /// The name that identifies the protocol in data directories, in handshakes and on the command line.
     const NAME: EngineName;
 
     /// The supported read modes. [`ReadMode::Log`] works with every protocol. To support [`ReadMode::Lease`], implement
@@ -49,12 +49,12 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// Whether quorums follow [`EngineConfig::write_quorum`]. If not, a node starts only with majorities.
     const FLEXIBLE_QUORUMS: bool = false;
 
-    /// The options that the protocol reads from [`EngineConfig::options`].
+    /// Returns the options that the protocol reads from [`EngineConfig::options`].
     fn options() -> Vec<EngineOption> {
         Vec::new()
     }
 
-    /// Those of the [options](Protocol::options) that have an effect in this era.
+    /// Returns the [options](Protocol::options) that have an effect in the given era.
     fn options_in(_era: Era) -> Vec<EngineOption> {
         Self::options()
     }
@@ -66,7 +66,7 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError>;
 
     /// Processes one input. `now` was read after the input arrived, so that a leader that was paused steps down before
-    /// it answers.
+    /// it responds.
     fn step(&mut self, now: MonoTime, input: ProtocolInput<Self::Message>);
 
     /// Appends an entry at the leader. It is written and sent with the next output. Entries that the protocol appends
@@ -80,25 +80,27 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// Returns the output of all steps since the last call.
     fn take_output(&mut self) -> ProtocolOutput<Self::Message>;
 
-    /// The latest time for the next [`ProtocolInput::Tick`].
+    /// Returns the time by which the protocol needs the next [`ProtocolInput::Tick`].
     fn deadline(&self) -> MonoTime;
 
+    /// Returns this node's current role.
     fn role(&self) -> Role;
 
-    /// The leader, as far as this node knows.
+    /// Returns the leader, as far as this node knows.
     fn leader(&self) -> Option<NodeId>;
 
-    /// The term and vote in Raft; the promised ballot in Paxos.
+    /// Returns the term and vote in Raft, or the promised ballot in Paxos.
     fn ballot(&self) -> Ballot;
 
-    /// The protocol's state, for monitoring, tests and membership changes. May be slow.
+    /// Returns the protocol's state, for monitoring, tests and membership changes. This method may be slow.
     fn status(&self) -> EngineStatus;
 
-    /// At the leader: whether `peer` has answered within an election timeout.
+    /// Returns whether `peer` has responded within an election timeout. The result is meaningful only at the leader.
     fn is_active(&self, peer: NodeId) -> bool;
 
-    /// At the leader: the members that the next change must follow. That change is [appended](Self::append) as a
-    /// [`Payload::Membership`] with the next version, and the protocol decides how it takes effect.
+    /// At the leader, returns the configuration that the next change must follow. That change is
+    /// [appended](Self::append) as a [`Payload::Membership`] with the next version, and the protocol decides how it
+    /// takes effect.
     ///
     /// # Errors
     /// [`Rejection::NotReady`], [`Rejection::ChangePending`], or [`Rejection::Unsupported`].
@@ -106,8 +108,8 @@ pub trait Protocol: Debug + Send + Sized + 'static {
         Err(Rejection::Unsupported { what: "a membership change".into() })
     }
 
-    /// At the leader: gives up the lease, appends no more entries, and requests a campaign from `to` as soon as it has
-    /// the whole log (Raft thesis §3.10). Resumes after an election timeout.
+    /// Starts a leadership transfer. The leader gives up its lease, appends no more entries, and requests a campaign
+    /// from `to` as soon as `to` has the whole log (Raft thesis §3.10). The leader resumes after an election timeout.
     ///
     /// # Errors
     /// [`Rejection::Unsupported`].
@@ -115,31 +117,32 @@ pub trait Protocol: Debug + Send + Sized + 'static {
         Err(Rejection::Unsupported { what: "a leadership transfer".into() })
     }
 
-    /// Called before each step: whether this node's disk hangs (`engine_core::detector::DiskActivity`). A node
-    /// whose disk hangs must not campaign, since it could not lead.
+    /// Tells the protocol, before each step, whether this node's disk is stalled
+    /// (`engine_core::detector::DiskActivity`). A node with a stalled disk must not campaign, since it could not lead.
     fn set_disk_stalled(&mut self, _is_stalled: bool) {}
 
-    /// Whether this node has lost its quorum, but has kept its ballot and its state as a leader
+    /// Returns whether this node has lost its quorum, but has kept its ballot and its state as a leader
     /// (`engine_core::detector::QuorumActivity::suspend`). It then reports the role of a follower
     /// without a leader, and sends no heartbeats.
     fn is_suspended_leader(&self) -> bool {
         false
     }
 
-    /// At a suspended leader: continues to lead in the same ballot, because a write quorum responds again.
+    /// Makes a suspended leader lead again in the same ballot, because a write quorum is responding again.
     fn resume_leadership(&mut self) {}
 
-    /// The protocol that runs in this era. Only `engine_core::Switchable` has more than one.
+    /// Returns the name of the protocol that runs in the given era. Only `engine_core::Switchable` has several.
     fn name_in(_era: Era) -> EngineName {
         Self::NAME
     }
 
-    /// The mode in which a read is served now if a client asks for `mode`. `None` rejects the read.
+    /// Returns the mode in which a read is served now if a client asks for `mode`. A result of `None` rejects the read.
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
         Self::READS.contains(&mode).then_some(mode)
     }
 
-    /// Whether this node leads although it was removed. It must then transfer its leadership (Raft thesis §4.2.2).
+    /// Returns whether this node leads although it was removed. It must then transfer its leadership (Raft thesis
+    /// §4.2.2).
     fn is_removed_leader(&self) -> bool {
         false
     }
@@ -148,47 +151,58 @@ pub trait Protocol: Debug + Send + Sized + 'static {
 /// An event for the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ProtocolInput<M> {
+    /// Time has passed. The driver sends this input no later than [`Protocol::deadline`].
     Tick,
     /// A message from a peer, which the transport has authenticated.
     Message {
+        /// The sender.
         from: NodeId,
+        /// The decoded message.
         message: M,
     },
-    /// Determine the index from which on a batch of reads is linearizable (Raft thesis §6.4). Sent to the leader, and
-    /// in [`ReadMode::Quorum`] to any node. The answer is a [`ReadState`], or nothing if leadership ends first.
+    /// Determine the index that must be applied before a batch of reads is linearizable (Raft thesis §6.4). This input
+    /// goes to the leader, or in [`ReadMode::Quorum`] to any node. The result is a [`ReadState`], or nothing if the
+    /// node loses its leadership first.
     ReadIndex {
-        /// Unique for each batch.
+        /// A number that identifies the batch. The [`ReadState`] repeats it.
         context: u64,
-        /// [`ReadMode::Index`], [`ReadMode::Lease`] or [`ReadMode::Quorum`].
+        /// The read mode: [`ReadMode::Index`], [`ReadMode::Lease`] or [`ReadMode::Quorum`].
         mode: ReadMode,
     },
     /// Start an election at this node even if there is a leader. Leases are still honoured.
     Campaign,
+    /// Give up leadership and become a follower.
     StepDown,
     /// This write, and every write before it, is durable.
     Persisted {
+        /// The id of the latest durable write.
         write: WriteId,
     },
-    /// The answer to a [`LogRead`]: the entries that the log holds in that range, in order. They may have been
+    /// The result of a [`LogRead`]: the entries that the log holds in that range, in order. They may have been
     /// overwritten since the request, so compare their ballots.
     EntriesRead {
+        /// The id of the [`LogRead`].
         id: LogReadId,
+        /// The entries that were read, in index order.
         entries: Vec<SharedEntry>,
     },
     /// A snapshot has replaced the state machine's tables, and the log up to `base`. The log store still has the
-    /// entries above `base`. The protocol must remove those that contradict the snapshot.
+    /// entries above `base`. The protocol must remove the entries that contradict the snapshot.
     SnapshotInstalled {
         /// The last entry that the snapshot covers.
         base: LogId,
+        /// The members as of `base`.
         membership: AppliedMembership,
     },
     /// The log store has removed the entries up to `base`.
     Trimmed {
+        /// The last removed entry.
         base: LogId,
     },
 }
 
-/// What the driver must do. Everything may run in parallel, except that a message waits for the write that it names.
+/// The actions that the driver must perform. Everything may run in parallel, except that a message waits for the write
+/// that it names.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ProtocolOutput<M> {
     /// At most one atomic write to the log store.
@@ -209,7 +223,7 @@ pub struct ProtocolOutput<M> {
 }
 
 impl<M> ProtocolOutput<M> {
-    /// Completes the output of the steps since the last call, and returns it.
+    /// Moves the accumulated output out of `self`, and returns it together with `write` and `commit_index`.
     pub fn take(&mut self, write: Option<Write>, commit_index: LogIndex) -> ProtocolOutput<M> {
         ProtocolOutput {
             write,
@@ -226,7 +240,9 @@ impl<M> ProtocolOutput<M> {
 /// A batch of reads that may be served once the state machine has applied `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadState {
+    /// The context of the [`ProtocolInput::ReadIndex`] that requested the index.
     pub context: u64,
+    /// The read index.
     pub index: LogIndex,
 }
 

@@ -33,26 +33,27 @@ pub enum VoteResult {
     Won,
     /// A quorum can no longer agree.
     Lost,
+    /// The outcome depends on voters that have not responded yet.
     Pending,
 }
 
 impl<'a> Quorums<'a> {
-    /// The majorities of `incoming`, joint with `outgoing` unless that is empty.
+    /// Creates the majorities of `incoming`, joint with `outgoing` unless that is empty.
     pub fn new(incoming: &'a BTreeSet<NodeId>, outgoing: &'a BTreeSet<NodeId>) -> Quorums<'a> {
         Quorums { incoming, outgoing, write_quorum: WriteQuorum::Majority, purpose: Purpose::Write }
     }
 
-    /// The write quorums of the same voters. Each intersects every election quorum.
+    /// Returns the write quorums of the same voters. Each intersects every election quorum.
     pub fn for_writes(self, write_quorum: WriteQuorum) -> Quorums<'a> {
         Quorums { write_quorum, purpose: Purpose::Write, ..self }
     }
 
-    /// The election quorums of the same voters. Each intersects every write quorum and every election quorum.
+    /// Returns the election quorums of the same voters. Each intersects every write quorum and every election quorum.
     pub fn for_elections(self, write_quorum: WriteQuorum) -> Quorums<'a> {
         Quorums { write_quorum, purpose: Purpose::Election, ..self }
     }
 
-    /// The sets of the same voters that can both elect a leader and commit.
+    /// Returns the sets of the same voters that can both elect a leader and commit.
     pub fn for_progress(self, write_quorum: WriteQuorum) -> Quorums<'a> {
         Quorums { write_quorum, purpose: Purpose::Progress, ..self }
     }
@@ -70,7 +71,7 @@ impl<'a> Quorums<'a> {
         std::iter::once(self.incoming).chain(outgoing)
     }
 
-    /// Whether the voters that satisfy `has` are a quorum. Always false without voters.
+    /// Returns whether the voters that satisfy `has` form a quorum. The result is false if there are no voters.
     pub fn reached(&self, has: impl Fn(NodeId) -> bool) -> bool {
         self.halves().all(|voters| {
             let yes = voters.iter().filter(|node| has(**node)).count();
@@ -78,8 +79,8 @@ impl<'a> Quorums<'a> {
         })
     }
 
-    /// The highest value that a quorum has reached, where `of` returns the value of a voter. With match indexes, this
-    /// is the index that Raft may commit (§5.3). `T::default()` without voters.
+    /// Returns the highest value that a quorum has reached, where `of` returns the value of a voter. With match
+    /// indexes, this is the index that Raft may commit (§5.3). Returns `T::default()` if there are no voters.
     pub fn highest<T: Ord + Copy + Default>(&self, of: impl Fn(NodeId) -> T) -> T {
         let of_half = |voters: &BTreeSet<NodeId>| {
             // Allocates only for unusually many voters.
@@ -97,7 +98,7 @@ impl<'a> Quorums<'a> {
         self.halves().map(of_half).min().unwrap_or_default()
     }
 
-    /// The state of a vote, where `vote` returns a voter's answer, if any.
+    /// Returns the state of a vote, where `vote` returns a voter's response, if any.
     pub fn result(&self, vote: impl Fn(NodeId) -> Option<bool>) -> VoteResult {
         if self.reached(|node| vote(node) == Some(true)) {
             VoteResult::Won
@@ -109,12 +110,13 @@ impl<'a> Quorums<'a> {
     }
 }
 
-/// The smallest majority of `voters`. One for zero voters, so that no voters never decide.
+/// Returns the size of the smallest majority of `voters`. The result is one for zero voters, so that an empty set never
+/// decides.
 pub fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The answers to a pre-vote, a vote or a Prepare. A voter's first answer counts.
+/// The responses to a pre-vote, a vote or a Prepare. Only a voter's first response counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Votes {
     yes: BTreeSet<NodeId>,
@@ -122,6 +124,7 @@ pub struct Votes {
 }
 
 impl Votes {
+    /// Records a node's response, unless the node has already responded.
     pub fn record(&mut self, node: NodeId, yes: bool) {
         if self.yes.contains(&node) || self.no.contains(&node) {
             return;
@@ -133,6 +136,7 @@ impl Votes {
         };
     }
 
+    /// Returns the state of the vote under `quorums`. Responses from nodes that are not voters are ignored.
     pub fn result(&self, quorums: Quorums<'_>) -> VoteResult {
         quorums.result(
             |node| {
@@ -141,7 +145,7 @@ impl Votes {
         )
     }
 
-    /// The voters that have agreed.
+    /// Returns the voters that have agreed.
     pub fn granted(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.yes.iter().copied()
     }
@@ -218,7 +222,7 @@ mod tests {
             let mut votes = Votes::default();
             for (node, yes) in &answers {
                 votes.record(*node, *yes);
-                votes.record(*node, !*yes); // A second answer changes nothing.
+                votes.record(*node, !*yes); // A second response changes nothing.
             }
             let said = |wanted: bool| -> BTreeSet<NodeId> {
                 answers.iter().filter(|(_, yes)| **yes == wanted).map(|(node, _)| *node).collect()

@@ -1,4 +1,5 @@
-//! Records: the units in which entries are held, sent and stored. A run of no-ops is one record, and so is every other entry.
+//! Records: the units in which entries are held, sent and stored. A run of no-ops is one record, and so is every other
+//! entry.
 //!
 //! ```text
 //!   entries   7 command │ 8 no-op   9 no-op   …   4102 no-op │ 4103 command
@@ -21,7 +22,8 @@ use crate::ids::LogIndex;
 
 /// The maximum number of entries in a record. A longer run of no-ops takes several records.
 pub const RECORD_ENTRIES_MAX: usize = 4096;
-/// The decoder knows only the number of entries, which may be far above the number of records.
+/// The maximum number of records to preallocate. The decoder knows only the number of entries, which may be far higher
+/// than the number of records.
 const RECORDS_RESERVED_MAX: usize = 256;
 
 /// An entry, or consecutive no-ops with the same ballot and log time.
@@ -119,7 +121,8 @@ impl Record {
         Record { first: self.entry_at(first), following: (last.0 - first.0) as u16 }
     }
 
-    /// Removes and returns the entries from `index` on, if the record has entries both before `index` and from it on.
+    /// Removes and returns the entries at or above `index`. Returns `None` and changes nothing if either part would be
+    /// empty.
     pub fn split_off(&mut self, index: LogIndex) -> Option<Record> {
         let (first, last) = (self.first.index, self.last_index());
         (first < index && index <= last).then(|| {

@@ -16,42 +16,56 @@ use crate::read_mode::ReadMode;
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
+    /// The index of the command's entry.
     pub index: LogIndex,
     /// The state machine's reply.
     pub reply: Bytes,
 }
 
-/// Why a request failed.
+/// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// The request was definitely not applied.
     #[error("not applied: {0}")]
     Rejected(#[from] Rejection),
-    /// The request may have been applied, or may be later. Read the state before you repeat it.
+    /// The request may have been applied, or may be later. Read the state before you retry.
     #[error("no answer within {waited_ms} ms; the outcome is unknown, so read the state before you retry")]
-    Unknown { waited_ms: u64 },
-    /// The replica continues without a new snapshot.
+    Unknown {
+        /// How long the request waited, in milliseconds.
+        waited_ms: u64,
+    },
+    /// Taking a snapshot failed. The replica continues without a new snapshot.
     #[error("cannot take a snapshot: {reason}; fix the cause and retry")]
-    SnapshotFailed { reason: String },
+    SnapshotFailed {
+        /// The cause of the failure.
+        reason: String,
+    },
     /// The replica has stopped. Requests in flight may have been applied.
     #[error("the replica has stopped: {reason}; check its log and restart it")]
-    Stopped { reason: String },
+    Stopped {
+        /// The reason why the replica stopped.
+        reason: String,
+    },
 }
 
+/// The state of a replica at one moment, for monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     /// The engine of the era that this node is in.
     pub engine_name: EngineName,
+    /// The id of this node.
     pub node: NodeId,
+    /// The engine's role, indexes and members.
     pub engine: EngineStatus,
     /// The last index that the state machine has applied.
     pub applied_index: LogIndex,
-    /// The last index that a snapshot covers; zero without one.
+    /// The last index that a snapshot covers, or zero if there is no snapshot.
     pub snapshot_index: LogIndex,
+    /// How long each part of the replica has been busy with its current work.
     pub stalls: Stalls,
 }
 
-/// How long the parts of a replica have been busy with the same thing; zero if they wait for work. More than a second
+/// How long each part of a replica has been busy with its current work, or zero if the part is idle. More than a second
 /// means that the node, or its disk, is stuck or overloaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stalls {
@@ -59,21 +73,23 @@ pub struct Stalls {
     pub engine: Duration,
     /// The age of the oldest write that the log's disk has not completed.
     pub disk: Duration,
-    /// How long the state machine has been working on the present batch.
+    /// How long the state machine has been working on the current batch.
     pub applier: Duration,
 }
 
-/// A change that an observer may want to know.
+/// A change in a replica's state, which is reported to observers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The node's role, the leader or the ballot has changed.
     Role(RoleChange),
+    /// The replica has stopped.
     Stopped {
+        /// The reason why the replica stopped.
         reason: String,
     },
 }
 
-/// Events as they happen. A slow observer misses some, but never the last one.
+/// A stream of a replica's events. A slow observer misses some events, but never the latest.
 pub type EventStream = Pin<Box<dyn Stream<Item = Event> + Send>>;
 
 /// A replicated state machine: every node applies the same commands in the same order.
@@ -89,12 +105,13 @@ pub trait ReplicatedLog: Send + Sync {
     /// then linearizable. Returns the applied index.
     async fn read_barrier(&self, mode: ReadMode, timeout: Duration) -> Result<LogIndex, RequestError>;
 
+    /// Returns the replica's current state, as this node sees it.
     fn status(&self) -> ReplicaStatus;
 
     /// Changes the members, step by step if necessary: new voters are first added as learners and catch up. Returns
     /// once the change is in effect and this node has applied it.
     ///
-    /// `target` must have the version of the present members. If they have changed since, or change in the meantime,
+    /// `target` must have the version of the current members. If they have changed since, or change in the meantime,
     /// the result is [`Rejection::MembershipChanged`].
     ///
     /// Waits up to `timeout` for an election, another change, or a lagging learner, but only a few seconds for a
@@ -107,9 +124,12 @@ pub trait ReplicatedLog: Send + Sync {
     /// ([`Rejection::TransferFailed`]).
     async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), RequestError>;
 
-    /// Makes the cluster continue with the engine `to`, and returns the era once this node is in it. Changes nothing if
-    /// `to` runs already. Waits up to `timeout` for a membership change to end; other requests wait for the election in the
-    /// new era. [`Rejection::Unsupported`] unless the replica runs a `engine_core::Switchable` with that engine.
+    /// Switches the cluster to the engine `to`, and returns the new era once this node has entered it. Changes nothing
+    /// if `to` is already running. Waits up to `timeout` for a membership change to finish; other requests wait for the
+    /// election in the new era.
+    ///
+    /// # Errors
+    /// [`Rejection::Unsupported`] unless the replica runs an `engine_core::Switchable` that includes `to`.
     async fn switch_engine(&self, to: EngineName, timeout: Duration) -> Result<Era, RequestError>;
 
     /// Starts an election at this node.
@@ -118,10 +138,11 @@ pub trait ReplicatedLog: Send + Sync {
     /// Takes a snapshot and returns the last index that it covers.
     async fn snapshot(&self) -> Result<LogIndex, RequestError>;
 
-    /// A hash of the state machine's state, with the applied index. Equal at equal indexes on every node. One digest at a
-    /// time: callers that wait share the next one.
+    /// Returns the applied index and a hash of the state machine's state. Nodes at the same index have the same hash.
+    /// Only one digest is computed at a time; waiting callers share the next result.
     async fn digest(&self) -> Result<(LogIndex, [u8; 32]), RequestError>;
 
+    /// Subscribes to the replica's events.
     fn events(&self) -> EventStream;
 
     /// Flushes the state machine and stops the replica.

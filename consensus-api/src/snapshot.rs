@@ -4,8 +4,8 @@
 //!   tables ──take──▶ stored ──read──▶ chunks ──▶ receive, append ──▶ received ──install──▶ tables of another node
 //! ```
 //!
-//! The two newest snapshots are kept, and the log may be trimmed up to the older one. Snapshots do not depend on the
-//! engine: they contain the tables, and with them the applied index and the members.
+//! The two newest snapshots are kept, and the log may be trimmed up to the older of the two. Snapshots do not depend on
+//! the engine: they contain the tables, and with them the applied index and the members.
 
 use std::fmt;
 use std::sync::Arc;
@@ -33,10 +33,11 @@ impl fmt::Display for SnapshotId {
 /// A file of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct SnapshotFile {
-    /// Chosen by the store; never a path.
+    /// The file name, which the store chooses. It is never a path.
     pub name: String,
+    /// The length of the file, in bytes.
     pub bytes: u64,
-    /// SHA-256.
+    /// The SHA-256 hash of the file.
     pub checksum: [u8; 32],
 }
 
@@ -51,7 +52,7 @@ pub struct SnapshotManifest {
     pub log_time: LogTime,
     /// The members as of that entry.
     pub membership: Membership,
-    /// In the order of the stream.
+    /// The files, in stream order.
     pub files: Vec<SnapshotFile>,
 }
 
@@ -70,7 +71,7 @@ impl SnapshotManifest {
         Ok(SnapshotManifest { id: manifest.hash()?, ..manifest })
     }
 
-    /// The id that these fields must have: the first half of their SHA-256.
+    /// Returns the id that these fields must have: the first half of their SHA-256.
     ///
     /// # Errors
     /// As for [`SnapshotManifest::new`].
@@ -79,7 +80,7 @@ impl SnapshotManifest {
         Ok(SnapshotId(first_half(&Sha256::digest(codec::encode(&contents)?).into())))
     }
 
-    /// The length of the stream.
+    /// Returns the length of the stream, in bytes.
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }
@@ -90,21 +91,22 @@ impl SnapshotManifest {
 ///
 /// After an error the tables are unchanged, unless [`is_fatal`](Self::is_fatal) returns true.
 pub trait SnapshotStore: Send + Sync + 'static {
+    /// The error type. [`is_fatal`](Self::is_fatal) tells whether the replica can continue.
     type Error: std::error::Error + Send + Sync + 'static;
 
     /// Takes a durable snapshot of the tables while other threads may write. Keeps the two newest snapshots and removes
-    /// older ones.
+    /// the rest.
     fn take(&self) -> Result<Arc<SnapshotManifest>, Self::Error>;
 
-    /// The stored snapshots, newest first.
+    /// Returns the stored snapshots, newest first.
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, Self::Error>;
 
-    /// At most `bytes_max` bytes of a snapshot's stream, from `offset`. Empty at the end of the stream; `None` if the
-    /// snapshot no longer exists.
+    /// Reads at most `bytes_max` bytes of a snapshot's stream, starting at `offset`. Returns no bytes at the end of the
+    /// stream, and `None` if the snapshot no longer exists.
     fn read(&self, id: SnapshotId, offset: u64, bytes_max: usize) -> Result<Option<Bytes>, Self::Error>;
 
-    /// Starts or continues to receive a snapshot, and returns the next offset. Only one is received at a time: this
-    /// cancels any other.
+    /// Starts or resumes receiving a snapshot, and returns the next expected offset. Only one snapshot is received at a
+    /// time, so this cancels any other transfer.
     fn receive(&self, manifest: &SnapshotManifest) -> Result<u64, Self::Error>;
 
     /// Writes the next bytes of the snapshot that is being received. Returns the offset after them. Ignores bytes at
@@ -114,15 +116,16 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// Deletes the partly received snapshot, if there is one.
     fn cancel_receive(&self);
 
-    /// Verifies the received snapshot and replaces the tables atomically: after a crash, they are either the old or the
-    /// new ones. The snapshot is then stored like one that was taken here. If it is corrupt, it is deleted and must be
+    /// Verifies the received snapshot and replaces the tables atomically: a crash leaves either the old or the new
+    /// tables. The snapshot is then stored as if it had been taken locally. A corrupt snapshot is deleted and must be
     /// received again.
     fn install(&self, id: SnapshotId) -> Result<(), Self::Error>;
 
-    /// Whether the replica must stop after this error, because the tables may be damaged.
+    /// Returns whether the replica must stop after this error, because the tables may be damaged.
     fn is_fatal(&self, error: &Self::Error) -> bool;
 
-    /// The position of the last installed snapshot, unless the log was trimmed beyond it. After a crash between the
-    /// installation and the trimming, the log ends below the tables. Only then is that not a sign of lost writes.
+    /// Returns the position of the last installed snapshot, unless the log was trimmed beyond it. A crash between the
+    /// installation and the trim leaves a log that ends below the tables. In every other case, such a log is a sign of
+    /// lost writes.
     fn installed(&self) -> Result<Option<LogId>, Self::Error>;
 }

@@ -13,7 +13,7 @@ use crate::membership::{AppliedMembership, Membership, VOID_REPLY};
 use crate::record::Record;
 use crate::time::LogTime;
 
-/// How far a state machine has applied the log. Stored in its tables.
+/// How far a state machine has applied the log. The state machine stores this in its tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedState {
     /// The last applied entry. Its ballot may differ between nodes and is not part of the
@@ -21,14 +21,14 @@ pub struct AppliedState {
     pub position: LogId,
     /// The highest log time of the applied entries.
     pub log_time: LogTime,
-    /// A hash of all applied entries, without their ballots. Replicas compare it: if it differs at one index, a disk has
-    /// lost or changed entries.
+    /// A hash of all applied entries, without their ballots. Replicas compare it: if it differs at one index, a disk
+    /// has lost or changed entries.
     pub hash: u64,
     /// A hash of the state that the entries have produced, or zero if the state machine keeps none. Replicas compare it
     /// too: if only this hash differs, they have executed an entry differently. It must not depend on how entries were
     /// batched, on restarts or on snapshots, and every build must compute it in the same way.
     pub state_hash: u64,
-    /// The members as of the last applied entry. `None` before the cluster was founded.
+    /// The members as of the last applied entry. `None` before the cluster is bootstrapped.
     pub membership: Option<AppliedMembership>,
 }
 
@@ -37,7 +37,7 @@ pub struct AppliedState {
 pub enum EntryAction<'a> {
     /// Execute this command, and reply with its result.
     Execute(&'a [u8]),
-    /// Only reply.
+    /// Execute nothing, and send this reply.
     Reply(Bytes),
 }
 
@@ -45,11 +45,11 @@ impl AppliedState {
     /// Advances to the next entry. Every state machine calls this for each entry that it applies.
     ///
     /// # Panics
-    /// If the entry does not follow the last one.
+    /// If the entry does not directly follow the last applied entry.
     pub fn advance<'a>(&mut self, entry: &'a Entry) -> EntryAction<'a> {
         assert_eq!(entry.index, self.position.index.next(), "entries are applied in order and without a gap");
         self.position = LogId { index: entry.index, ballot: entry.ballot };
-        // The maximum, because in a Paxos log an entry may have an older time than the entry before it.
+        // Take the maximum, because in a Paxos log an entry may have an older time than the entry before it.
         self.log_time = self.log_time.max(entry.log_time);
         self.hash = next_hash(self.hash, self.log_time, entry.index, &entry.payload);
         match &entry.payload {
@@ -81,8 +81,8 @@ impl AppliedState {
     }
 }
 
-/// The hash after an entry. Nodes compare the results and store them, so a change of this function needs a new data
-/// format and a new protocol version.
+/// Returns the hash after an entry. Nodes compare the results and store them, so a change of this function needs a new
+/// data format and a new protocol version.
 #[inline]
 fn next_hash(previous: u64, log_time: LogTime, index: LogIndex, payload: &Payload) -> u64 {
     let (kind, id, content) = match payload {
@@ -98,36 +98,39 @@ fn next_hash(previous: u64, log_time: LogTime, index: LogIndex, payload: &Payloa
 }
 
 fn membership_hash(membership: &Membership) -> u64 {
-    // One that cannot be encoded was never written to a log.
+    // A configuration that cannot be encoded was never written to a log.
     codec::encode(membership).map_or(0, |bytes| XxHash3_64::oneshot(&bytes))
 }
 
-/// Computes a digest, on any thread, while the state machine applies further entries. Returns it with the applied index
-/// that it belongs to, or `None` soon after the argument has returned true, which it does to cancel.
+/// A task that computes a digest on any thread, while the state machine applies further entries. It returns the digest
+/// and the applied index that the digest belongs to. The argument is a cancellation check: soon after the check returns
+/// true, the task returns `None`.
 pub type DigestTask<E> = Box<dyn FnOnce(&dyn Fn() -> bool) -> Result<Option<(LogIndex, [u8; 32])>, E> + Send>;
 
 /// A deterministic state machine. Every replica applies the same entries in the same order, and must end in the same
 /// state.
 ///
-/// One thread at a time calls it. Every error stops the replica.
+/// Only one thread calls it at a time. Every error stops the replica.
 pub trait StateMachine: Send + 'static {
+    /// The error type. Every error stops the replica.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// How far the state machine has applied the log.
+    /// Returns how far the state machine has applied the log.
     fn applied(&self) -> Result<AppliedState, Self::Error>;
 
-    /// The last index that would survive a power loss now. The log is never trimmed beyond it.
+    /// Returns the last index that would survive a power loss now. The log is never trimmed beyond it.
     fn persisted(&self) -> Result<LogIndex, Self::Error>;
 
     /// Applies these entries, which follow the applied index, atomically with the new [`AppliedState`]. May stop early,
-    /// but applies at least one. Returns a reply for each applied entry: [`AppliedState::advance`] says which, or names
-    /// the command to execute. An invalid command gets a reply that says so; it is not an error.
+    /// but applies at least one. Returns a reply for each applied entry: [`AppliedState::advance`] provides either the
+    /// reply or the command to execute. An invalid command gets a reply that says so; it is not an error.
     ///
     /// The work for one entry must have a bound that no client can raise, because all other requests wait for it.
     fn apply(&mut self, entries: &[SharedEntry]) -> Result<Vec<Bytes>, Self::Error>;
 
-    /// Applies a whole run of no-ops, with the same result as [`apply`](Self::apply). A membership change in Multi-Paxos
-    /// has thousands of them, so a state machine may replace this default with [`AppliedState::advance_noops`].
+    /// Applies a whole run of no-ops, with the same result as [`apply`](Self::apply). A membership change in
+    /// Multi-Paxos produces thousands of no-ops, so a state machine may replace this default with
+    /// [`AppliedState::advance_noops`].
     fn apply_noops(&mut self, run: Record) -> Result<(), Self::Error> {
         let entries: Vec<SharedEntry> = run.into_entries().collect();
         let mut count = 0;
@@ -137,20 +140,21 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
-    /// Whether [`apply`](StateMachine::apply) takes only microseconds for these entries and waits for no disk. The replica
-    /// may then call it on the thread that must never wait.
+    /// Returns whether [`apply`](StateMachine::apply) takes only microseconds for these entries and waits for no disk.
+    /// The replica may then call it on the thread that must never wait.
     fn is_quick(&self, entries: &[SharedEntry]) -> bool {
         let _ = entries;
         false
     }
 
-    /// How often the log time must advance without writes. `None` if the state machine does not need it now. Useful for
-    /// expiring data.
+    /// Returns how often the log time must advance when there are no writes, for example to expire data. Returns `None`
+    /// if the state machine currently needs no ticks.
     fn tick_interval(&self) -> Option<Duration> {
         None
     }
 
-    /// Writes every applied entry to the tables, if they may lag, so that a snapshot of them covers it.
+    /// Writes any applied changes that the tables still lack, so that a snapshot of the tables covers every applied
+    /// entry.
     fn write_tables(&mut self) -> Result<(), Self::Error> {
         Ok(())
     }
@@ -158,11 +162,11 @@ pub trait StateMachine: Send + 'static {
     /// Makes every applied entry durable.
     fn flush(&mut self) -> Result<(), Self::Error>;
 
-    /// Call this after a snapshot was installed. Discards cached state and returns the new tables' state.
+    /// Discards cached state and returns the applied state of the new tables. Call this after installing a snapshot.
     fn reload(&mut self) -> Result<AppliedState, Self::Error>;
 
-    /// A hash of the state. Equal at equal applied indexes, on every replica. Returns soon: the task takes a consistent view
-    /// of the tables and reads it.
+    /// Returns a task that hashes the state. Replicas at the same applied index have the same digest. This method
+    /// returns quickly: the task takes a consistent view of the tables and reads it.
     fn digest(&mut self) -> Result<DigestTask<Self::Error>, Self::Error>;
 }
 
@@ -198,7 +202,7 @@ mod tests {
         }
     }
 
-    /// Nodes with different builds compare these hashes. The expected one comes from another implementation of XXH3.
+    /// Nodes with different builds compare these hashes. The expected value comes from another implementation of XXH3.
     #[test]
     fn the_hash_is_the_same_in_every_build() {
         assert_eq!(hash_of(&[entry(1, 5, 1, "a")]), 0x58a0_2f44_829f_9ce1);

@@ -20,20 +20,27 @@ use crate::tables::{TableRead, Tables};
 
 /// The open storage of one node: its log, tables, snapshots and identity.
 ///
-/// Each implementation has its own way to open a store. Every opening increments [`StoreIdent::boots`].
+/// Each implementation has its own way to open a store. Opening a store increments [`StoreIdent::boots`].
 pub trait Store: Send + Sync + 'static {
+    /// The error that [`bind_cluster`](Self::bind_cluster) returns.
     type Error: Error + Send + Sync + 'static;
+    /// The storage for log entries and the hard state.
     type Log: LogStore;
+    /// The storage for the state machine's tables.
     type Tables: Tables;
+    /// The storage for snapshots of the tables.
     type Snapshots: SnapshotStore;
 
+    /// Returns a shared handle to the log.
     fn log(&self) -> Arc<Self::Log>;
 
+    /// Returns a shared handle to the tables.
     fn tables(&self) -> Arc<Self::Tables>;
 
+    /// Returns a shared handle to the snapshots.
     fn snapshots(&self) -> Arc<Self::Snapshots>;
 
-    /// The store's identity.
+    /// Returns the store's identity.
     fn ident(&self) -> StoreIdent;
 
     /// Durably binds the store to a cluster and returns the cluster's id.
@@ -42,7 +49,7 @@ pub trait Store: Send + Sync + 'static {
     /// Fails if the store belongs to another cluster.
     fn bind_cluster(&self, initial: InitialCluster) -> Result<ClusterId, Self::Error>;
 
-    /// Statistics since the store was opened.
+    /// Returns statistics since the store was opened.
     fn counts(&self) -> StoreCounts;
 }
 
@@ -57,10 +64,11 @@ pub const REPLACE_NODE: &str = "remove this node from the cluster, then join und
 /// Statistics of a store since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreCounts {
+    /// The write statistics of the log.
     pub log: LogCounts,
-    /// Batches written to the tables.
+    /// The number of batches written to the tables.
     pub table_writes: u64,
-    /// How much memory the buffers and caches take now. Zero if the store itself is in memory.
+    /// The current memory use of the buffers and caches, in bytes. It is zero if the store itself is in memory.
     pub memory_bytes: u64,
 }
 
@@ -73,13 +81,15 @@ pub struct LogCounts {
     pub writes: u64,
     /// The number of [records](crate::record): a run of no-ops counts once, here and in `rewritten_entries`.
     pub entries: u64,
-    /// The size of the entries' payloads.
+    /// The total size of the entries' payloads, in bytes.
     pub bytes: u64,
-    /// Entries at an index that was written before, even if the earlier entry was removed.
+    /// The number of entries written at an index that was written before, even if the earlier entry was removed.
     pub rewritten_entries: u64,
+    /// The total size of the rewritten entries' payloads, in bytes.
     pub rewritten_bytes: u64,
 }
 
+/// Collects the [`LogCounts`] of a [`LogStore`]. Several threads may use it concurrently.
 #[derive(Debug, Default)]
 pub struct LogCounter(Mutex<Counted>);
 
@@ -91,16 +101,17 @@ struct Counted {
 }
 
 impl LogCounter {
+    /// Returns the current counts.
     pub fn read(&self) -> LogCounts {
         self.lock().counts
     }
 
-    /// Call this with the log's content when it is opened.
+    /// Sets the indexes that count as already written. Call this with the log's content when the log is opened.
     pub fn opened_with(&self, entries: &BallotIndex) {
         self.lock().written = entries.clone();
     }
 
-    /// Counts a batch.
+    /// Counts a batch, and an fsync if `synced` is true.
     pub fn add_batch(&self, synced: bool) {
         let counts = &mut self.lock().counts;
         counts.writes += 1;
@@ -112,6 +123,7 @@ impl LogCounter {
         self.lock().counts.syncs += 1;
     }
 
+    /// Counts the records and payload bytes of `writes`, and detects rewrites.
     pub fn add_entries(&self, writes: &[Write]) {
         let Counted { counts, written } = &mut *self.lock();
         for record in writes.iter().flat_map(|write| write.entries.records()) {

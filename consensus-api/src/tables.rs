@@ -4,35 +4,38 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-/// A table, by its position in the list of names with which the store was opened.
+/// Identifies a table by its position in the list of names with which the store was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Table(pub u8);
 
 /// Changes that are applied atomically. Later changes to a key win.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TableBatch {
-    /// In order; `None` removes the key.
+    /// The table, key and new value of each change, in order. A value of `None` removes the key.
     pub changes: Vec<(Table, Bytes, Option<Bytes>)>,
 }
 
 impl TableBatch {
+    /// Adds a change that sets `key` to `value`.
     pub fn put(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         self.changes.push((table, key.into(), Some(value.into())));
     }
 
+    /// Adds a change that removes `key`.
     pub fn delete(&mut self, table: Table, key: impl Into<Bytes>) {
         self.changes.push((table, key.into(), None));
     }
 }
 
-/// Called for each key and value of a scan, in key order. May end the scan.
+/// A callback that receives each key and value of a scan, in key order. It returns `Break` to stop the scan.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// Read access to ordered tables.
 pub trait TableRead {
-    /// Every error is fatal for the replica.
+    /// The error type. Every error is fatal for the replica.
     type Error: std::error::Error + Send + Sync + 'static;
 
+    /// Returns the value of `key`, or `None` if the key does not exist.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Self::Error>;
 
     /// Visits the keys from `start` up to, but not including, `end`.
@@ -41,18 +44,19 @@ pub trait TableRead {
 
 /// Ordered tables with one writer and any number of readers.
 pub trait Tables: TableRead + Send + Sync + 'static {
-    /// A consistent view, which later writes do not change.
+    /// Returns a consistent view, which later writes do not change.
     fn view(&self) -> Box<dyn TableRead<Error = Self::Error> + '_>;
 
-    /// Writes the batch atomically. It is visible at once, but not yet durable: a power loss may remove the last
-    /// batches, but never a part of one.
+    /// Writes the batch atomically. It is visible immediately, but not yet durable: a power loss may remove the latest
+    /// batches, but never part of a batch.
     fn write(&self, batch: TableBatch) -> Result<(), Self::Error>;
 
-    /// The value of `key` that would survive a power loss now.
+    /// Returns the value of `key` that would survive a power loss now.
     fn get_persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Self::Error>;
 
-    /// Removes the keys of a table up to `last`, now or later, from what would survive a power loss too. This is far
-    /// cheaper than to delete each. Nobody may need any of them: a reader may find some and miss others.
+    /// Removes a table's keys up to and including `last`, now or later, from both the live and the durable data. This
+    /// is far cheaper than deleting each key. The keys must no longer be needed: a reader may find some and miss
+    /// others.
     fn discard(&self, table: Table, last: &[u8]) -> Result<(), Self::Error>;
 
     /// Makes every batch so far durable.

@@ -16,14 +16,15 @@ pub struct MonoTime {
 }
 
 impl MonoTime {
-    /// Later than every reading.
+    /// A time that is later than every clock reading.
     pub const NEVER: MonoTime = MonoTime { micros: u64::MAX };
 
+    /// Creates a reading from the number of microseconds since the clock's arbitrary start.
     pub const fn from_micros(micros: u64) -> MonoTime {
         MonoTime { micros }
     }
 
-    /// The time since `earlier`, or zero if that is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self`.
     pub fn since(self, earlier: MonoTime) -> Duration {
         Duration::from_micros(self.micros.saturating_sub(earlier.micros))
     }
@@ -53,8 +54,8 @@ impl fmt::Display for MonoTime {
     }
 }
 
-/// The timestamp of an entry. It goes at the pace of real time, except that an outage, a pause or a clock jump advances it
-/// only a little; see `engine_core::log_ticker`.
+/// The timestamp of an entry. It advances at the rate of real time, except that an outage, a pause or a clock jump
+/// advances it only a little; see `engine_core::log_ticker`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct LogTime {
     /// Milliseconds since the log began.

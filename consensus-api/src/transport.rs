@@ -21,7 +21,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// All lanes, most urgent first.
+    /// All lanes, with the most urgent first.
     pub const ALL: [Lane; 4] = [Lane::Control, Lane::Replication, Lane::Requests, Lane::Bulk];
 }
 
@@ -30,7 +30,9 @@ impl Lane {
 pub struct Incoming {
     /// The authenticated sender.
     pub from: NodeId,
+    /// The lane on which the message arrived.
     pub lane: Lane,
+    /// The bytes that the sender passed to [`Transport::send`].
     pub payload: Bytes,
 }
 
@@ -47,9 +49,9 @@ pub trait Transport: Send + Sync + 'static {
     /// Only one task may call this. Cancelling the call loses no messages.
     async fn receive(&self, batch: &mut Vec<Incoming>) -> bool;
 
-    /// Sets the peers: connects to new ones and disconnects from removed ones.
+    /// Sets the peers: connects to new members and disconnects from removed members.
     fn set_membership(&self, membership: &Membership);
 
-    /// Closes all connections and ends `receive`.
+    /// Closes all connections and makes [`receive`](Self::receive) return false.
     async fn close(&self);
 }

@@ -1,17 +1,17 @@
-//! Flexible quorums (Howard, Malkhi & Spiegelman, "Flexible Paxos: Quorum Intersection Revisited", 2016): two write quorums
-//! need not share a voter, as long as each shares one with every election quorum.
+//! Flexible quorums (Howard, Malkhi & Spiegelman, "Flexible Paxos: Quorum Intersection Revisited", 2016): two write
+//! quorums need not share a voter, as long as each shares a voter with every election quorum.
 //!
 //! | of n voters | size | counts for |
 //! | --- | --- | --- |
 //! | write quorum | w | commits; read rounds, leases and check-quorum, which must notice or prevent every election |
-//! | election quorum | n − w + 1, at least a majority | pre-votes, votes, promises; quorum reads, which must see every commit |
+//! | election quorum | max(n − w + 1, majority) | pre-votes, votes, promises; quorum reads, to see every commit |
 //!
-//! **Why an election needs at least a majority.** Raft's candidates share terms, so two disjoint election quorums could elect
-//! two leaders in one term. Multi-Paxos could do with fewer, but such a leader could commit nothing. So one rule serves both,
-//! and the quorums of one protocol intersect those of the other.
+//! **Why an election needs at least a majority.** Raft's candidates share terms, so two disjoint election quorums could
+//! elect two leaders in one term. Multi-Paxos could use fewer voters, but such a leader could commit nothing. So one
+//! rule serves both, and the quorums of one protocol intersect the quorums of the other.
 //!
-//! **The setting is the same at every node and never changes.** Of five voters, 1 and 2 could commit with w = 2, while 3, 4
-//! and 5 elect a leader by majority. So it is part of the [cluster's id](crate::InitialCluster::cluster_id).
+//! **The setting is the same at every node and never changes.** Of five voters, 1 and 2 could commit with w = 2, while
+//! 3, 4 and 5 elect a leader by majority. So it is part of the [cluster's id](crate::InitialCluster::cluster_id).
 
 use std::fmt;
 use std::num::NonZeroU8;
@@ -23,19 +23,20 @@ use crate::quorum::majority;
 /// How many voters must hold an entry before it is committed. The size of an election quorum follows from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum WriteQuorum {
+    /// More than half of the voters.
     #[default]
     Majority,
-    /// This many, however the members change. Fewer voters can commit nothing.
+    /// A fixed number of voters, regardless of membership changes. A cluster with fewer voters cannot commit.
     Fixed(NonZeroU8),
 }
 
 impl WriteQuorum {
-    /// A fixed size; a majority for `None` and for zero.
+    /// Creates a write quorum of a fixed size, or a majority for `None` and for zero.
     pub fn from_size(size: Option<u8>) -> WriteQuorum {
         size.and_then(NonZeroU8::new).map_or(WriteQuorum::Majority, WriteQuorum::Fixed)
     }
 
-    /// The size, unless it is a majority.
+    /// Returns the fixed size, or `None` for a majority.
     pub fn fixed_size(self) -> Option<u8> {
         match self {
             WriteQuorum::Majority => None,
@@ -43,17 +44,17 @@ impl WriteQuorum {
         }
     }
 
-    /// How many of `voters` commit an entry. At least one.
+    /// Returns how many of `voters` are needed to commit an entry. The result is at least one.
     pub fn write_size(self, voters: usize) -> usize {
         self.fixed_size().map_or(majority(voters), usize::from)
     }
 
-    /// How many of `voters` elect a leader. At least one.
+    /// Returns how many of `voters` are needed to elect a leader. The result is at least one.
     pub fn election_size(self, voters: usize) -> usize {
         (voters + 1).saturating_sub(self.write_size(voters)).max(majority(voters))
     }
 
-    /// How many of `voters` can both elect a leader and commit.
+    /// Returns how many of `voters` are needed both to elect a leader and to commit.
     pub fn progress_size(self, voters: usize) -> usize {
         self.write_size(voters).max(self.election_size(voters))
     }

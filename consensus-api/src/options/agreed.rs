@@ -1,7 +1,7 @@
 //! The values of the options on which all members [must agree](EngineOption::must_agree).
 //!
-//! They are part of the [`InitialCluster`](crate::InitialCluster), and so of the cluster id. The founders compare them in
-//! their handshakes. A node that joins or restarts takes them from its cluster.
+//! They are part of the [`InitialCluster`](crate::InitialCluster), and so of the cluster id. The initial members
+//! compare them in their handshakes. A node that joins or restarts takes them from its cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ const NAME_BYTES_MAX: usize = 40;
 pub struct AgreedOptions(BTreeMap<String, OptionValue>);
 
 impl AgreedOptions {
-    /// The values for a new cluster. They include defaults, since a later build may have other defaults.
+    /// Returns the values for a new cluster. They include defaults, since a later build may have other defaults.
     ///
     /// # Panics
     /// If the declarations exceed the bounds that [`EngineOption`] states.
@@ -29,7 +29,7 @@ impl AgreedOptions {
         AgreedOptions::collect(declared, |option| Some(options.get(option)))
     }
 
-    /// Only the values that are set.
+    /// Returns only the explicitly set values of the options that must agree.
     ///
     /// # Panics
     /// If the declarations exceed the bounds that [`EngineOption`] states.
@@ -45,10 +45,11 @@ impl AgreedOptions {
         agreed
     }
 
-    /// The options of a member of this cluster: the cluster's values, and the member's own for all other options.
+    /// Returns a member's effective options: the cluster's values for the options that must agree, and the member's own
+    /// values for the rest.
     ///
     /// # Errors
-    /// [`OptionError::Disagrees`] if the member sets another value than the cluster has.
+    /// [`OptionError::Disagrees`] if the member sets a value that differs from the cluster's.
     pub fn apply_to(&self, declared: &[EngineOption], mut own: EngineOptions) -> Result<EngineOptions, OptionError> {
         for option in declared.iter().filter(|option| option.must_agree) {
             let agreed = self.0.get(option.name).copied().unwrap_or_else(|| option.default_value());
@@ -60,7 +61,7 @@ impl AgreedOptions {
         Ok(own)
     }
 
-    /// The values as [`EngineOptions::parse`] reads them, sorted by name.
+    /// Returns the values as [`EngineOptions::parse`] reads them, sorted by name.
     pub fn assignments(&self) -> Vec<String> {
         self.0.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }

@@ -21,7 +21,7 @@ const fn count(name: &'static str, help: &'static str, default: u64) -> EngineOp
     EngineOption { name, help, kind: OptionKind::Number { default, min: 1, max: 1 << 16 }, must_agree: false }
 }
 
-/// Returns the limits with the values of the options that are set.
+/// Returns `limits`, overridden by the options that are set.
 pub fn limits_with(limits: Limits, options: &EngineOptions) -> Limits {
     let given = |option| match options.given(option) {
         Some(OptionValue::Number(number)) => usize::try_from(number).ok(),

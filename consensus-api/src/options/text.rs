@@ -4,20 +4,44 @@ use std::fmt;
 
 use super::{EngineOption, EngineOptions, OptionKind, OptionValue};
 
-/// Why a user's options are rejected. Each message is one line.
+/// The reason why a user's options are rejected. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OptionError {
+    /// The engine declares no option with this name.
     #[error("there is no engine option '{}'; {}", .name.escape_debug(), list(.declared))]
-    Unknown { name: String, declared: Vec<EngineOption> },
+    Unknown {
+        /// The name that the user gave.
+        name: String,
+        /// The options that the engine declares, which the message lists.
+        declared: Vec<EngineOption>,
+    },
+    /// The assignment has no value.
     #[error("the engine option {} has no value; write {}=VALUE, with {}", .option.name, .option.name, .option.kind)]
-    NoValue { option: EngineOption },
+    NoValue {
+        /// The option that lacks a value.
+        option: EngineOption,
+    },
+    /// The value has the wrong type or is out of bounds.
     #[error("the engine option {} is '{}'; it must be {}", .option.name, .found.escape_debug(), .option.kind)]
-    BadValue { option: EngineOption, found: String },
+    BadValue {
+        /// The option that was assigned.
+        option: EngineOption,
+        /// The value that the user gave.
+        found: String,
+    },
+    /// An option on which all members must agree differs from the cluster's value.
     #[error(
         "the engine option {name} is {given}, but this cluster was founded with {agreed}, and all members must agree on it; \
          leave it out, or restore a backup into a new cluster"
     )]
-    Disagrees { name: &'static str, given: OptionValue, agreed: OptionValue },
+    Disagrees {
+        /// The name of the option.
+        name: &'static str,
+        /// The value that is set at this node.
+        given: OptionValue,
+        /// The value with which the cluster was bootstrapped.
+        agreed: OptionValue,
+    },
 }
 
 fn list(declared: &[EngineOption]) -> String {
@@ -31,10 +55,11 @@ fn list(declared: &[EngineOption]) -> String {
 }
 
 impl EngineOptions {
-    /// Reads assignments of the form `NAME=VALUE`. If an option is assigned twice, the later value counts.
+    /// Reads assignments of the form `NAME=VALUE`. If an option is assigned twice, the later value wins.
     ///
     /// # Errors
-    /// [`OptionError`] for the first assignment that names no `declared` option, or that has no value which it allows.
+    /// [`OptionError`] for the first assignment that names no `declared` option, or whose value is missing or not
+    /// allowed.
     pub fn parse(declared: &[EngineOption], assignments: &[String]) -> Result<EngineOptions, OptionError> {
         let mut options = EngineOptions::default();
         for assignment in assignments {

@@ -1,8 +1,8 @@
-//! A node's store in memory, for examples, tests and simulation.
+//! An in-memory store, for examples, tests and simulation.
 //!
 //! ```text
 //!   MemoryStore ─┬─ MemoryLog         durable as soon as it is written
-//!                ├─ MemoryTables      a power failure takes the last batches
+//!                ├─ MemoryTables      a power failure loses the latest batches
 //!                ├─ MemorySnapshots   survive a power failure
 //!                └─ StoreIdent
 //! ```
@@ -25,6 +25,7 @@ pub use machine::MemoryMachine;
 pub use snapshots::{MemorySnapshotError, MemorySnapshots};
 pub use tables::{MemoryTables, UNFLUSHED_BATCHES_MAX};
 
+/// A [`Store`] that keeps a node's log, tables, snapshots and identity in memory.
 pub struct MemoryStore {
     log: Arc<MemoryLog>,
     tables: Arc<MemoryTables>,
@@ -32,15 +33,19 @@ pub struct MemoryStore {
     ident: Mutex<StoreIdent>,
 }
 
+/// The error for binding a store that already belongs to a different cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this store belongs to cluster {found}, not to {expected}; start the node with a new store")]
 pub struct OtherCluster {
+    /// The cluster that the store belongs to.
     pub found: ClusterId,
+    /// The cluster that the caller asked for.
     pub expected: ClusterId,
 }
 
 impl MemoryStore {
-    /// A blank store. Its id must be unique: use a new one if this node has lost an earlier store.
+    /// Creates a blank store. Its id must be unique: use a new id if this node has lost an earlier store. `applied`
+    /// reads the applied state from the tables.
     pub fn new(store: StoreId, owner: StoreOwner, applied: ReadApplied<Infallible>) -> MemoryStore {
         let tables = Arc::new(MemoryTables::new());
         MemoryStore {
@@ -51,7 +56,7 @@ impl MemoryStore {
         }
     }
 
-    /// Starts the node's next run on this store.
+    /// Starts the node's next run on this store by incrementing the boot count.
     pub fn reopen(&self) {
         self.lock().boots += 1;
     }

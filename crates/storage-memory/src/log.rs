@@ -22,6 +22,7 @@ struct State {
 }
 
 impl MemoryLog {
+    /// Returns the write statistics since the log was created.
     pub fn counts(&self) -> LogCounts {
         self.counter.read()
     }
@@ -49,7 +50,7 @@ impl State {
     }
 }
 
-/// The first entries with at most `bytes_max` bytes together, but at least one.
+/// Returns the leading entries that fit into `bytes_max` bytes, but always the first entry.
 fn within<'a>(entries: impl Iterator<Item = &'a SharedEntry>, bytes_max: usize) -> Vec<SharedEntry> {
     let mut bytes = 0;
     let fits = |(number, entry): &(usize, &SharedEntry)| {

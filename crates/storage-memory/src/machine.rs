@@ -7,7 +7,7 @@ use consensus_api::{
 };
 use sha2::{Digest, Sha256};
 
-/// More entries at once may keep a thread busy for long.
+/// The maximum number of entries in a quick batch. A larger batch may keep the thread busy for too long.
 const QUICK_ENTRIES_MAX: usize = 64;
 
 /// A [`StateMachine`] that consists of one function from commands to replies. Its state is only in memory, so the log
@@ -15,13 +15,13 @@ const QUICK_ENTRIES_MAX: usize = 64;
 pub struct MemoryMachine<F> {
     execute: F,
     applied: AppliedState,
-    /// Covers all commands so far.
+    /// A running hash of all commands executed so far.
     digest: [u8; 32],
 }
 
 impl<F: FnMut(&[u8]) -> Bytes + Send + 'static> MemoryMachine<F> {
-    /// `execute` must be deterministic, since it runs on every node. A replica whose replies differ from those of most
-    /// other replicas stops.
+    /// Creates a state machine for a cluster whose initial members are `founders`. `execute` must be deterministic,
+    /// because it runs on every node. A replica stops if its replies differ from the replies of most other replicas.
     pub fn new(founders: &Membership, execute: F) -> MemoryMachine<F> {
         let membership = Some(AppliedMembership::initial(Arc::new(founders.clone())));
         MemoryMachine { execute, applied: AppliedState { membership, ..AppliedState::default() }, digest: [0; 32] }
@@ -32,7 +32,7 @@ impl<F: FnMut(&[u8]) -> Bytes + Send + 'static> MemoryMachine<F> {
             EntryAction::Execute(command) => {
                 self.digest = Sha256::new().chain_update(self.digest).chain_update(command).finalize().into();
                 let reply = (self.execute)(command);
-                // The state is hidden in the function, so the replies stand for it.
+                // The state is hidden in the function, so hash the replies instead.
                 let hash = Sha256::new().chain_update(self.applied.state_hash.to_le_bytes()).chain_update(&reply);
                 let hash: [u8; 32] = hash.finalize().into();
                 self.applied.state_hash = u64::from_le_bytes(std::array::from_fn(|at| hash[at]));

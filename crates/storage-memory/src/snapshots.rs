@@ -5,8 +5,8 @@
 //!                             survive a crash                        may survive a crash
 //! ```
 //!
-//! Each file is twice as long as the previous one. So a few keys already make several files, and a gigabyte does not
-//! make a long list.
+//! Each file is twice as long as the previous file, up to 16 MiB. A few keys therefore produce several files, while a
+//! gigabyte does not produce a long list.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -23,29 +23,47 @@ use sha2::{Digest, Sha256};
 
 use crate::tables::{Contents, MemoryTables};
 
-/// The first file ends with the key that brings it to this size.
+/// The target size of the first file, which ends with the key that reaches this size.
 const FIRST_FILE_BYTES: usize = 512;
-/// A file may exceed this by one key.
+/// The maximum target size of a file. A file may exceed it by one key and its value.
 const FILE_BYTES_MAX: usize = 16 << 20;
 const KEPT_MAX: usize = 2;
 
 /// The content of a file: table, key and value, in order.
 type Rows = Vec<(u8, Vec<u8>, Vec<u8>)>;
 
-/// The tables are unchanged after any of these.
+/// An error of [`MemorySnapshots`]. The tables are unchanged after every error.
 #[derive(Debug, thiserror::Error)]
 pub enum MemorySnapshotError {
+    /// The simulated disk is full; see [`MemorySnapshots::set_full`].
     #[error("the disk is full; free some space, and the snapshot is retried")]
     Full,
+    /// The received snapshot does not match its manifest, or cannot be decoded.
     #[error("file {file} of the snapshot is damaged: {reason}; send the snapshot again")]
-    Damaged { file: String, reason: String },
-    /// The snapshot is not the one being received, or is incomplete.
+    Damaged {
+        /// The name of the damaged file, or `manifest` or `stream`.
+        file: String,
+        /// The check that failed.
+        reason: String,
+    },
+    /// No snapshot with this id is being received.
     #[error("snapshot {id} is incomplete; send it again")]
-    NotReceived { id: SnapshotId },
+    NotReceived {
+        /// The id of the requested snapshot.
+        id: SnapshotId,
+    },
+    /// The snapshot is older than the tables that it would replace.
     #[error("the snapshot covers {snapshot}, but the tables have applied {tables}; install a newer one, or none")]
-    Older { snapshot: LogIndex, tables: LogIndex },
+    Older {
+        /// The last index that the snapshot covers.
+        snapshot: LogIndex,
+        /// The applied index of the tables.
+        tables: LogIndex,
+    },
+    /// The [`ReadApplied`] function failed.
     #[error("the applied state of the tables cannot be read: {0}")]
     Tables(Box<dyn Error + Send + Sync>),
+    /// A file or the manifest cannot be encoded.
     #[error("the tables cannot be encoded as a snapshot: {0}")]
     Codec(#[from] CodecError),
 }
@@ -79,6 +97,7 @@ impl State {
     }
 }
 
+/// A [`SnapshotStore`] for [`MemoryTables`], which can simulate a full disk, flipped bits and power failures.
 #[derive(Debug)]
 pub struct MemorySnapshots {
     tables: Arc<MemoryTables>,
@@ -87,12 +106,13 @@ pub struct MemorySnapshots {
 }
 
 impl MemorySnapshots {
-    /// `applied` reads the applied state from the tables.
+    /// Creates an empty snapshot store for `tables`. `applied` reads the applied state from the tables.
     pub fn new(tables: Arc<MemoryTables>, applied: ReadApplied<Infallible>) -> MemorySnapshots {
         MemorySnapshots { tables, applied, state: Mutex::default() }
     }
 
-    /// Simulates a power failure. Complete snapshots survive; an incoming one may be lost. Crash the tables separately.
+    /// Simulates a power failure. Complete snapshots survive, and a partly received snapshot survives only if
+    /// `incoming_survives` is true. Crash the tables separately.
     pub fn crash(&self, incoming_survives: bool) {
         let mut state = self.state();
         if !incoming_survives {
@@ -100,17 +120,17 @@ impl MemorySnapshots {
         }
     }
 
-    /// Makes the disk full, or empty again.
+    /// Sets whether the simulated disk is full. While it is full, taking or receiving a snapshot fails.
     pub fn set_full(&self, full: bool) {
         self.state().full = full;
     }
 
-    /// How often a full disk has rejected a snapshot.
+    /// Returns the number of operations that failed because the disk was full.
     pub fn disk_full_errors(&self) -> u64 {
         self.state().disk_full_errors
     }
 
-    /// The snapshots in which [`flip_bit`](Self::flip_bit) can damage a byte, with their lengths.
+    /// Returns the snapshots in which [`flip_bit`](Self::flip_bit) can damage a byte, with their lengths.
     pub fn stored_lengths(&self) -> Vec<(SnapshotId, u64)> {
         let state = self.state();
         let all = state.incoming.iter().chain(&state.kept);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   persisted ──► survives a power failure
-//!       + unflushed batches, oldest first: a power failure takes some of the last
+//!       + unflushed batches, oldest first: a power failure may lose the newest
 //!       = live ──► what reads see
 //! ```
 
@@ -15,9 +15,10 @@ use bytes::Bytes;
 use consensus_api::tables::Visit;
 use consensus_api::{Table, TableBatch, TableRead, Tables};
 
-/// The most unflushed batches. Beyond that the oldest is persisted, as by a full memtable.
+/// The maximum number of unflushed batches. Beyond it, the oldest batch is persisted, as if a memtable were full.
 pub const UNFLUSHED_BATCHES_MAX: usize = 4096;
-/// The most bytes of them. The log is trimmed only behind what is persisted, and is in memory too.
+/// The maximum total size of the unflushed batches. This also bounds the in-memory log, which is trimmed only up to the
+/// persisted index.
 const UNFLUSHED_BYTES_MAX: usize = 16 << 20;
 
 fn size_bytes(batch: &TableBatch) -> usize {
@@ -94,21 +95,24 @@ impl State {
     }
 }
 
+/// In-memory [`Tables`] that can simulate the loss of unflushed batches in a power failure.
 #[derive(Debug, Default)]
 pub struct MemoryTables {
     state: RwLock<State>,
 }
 
 impl MemoryTables {
+    /// Creates empty tables.
     pub fn new() -> MemoryTables {
         MemoryTables::default()
     }
 
+    /// Returns the number of batches written since the tables were created.
     pub fn writes(&self) -> u64 {
         self.read().writes
     }
 
-    /// The number of batches that a power failure could take now.
+    /// Returns the number of batches that a power failure could lose now.
     pub fn unflushed(&self) -> usize {
         self.read().unflushed.len()
     }
@@ -127,7 +131,7 @@ impl MemoryTables {
         state.live = state.persisted.clone();
     }
 
-    /// A persisted copy.
+    /// Returns an independent copy of the live content, in which everything is persisted.
     #[must_use]
     pub fn checkpoint(&self) -> MemoryTables {
         let tables = MemoryTables::new();
@@ -135,12 +139,12 @@ impl MemoryTables {
         tables
     }
 
-    /// The live content, for a snapshot.
+    /// Returns the live content, for a snapshot.
     pub(crate) fn contents(&self) -> Contents {
         self.read().live.clone()
     }
 
-    /// Replaces the content atomically and durably. Existing views keep the old one.
+    /// Replaces the content atomically and durably. Existing views keep the old content.
     pub(crate) fn replace(&self, contents: Contents) {
         let mut state = self.write_state();
         state.unflushed.clear();

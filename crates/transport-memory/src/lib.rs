@@ -30,10 +30,10 @@ use bytes::Bytes;
 use consensus_api::{Incoming, Lane, Membership, NodeId, Transport};
 use tokio::sync::Notify;
 
-/// The most bytes that wait for a node on one lane. Further messages are dropped.
+/// The maximum number of bytes queued for a node on one lane. Further messages are dropped.
 const LANE_BYTES_MAX: usize = 16 << 20;
 
-/// A clone is the same network.
+/// An in-process network. Clones share the same network.
 #[derive(Clone, Default)]
 pub struct MemoryNetwork {
     inboxes: Arc<Mutex<BTreeMap<NodeId, Arc<Inbox>>>>,
@@ -57,7 +57,7 @@ struct Queue {
     bytes: usize,
 }
 
-/// The connection of one node.
+/// One node's connection to a [`MemoryNetwork`]. It sends only to the members given to [`Transport::set_membership`].
 pub struct MemoryTransport {
     node: NodeId,
     network: MemoryNetwork,
@@ -66,7 +66,7 @@ pub struct MemoryTransport {
 }
 
 impl MemoryNetwork {
-    /// Connects a node. An earlier connection with the same id receives nothing any more.
+    /// Connects a node. An earlier connection with the same id receives no new messages.
     pub fn connect(&self, node: NodeId) -> MemoryTransport {
         let inbox = Arc::new(Inbox::default());
         lock(&self.inboxes).insert(node, inbox.clone());
