@@ -39,7 +39,7 @@ pub struct ApplyQueue {
 const READ_IDS_FROM: u64 = 1 << 63;
 
 impl ApplyQueue {
-    /// Continues after the last applied entry. `tail` holds the log's recent entries.
+    /// Creates a queue that continues after the last applied entry. `tail` holds the log's recent entries.
     pub fn recovered(applied: LogIndex, last: LogIndex, tail: &[SharedEntry]) -> ApplyQueue {
         let mut cache = EntryCache::default();
         tail.iter().filter(|entry| entry.index > applied).for_each(|entry| cache.insert(entry.clone()));
@@ -57,21 +57,23 @@ impl ApplyQueue {
         }
     }
 
+    /// Returns the applied index.
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// Whether the log ends with entries that are not committed.
+    /// Returns whether the log ends with uncommitted entries.
     pub fn has_uncommitted(&self) -> bool {
         self.last > self.commit
     }
 
-    /// Whether entries are committed that are not durable in this node's log: a quorum continues without this disk.
+    /// Returns whether some committed entries are not yet durable in this node's log, which means that a quorum is
+    /// making progress without this disk.
     pub fn waits_for_disk(&self) -> bool {
         self.ready_through() < self.commit
     }
 
-    /// Whether `id` names a read of this queue.
+    /// Returns whether `id` belongs to a log read of this queue.
     pub fn owns(&self, id: LogReadId) -> bool {
         id.0 >= READ_IDS_FROM
     }
@@ -102,12 +104,12 @@ impl ApplyQueue {
         self.commit = self.commit.max(index);
     }
 
-    /// The last index that is committed and also durable in this node's log.
+    /// Returns the last index that is both committed and durable in this node's log.
     fn ready_through(&self) -> LogIndex {
         self.first_volatile().map_or(self.commit, |volatile| volatile.previous().min(self.commit))
     }
 
-    /// The first index whose write is in flight.
+    /// Returns the first index whose write is in flight.
     fn first_volatile(&self) -> Option<LogIndex> {
         self.writes.iter().map(|(_, first)| *first).min()
     }
@@ -126,7 +128,7 @@ impl ApplyQueue {
 
     fn emit_cached(&mut self, limits: &Limits, out: &mut Vec<Record>) -> Option<LogRead> {
         let ready = self.ready_through();
-        // Some may have been read from the log store instead.
+        // Drop the cached entries that were already emitted from a log read.
         self.cache.evict(0, self.emitted.next());
         while self.emitted < ready && self.unapplied_bytes < limits.unapplied_bytes_max && !self.reading {
             let (next, room) = (self.emitted.next(), limits.unapplied_bytes_max - self.unapplied_bytes);
@@ -142,8 +144,8 @@ impl ApplyQueue {
         None
     }
 
-    /// Processes the answer to a log read. Repeats the read if the answer is empty, and ignores answers from before a
-    /// snapshot was installed.
+    /// Moves the result of a log read to `out`. If the result is empty, the next [`emit`](Self::emit) repeats the read.
+    /// Ignores reads that started before a snapshot was installed.
     pub fn entries_read(&mut self, id: LogReadId, entries: Vec<SharedEntry>, out: &mut Vec<Record>) {
         if id != self.last_read || !self.reading {
             return;
@@ -171,6 +173,9 @@ impl ApplyQueue {
     }
 
     /// Marks everything up to `through` as applied.
+    ///
+    /// # Panics
+    /// If `through` has not been emitted.
     pub fn applied_through(&mut self, through: LogIndex) {
         assert!(through <= self.emitted, "{through} applied, but only {} was emitted", self.emitted);
         let later = (self.emitted.0 - through.0) as usize;

@@ -1,24 +1,25 @@
-//! When a leader sends its peers the commit index in a message of its own.
+//! Decides when a leader sends the commit index to its peers in a separate message.
 //!
-//! Messages with entries contain it too, so usually the next entries bring it:
+//! Messages with entries also carry the commit index, so a separate message is rarely needed:
 //!
 //! ```text
 //!   7 is committed ──▶ a peer waits for it ──▶ at once
 //!                  └─▶ none does ────────────▶ with the next entries, or after a quarter of the heartbeat interval
 //! ```
 //!
-//! Nobody but the leader's own clients waits for what they have written. So only watches and stale reads at other nodes
-//! are later by that time.
+//! Only the leader waits for the writes of its own clients. The delay therefore affects only watches and stale reads at
+//! other nodes.
 
 use std::time::Duration;
 
 use consensus_api::{LogIndex, MonoTime, NodeId, Payload};
 
+/// A leader's timer for sending the commit index in a separate message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CommitNotice {
     // Peers may wait for entries up to here.
     awaited: LogIndex,
-    // When to send the commit index that some peer lacks.
+    // When to send the commit index to the peers that lack it.
     due: MonoTime,
 }
 
@@ -29,28 +30,31 @@ impl Default for CommitNotice {
 }
 
 impl CommitNotice {
-    /// A peer may wait until it has applied this entry.
+    /// Records that a peer may be waiting to apply the entry at `index`.
     pub fn await_index(&mut self, index: LogIndex) {
         self.awaited = self.awaited.max(index);
     }
 
-    /// The leader `me` appends an entry. Peers may wait for all but the commands of its own clients.
+    /// Records that the leader `me` has appended an entry. Peers may wait for any entry except a command from the
+    /// leader's own clients.
     pub fn appended(&mut self, index: LogIndex, payload: &Payload, me: NodeId) {
         if !matches!(payload, Payload::Command { id, .. } if id.origin == me) {
             self.await_index(index);
         }
     }
 
-    /// Whether to send the commit index now to a peer that was last sent `sent`.
+    /// Returns whether to send `commit` now to a peer. `sent` is the last commit index that was sent to that peer.
     pub fn is_due(&self, sent: Option<LogIndex>, commit: LogIndex, now: MonoTime) -> bool {
         sent < Some(commit) && (sent < Some(self.awaited) || now >= self.due)
     }
 
-    /// Call this after all messages were sent. `is_pending`: a peer still lacks the commit index.
+    /// Starts or stops the timer. Call this after sending all messages, with `is_pending` set if a peer still lacks the
+    /// commit index.
     pub fn schedule(&mut self, is_pending: bool, now: MonoTime, heartbeat_interval: Duration) {
         self.due = if is_pending { self.due.min(now + heartbeat_interval / 4) } else { MonoTime::NEVER };
     }
 
+    /// Returns when the delayed commit index is due, or [`MonoTime::NEVER`] if no peer lacks it.
     pub fn deadline(&self) -> MonoTime {
         self.due
     }

@@ -1,16 +1,16 @@
-//! Failure detection, the same for every protocol, so that a comparison of failover times compares the protocols.
+//! Failure detection. All protocols share it, so that differences in failover time come from the protocols themselves.
 //!
 //! A follower campaigns if its leader is silent for one to two election timeouts, drawn anew from the seed after each
-//! message. A leader steps down if a quorum is silent for one election timeout, and transfers its leadership if its disk
-//! hangs.
+//! message. A leader steps down if a quorum is silent for one election timeout, and transfers its leadership if its
+//! disk hangs.
 //!
-//! **Slow disks.** An election needs two writes, one at the candidate and then one at the voters. If a disk takes longer
-//! than an election timeout, nodes would campaign over and over, each before the last candidate had its votes. So the timer
-//! waits while a node's own ballot is being written, then allows the voters as much time as that took, and grows with
-//! each further campaign.
+//! **Slow disks.** An election needs two writes, first at the candidate and then at the voters. If a disk takes longer
+//! than an election timeout, nodes would campaign over and over, each before the last candidate had its votes. So the
+//! timer pauses while a node's own ballot is being written, and then gives the voters as much extra time as that write
+//! took. The timeout also grows with repeated campaigns.
 //!
-//! **Leaders that do not last.** The timeout returns to its normal length only once a leader has lasted for a while. If a
-//! victory were enough, nodes that are too busy to keep a leader would never back off.
+//! **Short-lived leaders.** The timeout returns to its normal length only once a leader has lasted for a while. If
+//! winning an election were enough, nodes that are too busy to keep a leader would never back off.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use consensus_api::{Membership, MonoTime, NodeId, Quorums, Timing, WriteId, Writ
 
 use crate::random::SeededRandom;
 
-/// The election timeout doubles with each campaign from the third on, up to eight times its length. The second one often
-/// follows a split vote, and must not delay a normal failover.
+/// The election timeout doubles with each campaign from the third on, up to eight times its length. The second campaign
+/// often follows a split vote, and must not delay a normal failover.
 const CAMPAIGNS_BEFORE_DOUBLING: u32 = 2;
 const DOUBLINGS_MAX: u32 = 3;
 
@@ -34,16 +34,17 @@ pub struct FailureDetector {
     random: SeededRandom,
     heard_at: Option<MonoTime>,
     deadline: MonoTime,
-    // Campaigns since a leader has lasted.
+    // The number of campaigns since the last stable leader.
     campaigns: u32,
     // Since when the current ballot has had a leader, and whether that is this node.
     led_since: Option<MonoTime>,
     leads: bool,
-    // When the node's ballot changed, until that is durable.
+    // When the node's ballot changed; `None` once the change is durable.
     ballot_changed_at: Option<MonoTime>,
 }
 
 impl FailureDetector {
+    /// Creates a detector and starts its timer. `seed` determines the random part of each timeout.
     pub fn new(timing: &Timing, seed: u64, now: MonoTime) -> FailureDetector {
         let mut detector = FailureDetector {
             election_timeout: timing.election_timeout,
@@ -59,7 +60,7 @@ impl FailureDetector {
         detector
     }
 
-    /// The leader has sent a message.
+    /// Records a message from the leader, and restarts the timer.
     pub fn record_contact(&mut self, now: MonoTime) {
         self.heard_at = Some(now);
         self.ballot_changed_at = None;
@@ -67,7 +68,7 @@ impl FailureDetector {
         self.rearm(now);
     }
 
-    /// The current ballot still has a leader at this time.
+    /// Records that the current ballot still has a leader. A stable leader resets the back-off.
     fn record_leader(&mut self, now: MonoTime) {
         let since = *self.led_since.get_or_insert(now);
         if now.since(since) >= self.election_timeout.saturating_mul(STABLE_TIMEOUTS) {
@@ -75,24 +76,25 @@ impl FailureDetector {
         }
     }
 
-    /// This node campaigns.
+    /// Records that this node has started a campaign, which counts towards the back-off.
     pub fn record_campaign(&mut self) {
         self.campaigns = (self.campaigns + 1).min(CAMPAIGNS_BEFORE_DOUBLING + DOUBLINGS_MAX);
     }
 
-    /// This node was elected.
+    /// Records that this node was elected.
     pub fn record_victory(&mut self, now: MonoTime) {
         (self.led_since, self.leads) = (Some(now), true);
     }
 
-    /// This node votes, or enters another ballot. The election timer waits until that is durable.
+    /// Records that this node has voted or entered another ballot. The timer pauses until the change is durable.
     pub fn record_ballot(&mut self, now: MonoTime) {
         self.ballot_changed_at = Some(now);
         (self.led_since, self.leads) = (None, false);
         self.deadline = MonoTime::NEVER;
     }
 
-    /// This node's ballot is durable. Starts the timer if it has waited for that, and returns whether it has.
+    /// Records that this node's ballot is durable. If the timer was paused for that write, restarts it and returns
+    /// true.
     pub fn record_durable_ballot(&mut self, now: MonoTime, extra_timeout: Duration) -> bool {
         let Some(since) = self.ballot_changed_at.take() else { return false };
         // The other voters' disks are probably as slow.
@@ -100,8 +102,8 @@ impl FailureDetector {
         true
     }
 
-    /// Restarts the election timer without contact to a leader, for example after a pre-vote. Does nothing while the timer
-    /// waits for the disk.
+    /// Restarts the election timer without contact to a leader, for example after a pre-vote. Does nothing while the
+    /// timer waits for the disk.
     ///
     /// An infinite timeout draws no random number. Under a model checker, which decides itself when to start elections,
     /// states then do not differ by the number of restarts.
@@ -123,29 +125,29 @@ impl FailureDetector {
         self.deadline = now + least + Duration::from_micros(self.random.below(spread));
     }
 
-    /// Call this once the leader is known to have stepped down.
+    /// Forgets the last contact with the leader. Call this once the leader is known to have stepped down.
     pub fn forget_leader(&mut self) {
         self.heard_at = None;
     }
 
-    /// When the follower campaigns, unless the leader sends a message before.
+    /// Returns when the follower will campaign, unless it hears from the leader first.
     pub fn deadline(&self) -> MonoTime {
         self.deadline
     }
 
-    /// Whether the election timeout has passed.
+    /// Returns whether the election timeout has expired.
     pub fn suspects(&self, now: MonoTime) -> bool {
         now >= self.deadline
     }
 
-    /// Whether the leader has sent a message within the minimum election timeout. The node then votes for no other
-    /// candidate. Since this ends by the clock, a dead leader cannot block an election for longer.
+    /// Returns whether the leader has sent a message within the minimum election timeout. If so, the node votes for no
+    /// other candidate. A dead leader therefore blocks an election for at most that timeout.
     pub fn hears_leader(&self, now: MonoTime) -> bool {
         self.heard_at.is_some_and(|at| now.since(at) < self.election_timeout)
     }
 }
 
-/// A leader's view of its voters (check-quorum).
+/// Tracks when a leader last heard from each voter (check-quorum).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct QuorumActivity {
     since: MonoTime,
@@ -154,29 +156,30 @@ pub struct QuorumActivity {
 }
 
 impl QuorumActivity {
-    /// A new leader starts with a full timeout: a quorum has just elected it.
+    /// Creates the state of a new leader. It starts with a full timeout, since a quorum has just elected it.
     pub fn new(now: MonoTime) -> QuorumActivity {
         QuorumActivity { since: now, heard_at: BTreeMap::new(), is_suspended: false }
     }
 
-    /// Suspends a leader that has lost its quorum, if it might be impossible to replace. Returns false if the leader must
-    /// step down instead. The quorum counts as lost until the leader resumes with a new `QuorumActivity`.
+    /// Suspends a leader that has lost its quorum, if it might be impossible to replace. Returns false if the leader
+    /// must step down instead. The quorum counts as lost until the leader resumes with a new `QuorumActivity`.
     pub fn suspend(&mut self, members: &Membership, quorum: WriteQuorum) -> bool {
         self.is_suspended = members.has_small_write_quorum(quorum);
         self.is_suspended
     }
 
+    /// Returns whether the leader is [suspended](Self::suspend).
     pub fn is_suspended(&self) -> bool {
         self.is_suspended
     }
 
-    /// A voter has answered.
+    /// Records a response from a voter.
     pub fn record(&mut self, node: NodeId, now: MonoTime) {
         self.heard_at.insert(node, now);
     }
 
-    /// Whether no quorum has answered within `timeout`. Check this before each input, so that a leader that was paused
-    /// steps down before it answers anything.
+    /// Returns whether no quorum has responded within `timeout`. Check this before each input, so that a leader that
+    /// was paused steps down before it serves any request.
     pub fn is_lost(&self, now: MonoTime, timeout: Duration, me: NodeId, quorums: Quorums<'_>) -> bool {
         let heard_at = |node| self.heard_at.get(&node).copied().unwrap_or(self.since);
         self.is_suspended || !quorums.reached(|node| node == me || now.since(heard_at(node)) < timeout)
@@ -189,19 +192,20 @@ const STALL_TIMEOUTS: u32 = 4;
 /// The number of writes over which [`DiskActivity::median_latency`] is taken.
 pub const LATENCY_SAMPLES: usize = 9;
 
-/// Measures a disk's latency, and detects a disk that hangs without an error. A slow disk that still completes writes does
-/// not count as stalled.
+/// Measures a disk's latency, and detects a disk that hangs without an error. A slow disk that still completes writes
+/// does not count as stalled.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DiskActivity {
     last_write: WriteId,
     persisted: WriteId,
     // When the disk last completed a write, or was last idle.
     active_at: MonoTime,
-    // How long it took to complete the last writes, the latest first.
+    // The durations of the last writes, newest first.
     latencies: [Duration; LATENCY_SAMPLES],
 }
 
 impl DiskActivity {
+    /// Records that a write was passed to the log store.
     pub fn record_write(&mut self, write: WriteId, now: MonoTime) {
         if self.persisted == self.last_write {
             self.active_at = now;
@@ -209,36 +213,40 @@ impl DiskActivity {
         self.last_write = write;
     }
 
+    /// Records that every write up to `write` is durable, and takes a latency sample.
     pub fn record_persisted(&mut self, write: WriteId, now: MonoTime) {
         self.latencies.rotate_right(1);
         self.latencies[0] = now.since(self.active_at);
         (self.persisted, self.active_at) = (write, now);
     }
 
-    /// The last write that is durable.
+    /// Returns the last durable write.
     pub fn persisted(&self) -> WriteId {
         self.persisted
     }
 
-    /// The median duration of the last [`LATENCY_SAMPLES`] writes. Missing writes after a start count as zero.
+    /// Returns the median duration of the last [`LATENCY_SAMPLES`] writes. After startup, missing samples count as
+    /// zero.
     pub fn median_latency(&self) -> Duration {
         let mut latencies = self.latencies;
         latencies.sort_unstable();
         latencies[LATENCY_SAMPLES / 2]
     }
 
-    /// Whether the disk has been stalled for another [`stall_timeout`], and takes far longer than for its last write.
+    /// Returns whether the disk has stayed stalled for a further [`stall_timeout`], and for at least twice the duration
+    /// of its last write.
     pub fn is_hung(&self, now: MonoTime, timing: &Timing) -> bool {
         now.since(self.stalls_at(timing)) >= stall_timeout(timing).max(self.latencies[0].saturating_mul(2))
     }
 
-    /// When the disk counts as stalled, unless it completes a write before.
+    /// Returns when the disk will count as stalled, unless it completes a write first. An idle disk never stalls.
     pub fn stalls_at(&self, timing: &Timing) -> MonoTime {
         let is_idle = self.persisted == self.last_write;
         if is_idle { MonoTime::NEVER } else { self.active_at + stall_timeout(timing) }
     }
 }
 
+/// Returns how long a busy disk may complete no write before it counts as stalled: four election timeouts.
 pub fn stall_timeout(timing: &Timing) -> Duration {
     timing.election_timeout.saturating_mul(STALL_TIMEOUTS)
 }

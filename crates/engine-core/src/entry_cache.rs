@@ -1,14 +1,14 @@
 //! Recent entries in memory, bounded in bytes. Older entries are read from the log store.
 //!
-//! Multi-Paxos fills slots in any order, so the cache is a list of segments of consecutive entries. There is nearly always
-//! one segment, and lookups and appends take constant time. A run of no-ops stays one [`Record`] until a part of it is
-//! replaced or removed.
+//! Multi-Paxos fills slots in any order, so the cache is a list of segments of consecutive entries. There is nearly
+//! always one segment, and lookups and appends take constant time. A run of no-ops stays one [`Record`] until a part of
+//! it is replaced or removed.
 
 use std::collections::VecDeque;
 
 use consensus_api::{Entries, LogIndex, Record, SharedEntry};
 
-/// Entries by index, with their total size.
+/// A cache of entries by index, which tracks their total size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct EntryCache {
     // Non-empty and in order, with at least one missing index between neighbours.
@@ -35,15 +35,15 @@ impl Segment {
         self.records.push_back(record);
     }
 
-    /// Returns the position of the record that contains `index`. Only an index that a run follows needs a search.
+    /// Returns the position of the record that contains `index`. A search is needed only if runs are involved.
     fn position(&self, index: LogIndex) -> usize {
         let guess = self.records.len().checked_sub((self.end.0 - index.0) as usize);
         let is_right = |at: &usize| self.records.get(*at).is_none_or(|record| record.first().index == index);
         guess.filter(is_right).unwrap_or_else(|| self.records.partition_point(|record| record.last_index() < index))
     }
 
-    /// Ensures that no record contains both `index` and the index before it. Returns the position of the first record from
-    /// `index` on.
+    /// Ensures that no record contains both `index` and the index before it. Returns the position of the first record
+    /// from `index` on.
     fn split_before(&mut self, index: LogIndex) -> usize {
         let at = self.position(index);
         let Some(rest) = self.records.get_mut(at).and_then(|run| run.split_off(index)) else { return at };
@@ -77,7 +77,7 @@ impl EntryCache {
         self.insert_record(entry.into());
     }
 
-    /// Adds the entries of a record, each in place of the entry at its index.
+    /// Adds the entries of a record, replacing any entries at their indexes.
     #[inline]
     pub fn insert_record(&mut self, record: Record) {
         let index = record.first().index;
@@ -89,12 +89,12 @@ impl EntryCache {
         }
     }
 
-    /// Adds entries, each in place of the entry at its index.
+    /// Adds entries, replacing any entries at their indexes.
     pub fn insert_all(&mut self, entries: &Entries) {
         entries.records().for_each(|record| self.insert_record(record));
     }
 
-    /// The caller has already counted the size of the entry.
+    /// Inserts an entry at any index. The caller has already counted its size.
     fn insert_anywhere(&mut self, entry: SharedEntry) {
         let index = entry.index;
         let at = match self.find(index) {
@@ -136,8 +136,8 @@ impl EntryCache {
         }
     }
 
-    /// Removes and returns the first record, if it begins below `end`. Of a run it takes only the entries below `end`, and
-    /// only as many as make up `bytes`, which must not be zero.
+    /// Removes and returns the first record, if it begins below `end`. From a run, it takes only entries below `end`,
+    /// and only enough to reach `bytes`, which must not be zero.
     #[inline]
     fn pop_front(&mut self, end: LogIndex, bytes: usize) -> Option<Record> {
         let segment = self.segments.first_mut().filter(|segment| segment.first < end)?;
@@ -154,8 +154,8 @@ impl EntryCache {
         Some(record)
     }
 
-    /// Removes and returns the first entries, if they begin at `first`, up to `last` or the first gap. Stops once they have
-    /// `bytes_max` bytes.
+    /// Removes and returns the entries from `first` up to `last` or the first gap, and stops once their size reaches
+    /// `bytes_max`. Returns nothing unless the cache begins at `first`.
     pub fn pop_run(&mut self, first: LogIndex, last: LogIndex, bytes_max: usize) -> Vec<Record> {
         let Some(segment) = self.segments.first().filter(|segment| segment.first == first && first <= last) else {
             return Vec::new();
@@ -176,8 +176,8 @@ impl EntryCache {
         while self.bytes > bytes_max && self.pop_front(keep_from, self.bytes - bytes_max).is_some() {}
     }
 
-    /// Returns the cached entries from `first` to at most `last`, up to `bytes_max`. Stops at the first gap, and returns at
-    /// least one entry if `first` is cached.
+    /// Returns the cached entries from `first` to at most `last`, up to `bytes_max`. Stops at the first gap, and
+    /// returns at least one entry if `first` is cached.
     pub fn run(&self, first: LogIndex, last: LogIndex, bytes_max: usize) -> Entries {
         let Ok(at) = self.find(first) else { return Entries::default() };
         let segment = &self.segments[at];
@@ -196,8 +196,8 @@ impl EntryCache {
         Entries::from_records(records)
     }
 
-    /// Like [`run`](Self::run), for several peers in turn: the list stays in `recent`, and peers that need the same
-    /// entries share it. At first, `recent` may be the list of the entries just written.
+    /// Works like [`run`](Self::run), but keeps the list in `recent`, so that peers that need the same entries share
+    /// it. The caller may initialize `recent` with the entries that it has just written.
     pub fn shared_run(
         &self,
         (first, last): (LogIndex, LogIndex),
@@ -214,6 +214,7 @@ impl EntryCache {
         }
     }
 
+    /// Returns the total size of the cached entries, in bytes.
     #[inline]
     pub fn size_bytes(&self) -> usize {
         self.bytes

@@ -1,4 +1,4 @@
-//! Client requests that a follower forwards to the leader, and the leader's answers.
+//! Client requests that a follower forwards to the leader, and the leader's responses.
 //!
 //! ```text
 //!   follower                                   leader
@@ -22,9 +22,12 @@ use consensus_api::{
     Ballot, Data, EngineName, Membership, NodeId, ReadMode, ReadReady, Rejected, Rejection, RequestId,
 };
 
+/// A client's command that a follower forwards to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Proposal {
+    /// The request's id, which the leader uses to detect duplicates.
     pub id: RequestId,
+    /// The command for the state machine.
     pub data: Data,
 }
 
@@ -33,45 +36,56 @@ pub struct Proposal {
 pub enum AdminRequest {
     /// Change to these members.
     ChangeMembership(Arc<Membership>),
-    /// Transfer leadership to this voter, or to the most up-to-date one.
+    /// Transfer leadership to this voter, or to the most up-to-date voter if `None`.
     TransferLeadership(Option<NodeId>),
-    /// Continue with this engine.
+    /// Switch to this engine.
     SwitchEngine(EngineName),
 }
 
-/// A request or an answer between a follower and the leader.
+/// A request from a follower to the leader, or the leader's response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Forwarded {
     /// Append these commands.
     Propose {
         /// The leader's ballot.
         ballot: Ballot,
+        /// The commands, in the order in which they were proposed.
         proposals: Vec<Proposal>,
     },
     /// Execute this request.
     Admin {
         /// The leader's ballot.
         ballot: Ballot,
+        /// The request's id, which the leader uses to detect duplicates.
         id: RequestId,
+        /// The operation to execute.
         request: AdminRequest,
     },
     /// Determine the read index for these reads.
     Read {
         /// The leader's ballot.
         ballot: Ballot,
+        /// The mode that all these reads use.
         mode: ReadMode,
+        /// The reads, which must all come from the sender's own clients.
         ids: Vec<RequestId>,
     },
     /// These requests were not applied.
-    Reject { rejected: Vec<Rejected> },
+    Reject {
+        /// Each request's id, with the reason for its rejection.
+        rejected: Vec<Rejected>,
+    },
     /// These reads may be served.
-    ReadIndex { ready: Vec<ReadReady> },
+    ReadIndex {
+        /// Each read's id, with the index that must be applied first.
+        ready: Vec<ReadReady>,
+    },
 }
 
 /// The maximum number of admin requests in the queue.
 const ADMIN_REQUESTS_MAX: usize = 64;
 
-/// A follower's unsent requests, and its reads that wait for an answer.
+/// A follower's unsent requests, and its reads that are waiting for a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ForwardQueue {
     proposals: Vec<Proposal>,
@@ -81,11 +95,15 @@ pub struct ForwardQueue {
 }
 
 impl ForwardQueue {
+    /// Queues a proposal for the next [`take`](Self::take).
     pub fn propose(&mut self, proposal: Proposal) {
         self.proposals.push(proposal);
     }
 
-    /// Queues an admin request. Fails with [`Rejection::Busy`] if the queue is full.
+    /// Queues an admin request.
+    ///
+    /// # Errors
+    /// [`Rejection::Busy`] if 64 admin requests are already queued.
     pub fn admin(&mut self, id: RequestId, request: AdminRequest) -> Result<(), Rejection> {
         if self.admin.len() >= ADMIN_REQUESTS_MAX {
             return Err(Rejection::Busy);
@@ -94,7 +112,10 @@ impl ForwardQueue {
         Ok(())
     }
 
-    /// Queues a read. Fails with [`Rejection::Busy`] if `reads_max` reads wait for their index.
+    /// Queues a read.
+    ///
+    /// # Errors
+    /// [`Rejection::Busy`] if `reads_max` reads are already waiting for their index.
     pub fn read(&mut self, id: RequestId, mode: ReadMode, reads_max: usize) -> Result<(), Rejection> {
         if self.awaited.len() >= reads_max {
             return Err(Rejection::Busy);
@@ -104,11 +125,12 @@ impl ForwardQueue {
         Ok(())
     }
 
+    /// Returns whether any read, sent or not, is waiting for its index.
     pub fn awaits_reads(&self) -> bool {
         !self.awaited.is_empty()
     }
 
-    /// Queues all unanswered reads again: the request or the answer may be lost.
+    /// Queues all waiting reads again, since the request or the response may have been lost.
     pub fn repeat_reads(&mut self) {
         self.reads.clear();
         for (id, mode) in &self.awaited {
@@ -116,11 +138,13 @@ impl ForwardQueue {
         }
     }
 
+    /// Returns whether there is nothing to send.
     pub fn is_empty(&self) -> bool {
         self.proposals.is_empty() && self.admin.is_empty() && self.reads.is_empty()
     }
 
-    /// The messages for the leader of `ballot`, each of about `bytes_max` at most.
+    /// Removes the queued requests and returns them as messages for the leader of `ballot`. Proposals are split into
+    /// batches of at most about `bytes_max` bytes.
     pub fn take(&mut self, ballot: Ballot, bytes_max: usize) -> Vec<Forwarded> {
         let mut messages = Vec::new();
         let mut batch: Vec<Proposal> = Vec::new();
@@ -144,19 +168,19 @@ impl ForwardQueue {
         messages
     }
 
-    /// Processes the leader's answer to reads. Drops answers that no read waits for.
+    /// Handles the leader's response to reads. Yields only the reads that were still waiting.
     pub fn answered(&mut self, ready: Vec<ReadReady>) -> impl Iterator<Item = ReadReady> + '_ {
         ready.into_iter().filter(|read| self.awaited.remove(&read.id).is_some())
     }
 
-    /// The leader has rejected these requests.
+    /// Stops waiting for the reads that the leader has rejected.
     pub fn rejected(&mut self, rejected: &[Rejected]) {
         for rejection in rejected {
             self.awaited.remove(&rejection.id);
         }
     }
 
-    /// After a change of leader, rejects unanswered reads and unsent requests. Does not reject proposals that were
+    /// Rejects the waiting reads and the unsent requests after a change of leader. Does not reject proposals that were
     /// sent, because the old leader may have appended them.
     pub fn abandon(&mut self, leader: Option<NodeId>) -> Vec<Rejected> {
         self.reads.clear();
@@ -186,7 +210,8 @@ struct Origin {
 const SEQUENCES_MAX: usize = 65_536;
 
 impl RequestDedup {
-    /// Whether the id is new. Do not answer a copy: the first one may have been appended or rejected.
+    /// Records the id and returns whether it is new. Do not respond to a duplicate: the original may have been appended
+    /// or rejected.
     pub fn first_seen(&mut self, id: RequestId) -> bool {
         let origin = self.origins.entry(id.origin).or_default();
         if id.boot > origin.boot {

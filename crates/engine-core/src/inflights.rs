@@ -1,26 +1,27 @@
-//! The messages with entries that are in flight to a peer: how many there may be, and when to ask what has arrived.
+//! Flow control and loss detection for the entries that are in flight to a peer.
 //!
-//! An answer that does not come proves no loss: the entries may be on their way over a slow link, or wait for the peer's
-//! disk. Sent again, they would queue behind themselves, and the more so the slower the peer is. So a leader asks:
+//! A missing response does not prove a loss: the entries may still be crossing a slow link, or waiting for the peer's
+//! disk. Retransmitted entries would queue behind the originals, which hurts slow peers most. So the leader first asks
+//! the peer what has arrived:
 //!
 //! ```text
 //!   leader ──7──8──9── 4 heartbeat intervals ──▶ what has arrived up to 9? ── 8 intervals ──▶ …
 //!   peer                                         at once: 8 is missing; or, once its disk has them: all have
 //! ```
 //!
-//! The question follows the entries on the same lane, so whatever is missing then is lost. That and nothing else is sent
-//! again. With several streams per lane the question may overtake entries, which are then sent twice.
+//! The query follows the entries on the same lane, so any entry that is missing when it arrives is lost. Only those
+//! entries are sent again. With several streams per lane the query may overtake entries, which are then sent twice.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use consensus_api::{Limits, LogIndex, MonoTime};
 
-/// The time before the first question, in heartbeat intervals. It doubles with each question, up to sixteen intervals.
+/// The wait before the first query, in heartbeat intervals. It doubles with each query, up to sixteen intervals.
 const ASK_INTERVALS: u32 = 4;
 const DOUBLINGS_MAX: u32 = 2;
 
-/// When to ask a peer that does not answer.
+/// A timer with exponential back-off for querying a peer that does not respond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct AskTimer {
     since: MonoTime,
@@ -28,26 +29,27 @@ pub struct AskTimer {
 }
 
 impl AskTimer {
-    /// Starts when a message is sent, or when a peer makes progress.
+    /// Starts the timer. Call this when a message is sent, or when the peer makes progress.
     pub fn new(now: MonoTime) -> AskTimer {
         AskTimer { since: now, asked: 0 }
     }
 
-    /// Starts the present wait again, at this time.
+    /// Restarts the current wait at `at`, without resetting the back-off.
     pub fn restart(&mut self, at: MonoTime) {
         self.since = at;
     }
 
-    /// When the next question is due.
+    /// Returns when the next query is due: 4, 8 or 16 heartbeat intervals after the wait began.
     pub fn deadline(&self, heartbeat_interval: Duration) -> MonoTime {
         self.since + heartbeat_interval * (ASK_INTERVALS << self.asked)
     }
 
+    /// Returns whether the [deadline](Self::deadline) has been reached.
     pub fn is_due(&self, now: MonoTime, heartbeat_interval: Duration) -> bool {
         now >= self.deadline(heartbeat_interval)
     }
 
-    /// Whether to ask now. If so, the next wait begins.
+    /// Returns whether a query is due, and if so starts the next wait.
     pub fn take_due(&mut self, now: MonoTime, heartbeat_interval: Duration) -> bool {
         let is_due = self.is_due(now, heartbeat_interval);
         if is_due {
@@ -62,12 +64,12 @@ impl AskTimer {
 pub struct InFlight {
     messages: VecDeque<SentMessage>,
     bytes: usize,
-    // Starts again when the oldest message is acknowledged.
+    // Restarts when the oldest message is acknowledged.
     ask_timer: AskTimer,
     asked_at: MonoTime,
 }
 
-/// A message with the entries `first..=last`; with none if `last` is the index before `first`.
+/// A message with the entries `first..=last`. It is empty if `last` is the index before `first`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct SentMessage {
     first: LogIndex,
@@ -93,15 +95,17 @@ impl SentMessage {
 }
 
 impl InFlight {
+    /// Returns whether another message may be sent: both the message count and the bytes are below their limits.
     pub fn has_room(&self, limits: &Limits) -> bool {
         self.messages.len() < limits.inflight_messages_max && self.bytes < limits.inflight_bytes_max
     }
 
+    /// Returns whether no message is in flight.
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
 
-    /// The first entry of the oldest message.
+    /// Returns the first index of the oldest message.
     pub fn first(&self) -> Option<LogIndex> {
         self.messages.front().map(|message| message.first)
     }
@@ -115,7 +119,8 @@ impl InFlight {
         self.bytes += bytes;
     }
 
-    /// The peer has acknowledged these entries. If it has a later message and not the oldest one, that is probably lost.
+    /// Records that the peer has acknowledged the entries `first..=last`. If that covers a later message but not the
+    /// oldest, the oldest message is probably lost, and a query becomes due.
     pub fn acknowledged(&mut self, first: LogIndex, last: LogIndex, now: MonoTime) {
         let (Some(oldest), count) = (self.messages.front().copied(), self.messages.len()) else { return };
         self.remove(|message| message.remove(first, last));
@@ -126,7 +131,7 @@ impl InFlight {
         }
     }
 
-    /// Whether to ask the peer now what has arrived.
+    /// Returns whether to ask the peer now what has arrived. If so, the query counts as sent.
     pub fn should_ask(&mut self, now: MonoTime, heartbeat_interval: Duration) -> bool {
         let should_ask = !self.messages.is_empty() && self.ask_timer.take_due(now, heartbeat_interval);
         if should_ask {
@@ -135,14 +140,14 @@ impl InFlight {
         should_ask
     }
 
-    /// Asks with the next heartbeat. Call this if the peer answers again after a silence, in which its connection may have
-    /// lost everything.
+    /// Makes a query due with the next heartbeat. Call this when a silent peer responds again, since its connection may
+    /// have lost every message in flight.
     pub fn ask_soon(&mut self) {
         self.ask_timer = AskTimer::default();
     }
 
-    /// The peer has answered that it lacks these entries. Removes and returns those that are lost, and not those that
-    /// were sent after the question.
+    /// Handles the peer's report that it lacks the entries `first..=last`. Removes and returns the lost ranges. Entries
+    /// that were sent after the query do not count as lost.
     pub fn take_lost(&mut self, first: LogIndex, last: LogIndex) -> Vec<(LogIndex, LogIndex)> {
         let (asked_at, mut lost) = (self.asked_at, Vec::<(LogIndex, LogIndex)>::new());
         self.remove(|message| {
@@ -168,7 +173,7 @@ impl InFlight {
         });
     }
 
-    /// Removes all messages: the peer is sent everything again.
+    /// Removes all messages. Call this before sending everything to the peer again.
     pub fn clear(&mut self) {
         self.messages.clear();
         self.bytes = 0;

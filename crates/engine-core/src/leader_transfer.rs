@@ -1,4 +1,4 @@
-//! Leadership transfer (Raft thesis §3.10), as far as the protocols share it.
+//! The parts of leadership transfer (Raft thesis §3.10) that the protocols share.
 //!
 //! ```text
 //!   TransferLeadership ──▶ give up the lease, reject new proposals and name the successor
@@ -9,8 +9,8 @@
 //!            it leads  ◀────────┴────────▶  or not within an election timeout: this leader continues
 //! ```
 //!
-//! Safety does not depend on it, since the successor campaigns like any other voter. After the timeout it may still act
-//! on a late `TimeoutNow`.
+//! Safety does not depend on the transfer, since the successor campaigns like any other voter. The successor may still
+//! act on a late `TimeoutNow` after the timeout.
 
 use std::time::Duration;
 
@@ -20,12 +20,14 @@ use consensus_api::{Ballot, MonoTime, NodeId, Timing};
 /// Requests an immediate campaign. The sender has given up its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct TimeoutNow {
+    /// The ballot in which the sender leads.
     pub ballot: Ballot,
 }
 
-/// A transfer in progress, at the old leader.
+/// The old leader's state during a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Transfer {
+    /// The successor.
     pub to: NodeId,
     deadline: MonoTime,
     send_at: MonoTime,
@@ -37,14 +39,14 @@ impl Transfer {
         Transfer { to, deadline: now + timing.election_timeout, send_at: now }
     }
 
-    /// Whether the transfer has timed out.
+    /// Returns whether the transfer has timed out.
     pub fn is_over(&self, now: MonoTime) -> bool {
         now >= self.deadline
     }
 
-    /// Whether to send [`TimeoutNow`] to a successor that has the whole log: at once, and again every `interval`, since
-    /// it may be lost. Not in the last interval, so that the successor does not take over just after this leader has
-    /// reported a failure.
+    /// Returns whether to send [`TimeoutNow`] to a successor that has the whole log. The message is due at once, and
+    /// again every `interval`, since it may be lost. It is not sent in the last interval, so that the successor does
+    /// not take over just after this leader has reported a failure.
     pub fn is_due(&mut self, now: MonoTime, interval: Duration) -> bool {
         let due = now >= self.send_at && now + interval < self.deadline;
         if due {
@@ -53,6 +55,7 @@ impl Transfer {
         due
     }
 
+    /// Returns when the transfer times out.
     pub fn deadline(&self) -> MonoTime {
         self.deadline
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   leader's clock   s ──────────────── lease ───────────────▶ s + E·(1−ρ)/(1+ρ)
-//!                    │ round r starts        ▲ a quorum has answered r with grants of E
+//!                    │ round r starts        ▲ a quorum has responded to r with grants of E
 //!                    ▼                       │
 //!   voter's clock      h ────────────── grant ───────────────────────▶ h + E
 //!                      receives r            votes for no other node
@@ -11,36 +11,37 @@
 //!
 //! **Lease grants.** A voter that hears from a leader at time `h` of its own clock votes for no other node before
 //! `h+E`, where E is its election timeout. This holds for forced elections, for its own candidacy, and after a restart:
-//! the longest grant is in the [`HardState`](consensus_api::HardState) before the first reply with a grant is sent,
-//! and a restarted voter waits that long before it votes, whatever its present settings. Each reply contains the
-//! duration of its grant, and the leader counts exactly that.
+//! the longest grant is in the [`HardState`](consensus_api::HardState) before the first response with a grant is sent,
+//! and a restarted voter waits that long before it votes, whatever its current settings. Each response contains the
+//! duration of its grant, and the leader relies on exactly that duration.
 //!
 //! **Duration of a lease.** Every clock runs at 1−ρ to 1+ρ times the true rate. The leader reads `s` *before* it sends
 //! the heartbeats of round r, so every voter's `h` is later in true time. A grant of E lasts for at least E/(1+ρ) of
-//! true time. Until then, counted from `s`, no quorum can elect another leader, since each election quorum shares a voter
-//! with the write quorum that answered. In that time the leader's own clock advances by at least E·(1−ρ)/(1+ρ), so the lease is valid
-//! up to `s + E·(1−ρ)/(1+ρ)`. Clocks are read in whole microseconds: a voter that counts E of them may have waited for
-//! almost one less, so one is subtracted from E, and the result is rounded down.
+//! true time. Until then, counted from `s`, no quorum can elect another leader, since each election quorum shares a
+//! voter with the write quorum that responded. In that time the leader's own clock advances by at least E·(1−ρ)/(1+ρ),
+//! so the lease is valid up to `s + E·(1−ρ)/(1+ρ)`. Clocks are read in whole microseconds, so a voter may have waited
+//! almost a microsecond less than it counted. One microsecond is therefore subtracted from E, and the result is rounded
+//! down.
 //!
-//! **Why the lease does not count from the arrival of the answer.** Let E = 500 ms and ρ = 1 %, with a slow clock at
-//! the leader and a fast one at the voter. In true time:
+//! **Why the lease does not start when the response arrives.** Let E = 500 ms and ρ = 1 %, with a slow clock at the
+//! leader and a fast clock at the voter. In true time:
 //!
 //! ```text
 //!     0 ms   round 7 is sent; the voter receives it and gives its grant
-//!    80 ms   the answer arrives late; the leader counts 500 ms of its slow clock from here: until 585 ms
+//!    80 ms   the response arrives late; the leader counts 500 ms of its slow clock from here: until 585 ms
 //!   495 ms   the voter's fast clock has counted 500 ms: it votes, and the new leader acknowledges a write
 //!   500 ms   the old leader serves a read under its lease, without that write
 //! ```
 //!
-//! Counted from the start of the round, but without the factor, the lease would still last until 505 ms. With both it
-//! ends at 490 ms of the leader's clock, which is 495 ms of true time.
+//! Counted from the start of the round, but without the drift factor, the lease would still last until 505 ms. With
+//! both corrections it expires at 490 ms of the leader's clock, which is 495 ms of true time.
 //!
 //! **A clock that stops breaks the bound on drift.** A paused process is safe, because its clock advances and each read
 //! checks the lease. But a hypervisor that pauses a virtual machine can stop the guest's clocks. The grants then expire
 //! while the leader's lease does not, and the resumed leader serves stale reads. The guest cannot detect this.
 //!
 //! **Forced elections.** A voter with a valid grant rejects a forced election, but [suspends](LeaseGrant::suspend) its
-//! grants. The candidate retries, and its vote is free once the last grant has expired.
+//! grants. The candidate retries, and the voter is free to vote once its last grant has expired.
 //!
 //! **Transfers and membership changes.** Before a leader transfers its leadership it [gives up](Lease::give_up) its
 //! lease for the rest of its ballot. The successor tells the voters, which then [release](LeaseGrant::release) their
@@ -70,7 +71,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// A new leader has no grants. A node that is a quorum by itself needs none.
+    /// Creates the lease of a new leader, which has no grants yet. A node that is a quorum by itself needs no grants.
     pub fn new(timing: &Timing, me: NodeId, quorums: Quorums<'_>) -> Lease {
         let mut lease = Lease {
             clock_drift_ppm: timing.lease.map(|lease| lease.clock_drift_ppm),
@@ -97,7 +98,7 @@ impl Lease {
         }
     }
 
-    /// Registers a voter's answer to `round`, with the duration of its grant by its own clock.
+    /// Records a voter's response to `round`. `grant` is the duration of its grant, by the voter's clock.
     pub fn record_grant(&mut self, (node, round): (NodeId, u64), grant: Duration, me: NodeId, quorums: Quorums<'_>) {
         let Some(clock_drift_ppm) = self.clock_drift_ppm.filter(|_| !grant.is_zero()) else { return };
         // The latest known start that is not later than the round's own.
@@ -109,12 +110,12 @@ impl Lease {
         self.recompute(me, quorums);
     }
 
-    /// Whether no other node can lead at `now`.
+    /// Returns whether the lease is valid at `now`, so that no other node can lead.
     pub fn is_valid(&self, now: MonoTime) -> bool {
         now < self.end
     }
 
-    /// Ends the lease until the next election.
+    /// Gives up the lease until the next election.
     pub fn give_up(&mut self) {
         self.clock_drift_ppm = None;
         self.starts.clear();
@@ -122,18 +123,18 @@ impl Lease {
         self.end = MonoTime::default();
     }
 
-    /// Removes the grant of a node that returns with another disk: the node has lost it.
+    /// Removes the grant of a node that has rejoined with a new disk, and so no longer remembers the grant.
     pub fn remove_grant(&mut self, node: NodeId) {
         self.grants.remove(&node);
     }
 
-    /// Counts the present grants by these quorums after a membership change.
+    /// Recomputes the lease from the current grants after a membership change has changed the quorums.
     pub fn update_quorums(&mut self, me: NodeId, quorums: Quorums<'_>) {
         self.end = MonoTime::default();
         self.recompute(me, quorums);
     }
 
-    /// The leader counts itself: it votes for another node only after it has stepped down.
+    /// Recomputes the expiry time. The leader counts itself: it votes for another node only after it has stepped down.
     fn recompute(&mut self, me: NodeId, quorums: Quorums<'_>) {
         if self.clock_drift_ppm.is_some() {
             let until = |node| self.grants.get(&node).copied().unwrap_or_default();
@@ -142,7 +143,7 @@ impl Lease {
     }
 }
 
-/// How long the leader may rely on a grant, by its own clock.
+/// Returns how long the leader may rely on a grant, by the leader's clock.
 fn usable_duration(grant: Duration, clock_drift_ppm: u32) -> Duration {
     const MILLION: u128 = 1_000_000;
     let (grant_micros, drift) = (grant.as_micros().saturating_sub(1), u128::from(clock_drift_ppm).min(MILLION));
@@ -165,7 +166,7 @@ pub struct LeaseGrant {
 }
 
 impl LeaseGrant {
-    /// The grant after a start. `longest` comes from the hard state; the leader that has received the last grant is
+    /// Restores the grant at startup. `longest` comes from the hard state; the leader that received the last grant is
     /// unknown. A node that is a quorum by itself (`alone`) has no other leader to wait for.
     pub fn recovered(timing: &Timing, longest: Duration, alone: bool, now: MonoTime) -> LeaseGrant {
         let is_free = longest.is_zero() || alone;
@@ -188,13 +189,14 @@ impl LeaseGrant {
         }
     }
 
-    /// Whether the hard state must be written before the next reply, because it has only shorter grants.
+    /// Returns whether the hard state must be written before a response can carry a grant, because the stored
+    /// duration is too short.
     pub fn must_persist(&self) -> bool {
         self.duration > self.longest
     }
 
-    /// The duration to store with each write of the hard state, here with `write`. A vote thus covers the grant to the new
-    /// leader, which need not wait for a second write before it hears from its voters.
+    /// Returns the duration to store in the hard state that `write` carries. Call this for every write of the hard
+    /// state. The write of a vote then also covers the grant to the new leader, which need not wait for a second write.
     pub fn persist(&mut self, write: WriteId) -> Duration {
         if self.must_persist() {
             (self.longest, self.longest_write) = (self.duration, write);
@@ -202,39 +204,41 @@ impl LeaseGrant {
         self.longest
     }
 
-    /// The duration to send in a reply that leaves when the write `durable` is complete. It is zero until the grant is
-    /// durable, so that the reply need not wait for a slow disk: the leader would miss its quorum and step down.
+    /// Returns the duration to put in a response that is sent once the write `durable` is complete. The duration is
+    /// zero until the grant is durable, so that the response need not wait for a slow disk: the leader would miss its
+    /// quorum and step down.
     pub fn durable_duration(&self, now: MonoTime, durable: WriteId) -> Duration {
         if self.must_persist() || durable < self.longest_write { Duration::ZERO } else { self.duration(now) }
     }
 
-    /// The duration of the grant for the leader's message at `now`. Zero if there is no grant.
+    /// Returns the duration of a grant given at `now`, or zero if grants are disabled or suspended.
     pub fn duration(&self, now: MonoTime) -> Duration {
         if now < self.suspended_until { Duration::ZERO } else { self.duration }
     }
 
-    /// Gives no new grants for the duration of one, so that the present grant expires and a forced election can succeed
+    /// Stops giving grants for one grant duration, so that the current grant expires and a forced election can succeed
     /// when the candidate retries. The leader may not notice the election.
     pub fn suspend(&mut self, now: MonoTime) {
         self.suspended_until = now + self.duration;
     }
 
-    /// Whether this node must not vote for `candidate` yet. The leader itself is never blocked: it has stepped down, and
-    /// so given up its lease, before it campaigns.
+    /// Returns whether this node must not vote for `candidate` yet. The leader itself is never blocked: it has stepped
+    /// down, and so given up its lease, before it campaigns.
     pub fn blocks_vote_for(&self, candidate: NodeId, now: MonoTime) -> bool {
         candidate != self.leader && now < self.expires_at
     }
 
-    /// Ends the grant to `from`, which has given up its lease and transferred its leadership.
+    /// Releases the grant to `from`, which has given up its lease and transferred its leadership.
     ///
-    /// Call this only if the node has promised no ballot, and voted in none, above the one that was transferred: `from` may
-    /// have been elected again while its successor still campaigns, and relies on the grant for its new ballot.
+    /// Call this only if the node has neither promised nor voted in a ballot above the transferred ballot: `from` may
+    /// have been elected again while its successor still campaigns, and then relies on the grant for its new ballot.
     pub fn release(&mut self, from: NodeId, now: MonoTime) {
         if self.leader == from {
             self.expires_at = self.expires_at.min(now);
         }
     }
 
+    /// Returns when the last grant expires, by this node's clock.
     pub fn expires_at(&self) -> MonoTime {
         self.expires_at
     }

@@ -1,8 +1,8 @@
 //! The parts that consensus protocols share. Nothing in this crate does I/O.
 //!
 //! [`ProtocolEngine`] turns a [`Protocol`](consensus_api::Protocol) into an [`Engine`](consensus_api::Engine). It adds
-//! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_ticker`]) and leader
-//! [`placement`]. [`Switchable`] combines two protocols, so that a running cluster can switch between them.
+//! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_ticker`]) and
+//! leader [`placement`]. [`Switchable`] combines two protocols, so that a running cluster can switch between them.
 //!
 //! A protocol uses the other modules as it needs them:
 //!

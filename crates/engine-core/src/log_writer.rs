@@ -19,7 +19,7 @@ pub struct LogWriter {
     last_taken: WriteId,
     hard_state: Option<Bytes>,
     remove_from: Option<LogIndex>,
-    // The pending entries, in order: first those of a whole message, if they came before all others.
+    // The pending entries are `received` followed by `puts`. `received` shares the list of a message that came first.
     received: Option<Entries>,
     puts: Vec<Record>,
     // The writes in flight that contain entries, each with the first index.
@@ -27,11 +27,12 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
+    /// Adds the encoded hard state to the pending write, replacing any pending hard state.
     pub fn set_hard_state(&mut self, hard_state: Bytes) {
         self.hard_state = Some(hard_state);
     }
 
-    /// Writes an entry, in place of the one at its index.
+    /// Writes an entry, replacing any entry at its index.
     #[inline]
     pub fn put(&mut self, entry: SharedEntry) {
         self.put_record(entry.into());
@@ -83,16 +84,17 @@ impl LogWriter {
         self.remove_from = Some(self.remove_from.map_or(index, |earlier| earlier.min(index)));
     }
 
-    /// The write that contains the changes made from now on.
+    /// Returns the id of the write that will contain the next change.
     pub fn next_write(&self) -> WriteId {
         WriteId(self.last_taken.0 + 1)
     }
 
-    /// The write that makes all changes so far durable. A message that depends on them must wait for it.
+    /// Returns the write that makes all changes so far durable. A message that depends on them must wait for it.
     pub fn dependency(&self) -> WriteId {
         if self.is_pending() { self.next_write() } else { self.last_taken }
     }
 
+    /// Returns whether there are changes that [`take`](Self::take) has not returned yet.
     #[inline]
     pub fn is_pending(&self) -> bool {
         self.first_pending().is_some() || self.hard_state.is_some() || self.remove_from.is_some()
@@ -126,6 +128,9 @@ impl LogWriter {
     }
 
     /// Marks every write up to `write` as durable.
+    ///
+    /// # Panics
+    /// If `write` has not been taken.
     pub fn persisted(&mut self, write: WriteId) {
         assert!(write <= self.last_taken, "{write} completed, but only {} was taken", self.last_taken);
         while self.in_flight.front().is_some_and(|(first, _)| *first <= write) {
@@ -133,8 +138,8 @@ impl LogWriter {
         }
     }
 
-    /// The first index that is not durable yet, if any. Later ones may be written again, so none of them counts as
-    /// durable.
+    /// Returns the first index that is not durable yet, if any. Later entries may be rewritten, so they do not count as
+    /// durable either.
     pub fn first_volatile(&self) -> Option<LogIndex> {
         self.in_flight.iter().map(|(_, first)| *first).chain(self.first_pending()).min()
     }

@@ -1,4 +1,4 @@
-//! The membership changes in a log: committed ones, and uncommitted ones that may still be replaced.
+//! Tracks the membership changes in a log, including uncommitted changes that may still be replaced.
 //!
 //! ```text
 //!      committed                   uncommitted
@@ -6,8 +6,8 @@
 //!    v3 … v4      │      v5 · · · another v5 · ·
 //! ```
 //!
-//! The protocol decides which configuration is in effect. In Raft it is the last one in the log, committed or not
-//! (thesis §4.1). In Multi-Paxos it is a committed one, from some slots after its entry on.
+//! The protocol decides which configuration is in effect. Raft uses the last configuration in the log, committed or not
+//! (thesis §4.1). Multi-Paxos uses a committed configuration, starting some slots after its entry.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,11 +15,12 @@ use std::sync::Arc;
 
 use consensus_api::{AppliedMembership, Entry, LogIndex, Membership, Payload, RecoveredLog};
 
+/// The committed configuration, and the uncommitted changes that follow it in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MembershipLog {
     committed: AppliedMembership,
     through: LogIndex,
-    // Above `through`.
+    // The changes above `through`.
     uncommitted: BTreeMap<LogIndex, Arc<Membership>>,
 }
 
@@ -30,14 +31,14 @@ impl MembershipLog {
         MembershipLog { committed, through: applied, uncommitted }
     }
 
-    /// Registers an entry that replaces the one at its index.
+    /// Records an entry, which replaces any entry at its index.
     #[inline]
     pub fn put(&mut self, entry: &Entry) {
         match &entry.payload {
             Payload::Membership { membership, .. } if entry.index > self.through => {
                 self.uncommitted.insert(entry.index, membership.clone());
             }
-            // The common case is fast: without uncommitted changes there is no lookup.
+            // Fast path: without uncommitted changes, no lookup is needed.
             _ if self.uncommitted.is_empty() => {}
             _ => {
                 self.uncommitted.remove(&entry.index);
@@ -80,32 +81,35 @@ impl MembershipLog {
         }
     }
 
+    /// Returns the configuration as of the commit index.
     pub fn committed(&self) -> &AppliedMembership {
         &self.committed
     }
 
-    /// The last configuration in the log, committed or not, and the index of its entry.
+    /// Returns the index and the value of the last configuration in the log, committed or not.
     pub fn latest(&self) -> (LogIndex, &Arc<Membership>) {
         let uncommitted = self.uncommitted.last_key_value().map(|(index, members)| (*index, members));
         uncommitted.unwrap_or((self.committed.since, &self.committed.latest))
     }
 
-    /// All configurations that may become the latest one if the end of the log is removed.
+    /// Returns every configuration that may become the latest if the end of the log is removed.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Membership>> + '_ {
         std::iter::once(&self.committed.latest).chain(self.uncommitted.values())
     }
 
-    /// The indexes of the uncommitted changes, in order.
+    /// Returns the indexes of the uncommitted changes, in order.
     pub fn uncommitted(&self) -> impl Iterator<Item = LogIndex> + '_ {
         self.uncommitted.keys().copied()
     }
 
-    /// The uncommitted changes that follow the committed members, in order. The first one to be committed voids the others.
+    /// Returns the uncommitted changes that directly succeed the committed configuration, in order. The first change to
+    /// be committed voids the others.
     pub fn successors(&self) -> impl Iterator<Item = (LogIndex, &Arc<Membership>)> + '_ {
         let changes = self.uncommitted.iter().map(|(index, members)| (*index, members));
         changes.filter(|(_, members)| members.version == self.committed.latest.version + 1)
     }
 
+    /// Returns whether the log contains an uncommitted membership change.
     pub fn has_uncommitted(&self) -> bool {
         !self.uncommitted.is_empty()
     }

@@ -8,13 +8,15 @@
 //! - it has applied the entries that were committed about an election timeout ago;
 //! - it reaches every voter that the leader reaches, and these voters are an election quorum.
 //!
-//! The leader transfers its leadership to a voter that has been a candidate without interruption for some election timeouts.
+//! The leader transfers its leadership to a voter that has been a candidate without interruption for some election
+//! timeouts.
 //!
 //! **Why leadership does not oscillate.** A transfer by priority raises the leader's priority, so only a slow disk or a
-//! failure can undo it. A disk that is slow enough to lose the leadership is far too slow to receive it, because the two
-//! thresholds differ by a factor of two. The disks are compared with each other, so equally slow disks cause no transfer.
-//! Latencies are medians, and the leader must have written during the wait, so a spike causes none either. For all
-//! remaining cases, such as a preferred node that keeps failing, each transfer doubles the wait of the node that started it.
+//! failure can undo it. A disk that is slow enough to lose the leadership is far too slow to receive it, because the
+//! two thresholds differ by a factor of two. The disks are compared with each other, so equally slow disks cause no
+//! transfer. Latencies are medians, and the leader must have written during the wait, so a spike causes none either.
+//! For all remaining cases, such as a preferred node that keeps failing, each transfer doubles the wait of the node
+//! that started it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -25,15 +27,16 @@ use consensus_api::{EngineConfig, EngineOption, LogIndex, Membership, MonoTime, 
 use crate::detector::LATENCY_SAMPLES;
 use crate::probe::Reports;
 
-/// The option that every [`ProtocolEngine`](crate::ProtocolEngine) declares. If it is off, a leader ignores disk latencies.
+/// The option that every [`ProtocolEngine`](crate::ProtocolEngine) declares. If it is off, a leader ignores disk
+/// latencies.
 pub const SLOW_DISK_HANDOVER: EngineOption = EngineOption::optimisation(
     "slow-disk-handover",
     "A leader whose disk stays much slower than the disks of a quorum of its followers transfers its leadership.",
 );
 
-/// A leader with a disk that is slower by this much gives up its leadership.
+/// A leader whose disk is slower by this threshold gives up its leadership.
 const MUCH_SLOWER: Threshold = Threshold { factor: 4, difference: Duration::from_millis(10) };
-/// A voter with a disk that is slower by this much is no candidate.
+/// A voter whose disk is slower by this threshold is not a candidate.
 const CLEARLY_SLOWER: Threshold = Threshold { factor: 2, difference: Duration::from_millis(5) };
 
 /// How long a voter must be a candidate before the first transfer, in election timeouts.
@@ -68,13 +71,13 @@ pub(crate) struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
-    /// Whether the leader needs reports. Without priorities and with a fast disk it sends no probes.
+    /// Returns whether the leader needs reports. A leader with a fast disk and the highest priority sends no probes.
     pub(crate) fn needs_reports(&self) -> bool {
         self.latency_of(self.config.node).is_some_and(|own| own >= MUCH_SLOWER.difference)
             || self.members.voters.iter().any(|node| self.is_preferred(*node))
     }
 
-    /// Whether the leader has a reason to transfer its leadership to this voter, provided that the voter is healthy.
+    /// Returns whether the leader has a reason to transfer its leadership to this voter, provided the voter is healthy.
     pub(crate) fn is_wanted(&self, node: NodeId) -> bool {
         self.is_preferred(node) || self.relieves_slow_disk(node)
     }
@@ -95,7 +98,7 @@ impl ClusterView<'_> {
         latency.filter(|_| self.config.options.is_on(&SLOW_DISK_HANDOVER))
     }
 
-    /// Whether the node's disk is slower than the disks of a write quorum of the other voters.
+    /// Returns whether the node's disk is slower than the disks of a write quorum of the other voters.
     fn is_slow(&self, node: NodeId, threshold: &Threshold) -> bool {
         let Some(latency) = self.latency_of(node) else { return false };
         let is_faster = |other| self.latency_of(other).is_some_and(|other| threshold.is_exceeded(latency, other));
@@ -121,7 +124,7 @@ pub(crate) struct Placement {
     candidates: BTreeMap<NodeId, (MonoTime, WriteId)>,
     // The commit index at the last `CHECKS_PER_TIMEOUT` checks.
     commits: VecDeque<LogIndex>,
-    // These two fields outlast a leadership.
+    // These two fields are kept when the node stops leading.
     doublings: u32,
     transferred_at: MonoTime,
 }

@@ -1,8 +1,8 @@
-//! Probes, with which a node learns which voters it reaches and what state they are in.
+//! Probes tell a node which voters it can reach and what state they are in.
 //!
 //! A probe changes no ballot, restarts no election timer and renews no lease, so it cannot disturb a leader or delay an
-//! election. Safety never depends on a probe: it only decides when a node campaigns, resumes its leadership or transfers
-//! it, and each of these is safe at any time.
+//! election. Safety never depends on a probe: it only decides when a node campaigns, resumes its leadership or
+//! transfers it, and each of these is safe at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +20,7 @@ pub enum Probe {
         /// Whether the receiver should probe all voters itself, to fill [`Report::reached`] in its next reports.
         probes_voters: bool,
     },
+    /// Responds to a request with the state of the probed node.
     Report(Report),
 }
 
@@ -28,7 +29,9 @@ pub enum Probe {
 pub struct Report {
     /// When the request was sent, by the clock of its sender.
     pub requested_at_micros: u64,
+    /// The node's current ballot.
     pub ballot: Ballot,
+    /// The node's applied index.
     pub applied: LogIndex,
     /// The median duration of the node's last writes.
     pub disk_latency: Duration,
@@ -37,6 +40,7 @@ pub struct Report {
 }
 
 impl Report {
+    /// Returns when the request was sent, by the clock of its sender.
     pub fn requested_at(&self) -> MonoTime {
         MonoTime::from_micros(self.requested_at_micros)
     }

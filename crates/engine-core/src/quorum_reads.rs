@@ -1,5 +1,5 @@
-//! The rounds of reads that need no leader (Charapko, Ailijani & Demirbas, "Linearizable Quorum Reads in Paxos",
-//! HotStorage 2019). Any node asks the voters where their logs end, waits until that much is committed, and reads.
+//! Linearizable reads without a leader (Charapko, Ailijiang & Demirbas, "Linearizable Quorum Reads in Paxos",
+//! HotStorage 2019). Any node asks the voters where their logs end, waits until that index is committed, and reads.
 //!
 //! ```text
 //!   reads ──▶ queued ──▶ querying: one round for all ──query──▶ voters: where does your log end?
@@ -15,28 +15,29 @@
 //! protocol must say what a voter reports and which configuration counts for an index ([`LogView`]); the file
 //! `quorum_reads.rs` of each engine has that part of the proof.
 //!
-//! An entry that is reported and not committed delays the read. A voter outside the first quorum may report less, and so
-//! may a later round. The least index counts, because each report was given after the read had arrived. So while reads
-//! wait, the query is repeated. One round is in flight at a time.
+//! An entry that is reported but not committed delays the read. A voter outside the first quorum may report a lower
+//! index, and so may a later round. The lowest read index counts, because every report was made after the read had
+//! arrived. The query is therefore repeated while reads wait. One round is in flight at a time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use consensus_api::{LogIndex, Membership, MonoTime, NodeId, ReadState, WriteQuorum};
 
-/// What the reading node knows of the log.
+/// The reading node's view of the log.
 pub trait LogView {
-    /// The node's commit index.
+    /// Returns the node's commit index.
     fn commit(&self) -> LogIndex;
 
-    /// The size of the cluster's write quorums.
+    /// Returns the size of the cluster's write quorums.
     fn write_quorum(&self) -> WriteQuorum;
 
-    /// The configuration whose reports count for an index above the commit index, or `None` if it is not known yet.
+    /// Returns the configuration whose reports count for an index above the commit index, or `None` if it is not known
+    /// yet.
     fn config_at(&self, index: LogIndex) -> Option<&Membership>;
 }
 
-/// A node's read batches that need no leader. [`Limits::reads_max`](consensus_api::Limits::reads_max) bounds them.
+/// A node's batches of quorum reads. [`Limits::reads_max`](consensus_api::Limits::reads_max) bounds their number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct QuorumReads {
     round: u64,
@@ -60,25 +61,25 @@ impl QuorumReads {
         self.queued.push(context);
     }
 
-    /// Whether no batch waits.
+    /// Returns whether no batch is waiting.
     pub fn is_idle(&self) -> bool {
         self.queued.is_empty() && self.querying.is_empty() && self.indexed.is_empty()
     }
 
-    /// The latest round. Reports of other rounds, or of an earlier boot, must not be recorded.
+    /// Returns the latest round. Reports from other rounds, or from an earlier boot, must not be recorded.
     pub fn round(&self) -> u64 {
         self.round
     }
 
-    /// The highest report of the current round, if the round has no read index yet.
+    /// Returns the highest report of the current round, if the round has no read index yet.
     pub fn highest_open_report(&self, view: &impl LogView) -> Option<LogIndex> {
         self.reports.values().copied().max().filter(|_| self.read_index(view).is_none())
     }
 
     /// Returns the round whose query is to be sent now to all voters. `own` is this node's report, if it is a voter.
     ///
-    /// A repeated query also goes to the voters that have reported. The round may depend on a configuration that this node
-    /// must learn first, and only a new report shows that a voter has committed more entries.
+    /// A repeated query also goes to the voters that have reported. The round may depend on a configuration that this
+    /// node must learn first, and only a new report shows that a voter has committed more entries.
     pub fn next_query(
         &mut self,
         view: &impl LogView,
@@ -90,8 +91,8 @@ impl QuorumReads {
         self.start_or_repeat((now, repeat_after), own, is_open).then_some(self.round)
     }
 
-    /// Starts the next round if reads are queued and a quorum has answered the current one, which is otherwise `open`.
-    /// Returns whether to send the query, of the new round or of the current one again.
+    /// Starts the next round if reads need it and the current round is not `open`, that is, not waiting for a quorum.
+    /// Returns whether to send a query, either for the new round or as a retry.
     fn start_or_repeat(
         &mut self,
         (now, repeat_after): (MonoTime, Duration),
@@ -126,13 +127,13 @@ impl QuorumReads {
         self.commits.insert(node, commit);
     }
 
-    /// Discards the commit indexes after no node has sent its entries. The next attempt then waits for a new report, instead
-    /// of following the last refusal at once.
+    /// Discards the commit indexes. Call this when no node has supplied the missing entries: the next attempt then
+    /// waits for a new report, instead of following the last refusal at once.
     pub fn forget_commits(&mut self) {
         self.commits.clear();
     }
 
-    /// Discards the report of a node that returns with another disk.
+    /// Discards the report of a node that has rejoined with a new disk.
     pub fn forget(&mut self, node: NodeId) {
         self.reports.remove(&node);
         self.commits.remove(&node);
@@ -145,8 +146,8 @@ impl QuorumReads {
         *self = QuorumReads { round: self.round, queued, ..QuorumReads::default() };
     }
 
-    /// The node from which to fetch the committed entries after `commit`, and its commit index. `avoided` is the last
-    /// choice.
+    /// Returns the node from which to fetch the committed entries after `commit`, and its commit index. Picks `avoided`
+    /// only if no other node is ahead.
     pub fn catch_up_source(&self, commit: LogIndex, avoided: Option<NodeId>) -> Option<(NodeId, LogIndex)> {
         let ahead = self.commits.iter().filter(|(_, known)| **known > commit);
         let best = ahead.max_by_key(|(node, known)| (Some(**node) != avoided, **known, **node));
@@ -162,8 +163,8 @@ impl QuorumReads {
         self.indexed.extend(self.querying.drain(..).map(|context| (read_index, context)));
     }
 
-    /// The least index, from the commit index on, such that an election quorum for the next index has reported it or
-    /// less in the current round.
+    /// Returns the lowest index, from the commit index on, for which an election quorum of the next index has reported
+    /// at most that index in the current round.
     pub fn read_index(&self, view: &impl LogView) -> Option<LogIndex> {
         let mut candidates: Vec<LogIndex> = self.reports.values().map(|report| view.commit().max(*report)).collect();
         candidates.sort_unstable();
@@ -176,7 +177,7 @@ impl QuorumReads {
         })
     }
 
-    /// Removes the batches whose read index is committed.
+    /// Removes and returns the batches whose read index is committed.
     pub fn take_ready(&mut self, view: &impl LogView) -> impl Iterator<Item = ReadState> {
         // A node that is a quorum by itself has all reports as soon as a round starts.
         self.apply_reports(view);
@@ -184,14 +185,14 @@ impl QuorumReads {
         self.indexed.drain(..ready).map(|(index, context)| ReadState { context, index })
     }
 
-    /// The highest index above `commit` that a read waits for; zero if there is none.
+    /// Returns the highest index above `commit` that a read waits for, or zero if there is none.
     pub fn awaited(&self, commit: LogIndex) -> LogIndex {
         let highest = self.indexed.back().map(|(index, _)| *index);
         highest.filter(|index| *index > commit).unwrap_or_default()
     }
 
-    /// When to repeat a query. This also applies if all reads are queued: the reads of the current round may be served
-    /// already, and its queries lost.
+    /// Returns when to repeat the query. The deadline also applies if all reads are queued: the reads of the current
+    /// round may have been served already, and its queries lost.
     pub fn deadline(&self, repeat_after: Duration) -> MonoTime {
         if self.is_idle() { MonoTime::NEVER } else { self.sent_at.unwrap_or_default() + repeat_after }
     }
@@ -294,13 +295,13 @@ mod tests {
         assert_eq!((&reads.querying, &reads.queued), (&vec![1], &vec![2]));
     }
 
-    /// By enumeration of all sets of answers that five acceptors may have given.
+    /// Checks every set of reports that five voters may have given.
     #[test]
     fn the_read_index_is_the_lowest_maximum_over_a_quorum() {
         let voters = voters(&[1, 2, 3, 4, 5]);
         for case in 0..4_u64.pow(5) {
             let answer = |at: u64| (case / 4_u64.pow(at as u32)) % 4;
-            // Three is no answer.
+            // The value 3 stands for a missing report.
             let given: Vec<(NodeId, LogIndex)> =
                 (0..5).filter(|at| answer(*at) < 3).map(|at| (NodeId(at + 1), LogIndex(answer(at)))).collect();
             let subsets = (0_u32..1 << given.len()).map(|subset| {

@@ -1,16 +1,18 @@
 //! Deterministic random numbers, so that the same inputs give the same effects.
 
-/// SplitMix64 (Steele, Lea and Flood, 2014).
+/// A SplitMix64 random number generator (Steele, Lea and Flood, 2014).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SeededRandom {
     state: u64,
 }
 
 impl SeededRandom {
+    /// Creates a generator. Equal seeds give equal sequences.
     pub fn new(seed: u64) -> SeededRandom {
         SeededRandom { state: seed }
     }
 
+    /// Returns the next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.state;
@@ -19,7 +21,7 @@ impl SeededRandom {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, or zero if `bound` is zero.
+    /// Returns a number below `bound`, or zero if `bound` is zero.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next_u64() % bound }
     }

@@ -27,12 +27,12 @@ pub struct ReadQueue {
     // The latest round.
     round: u64,
     acknowledged: BTreeMap<NodeId, u64>,
-    // With the round that must be confirmed, in order of rounds.
+    // Each batch with the round that must confirm it, ordered by round.
     waiting: VecDeque<(u64, ReadState)>,
 }
 
 impl ReadQueue {
-    /// The latest round, which every heartbeat contains.
+    /// Returns the latest round, which every heartbeat carries.
     pub fn round(&self) -> u64 {
         self.round
     }
@@ -42,7 +42,7 @@ impl ReadQueue {
         self.waiting.push_back((self.round + 1, ReadState { context, index }));
     }
 
-    /// Whether reads wait for a round and none is in flight.
+    /// Returns whether reads are waiting for a new round and no round is in flight.
     pub fn wants_round(&self, me: NodeId, quorums: Quorums<'_>) -> bool {
         let newest = self.waiting.back().map_or(0, |(round, _)| *round);
         newest > self.round && self.confirmed(me, quorums) == self.round
@@ -54,7 +54,10 @@ impl ReadQueue {
         self.round
     }
 
-    /// Registers that `node` still follows this leader in `round`.
+    /// Records that `node` still follows this leader in `round`.
+    ///
+    /// # Panics
+    /// If `round` has not started.
     pub fn acknowledge(&mut self, node: NodeId, round: u64) {
         assert!(round <= self.round, "round {round} acknowledged, but only {} was started", self.round);
         let latest = self.acknowledged.entry(node).or_default();
@@ -65,7 +68,7 @@ impl ReadQueue {
         quorums.highest(|node| if node == me { self.round } else { self.acknowledged.get(&node).copied().unwrap_or(0) })
     }
 
-    /// Removes the batches that a quorum has confirmed.
+    /// Removes and returns the batches that a quorum has confirmed.
     pub fn take_confirmed(&mut self, me: NodeId, quorums: Quorums<'_>) -> impl Iterator<Item = ReadState> + '_ {
         let ready = match self.waiting.is_empty() {
             true => 0,
@@ -77,7 +80,7 @@ impl ReadQueue {
         self.waiting.drain(..ready).map(|(_, state)| state)
     }
 
-    /// Removes every batch.
+    /// Removes every batch and returns the contexts.
     pub fn take_all(&mut self) -> impl Iterator<Item = u64> + '_ {
         self.waiting.drain(..).map(|(_, state)| state.context)
     }

@@ -1,4 +1,4 @@
-//! A log without holes, for engines that wrap a library: the library expects a synchronous store, and gets this one.
+//! A log without holes, for engines that wrap a library that expects a synchronous store.
 //!
 //! ```text
 //!   trimmed ──┤ base ── in the log store only ──┬── cached ── commit ── always cached ── last
@@ -56,7 +56,7 @@ impl SequentialLog {
         Ok(log)
     }
 
-    /// The ballot of the hard state.
+    /// Returns the ballot in the hard state.
     pub fn ballot(&self) -> Ballot {
         self.ballot
     }
@@ -69,41 +69,43 @@ impl SequentialLog {
         }
     }
 
-    /// The write that makes the hard state durable.
+    /// Returns the write that makes the hard state durable.
     pub fn ballot_write(&self) -> WriteId {
         self.ballot_write
     }
 
-    /// The write that makes all changes so far durable.
+    /// Returns the write that makes all changes so far durable.
     pub fn dependency(&self) -> WriteId {
         self.writer.dependency()
     }
 
+    /// Returns whether `write` has completed.
     pub fn is_durable(&self, write: WriteId) -> bool {
         write <= self.persisted
     }
 
-    /// Every entry up to this index is on this node's disk.
+    /// Returns the index up to which every entry is on this node's disk.
     pub fn durable_index(&self) -> LogIndex {
         let last = self.last().index;
         self.writer.first_volatile().map_or(last, |volatile| volatile.previous().min(last))
     }
 
-    /// The last trimmed entry.
+    /// Returns the id of the last trimmed entry.
     pub fn base(&self) -> LogId {
         self.base
     }
 
+    /// Returns the commit index.
     pub fn commit(&self) -> LogIndex {
         self.commit
     }
 
-    /// The last entry, or the base.
+    /// Returns the id of the last entry, or the base if the log is empty.
     pub fn last(&self) -> LogId {
         self.ballots.last_range().map_or(self.base, |range| LogId { index: range.last, ballot: range.ballot })
     }
 
-    /// `None` below the base and above the last entry.
+    /// Returns the id of the entry at `index`, or `None` if `index` is below the base or above the last entry.
     pub fn id_at(&self, index: LogIndex) -> Option<LogId> {
         if index == self.base.index {
             return Some(self.base);
@@ -111,15 +113,17 @@ impl SequentialLog {
         self.ballots.get(index).map(|ballot| LogId { index, ballot })
     }
 
+    /// Returns whether `id` is the base or the id of an entry in the log.
     pub fn contains(&self, id: LogId) -> bool {
         self.id_at(id.index) == Some(id)
     }
 
-    /// Whether this entry is in the log, above the base.
+    /// Returns whether this entry is in the log, above the base.
     pub fn holds(&self, entry: &SharedEntry) -> bool {
         self.ballots.get(entry.index) == Some(entry.ballot)
     }
 
+    /// Returns the entries in memory, which include every entry that is uncommitted or not yet durable.
     pub fn cache(&self) -> &EntryCache {
         &self.cache
     }
@@ -131,7 +135,7 @@ impl SequentialLog {
         }
     }
 
-    /// Makes this entry the last one.
+    /// Writes an entry, and removes any old entries from its index on.
     ///
     /// # Panics
     /// If it would leave a hole or replace a committed entry.
@@ -156,6 +160,8 @@ impl SequentialLog {
         }
     }
 
+    /// Raises the commit index to `index`.
+    ///
     /// # Panics
     /// If the log ends before `index`.
     pub fn commit_through(&mut self, index: LogIndex) {
@@ -187,7 +193,8 @@ impl SequentialLog {
         self.persisted = self.persisted.max(write);
     }
 
-    /// All changes since the last call. Shrinks the cache, except for entries that are uncommitted or not durable.
+    /// Returns all changes since the last call as one write. Also shrinks the cache to `cache_bytes_max`, but keeps the
+    /// entries that are uncommitted or not durable.
     pub fn take_write(&mut self, cache_bytes_max: usize) -> Option<Write> {
         self.cache.evict(cache_bytes_max, self.durable_index().min(self.commit).next());
         self.writer.take(self.commit)

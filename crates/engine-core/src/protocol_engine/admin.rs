@@ -18,19 +18,19 @@ use crate::placement::ClusterView;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum TransferReason {
     Request(RequestId),
-    /// It is no longer a voter.
+    /// The leader is no longer a voter.
     Removed,
-    /// Its disk hangs.
+    /// The leader's disk hangs.
     DiskStalled,
     /// Another voter has a higher priority or a much faster disk.
     Placement,
 }
 
-/// A leader's transfers.
+/// The state of a leader's leadership transfers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Transfers {
     pending: Option<(TransferReason, Transfer)>,
-    // The last successor that has not taken over in time.
+    // The last successor that failed to take over in time.
     failed: Option<NodeId>,
     // Until then, a stalled disk starts no further transfer.
     paused_until: MonoTime,
@@ -71,7 +71,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if to != P::name_in(era.next()) {
             return Err(Rejection::Unsupported { what: format!("a switch to {to}") });
         }
-        // Each protocol has its own way through a membership change, and cannot complete the other's.
+        // Each protocol changes membership in its own way, and cannot complete a change that the other has begun.
         let membership = self.protocol.changeable_members()?;
         if self.protocol.status().is_changing {
             return Err(Rejection::ChangePending);
@@ -96,8 +96,8 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.append(Payload::Membership { id, membership })
     }
 
-    /// Transfers leadership to `to`, or to the active voter with the longest log (the lowest id of several). Does
-    /// nothing if `to` is this node.
+    /// Transfers leadership to `to`, or else to the active voter with the longest log (the lowest id breaks a tie).
+    /// Does nothing if `to` is this node.
     fn begin_transfer(&mut self, reason: TransferReason, to: Option<NodeId>) -> Result<(), Rejection> {
         self.check_not_transferring()?;
         let to = match to {
@@ -115,8 +115,8 @@ impl<P: Protocol> ProtocolEngine<P> {
         Ok(())
     }
 
-    /// With a small write quorum, a leader may work while too few voters are active to elect another one. An election would
-    /// then depose it and leave the cluster without a leader.
+    /// Checks that an election could succeed. With a small write quorum, a leader may work while too few voters are
+    /// active to elect a successor. An election would then depose it and leave the cluster without a leader.
     fn check_election_quorum(&self) -> Result<(), Rejection> {
         let (members, quorum) = (self.protocol.status().membership, self.config.write_quorum);
         let is_active = |node: &&NodeId| **node == self.config.node || self.protocol.is_active(**node);
@@ -129,7 +129,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         Ok(())
     }
 
-    /// The active voter with the longest log. One that has just failed to take over is the last choice.
+    /// Returns the active voter with the longest log. A voter that has just failed to take over is the last choice.
     fn successor(&self) -> Option<NodeId> {
         let (status, failed) = (self.protocol.status(), self.transfers.failed);
         let voters = status.membership.voters.iter().copied().filter(|node| self.protocol.is_active(*node));
@@ -144,8 +144,8 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    /// Ends a transfer that has timed out, and starts one if this leader was removed or its disk hangs. A removed leader
-    /// without a successor steps down.
+    /// Aborts a transfer that has timed out, and starts a transfer if this leader was removed or its disk hangs. A
+    /// removed leader without a successor steps down.
     pub(super) fn check_transfer(&mut self) {
         if !self.is_leader() {
             return;
@@ -172,8 +172,8 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    /// Transfers leadership if another voter should lead ([`placement`](crate::placement)), and probes the voters for the
-    /// next check. It needs no deadline, since a leader is stepped every heartbeat interval.
+    /// Transfers leadership if another voter should lead ([`placement`](crate::placement)), and probes the voters for
+    /// the next check. It needs no deadline, since a leader is stepped every heartbeat interval.
     pub(super) fn check_placement(&mut self) {
         if !self.is_leader() || self.transfers.is_pending() || !self.placement.is_due(self.now, &self.config.timing) {
             return;
@@ -199,23 +199,26 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    /// This leader's disk hangs. The others may commit entries without it, but this node cannot apply them, and its
-    /// clients get no answers. So another node should lead, if that helps: if nothing is committed without this disk,
-    /// although all voters answer, other disks hang too, and there might be no leader at all, not even for reads.
+    /// Handles a leader whose disk hangs. The others may commit entries without it, but this node cannot apply them,
+    /// and its clients get no responses. So another node should lead, but only if that helps. If nothing is committed
+    /// without this disk although all voters respond, other disks hang too, and a transfer might leave no leader at
+    /// all, not even for reads.
     ///
-    /// Without a successor this node continues. It does not try again at once, since it rejects requests during a transfer.
+    /// Without a successor this node continues. It does not try again at once, since it rejects requests during a
+    /// transfer.
     fn leave_stalled_disk(&mut self) {
         self.transfers.paused_until = self.now + stall_timeout(&self.config.timing);
         if self.apply_queue.waits_for_disk() {
-            // It fails if too few voters are active.
+            // The transfer fails if too few voters are active.
             let _ = self.begin_transfer(TransferReason::DiskStalled, None);
         } else if self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others() {
             self.step_protocol(ProtocolInput::StepDown);
         }
     }
 
-    /// Whether the others might commit what this leader cannot. Take a leader 1 without its disk and cut off from 3: its
-    /// heartbeats keep 2 from voting for 3. If 3 is down instead, stepping down costs the reads; it cannot tell.
+    /// Returns whether the others might commit what this leader cannot. Suppose that the disk of leader 1 hangs and
+    /// that 1 is partitioned from 3: its heartbeats keep 2 from voting for 3. If 3 is down instead, stepping down makes
+    /// reads unavailable, but the leader cannot tell the two cases apart.
     fn may_block_others(&self) -> bool {
         let (me, members) = (self.config.node, self.protocol.status().membership);
         self.apply_queue.has_uncommitted()
@@ -223,7 +226,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             && members.quorums().for_elections(self.config.write_quorum).reached(|node| node != me)
     }
 
-    /// When the pending transfer times out, or this leader's disk counts as stalled.
+    /// Returns when the pending transfer times out, or else when this leader's disk will count as stalled.
     pub(super) fn transfer_deadline(&self) -> MonoTime {
         match &self.transfers.pending {
             Some((_, transfer)) => transfer.deadline(),

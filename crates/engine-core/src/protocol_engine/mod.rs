@@ -34,9 +34,11 @@ use crate::probe::{Probe, Reports};
 /// The messages between the nodes of an engine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum EngineMessage<M> {
+    /// A message of the wrapped protocol.
     Protocol(M),
-    /// A forwarded request or its answer.
+    /// A forwarded request or its response.
     Forwarded(Forwarded),
+    /// A probe or its report.
     Probe(Probe),
 }
 
@@ -54,7 +56,8 @@ pub struct ProtocolEngine<P: Protocol> {
     forward_queue: ForwardQueue,
     // The requests that this node has seen as the leader of a ballot. Kept after it has stepped down.
     seen: (Ballot, RequestDedup),
-    // The same from an earlier era. After a switch it may lead again before the requests of a distant follower arrive.
+    // The value of `seen` from an earlier era. After a switch, this node may lead again before the requests of a
+    // distant follower arrive.
     seen_before_switch: Option<(Ballot, RequestDedup)>,
     reads: ReadBatches,
     reads_repeated_at: MonoTime,
@@ -67,7 +70,7 @@ pub struct ProtocolEngine<P: Protocol> {
     apply_queue: ApplyQueue,
     // The last trimmed index.
     compacted: LogIndex,
-    // Whether the protocol may have output: not after `Applied` alone.
+    // Whether the protocol may have output. An `Applied` input alone produces none.
     has_output: bool,
     effects: Effects<EngineMessage<P::Message>>,
     reported: RoleChange,
@@ -215,6 +218,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
 }
 
 impl<P: Protocol> ProtocolEngine<P> {
+    /// Returns the wrapped protocol, for inspection.
     pub fn protocol(&self) -> &P {
         &self.protocol
     }
@@ -248,7 +252,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn send_messages(&mut self, messages: Vec<Outgoing<P::Message>>) {
         let messages = messages.into_iter().map(|outgoing| outgoing.map(EngineMessage::Protocol));
         if self.effects.messages.is_empty() {
-            // Wraps them in place, where the sizes allow it.
+            // `collect` reuses the allocation if the element sizes allow it.
             self.effects.messages = messages.collect();
         } else {
             self.effects.messages.extend(messages);
@@ -274,7 +278,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.check_tick();
     }
 
-    /// Shows the protocol the present time before a request is answered, so that a leader that was paused steps down
+    /// Gives the protocol the current time before a request is handled, so that a leader that was paused steps down
     /// first. Does nothing if no time has passed.
     fn observe_time(&mut self) {
         if self.now > self.stepped_at {
@@ -315,8 +319,8 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
-    /// When an idle leader appends a tick. There is none while entries are uncommitted: they advance the log time
-    /// themselves, and a leader without a quorum must not fill its log.
+    /// Returns when an idle leader appends a tick. No tick is due while entries are uncommitted: they advance the log
+    /// time themselves, and a leader without a quorum must not fill its log.
     fn tick_deadline(&self) -> MonoTime {
         let is_idle = self.is_leader() && !self.transfers.is_pending() && !self.apply_queue.has_uncommitted();
         if is_idle { self.ticker.deadline() } else { MonoTime::NEVER }
@@ -329,7 +333,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 }
 
-/// The options that every protocol has.
+/// Returns the options that every protocol has.
 fn shared_options() -> Vec<EngineOption> {
     options::union(options::LIMITS.to_vec(), vec![SLOW_DISK_HANDOVER])
 }

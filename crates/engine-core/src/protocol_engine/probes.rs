@@ -1,7 +1,7 @@
 //! Sends and receives [probes](crate::probe), and uses them to keep a leader that could not be replaced.
 //!
 //! If a write quorum is smaller than an election quorum, a leader may work while too few voters run to elect another
-//! leader. Two rules prevent that such a leader is lost without need:
+//! leader. Two rules keep the cluster from losing such a leader needlessly:
 //!
 //! ```text
 //!   leader ──no write quorum for an election timeout──▶ suspended ──a write quorum reports no later round──▶ leader
@@ -11,13 +11,13 @@
 //!                          └──not within an election timeout──▶ nothing has changed
 //! ```
 //!
-//! **A suspended leader** rejects requests like a follower without a leader, and votes like one. It sends probes instead
-//! of heartbeats: if it can only send, heartbeats would keep the others from electing a successor. It never has to
-//! campaign, because any voters that could elect it include a write quorum.
+//! **A suspended leader** rejects requests and votes like a follower without a leader. It sends probes instead of
+//! heartbeats: if it can send but not receive, heartbeats would keep the others from electing a successor. It never has
+//! to campaign, because any voters that could elect it include a write quorum.
 //!
 //! Resuming is safe even if the reports are outdated. The node has kept its ballot and all its state as a leader, so to
-//! the protocol it is a leader whose messages were lost for some time. Its lease has expired by the clock, each read needs
-//! a new round, and voters in a later ballot reject its messages.
+//! the protocol it is a leader whose messages were lost for some time. Its lease has expired by the clock, each read
+//! needs a new round, and voters in a later ballot reject its messages.
 //!
 //! **The pre-vote of a forced campaign** only asks whether an election quorum runs. It ignores a working leader and the
 //! candidate's log: if the candidate loses, that quorum can elect another node. The candidate follows its leader
@@ -88,7 +88,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.quorum_probe = Some(QuorumProbe { purpose, started_at: self.now, send_at: self.now });
     }
 
-    /// After each step: starts, repeats or finishes the probes of a suspended leader or of a forced campaign.
+    /// Starts, repeats or finishes the probes of a suspended leader or of a forced campaign. Runs after each step.
     pub(super) fn check_quorum_probe(&mut self) {
         let is_suspended = self.protocol.is_suspended_leader();
         let (now, timeout) = (self.now, self.config.timing.election_timeout);
@@ -128,7 +128,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.quorum_probe.map_or(MonoTime::NEVER, |probe| probe.send_at)
     }
 
-    /// Probes all voters. Those in `successors` then probe all voters too.
+    /// Probes all voters, and asks the voters in `successors` to probe all voters too.
     pub(super) fn probe_voters(&mut self, successors: &[NodeId]) {
         let (me, members) = (self.config.node, self.protocol.status().membership);
         for voter in members.all_voters().filter(|node| *node != me) {

@@ -5,8 +5,8 @@
 //!        ──▶ leader elsewhere ──▶ Forwarded::Read
 //! ```
 //!
-//! All reads between two calls of `take_effects` share a batch. Its index is determined after the last of them has
-//! arrived, so it is linearizable for each.
+//! All reads between two calls of `take_effects` share a batch. The batch's index is determined after its last read has
+//! arrived, so every read in it is linearizable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub(super) struct ReadBatches {
 }
 
 impl ReadBatches {
-    /// Adds a read. A copy of a waiting read is ignored, since both get the same answer.
+    /// Adds a read. A duplicate of a waiting read is ignored, since both get the same response.
     fn push(&mut self, id: RequestId, mode: ReadMode, reads_max: usize) -> Result<(), Rejection> {
         if self.ids.contains(&id) {
             return Ok(());
@@ -41,13 +41,13 @@ impl ReadBatches {
         Ok(())
     }
 
-    /// Whether reads wait for the next batch.
+    /// Returns whether reads are waiting for the next batch.
     #[inline]
     pub(super) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Closes the present batches. Returns the context and mode of each.
+    /// Closes the current batches. Returns the context and mode of each batch.
     pub(super) fn start(&mut self) -> Vec<(u64, ReadMode)> {
         let mut started = Vec::new();
         for (mode, ids) in std::mem::take(&mut self.waiting) {
@@ -68,7 +68,8 @@ impl ReadBatches {
         ids.iter().for_each(|id| assert!(self.ids.remove(id), "{id} is not in any batch"));
     }
 
-    /// Removes the reads that need a leader. In a new era it removes all, since the new protocol knows none of them.
+    /// Removes the reads that need a leader. In a new era it removes all reads, since the new protocol does not know
+    /// them.
     fn abandon(&mut self, is_new_era: bool) -> Vec<RequestId> {
         let mut abandoned = Vec::new();
         let mut stays = |mode: ReadMode, ids: &mut Vec<RequestId>| {
@@ -115,7 +116,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.reads.push(id, mode, self.config.limits.reads_max)
     }
 
-    /// Answers the reads of these batches.
+    /// Sends each read in these batches its read index.
     pub(super) fn on_read_states(&mut self, states: Vec<ReadState>) {
         for ReadState { context, index } in states {
             let ready = self.reads.finish(context).into_iter().map(|id| ReadReady { id, index });
@@ -135,7 +136,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.reject(ids.into_iter().map(|id| Rejected { id, reason: Rejection::NotLeader { leader } }));
     }
 
-    /// Forwards unanswered reads again, at most once per election timeout: the request or the answer may be lost.
+    /// Forwards the waiting reads again, at most once per election timeout: the request or response may have been lost.
     pub(super) fn repeat_reads(&mut self) {
         if self.now.since(self.reads_repeated_at) >= self.config.timing.election_timeout {
             self.reads_repeated_at = self.now;

@@ -9,9 +9,9 @@
 //! A rejection promises that the command was not applied and never will be. So a leader rejects only requests that it
 //! sees for the first time in the ballot that they name, and ignores all others.
 //!
-//! A counter-example with a leader that rejects every request after it has stepped down: it appends a command and steps
-//! down. A copy of the request arrives, and the leader rejects it. Then the next leader commits the entry. That is why
-//! a node remembers the ids of its last leadership.
+//! Suppose instead that a leader rejected every request after stepping down. It appends a command and steps down. A
+//! copy of the request arrives, and the node rejects it. Then the next leader commits the entry. That is why a node
+//! remembers the ids that it saw when it last led.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.reject_if_failed(id, outcome);
     }
 
-    /// Processes a forwarded request, or an answer to one.
+    /// Handles a forwarded request or its response.
     pub(super) fn on_forwarded(&mut self, from: NodeId, forwarded: Forwarded) {
         self.observe_time();
         match forwarded {
@@ -93,7 +93,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         Ok(())
     }
 
-    /// Appends an entry with the present log time.
+    /// Appends an entry with the current log time.
     pub(super) fn append(&mut self, payload: Payload) -> Result<(), Rejection> {
         self.check_not_transferring()?;
         self.protocol.append(payload, self.ticker.stamp(self.now))?;
@@ -134,7 +134,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 }
 
-/// Groups answers by the node whose clients wait for them.
+/// Groups responses by the node whose clients wait for them.
 pub(super) fn by_origin<T>(
     answers: impl IntoIterator<Item = T>,
     id: impl Fn(&T) -> RequestId,

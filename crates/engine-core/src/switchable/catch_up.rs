@@ -8,9 +8,10 @@
 //!   one write, once the StopSign has arrived
 //! ```
 //!
-//! The pages stay in memory until then, and the old protocol runs on an unchanged log. It may still be needed: if the
-//! only node in the new era fails, the others must commit the StopSign by themselves. A node that lacks more than
-//! [`Limits::uncommitted_bytes_max`](consensus_api::Limits::uncommitted_bytes_max) asks for a snapshot instead.
+//! The pages stay in memory until that write, and the old protocol runs on an unchanged log. The old protocol may still
+//! be needed: if the only node in the new era fails, the others must commit the StopSign by themselves. A node that
+//! lacks more than [`Limits::uncommitted_bytes_max`](consensus_api::Limits::uncommitted_bytes_max) asks for a snapshot
+//! instead.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ pub(super) struct CatchUp {
     // `None` if the next request is due.
     requested_at: Option<MonoTime>,
     progressed_at: MonoTime,
-    // Committed and consecutive.
+    // The entries fetched so far, which are committed and consecutive.
     entries: Vec<SharedEntry>,
     needs_snapshot: bool,
 }
@@ -40,17 +41,17 @@ impl CatchUp {
     }
 }
 
-/// What this node does for peers in earlier eras.
+/// The state for serving peers that are still in earlier eras.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LaggingPeers {
-    // At most one log read for each peer, with the request that it answers.
+    // At most one log read for each peer, with the request that it serves.
     reads: BTreeMap<LogReadId, (NodeId, u64)>,
     read_count: u64,
-    // Within the last election timeout.
+    // The snapshots that were requested within the last election timeout.
     snapshots_requested: BTreeMap<NodeId, MonoTime>,
 }
 
-/// Above a protocol's read ids, and below those of the [apply queue](crate::apply_queue).
+/// These read ids lie above a protocol's ids and below the ids of the [apply queue](crate::apply_queue).
 const READ_IDS_FROM: u64 = 1 << 62;
 
 impl LaggingPeers {
@@ -60,7 +61,8 @@ impl LaggingPeers {
 }
 
 impl<A: Protocol, B: Protocol> Switchable<A, B> {
-    /// A peer is in a later era. Starts to fetch from it, or asks whether the last request is lost.
+    /// Handles a message from a peer in a later era. Starts to fetch from it, or probes whether the last request was
+    /// lost.
     pub(super) fn on_later_era(&mut self, from: NodeId) {
         let (now, timing) = (self.now, &self.config.timing);
         let catch_up = self.catch_up.get_or_insert(CatchUp { source: from, progressed_at: now, ..CatchUp::default() });
@@ -87,11 +89,12 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
         }
     }
 
-    /// If the fetched entries reach the end of the era, commits and returns them. Otherwise sends a request that is due.
+    /// If the fetched entries reach the end of the era, commits and returns them. Otherwise sends a request that is
+    /// due.
     pub(super) fn advance_catch_up(&mut self) -> Option<Vec<SharedEntry>> {
         let catch_up = self.catch_up.as_mut().filter(|catch_up| catch_up.requested_at.is_none())?;
         let commit = self.log.commit();
-        // Entries that this node has committed keep their ballots, which its tables may name.
+        // Entries that this node has committed keep their ballots, because its tables may refer to them.
         catch_up.entries.retain(|entry| entry.index > commit);
         let (next, mut log) = (catch_up.next_index(commit), self.log.clone());
         log.written(None, &catch_up.entries.clone().into());
@@ -148,7 +151,7 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
         });
     }
 
-    /// Sends a message once this node's era is durable. All use one lane, so that a probe follows its page.
+    /// Sends a message once this node's era is durable. All messages use one lane, so that a probe follows its page.
     pub(super) fn send(&mut self, to: NodeId, message: MessageOf<A, B>) {
         self.output.messages.push(Outgoing { to, lane: Lane::Replication, after: self.running.era_write(), message });
     }

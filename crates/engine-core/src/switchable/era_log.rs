@@ -14,14 +14,15 @@ use crate::membership_log::MembershipLog;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct EraLog {
     commit: LogIndex,
-    // They decide whether a StopSign is void.
+    // The configurations, which decide whether a StopSign is void.
     configs: MembershipLog,
-    // Above `commit`.
+    // The StopSigns above `commit`.
     stop_signs: BTreeMap<LogIndex, Arc<Membership>>,
 }
 
 impl EraLog {
-    /// Continues from the tables to the era of the hard state. The log's entries of earlier eras are all committed.
+    /// Restores the state from the tables, and advances it to the era of the hard state. The log's entries of earlier
+    /// eras are all committed.
     pub(super) fn recovered(recovered: &Recovered, era: Era) -> Result<EraLog, EngineError> {
         let applied = recovered.applied.index;
         let mut log = EraLog {
@@ -43,7 +44,7 @@ impl EraLog {
         self.commit
     }
 
-    /// The members and the era, as of the commit index.
+    /// Returns the members and the era as of the commit index.
     pub(super) fn members(&self) -> &AppliedMembership {
         self.configs.committed()
     }
@@ -84,15 +85,15 @@ impl EraLog {
         false
     }
 
-    /// Continues after `index` with these members, unless more is committed.
+    /// Continues after `index` with these members, unless the commit index is already higher.
     pub(super) fn install(&mut self, members: AppliedMembership, index: LogIndex) {
         self.configs.install(members, index);
         self.commit = self.commit.max(index);
         self.stop_signs = self.stop_signs.split_off(&self.commit.next());
     }
 
-    /// The position before the era's first entry. Its ballot is not the StopSign's: Paxos nodes may hold that under
-    /// different ballots, which Raft would take for a conflict.
+    /// Returns the position before the era's first entry. It does not use the StopSign's ballot: Paxos nodes may hold
+    /// the StopSign under different ballots, which Raft would mistake for a conflict.
     pub(super) fn era_start(&self) -> LogId {
         LogId { index: self.members().era_base, ballot: self.members().era.first_ballot() }
     }
@@ -101,7 +102,7 @@ impl EraLog {
         if position.index > self.members().era_base { position } else { self.era_start() }
     }
 
-    /// The state of a protocol that has not voted in this era, and has no entries after `base`.
+    /// Returns the state of a protocol that has not voted in this era and has no entries after `base`.
     pub(super) fn empty_after(&self, base: LogId) -> Recovered {
         let base = self.within_era(base);
         let hard_state = Some(encode_ballot(Ballot::new(base.ballot.round, NodeId::NONE)));
@@ -109,7 +110,7 @@ impl EraLog {
         Recovered { base, applied: base, log_time: LogTime::default(), membership: self.members().clone(), log }
     }
 
-    /// The recovered state as the protocol sees it: as if earlier eras were applied and trimmed.
+    /// Returns the recovered state as the protocol sees it: as if earlier eras were applied and trimmed.
     pub(super) fn hide_earlier_eras(&self, mut recovered: Recovered) -> Recovered {
         let era_base = self.members().era_base;
         recovered.base = self.within_era(recovered.base);

@@ -3,10 +3,12 @@
 use bincode::{Decode, Encode};
 use consensus_api::{Entries, Era, LogIndex};
 
-/// Something of the protocol of even eras, or of the protocol of odd eras.
+/// A value that belongs to one of the two protocols.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Either<A, B> {
+    /// The value for the protocol that runs in even eras.
     Even(A),
+    /// The value for the protocol that runs in odd eras.
     Odd(B),
 }
 
@@ -20,16 +22,35 @@ impl<A, B> Either<A, B> {
     }
 }
 
+/// A message between two [`Switchable`](super::Switchable) nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum EraMessage<A, B> {
     /// A message of the protocol that runs in `era`.
-    Protocol { era: Era, message: Either<A, B> },
-    /// The answer to a message of an earlier era: the sender is in `era`.
-    EraNotice { era: Era },
-    /// From a node that has missed the end of its era. `request` counts its requests.
-    Fetch { request: u64, wanted: Wanted },
-    /// Committed entries of eras that have ended, in order.
-    Fetched { request: u64, entries: Entries },
+    Protocol {
+        /// The sender's era.
+        era: Era,
+        /// The message, which is delivered only in the same era.
+        message: Either<A, B>,
+    },
+    /// Responds to a message from an earlier era.
+    EraNotice {
+        /// The sender's era.
+        era: Era,
+    },
+    /// Requests the data that the sender needs because it has missed the end of its era.
+    Fetch {
+        /// The sequence number of the request, which the response repeats.
+        request: u64,
+        /// The data to send.
+        wanted: Wanted,
+    },
+    /// Responds to a `Fetch`.
+    Fetched {
+        /// The sequence number of the request.
+        request: u64,
+        /// Committed entries of eras that have ended, in order. Empty in response to a probe.
+        entries: Entries,
+    },
 }
 
 /// What a [`Fetch`](EraMessage::Fetch) asks for.
@@ -39,6 +60,6 @@ pub enum Wanted {
     Entries(LogIndex),
     /// A snapshot of the receiver's era.
     Snapshot,
-    /// An empty answer. It travels behind the page, so it shows whether the page is lost or only slow.
+    /// An empty response. It travels behind the page, so it shows whether the page is lost or only slow.
     Probe,
 }

@@ -5,8 +5,8 @@
 //!           era 0: A  StopSign │ era 1: B  StopSign │ era 2: A
 //! ```
 //!
-//! An era ends at its first committed [StopSign](consensus_api::Payload::StopSign) that is not void. Three rules make that safe;
-//! `docs/switch.md` has the counter-examples.
+//! An era ends at its first committed [StopSign](consensus_api::Payload::StopSign) that is not void. Three rules
+//! make that safe; `docs/switch.md` has the counter-examples.
 //!
 //! 1. Nothing leaves a protocol once it has committed the StopSign: no commit index above it, no message, no read.
 //! 2. A node enters the next era by one atomic write, after which it has every entry up to the StopSign and none above.
@@ -31,12 +31,13 @@ use self::era_log::EraLog;
 pub use self::message::{Either, EraMessage, Wanted};
 use self::running::{Running, either};
 
-/// A protocol that runs `A` in even eras and `B` in odd ones. [`Input::SwitchEngine`](consensus_api::Input::SwitchEngine) ends
-/// an era.
+/// A protocol that runs `A` in even eras and `B` in odd eras.
+/// [`Input::SwitchEngine`](consensus_api::Input::SwitchEngine) ends an era.
 ///
-/// Both must store a [`HardState`](consensus_api::HardState), continue from its round, and treat a StopSign like a command. A new
-/// leader must not read by a lease before it has committed the entries of earlier leaders. All nodes must run the same
-/// pair for ever, with a store that takes snapshots: a node that lacks much of an earlier era needs one.
+/// Both protocols must store a [`HardState`](consensus_api::HardState), continue from its round, and treat a StopSign
+/// like a command. A new leader must not serve lease reads before it has committed the entries of earlier leaders. All
+/// nodes must always run the same pair, with a store that takes snapshots: a node that lacks much of an earlier era
+/// needs a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Switchable<A: Protocol, B: Protocol> {
     config: EngineConfig,
@@ -49,7 +50,7 @@ pub struct Switchable<A: Protocol, B: Protocol> {
     // The ballot in which this node has appended a StopSign.
     sealed_in: Option<Ballot>,
     catch_up: Option<CatchUp>,
-    // The last message from a later era, usually a request for a vote. Its repetition would take a heartbeat interval.
+    // The last message from a later era, usually a vote request. Waiting for a retry would take a heartbeat interval.
     deferred: Option<(NodeId, MessageOf<A, B>)>,
     lagging_peers: LaggingPeers,
     // What this type adds to the protocol's output. Its write enters an era.
@@ -66,7 +67,7 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
     const READS: &'static [ReadMode] = A::READS;
     const FLEXIBLE_QUORUMS: bool = A::FLEXIBLE_QUORUMS && B::FLEXIBLE_QUORUMS;
 
-    /// The options of both protocols, since either may run after a switch.
+    /// Returns the options of both protocols, since either may run after a switch.
     fn options() -> Vec<EngineOption> {
         options::union(A::options(), B::options())
     }
@@ -79,7 +80,7 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
         if era.is_even() { A::NAME } else { B::NAME }
     }
 
-    /// After a switch, clients still ask for the modes of the other protocol. They get reads that are as strong.
+    /// After a switch, clients may still ask for the other protocol's read modes. They get equally strong reads.
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
         let has_switched = self.era() > Era(0) || self.catch_up.is_some();
         either!(&self.running, it => it.read_mode(mode)).or(has_switched.then_some(ReadMode::Index))
@@ -146,7 +147,7 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
                 return output;
             }
         }
-        // An output has one write. The new protocol's output follows when this one completes.
+        // An output has only one write. The new protocol's output follows when this write completes.
         let write = self.output.write.take();
         self.output.take(write, self.log.commit())
     }
@@ -212,12 +213,12 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
         self.log.members().era_base
     }
 
-    /// Whether this node has appended a StopSign in its present ballot. Further entries would be void.
+    /// Returns whether this node has appended a StopSign in its current ballot. Further entries would be void.
     fn is_sealed(&self) -> bool {
         self.sealed_in.is_some_and(|ballot| ballot == self.ballot())
     }
 
-    /// Processes what concerns other eras. Returns the input for the protocol, if there is one.
+    /// Handles the inputs that concern other eras. Returns the input for the protocol, if there is any.
     fn intercept(&mut self, input: ProtocolInput<MessageOf<A, B>>) -> Option<ProtocolInput<MessageOf<A, B>>> {
         match input {
             ProtocolInput::Message { from, message } => {
@@ -277,21 +278,22 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
         !is_later && base.index > self.era_base()
     }
 
-    /// Ends the era at the StopSign that was just committed. `write` is the protocol's last one, and `fetched` are the
-    /// entries between the protocol's commit index and the StopSign.
+    /// Ends the era at the StopSign that was just committed. `write` is the protocol's last write, and `fetched` holds
+    /// the entries between the protocol's commit index and the StopSign.
     fn end_era(&mut self, write: Option<Write>, fetched: Vec<SharedEntry>) {
         let (base, was_leader) = (self.era_base(), self.role() == Role::Leader);
         let mut write = write.unwrap_or_else(|| self.running.empty_write());
         let end = fetched.first().map_or(base.next(), |entry| entry.index);
         write.entries = write.entries.iter().filter(|entry| entry.index < end).cloned().chain(fetched).collect();
         self.enter_era(self.log.era_start(), Some(write));
-        // The others would wait for an election timeout. A leader that had to be told is outdated.
+        // Campaign at once, since the others would wait for an election timeout. A leader that had to fetch the
+        // StopSign is out of date.
         if was_leader && end > base {
             self.running.step(self.now, ProtocolInput::Campaign);
         }
     }
 
-    /// Starts the protocol of the log's era with no entries after `base`, and completes `write` to the one of rule 2.
+    /// Starts the protocol of the log's era with no entries after `base`, and extends `write` to the write of rule 2.
     fn enter_era(&mut self, base: LogId, write: Option<Write>) {
         let write = write.unwrap_or_else(|| self.running.empty_write());
         let void_from = base.index.next();

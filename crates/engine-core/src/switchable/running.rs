@@ -1,5 +1,5 @@
-//! The protocol of the present era. It counts its writes and log reads from one, while the driver's ids continue through
-//! all eras, so this module translates them.
+//! The protocol of the current era. It numbers its writes and log reads from one, while the driver's ids continue
+//! through all eras, so this module translates them.
 
 use consensus_api::{
     EngineConfig, EngineError, Era, LogReadId, MonoTime, Protocol, ProtocolInput, ProtocolOutput, Recovered, Write,
@@ -25,7 +25,7 @@ pub(super) use either;
 pub(super) struct Running<A, B> {
     pub(super) protocol: Either<A, B>,
     era: Era,
-    // The driver's last ids before this protocol started, and by now.
+    // The driver's last ids when this protocol started, and its last ids now.
     before: LastIds,
     last: LastIds,
 }
@@ -55,18 +55,18 @@ impl<A: Protocol, B: Protocol> Running<A, B> {
         }
     }
 
-    /// The write by which this node has entered the era; zero if that was before its start.
+    /// Returns the write with which this node entered the era, or zero if it did so before its last restart.
     pub(super) fn era_write(&self) -> WriteId {
         WriteId(self.before.write)
     }
 
-    /// A write with the next id. The protocol must be replaced next, since it would use that id, too.
+    /// Returns an empty write with the next id. The protocol must be replaced next, since it would use that id too.
     pub(super) fn empty_write(&mut self) -> Write {
         self.last.write += 1;
         Write { id: WriteId(self.last.write), ..Write::default() }
     }
 
-    /// Steps the protocol. What is meant for its predecessor only shows it the time.
+    /// Steps the protocol. An input that was meant for its predecessor becomes a tick.
     pub(super) fn step(&mut self, now: MonoTime, input: ProtocolInput<MessageOf<A, B>>) {
         let input = match input {
             ProtocolInput::Persisted { write } if write.0 > self.before.write => {
@@ -84,7 +84,7 @@ impl<A: Protocol, B: Protocol> Running<A, B> {
         }
     }
 
-    /// The protocol's output. Every message waits at least for [`Running::era_write`].
+    /// Takes the protocol's output. Every message waits at least for [`Running::era_write`].
     pub(super) fn take_output(&mut self) -> ProtocolOutput<MessageOf<A, B>> {
         let era = self.era;
         let mut output = match &mut self.protocol {
