@@ -10,17 +10,18 @@
 //!          └─ LearnRequest{11..13} ─▶ leader ──Learned{11, 12, 13}──▶ chosen through 16
 //! ```
 //!
-//! The commit index may overtake Accepts on other lanes, and a request for their slots would fetch everything twice. So a
-//! leader says up to where it sends no Accepts, and a follower requests only those slots.
+//! The commit index may overtake Accepts on other lanes, and a request for their slots would fetch everything twice. So
+//! a leader announces the slot up to which it sends no Accepts, and a follower requests only those slots.
 //!
 //! **Pipelining.** Each request gets one page. The first page shows how many slots fit in a page, and from then on this
-//! node requests as many pages at a time as a Raft leader would send. Pages that overtake others wait in memory, and are
-//! learnt in order. A node whose disk is behind requests no more until some of its writes are done.
+//! node requests as many pages at a time as a Raft leader would send. Pages that overtake others wait in memory, and
+//! are learnt in order. A node whose disk is behind requests no more until some of its writes are done.
 //!
 //! **Loss.** A page that does not come may be lost or late, so the node asks ([`engine_core::inflights`]). The source
-//! replies twice: at once on the control lane, which shows that it hears this node, and behind its pages, which shows what
-//! is lost. Only that is requested again. A source that does not reply at all is replaced by the next peer, because a
-//! node may hear a leader that does not hear it. While quorum reads wait, their queries show earlier that a source is silent.
+//! replies twice: at once on the control lane, which shows that it hears this node, and behind its pages, which shows
+//! what is lost. Only the lost pages are requested again. A source that does not reply at all is replaced by the next
+//! peer, because a node may hear a leader that does not hear it. While quorum reads wait, their queries show earlier
+//! that a source is silent.
 
 use std::collections::BTreeMap;
 
@@ -33,16 +34,16 @@ use crate::MultiPaxosProtocol;
 use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message};
 use crate::role::RoleState;
 
-/// A source is silent if it has not replied to a read query for this many heartbeat intervals. Reports overtake pages, so a
-/// slow link does not make a source silent.
+/// A source is silent if it has not replied to a read query for this many heartbeat intervals. Reports overtake pages,
+/// so a slow link does not make a source silent.
 const SILENT_INTERVALS: u32 = 2;
 
 /// The kind of values that a node requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Wanted {
-    /// Values that the source knows to be chosen.
+    /// Only values that the source knows to be chosen.
     Chosen,
-    /// Whatever the source has accepted.
+    /// Any values that the source has accepted.
     Accepted,
 }
 
@@ -54,11 +55,11 @@ pub(crate) struct CatchUp {
     first_source: NodeId,
     /// The peers that may replace the source.
     untried: Vec<NodeId>,
-    /// Inclusive ranges, by their first slot.
+    /// The inclusive ranges that are not requested yet, keyed by their first slot.
     unrequested: BTreeMap<LogIndex, LogIndex>,
-    /// The same for pending requests, each with the last query round before it.
+    /// The pending requests, keyed by their first slot. Each has its last slot and the last query round before it.
     requested: BTreeMap<LogIndex, (LogIndex, u64)>,
-    /// Pages of chosen values that have arrived before an earlier page.
+    /// The pages of chosen values that have arrived before an earlier page.
     early: BTreeMap<LogIndex, Entries>,
     /// The number of slots in one request.
     page_slots: u64,
@@ -69,7 +70,7 @@ pub(crate) struct CatchUp {
     read_query_at: Option<MonoTime>,
 }
 
-/// The maximum number of pages in flight to a node: the limits of a leader's messages to one peer.
+/// Returns the maximum number of pages in flight to a node: the limits of a leader's messages to one peer.
 pub(crate) fn pages_max(limits: &Limits) -> usize {
     (limits.inflight_bytes_max / limits.message_bytes_max.max(1)).min(limits.inflight_messages_max).max(1)
 }
@@ -85,14 +86,14 @@ impl CatchUp {
         });
     }
 
-    /// Records that a read query was sent to this node.
+    /// Records that a read query was sent to `to`.
     pub(crate) fn record_read_query(&mut self, to: NodeId, now: MonoTime) {
         if to == self.source {
             self.read_query_at.get_or_insert(now);
         }
     }
 
-    /// Records that this node has replied to a read query of any round.
+    /// Records that `from` has replied to a read query of any round.
     pub(crate) fn record_read_report(&mut self, from: NodeId) {
         self.read_query_at.take_if(|_| from == self.source);
     }
@@ -112,14 +113,14 @@ impl CatchUp {
         Some((first, through))
     }
 
-    /// Ends the request to which this page replies, and adapts the size of later requests. Returns false if no such request
-    /// is pending.
+    /// Completes the request to which this page replies, and adapts the size of later requests. Returns false if no
+    /// such request is pending.
     fn complete_request(&mut self, page: &Entries, bytes_max: usize, now: MonoTime) -> bool {
         let Some((first, last)) = page.first().zip(page.last()) else { return false };
         let Some((through, _)) = self.requested.remove(&first.index) else { return false };
         if last.index < through {
             self.unrequested.insert(last.index.next(), through);
-            // With a margin for larger values, since each short page costs another request.
+            // Leave a margin for larger values, since each short page costs another request.
             self.page_slots = (page.len() - page.len() / 16) as u64;
         } else if size_bytes(page) <= bytes_max / 2 {
             self.page_slots = self.page_slots.max(2 * page.len() as u64);
@@ -146,14 +147,14 @@ impl MultiPaxosProtocol {
         self.request_values(source, vec![(self.log.chosen_through().next(), through)], Wanted::Chosen);
     }
 
-    /// Requests these slots with the next output, or as soon as the disk has caught up. Does nothing while such values are
-    /// being fetched from this source, or from a peer that has replaced it.
+    /// Requests these slots with the next output, or as soon as the disk has caught up. Does nothing while such values
+    /// are being fetched from this source, or from a peer that has replaced it.
     pub(crate) fn request_values(&mut self, source: NodeId, slots: Vec<(LogIndex, LogIndex)>, wanted: Wanted) {
         let is_same = |it: &CatchUp| it.wanted == wanted && (it.source == source || it.first_source == source);
         if self.catch_up.as_ref().is_some_and(is_same) {
             return;
         }
-        // Any node may know chosen values, while only the promises show who has accepted others.
+        // Any node may know chosen values, while only the promises show who has accepted other values.
         let may_replace = |node: &NodeId| wanted == Wanted::Chosen && ![source, self.config.node].contains(node);
         self.catch_up = Some(CatchUp {
             wanted,
@@ -170,18 +171,19 @@ impl MultiPaxosProtocol {
         });
     }
 
-    /// Whether this node is fetching values. That ends once they have arrived, or no peer has sent them.
+    /// Returns whether this node is fetching values. Fetching stops once they have arrived, or no peer has sent them.
     pub(crate) fn is_catching_up(&self) -> bool {
         self.catch_up.is_some()
     }
 
-    /// The node from which values are being fetched.
+    /// Returns the node from which values are being fetched.
     pub(crate) fn catch_up_source(&self) -> Option<NodeId> {
         self.catch_up.as_ref().map(|catch_up| catch_up.source)
     }
 
-    /// Sends the next requests, unless the cache is full of entries that are not durable yet. Some pages may always be on
-    /// their way to the disk: otherwise a steady flow of Accepts keeps the cache full, and the hole below them stays.
+    /// Sends the next requests, unless the cache is full of entries that are not durable yet. Some pages may always be
+    /// on their way to the disk: otherwise a steady flow of Accepts keeps the cache full, and the hole below them
+    /// stays.
     pub(crate) fn send_learn_requests(&mut self) {
         let chosen_through = self.log.chosen_through();
         self.catch_up.take_if(|catch_up| catch_up.is_done(chosen_through));
@@ -205,13 +207,13 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// When to ask for pages that have not arrived.
+    /// Returns when to ask for pages that have not arrived.
     pub(crate) fn catch_up_deadline(&self) -> MonoTime {
         let waiting = self.catch_up.as_ref().filter(|catch_up| !catch_up.requested.is_empty());
         waiting.map_or(MonoTime::NEVER, |catch_up| catch_up.ask_timer.deadline(self.config.timing.heartbeat_interval))
     }
 
-    /// Asks a source whose pages are late, or replaces it if it has not replied to the last query.
+    /// Queries a source whose pages are late, or replaces it if it has not replied to the last query.
     pub(crate) fn check_catch_up_timer(&mut self) {
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| !catch_up.requested.is_empty()) else { return };
         let interval = self.config.timing.heartbeat_interval;
@@ -256,7 +258,8 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// The source lacks the values, or has compacted them and sends a snapshot, which takes a while.
+    /// Handles an empty page: the source lacks the values, or has compacted them and sends a snapshot, which takes a
+    /// while.
     fn on_empty_page(&mut self, from: NodeId, chosen_through: LogIndex) {
         self.renew_outdated_promise(from, chosen_through);
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.source == from) else { return };
@@ -269,8 +272,8 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Takes a page. The reply to a request ends it even if the values have arrived by other ways. A copy of an earlier
-    /// reply changes nothing.
+    /// Processes a page. A reply completes its request even if the values have already arrived another way. A copy of
+    /// an earlier reply changes nothing.
     pub(crate) fn on_learned(&mut self, from: NodeId, learned: Learned) {
         let Learned { entries: page, chosen_through } = learned;
         let Some((first, last)) = page.first().zip(page.last()).map(|(first, last)| (first.index, last.index)) else {
@@ -303,7 +306,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// A candidate that makes progress continues.
+    /// Restarts the election timer of a candidate that makes progress, and continues its campaign.
     fn continue_campaign(&mut self) {
         self.detector.rearm(self.now);
         if self.catch_up.as_ref().is_none_or(|catch_up| catch_up.wanted == Wanted::Chosen) {
@@ -311,7 +314,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Learns the values up to `chosen_through` that follow the known ones.
+    /// Learns the values up to `chosen_through` that follow the known chosen values.
     pub(crate) fn learn_page(&mut self, page: &[SharedEntry], chosen_through: LogIndex) {
         for entry in page.iter().take_while(|entry| entry.index <= chosen_through) {
             if entry.index == self.log.chosen_through().next() {
@@ -345,8 +348,8 @@ impl MultiPaxosProtocol {
             if self.proposal_limit(leader).is_some_and(|limit| slot >= limit));
         self.log.learn(entry);
         if let RoleState::Leader(leader) = &mut self.role {
-            // A quorum of promises has reported all values chosen below this ballot, so this one was proposed again, or
-            // will be next; unless it was chosen by a configuration that has yet to promise.
+            // A quorum of promises has reported all values chosen below this ballot, so this value was proposed again,
+            // or will be next; unless it was chosen by a configuration that has yet to promise.
             let is_known = slot < leader.open.next() || slot <= leader.inherited_through || is_of_new_config;
             assert!(is_known, "{slot} is chosen below {}, whose owner did not see it", self.ballot);
             leader.open.mark_chosen_through(slot);

@@ -8,14 +8,14 @@
 //! ```
 //!
 //! The rules and their sources:
-//! - a promise is durable before it is sent ("Paxos Made Simple" §2.2 and §2.5); an acceptor promises whatever the
-//!   candidate's log contains, because the promises bring the candidate every value that may be chosen;
+//! - a promise is durable before it is sent ("Paxos Made Simple" §2.2 and §2.5); an acceptor promises regardless of
+//!   what the candidate's log contains, because the promises bring the candidate every value that may be chosen;
 //! - pre-vote (Raft thesis §9.6); a voter with a working leader elects no other node, and a leader without a quorum
-//!   steps down (Raft thesis §6.2): as in Raft, so that benchmarks compare the protocols and not these;
+//!   steps down (Raft thesis §6.2): as in Raft, so that benchmarks compare the protocols and not these mechanisms;
 //! - a voter denies the pre-vote of a node that is far behind it, unless it has failed to be elected itself. So an
 //!   up-to-date node wins if one can, and any node wins if it is the only one that reaches a quorum;
 //! - a voter that has granted a lease promises no other node, not even itself, until the grant expires
-//!   ([`engine_core::lease`]). A forced election succeeds all the same: the leader steps down if the request reaches
+//!   ([`engine_core::lease`]). A forced election succeeds nevertheless: the leader steps down if the request reaches
 //!   it, and other voters grant no more leases, in case it does not. The candidate waits until the existing grants have
 //!   expired.
 
@@ -30,8 +30,8 @@ use crate::promises::PromiseSet;
 use crate::role::{Leader, RoleState};
 
 impl MultiPaxosProtocol {
-    /// Steps down, or suspends the leadership, if no quorum has answered for an election timeout. Called before an input is
-    /// processed: a leader that was paused may have been replaced, and must not answer anything.
+    /// Steps down, or suspends the leadership, if no quorum has replied for an election timeout. Called before an input
+    /// is processed: a leader that was paused may have been replaced, and must not reply to anything.
     pub(crate) fn check_quorum(&mut self) {
         if let RoleState::Leader(leader) = &self.role
             && self.config.timing.checks_quorum()
@@ -75,7 +75,8 @@ impl MultiPaxosProtocol {
     fn is_election_due(&self) -> bool {
         match &self.role {
             RoleState::Leader(_) => false,
-            // It waits for its own promise, which always arrives, or to catch up from a node that may never answer.
+            // A single voter waits for its own promise, which always arrives, or to catch up from a node that may never
+            // reply.
             RoleState::Candidate(candidate) if self.is_single_voter() => {
                 self.detector.suspects(self.now)
                     && candidate.promises.catch_up_source(self.log.chosen_through(), None).is_some()
@@ -88,9 +89,9 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// A learner without a leader asks the voters which values are chosen. New voters may have no other way to learn
-    /// that they are voters: the old ones may know that they were removed, and no longer campaign. A removed node asks
-    /// too: it may have been added again since, as the only voter.
+    /// Asks the voters which values are chosen, at a learner that has no leader. New voters may have no other way to
+    /// learn that they are voters: the old voters may know that they were removed, and no longer campaign. A removed
+    /// node asks too: it may have been added again since, as the only voter.
     fn ask_for_chosen(&mut self) {
         self.detector.rearm(self.now);
         self.become_follower(None);
@@ -100,7 +101,7 @@ impl MultiPaxosProtocol {
         self.broadcast_to_voters(Message::LearnRequest(all_chosen_after(self.log.chosen_through())));
     }
 
-    /// When the election timeout ends, but not before this node may promise itself.
+    /// Returns when the election timeout expires, but no earlier than this node may promise itself.
     pub(crate) fn election_deadline(&self) -> MonoTime {
         match &self.role {
             _ if self.is_disk_stalled => MonoTime::NEVER,
@@ -109,13 +110,13 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Whether this node is a quorum by itself. Then it campaigns at once, without a pre-vote, unless it follows a
-    /// removed leader that has yet to transfer its leadership.
+    /// Returns whether this node is a quorum by itself. If so, it campaigns at once, without a pre-vote, unless it
+    /// follows a removed leader that has yet to transfer its leadership.
     pub(crate) fn is_single_voter(&self) -> bool {
         self.is_voter() && self.active_configs().has_election_quorum(|node| node == self.config.node)
     }
 
-    /// A ballot of this node's own, above every known round.
+    /// Returns a ballot of this node whose round is above every known round.
     fn next_ballot(&self) -> Ballot {
         Ballot::new(self.ballot.round.max(self.round_seen) + 1, self.config.node)
     }
@@ -142,8 +143,8 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Campaigns with a new ballot. `transferred_from` is the ballot of the leader that transfers its leadership to this
-    /// node.
+    /// Campaigns with a new ballot. `transferred_from` is the ballot of the leader that transfers its leadership to
+    /// this node.
     pub(crate) fn campaign(&mut self, forced: bool, transferred_from: Option<Ballot>) {
         if matches!(self.role, RoleState::Leader(_)) || !self.is_voter() || self.is_disk_stalled {
             return;
@@ -156,8 +157,8 @@ impl MultiPaxosProtocol {
         self.role = RoleState::Candidate(Box::new(Candidate { promises, resend_at, forced, transferred_from }));
     }
 
-    /// Once this node's ballot is durable, starts the election timer and, at a candidate, the requests for promises. If they
-    /// waited in the driver for a disk that hangs, they could depose another leader long after it was elected.
+    /// Starts the election timer and, at a candidate, the requests for promises once this node's ballot is durable. If
+    /// the requests waited in the driver for a hung disk, they could depose another leader long after it was elected.
     fn check_ballot_write(&mut self) {
         if self.persisted >= self.ballot_write
             && self.detector.record_durable_ballot(self.now, self.extra_timeout())
@@ -167,7 +168,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// A forced election outlasts the lease grants that exist when it begins.
+    /// Returns the extra timeout that lets a forced election outlast the lease grants that exist when it begins.
     pub(crate) fn extra_timeout(&self) -> Duration {
         let is_forced = matches!(&self.role, RoleState::Candidate(candidate) if candidate.forced);
         if is_forced { self.lease_grant.duration(self.now) } else { Duration::ZERO }
@@ -183,15 +184,16 @@ impl MultiPaxosProtocol {
             && !self.inform_removed(from, request.from)
             && !self.is_better_candidate(&request);
         let reply = PreVoteReply { ballot: request.ballot, promised: self.ballot, granted };
-        // A rejection reveals this node's promise. That need not be durable: the candidate only has to go above it.
+        // A rejection reveals this node's promise. The promise need not be durable: the candidate only has to go above
+        // it.
         self.send(from, Message::PreVoteReply(reply));
     }
 
-    /// Whether this node should lead instead of the sender, which would have to fetch more values than a promise carries.
-    /// Writes would stop for as long as that takes: 100 MB take seconds on a fast network.
+    /// Returns whether this node should lead instead of the sender, which would have to fetch more values than a
+    /// promise carries. Writes would stop for as long as that takes: 100 MB take seconds on a fast network.
     ///
-    /// A node that has begun its second pre-vote yields, since its first has failed. The sender may be the only node that
-    /// reaches a quorum (the constrained election of Ng, Haridi & Carbone, "Omni-Paxos", EuroSys 2023).
+    /// A node that has begun its second pre-vote yields, since its first has failed. The sender may be the only node
+    /// that reaches a quorum (the constrained election of Ng, Haridi & Carbone, "Omni-Paxos", EuroSys 2023).
     fn is_better_candidate(&self, request: &PreVote) -> bool {
         // A leader that has lost its quorum starts no pre-vote until it steps down.
         let campaigns = self.is_voter() && !self.is_disk_stalled && !matches!(self.role, RoleState::Leader(_));
@@ -201,8 +203,8 @@ impl MultiPaxosProtocol {
         may_win && first <= last && values.last().is_none_or(|entry| entry.index < last)
     }
 
-    /// Counts the answer. If the voter's promise is higher, asks again with a higher ballot at once. That ends, because
-    /// some node's promise must have risen each time.
+    /// Counts the reply. If the voter's promise is higher, asks again with a higher ballot at once. The retries
+    /// terminate, because some node's promise must have risen each time.
     pub(crate) fn on_pre_vote_reply(&mut self, from: NodeId, reply: PreVoteReply) {
         self.round_seen = self.round_seen.max(reply.promised.round);
         let configs = self.active_configs();
@@ -221,9 +223,9 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Promises the ballot, or rejects it. A voter with a working leader ignores the request, or a node that was cut
-    /// off would replace that leader. So does a voter whose lease grant blocks the promise; the candidate repeats its
-    /// request.
+    /// Promises the ballot, or rejects it. A voter with a working leader ignores the request; otherwise a node that was
+    /// partitioned would replace that leader. A voter whose lease grant blocks the promise also ignores the request;
+    /// the candidate repeats its request.
     pub(crate) fn on_prepare(&mut self, from: NodeId, prepare: Prepare) {
         if prepare.ballot.node != from {
             return;
@@ -262,18 +264,18 @@ impl MultiPaxosProtocol {
         self.answer_prepare(from, &prepare, is_first);
     }
 
-    /// The leader of this ballot has transferred its leadership: what was granted to it no longer counts, unless this
-    /// node has promised a later ballot since. That may belong to the same node, which leads again and relies on a new
-    /// lease: say 5.1 has transferred to 2, which campaigns in 6.2 and is cut off; 1 has restarted, without knowing any
-    /// of it, and been elected in 6.1. Nor does this end grants to earlier leaders.
+    /// Releases the grant to the leader of `transferred`, which has transferred its leadership, unless this node has
+    /// promised a later ballot since. That later ballot may belong to the same node, which leads again and relies on a
+    /// new lease: say 5.1 has transferred to 2, which campaigns in 6.2 and is partitioned; 1 has restarted, without
+    /// knowing any of it, and been elected in 6.1. Grants to earlier leaders are not released either.
     pub(crate) fn release_lease_grant(&mut self, transferred: Ballot) {
         if self.ballot <= transferred && self.now >= self.earlier_grants_expire_at {
             self.lease_grant.release(transferred.node, self.now);
         }
     }
 
-    /// Whether this node knows that the candidate, which knows nothing from slot `from` on, was removed. Then it sends
-    /// the chosen values instead of a promise.
+    /// Returns whether this node knows that the candidate, which knows nothing from slot `from` on, was removed. If so,
+    /// sends the chosen values instead of a promise.
     fn inform_removed(&mut self, candidate: NodeId, from: LogIndex) -> bool {
         let is_removed = from <= self.log.chosen_through() && !self.active_configs().voters().contains(&candidate);
         if is_removed {
@@ -305,7 +307,7 @@ impl MultiPaxosProtocol {
     }
 
     /// Follows the sender of a message that only a leader sends, or rejects it if its ballot is over. A leader has the
-    /// promises of a quorum. Accepting from it, or answering it, is a promise too ("Paxos Made Simple" §2.2: an
+    /// promises of a quorum. Accepting from it, or replying to it, is a promise too ("Paxos Made Simple" §2.2: an
     /// acceptor accepts unless it has promised a *higher* ballot).
     pub(crate) fn accept_leader(&mut self, from: NodeId, ballot: Ballot) -> bool {
         if ballot.node != from {
@@ -341,7 +343,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Whether there is a working leader: this node has heard from it, or leads itself and hears from a quorum.
+    /// Returns whether there is a working leader: this node has heard from it, or leads itself and hears from a quorum.
     fn hears_leader(&self) -> bool {
         match &self.role {
             RoleState::Leader(leader) => !self.has_lost_quorum(leader),
@@ -350,7 +352,7 @@ impl MultiPaxosProtocol {
     }
 }
 
-/// The request of a node that knows everything up to `chosen_through`, for all later chosen values.
+/// Returns the request of a node that knows everything up to `chosen_through`, for all later chosen values.
 fn all_chosen_after(chosen_through: LogIndex) -> LearnRequest {
     LearnRequest { from: chosen_through.next(), through: LogIndex(u64::MAX), wanted: Wanted::Chosen, chosen_through }
 }

@@ -5,7 +5,7 @@
 //!   Accept ──▶ below the promise? ──yes──▶ Nack
 //!                  │no: the promise rises with it
 //!                  ▼
-//!              each slot by itself ──already chosen──▶ not accepted again: the answer says "chosen through"
+//!              each slot by itself ──already chosen──▶ not accepted again: the reply says "chosen through"
 //!                  │
 //!                  ▼
 //!              in the log ──durable──▶ Accepted{slots}
@@ -38,8 +38,8 @@ impl MultiPaxosProtocol {
         self.learn_chosen(accept.chosen_through);
     }
 
-    /// Reports at once which slots have not arrived, and acknowledges the others again once they are durable. A node that
-    /// drops Accepts because of its disk does not ask for more.
+    /// Reports at once which slots have not arrived, and acknowledges the other slots again once they are durable. A
+    /// node that drops Accepts because of its disk does not ask for more.
     pub(crate) fn on_accept_query(&mut self, from: NodeId, query: AcceptQuery) {
         if !self.accept_leader(from, query.ballot) || self.is_disk_behind() {
             return;
@@ -52,8 +52,8 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Processes a heartbeat, and answers the first one of each read round. Repeated ones only carry the commit index;
-    /// if the answer is lost, the next interval starts another round.
+    /// Processes a heartbeat, and replies to the first heartbeat of each read round. Repeated heartbeats only carry the
+    /// commit index; if the reply is lost, the next interval starts another round.
     pub(crate) fn on_heartbeat(&mut self, from: NodeId, heartbeat: Heartbeat) {
         if !self.accept_leader(from, heartbeat.ballot) {
             return;
@@ -74,9 +74,9 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Whether the entries that wait for the disk exceed the cache and what a leader may have open. Then Accepts are
-    /// dropped, as if the network had lost them: successive leaders may each have many in flight. Open slots always fit;
-    /// otherwise those that need this node would wait for its disk one by one.
+    /// Returns whether the entries that wait for the disk exceed the cache and what a leader may have open. If so,
+    /// Accepts are dropped, as if the network had lost them: successive leaders may each have many in flight. Open
+    /// slots always fit; otherwise slots that need this node would wait for its disk one by one.
     fn is_disk_behind(&mut self) -> bool {
         let limits = &self.config.limits;
         let (cache_bytes_max, uncommitted_bytes_max) = (limits.cache_bytes_max, limits.uncommitted_bytes_max);
@@ -84,8 +84,8 @@ impl MultiPaxosProtocol {
         self.log.waits_for_disk(cache_bytes_max + uncommitted_bytes_max)
     }
 
-    /// Follows the leader's commit index, over slots accepted under its ballot. The rest is remembered: the Accept may
-    /// still arrive.
+    /// Advances to the leader's commit index, over slots accepted under its ballot, and remembers that index: an Accept
+    /// may still arrive.
     fn learn_chosen(&mut self, leader_chosen: LogIndex) {
         self.follower.leader_chosen = self.follower.leader_chosen.max(leader_chosen);
         self.follow_leader_commit();
@@ -100,7 +100,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Acknowledges everything accepted, in one answer for all messages since the last one. The answer waits for the
+    /// Acknowledges everything accepted, in one reply for all messages since the last reply. The reply waits for the
     /// latest write: a value that was already in the log may not be durable yet.
     pub(crate) fn acknowledge(&mut self) {
         self.record_config();

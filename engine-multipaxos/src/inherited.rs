@@ -25,8 +25,8 @@ use crate::promises::Report;
 /// Whether the nodes that satisfy a predicate are an election quorum for the slots in question.
 pub(crate) type IsQuorum<'a> = &'a dyn Fn(&dyn Fn(NodeId) -> bool) -> bool;
 
-/// Values that promises have reported, each under the highest ballot seen. Bounded by the reported slots, and dropped
-/// once there is a leader.
+/// The values that promises have reported, each under the highest ballot seen. They are bounded by the reported slots,
+/// and dropped once there is a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct CollectedValues(BTreeMap<LogIndex, SharedEntry>);
 
@@ -54,8 +54,8 @@ struct Selection {
 }
 
 impl MultiPaxosProtocol {
-    /// Keeps a value that an acceptor has sent. A higher ballot shows that this node's ballot is over: the acceptor no longer
-    /// has the value that it reported, and would be asked for it forever.
+    /// Stores a value that an acceptor has sent. A higher ballot shows that this node's ballot is over: the acceptor no
+    /// longer has the value that it reported, and would be asked for it forever.
     pub(crate) fn collect_value(&mut self, entry: &SharedEntry) {
         if entry.ballot > self.ballot {
             self.promise(entry.ballot);
@@ -66,8 +66,8 @@ impl MultiPaxosProtocol {
         self.collected.insert(entry);
     }
 
-    /// Advances over the next slots whose values this node holds, if an acceptor knows them to be chosen. Returns whether
-    /// there were any.
+    /// Advances over the next slots whose values this node holds, if an acceptor knows them to be chosen. Returns
+    /// whether there were any.
     pub(crate) fn choose_known_to_acceptors(&mut self) -> bool {
         let before = self.log.chosen_through();
         if let Some(promises) = self.role.promises().filter(|_| self.options.promise_ranges) {
@@ -76,14 +76,16 @@ impl MultiPaxosProtocol {
         self.log.chosen_through() > before
     }
 
-    /// Advances over the next slots that a write quorum reports under one ballot. That is the definition of "chosen", and
-    /// a promise reports only durable slots. Returns whether there were any.
+    /// Advances over the next slots that a write quorum reports under one ballot. That is the definition of "chosen",
+    /// and a promise reports only durable slots. Returns whether there were any.
     ///
-    /// The ballot must be the same. Say that 1 alone accepts v under 1.1, 2 alone accepts w under 2.2, and 3 alone accepts v
-    /// again under 3.3. Then v is on two disks of three, and a leader that 1 and 2 elect must still propose w.
+    /// The ballot must be the same. Say that 1 alone accepts v under 1.1, 2 alone accepts w under 2.2, and 3 alone
+    /// accepts v again under 3.3. Then v is on two disks of three, and a leader that 1 and 2 elect must still propose
+    /// w.
     ///
-    /// Call this only after an election quorum has promised. Two small write quorums need not intersect: while one of them
-    /// reports slot 7 here, the other may uphold the lease of a leader that has not counted 7 and serves reads below it.
+    /// Call this only after an election quorum has promised. Two small write quorums need not intersect: while one of
+    /// them reports slot 7 here, the other may uphold the lease of a leader that has not counted 7 and serves reads
+    /// below it.
     pub(crate) fn choose_accepted_by_quorum(&mut self) -> bool {
         let Some(promises) = self.role.promises().filter(|_| self.options.chosen_by_promises) else { return false };
         let first = self.log.chosen_through().next();
@@ -107,8 +109,8 @@ impl MultiPaxosProtocol {
         true
     }
 
-    /// The values to propose again from slot `first` on, once a quorum has promised and all of them are here. Until then
-    /// it requests what is missing, and returns `None`.
+    /// Returns the values to propose again from slot `first` on, once a quorum has promised and all of them are
+    /// available locally. Until then, requests what is missing, and returns `None`.
     pub(crate) fn inherit(
         &mut self,
         first: LogIndex,
@@ -140,9 +142,9 @@ impl MultiPaxosProtocol {
 
     /// Finds the value of the highest reported ballot for each slot.
     ///
-    /// Each slot is its own instance of Paxos, and any quorum of promises will do for it. So a value that is not in memory is
-    /// passed over if the acceptors that report only lower ballots are a quorum: it cannot have been chosen. Otherwise a
-    /// former leader behind a slow link would delay the election with values that no other node has.
+    /// Each slot is its own instance of Paxos, and any quorum of promises will do for it. So a value that is not in
+    /// memory is skipped if the acceptors that report only lower ballots are a quorum: it cannot have been chosen.
+    /// Otherwise a former leader behind a slow link would delay the election with values that no other node has.
     fn select(&self, first: LogIndex, reports: &BTreeMap<NodeId, &Report>, is_quorum: IsQuorum<'_>) -> Selection {
         let mut selection = Selection::default();
         let last = reports.values().map(|report| report.last()).max().unwrap_or_default();
@@ -168,15 +170,16 @@ impl MultiPaxosProtocol {
         selection
     }
 
-    /// The value that was collected for `slot` under `ballot`. A higher ballot below this node's is as good, since further
-    /// reports only enlarge a quorum: the acceptor may have learnt the chosen value after it promised.
+    /// Returns the value that was collected for `slot` under `ballot`. A higher ballot below this node's is equally
+    /// valid, since further reports only enlarge a quorum: the acceptor may have learnt the chosen value after it
+    /// promised.
     fn value_at(&self, slot: LogIndex, ballot: Ballot) -> Option<&SharedEntry> {
         let inherited = self.role.promises().and_then(|promises| promises.reported.get(&slot));
         let mut known = self.collected.0.get(&slot).into_iter().chain(inherited);
         known.find(|entry| (ballot..self.ballot).contains(&entry.ballot))
     }
 
-    /// Keeps values that were read from this node's log store, and reads on up to `through`.
+    /// Stores values that were read from this node's log store, and continues reading up to `through`.
     pub(crate) fn on_own_values(&mut self, entries: &[SharedEntry], through: LogIndex) {
         if self.role.promises().is_none() {
             return;
@@ -188,14 +191,14 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// There is a leader, so the values for an election are no longer needed.
+    /// Drops the values collected for an election. They are no longer needed once there is a leader.
     pub(crate) fn drop_collected_values(&mut self) {
         self.collected.0.clear();
         self.catch_up.take_if(|catch_up| catch_up.wanted == Wanted::Accepted);
     }
 }
 
-/// An acceptor that holds the first missing value, `current` if possible, and the missing slots that it holds.
+/// Returns an acceptor that holds the first missing value, `current` if possible, and the missing slots that it holds.
 fn request_for(
     missing: &[(LogIndex, Ballot)],
     reports: &BTreeMap<NodeId, &Report>,

@@ -1,7 +1,7 @@
 //! Multi-Paxos as a pure state machine (Lamport, "Paxos Made Simple", 2001).
 //!
-//! [`MultiPaxos`] has no clock, disk or network. A driver steps it with everything that has arrived, then carries out
-//! the effects. The `replica` crate is such a driver. The loop in short, for a cluster of one node:
+//! [`MultiPaxos`] has no clock, disk or network. A driver feeds it all pending inputs, then carries out the effects.
+//! The `replica` crate is such a driver. This is a minimal driver loop for a single-node cluster:
 //!
 //! ```
 //! use testkit::node::{Disk, config, request, voters};
@@ -34,21 +34,21 @@
 //!
 //! # The protocol
 //!
-//! The hard state is the promised ballot; an entry's ballot is the one under which this node accepted it. Unlike Raft
-//! on the same log:
+//! The hard state is the promised ballot; an entry's ballot is the ballot under which this node accepted it. Unlike
+//! Raft on the same log:
 //!
 //! - each slot is accepted and chosen by itself, in any order, and only applied in order;
 //! - any node may be elected, whatever its log contains: a quorum's promises show what may have been chosen;
-//! - a new leader proposes the slots that may not be chosen again under its own ballot, so a slot's ballot rises while its
-//!   value stays;
+//! - a new leader re-proposes the slots that may not be chosen yet under its own ballot, so a slot's ballot rises while
+//!   its value stays;
 //! - a ballot belongs to one node, so votes are never split: the higher ballot wins;
-//! - a change of voters takes effect α slots after its entry ([`options::RECONFIGURATION_WINDOW`]), any number of members
-//!   may change at once, and one majority decides each slot.
+//! - a change of voters takes effect α slots after its entry ([`options::RECONFIGURATION_WINDOW`]), any number of
+//!   members may change at once, and one quorum decides each slot.
 //!
 //! Limitations: at most α slots are open, and α must be the same at every node for the lifetime of the cluster. A
-//! change of voters takes up to α no-ops, which are one record. Of two changes that different leaders propose to the same
-//! configuration one is void. If all voters change at once, the old ones must run until the new ones know it
-//! ([`EngineStatus::is_changing`] at the leader).
+//! change of voters takes up to α no-ops, which are one record. If different leaders propose two changes to the same
+//! configuration, one change is void. If all voters change at once, the old voters must run until the new voters know
+//! of the change ([`EngineStatus::is_changing`] at the leader).
 //!
 //! Request forwarding, deduplication, read batching and the apply order are the same for all protocols: see
 //! [`ProtocolEngine`].
@@ -120,9 +120,10 @@ pub use crate::message::Message;
 use crate::options::Options;
 use crate::role::{FollowerState, RecordedConfig, RoleState};
 
+/// The Multi-Paxos engine: [`MultiPaxosProtocol`] combined with the logic that all protocols share.
 pub type MultiPaxos = ProtocolEngine<MultiPaxosProtocol>;
 
-/// One node's Multi-Paxos state.
+/// The Multi-Paxos state of one node. Drivers use it through [`MultiPaxos`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MultiPaxosProtocol {
     config: EngineConfig,
@@ -131,33 +132,33 @@ pub struct MultiPaxosProtocol {
     // The configurations as of the last `update_membership`.
     active: ActiveConfigs,
     recorded: RecordedConfig,
-    // The first slot that the latest voters decide, or a later one if this node has not seen each change by itself.
+    // The first slot that the latest voters decide, or a later slot if this node has not seen each change by itself.
     voters_from: LogIndex,
     removed_peers: BTreeMap<NodeId, RemovedPeer>,
-    // The peers that were last reported.
+    // The last reported set of peers.
     connected_peers: Arc<Membership>,
-    // The promise.
+    // The promised ballot.
     ballot: Ballot,
     // The write that makes `ballot` durable.
     ballot_write: WriteId,
     persisted: WriteId,
-    // The highest round of any known ballot. The next campaign uses a higher one.
+    // The highest round of any known ballot. The next campaign uses a higher round.
     round_seen: u64,
     log: Log,
     role: RoleState,
     follower: FollowerState,
     detector: FailureDetector,
     is_disk_stalled: bool,
-    // What this node has granted to leaders.
+    // The lease grant that this node has given to leaders.
     lease_grant: LeaseGrant,
-    // When its grants to earlier leaders than the current one expire.
+    // When this node's grants to leaders before the current leader expire.
     earlier_grants_expire_at: MonoTime,
     quorum_reads: QuorumReads,
     catch_up: Option<CatchUp>,
     // The round of the last `LearnQuery`.
     learn_round: u64,
     collected: CollectedValues,
-    // The pre-votes that this node has started since it knew a leader.
+    // The number of pre-votes that this node has started since it last knew a leader.
     pre_votes: u32,
     log_reads: LogReads,
     // When a snapshot was last requested for each peer.
@@ -211,9 +212,9 @@ impl Protocol for MultiPaxosProtocol {
 
     fn take_output(&mut self) -> ProtocolOutput<Message> {
         self.acknowledge();
-        // After the proposals of clients, which take the free slots first.
+        // This runs after the proposals of clients, which take the free slots first.
         self.propose_noops();
-        // It may propose no-ops, which `replicate` sends.
+        // Quorum reads may propose no-ops, which `replicate` sends.
         self.run_quorum_reads();
         let write = self.log.take_write();
         self.replicate(write.as_ref());

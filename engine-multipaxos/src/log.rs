@@ -15,8 +15,8 @@
 //! - a slot's ballot never decreases; one slot and one ballot are one value;
 //! - a slot that is known to be chosen is held under a ballot at or above the one under which it was chosen. That holds
 //!   at the leader that counted the quorum, and where a leader's commit index covers the slot, and by induction
-//!   wherever the value is copied from there. So a copied value may replace that of a lower ballot, and never
-//!   contradicts that of a higher one.
+//!   wherever the value is copied from there. So a copied value may replace the value of a lower ballot, and never
+//!   contradicts the value of a higher ballot.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ use engine_core::membership_log::MembershipLog;
 
 use crate::options::Options;
 
-/// Inclusive ranges.
+/// A list of inclusive slot ranges.
 type SlotRanges = Vec<(LogIndex, LogIndex)>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -47,7 +47,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// The log as recovered from disk, validated.
+    /// Creates the log from the recovered and validated state.
     pub(crate) fn recovered(
         base: LogId,
         ballots: BallotIndex,
@@ -70,52 +70,53 @@ impl Log {
         self.chosen_through
     }
 
-    /// The configurations in the log, chosen or not.
+    /// Returns the configurations in the log, chosen or not.
     pub(crate) fn configs(&self) -> &MembershipLog {
         &self.configs
     }
 
-    /// The configuration that decides `slot`. Its voters are a function of the chosen entries up to α slots below it.
-    /// Defined from the first slot that is not known to be chosen to α above the last known one.
+    /// Returns the configuration that decides `slot`. Its voters are a function of the chosen entries up to α slots
+    /// below it. It is defined from the first slot that is not known to be chosen to α above the last known chosen
+    /// slot.
     pub(crate) fn config_at(&self, slot: LogIndex) -> &Arc<Membership> {
         self.configs.committed().config_at(slot, self.latest_delay())
     }
 
-    /// The number of slots between the entry of a change and its effect.
+    /// Returns the number of slots between the entry of a change and its effect.
     pub(crate) fn delay(&self, before: &Membership, after: &Membership) -> u64 {
         let is_immediate = self.options.immediate_changes && before.same_quorums(after);
         if is_immediate { 1 } else { self.options.reconfiguration_window }
     }
 
-    /// The [delay](Self::delay) of the latest chosen change; zero if there is none.
+    /// Returns the [delay](Self::delay) of the latest chosen change; zero if there is none.
     fn latest_delay(&self) -> u64 {
         let AppliedMembership { previous, latest, .. } = self.configs.committed();
         previous.as_ref().map_or(0, |previous| self.delay(previous, latest))
     }
 
-    /// The configuration in force: it decides the first slot that is not known to be chosen.
+    /// Returns the configuration in force: it decides the first slot that is not known to be chosen.
     pub(crate) fn current_config(&self) -> &Arc<Membership> {
         self.config_at(self.chosen_through.next())
     }
 
-    /// Divides a range of open slots, so that one configuration decides each part. One of them may be empty.
+    /// Divides a range of open slots, so that one configuration decides each part. One part may be empty.
     pub(crate) fn divide_by_config(&self, (first, last): (LogIndex, LogIndex)) -> [(LogIndex, LogIndex); 2] {
         let from = self.effective_from();
         [(first, last.min(from.previous())), (first.max(from), last)]
     }
 
-    /// Whether these nodes can choose a value in `slot` by accepting it.
+    /// Returns whether these nodes can choose a value in `slot` by accepting it.
     pub(crate) fn is_quorum(&self, slot: LogIndex, nodes: &[NodeId]) -> bool {
         self.config_at(slot).quorums().for_writes(self.write_quorum).reached(|node| nodes.contains(&node))
     }
 
-    /// The first slot that the latest chosen configuration decides.
+    /// Returns the first slot that the latest chosen configuration decides.
     pub(crate) fn effective_from(&self) -> LogIndex {
         self.configs.committed().effective_from(self.latest_delay())
     }
 
-    /// The last slot whose configuration is known, and the last that may be proposed for: the configuration of later
-    /// slots depends on values that are not chosen yet.
+    /// Returns the last slot whose configuration is known, and the last that may be proposed for: the configuration of
+    /// later slots depends on values that are not chosen yet.
     pub(crate) fn config_known_through(&self) -> LogIndex {
         LogIndex(self.chosen_through.0.saturating_add(self.options.reconfiguration_window))
     }
@@ -124,57 +125,57 @@ impl Log {
         &self.cache
     }
 
-    /// The last slot that holds an entry, or the base if there is none.
+    /// Returns the last slot that holds an entry, or the base if there is none.
     pub(crate) fn last_index(&self) -> LogIndex {
         self.ballots.last().unwrap_or(self.base.index).max(self.base.index)
     }
 
-    /// The ballot under which the slot was accepted.
+    /// Returns the ballot under which the slot was accepted.
     pub(crate) fn ballot_at(&self, slot: LogIndex) -> Option<Ballot> {
         self.ballots.get(slot)
     }
 
-    /// The accepted slots from `from` on, in ranges of one ballot.
+    /// Returns the accepted slots from `from` on, in ranges of one ballot.
     pub(crate) fn runs_from(&self, from: LogIndex) -> impl Iterator<Item = BallotRange> {
         self.ballots.iter_from(from)
     }
 
-    /// The first slot from `from` on that holds no entry.
+    /// Returns the first slot from `from` on that holds no entry.
     pub(crate) fn first_hole(&self, from: LogIndex) -> LogIndex {
         self.ballots.first_hole(from)
     }
 
-    /// The last slot up to which the log has no hole.
+    /// Returns the last slot up to which the log has no hole.
     pub(crate) fn held(&self) -> LogId {
         let index = self.first_hole(self.chosen_through.next()).previous();
         LogId { index, ballot: self.ballot_at(index).unwrap_or(self.base.ballot) }
     }
 
-    /// The first slot that a node probably needs from this log, if it knows nothing from `from` on to be chosen and its own
-    /// log is [held](Self::held) up to `held`. Safety does not depend on this estimate.
+    /// Returns the first slot that a node probably needs from this log, if it knows nothing from `from` on to be chosen
+    /// and its own log is [held](Self::held) up to `held`. Safety does not depend on this estimate.
     pub(crate) fn first_needed_by(&self, from: LogIndex, held: LogId) -> LogIndex {
         let is_outdated = self.ballot_at(held.index).is_some_and(|ballot| ballot > held.ballot);
         if is_outdated { from } else { from.max(held.index.next()) }
     }
 
-    /// The slots with one ballot that end at `last`, unless that slot is compacted.
+    /// Returns the slots with one ballot that end at `last`, unless that slot is compacted.
     pub(crate) fn range_through(&self, last: LogIndex) -> Option<BallotRange> {
         self.ballots.range_at(last).map(|range| BallotRange { last, ..range })
     }
 
-    /// Everything accepted up to this slot is durable.
+    /// Returns the slot up to which everything accepted is durable.
     pub(crate) fn persisted_index(&self) -> LogIndex {
         let last = self.last_index();
         self.writer.first_volatile().map_or(last, |volatile| volatile.previous().min(last))
     }
 
-    /// Whether the cache exceeds `bytes_max` after eviction because entries are not durable yet.
+    /// Returns whether the cache exceeds `bytes_max` after eviction because entries are not durable yet.
     pub(crate) fn waits_for_disk(&self, bytes_max: usize) -> bool {
         self.cache.size_bytes() > bytes_max && self.writer.first_volatile().is_some()
     }
 
-    /// Accepts a leader's values. For a chosen slot, a leader with the promises of a quorum proposes the chosen value or
-    /// nothing.
+    /// Accepts a leader's values. For a chosen slot, a leader with the promises of a quorum proposes the chosen value
+    /// or nothing.
     pub(crate) fn accept_all(&mut self, entries: &Entries) {
         if entries.first().is_some_and(|first| first.index > self.last_index()) {
             self.ballots.set_all(entries);
@@ -225,7 +226,7 @@ impl Log {
         self.writer.put(entry);
     }
 
-    /// Checks a value that must equal the stored one, if that is cached.
+    /// Asserts that a value equals the stored value, if the stored value is cached.
     pub(crate) fn assert_same_value(&self, entry: &Entry) {
         if let Some(current) = self.cache.get(entry.index) {
             let same = current.log_time == entry.log_time && current.payload == entry.payload;
@@ -233,7 +234,7 @@ impl Log {
         }
     }
 
-    /// Everything up to `slot` is chosen, and this log holds the chosen values.
+    /// Records that all slots up to `slot` are chosen. This log must hold the chosen values.
     pub(crate) fn choose_through(&mut self, slot: LogIndex) {
         if slot <= self.chosen_through {
             return;
@@ -260,10 +261,10 @@ impl Log {
         }
     }
 
-    /// Advances over slots that another node knows to be chosen and holds under `chosen.ballot`, as far as this log holds
-    /// them under that ballot or a higher one. The other node's ballot is at or above the ballot under which the slot was
-    /// chosen, and every proposal from there on has the chosen value ("Paxos Made Simple" §2.2, P2b). A value under a lower
-    /// ballot may be another one.
+    /// Advances over slots that another node knows to be chosen and holds under `chosen.ballot`, as far as this log
+    /// holds them under that ballot or a higher one. The other node's ballot is at or above the ballot under which the
+    /// slot was chosen, and every proposal from there on has the chosen value ("Paxos Made Simple" §2.2, P2b). A value
+    /// under a lower ballot may differ.
     pub(crate) fn choose_held(&mut self, chosen: BallotRange) {
         while (chosen.first..=chosen.last).contains(&self.chosen_through.next())
             && let Some(run) = self.ballots.range_at(self.chosen_through.next())
@@ -273,8 +274,8 @@ impl Log {
         }
     }
 
-    /// The first slots up to `leader_chosen` that are not accepted under `ballot`, as one range, after
-    /// [`choose_accepted`](Self::choose_accepted) has passed the accepted ones.
+    /// Returns the first slots up to `leader_chosen` that are not accepted under `ballot`, as one range, after
+    /// [`choose_accepted`](Self::choose_accepted) has passed the accepted slots.
     pub(crate) fn missing(&self, ballot: Ballot, leader_chosen: LogIndex) -> Option<(LogIndex, LogIndex)> {
         let first = self.chosen_through.next();
         if first > leader_chosen {
@@ -285,7 +286,8 @@ impl Log {
             .filter(|(first, last)| first <= last)
     }
 
-    /// The slots up to `through` that are not known to be chosen, in ranges: those accepted under `ballot`, and the others.
+    /// Returns the slots up to `through` that are not known to be chosen, in ranges: first the slots accepted under
+    /// `ballot`, then the other slots.
     pub(crate) fn accepted_and_missing(&self, ballot: Ballot, through: LogIndex) -> (SlotRanges, SlotRanges) {
         let (mut accepted, mut missing, mut next) = (Vec::new(), Vec::new(), self.chosen_through.next());
         let runs = self.ballots.iter_from(next).take_while(|run| run.first <= through);
@@ -302,7 +304,7 @@ impl Log {
         (accepted, missing)
     }
 
-    /// The log store has removed everything up to `base`. Only chosen slots are ever trimmed.
+    /// Records that the log store has removed everything up to `base`. Only chosen slots are ever trimmed.
     pub(crate) fn trim(&mut self, base: LogId) {
         assert!(base.index <= self.chosen_through, "{} trimmed, chosen through {}", base.index, self.chosen_through);
         self.ballots.trim(base.index);
@@ -317,19 +319,19 @@ impl Log {
         self.trim(base);
     }
 
-    /// All changes since the last call, as one write.
+    /// Takes all changes since the last call as one write.
     pub(crate) fn take_write(&mut self) -> Option<Write> {
         self.writer.take(self.chosen_through)
     }
 
-    /// The write that makes the log and the hard state durable as they are now.
+    /// Returns the write that makes the log and the hard state durable in their current state.
     pub(crate) fn dependency(&self) -> WriteId {
         self.writer.dependency()
     }
 
     /// Shrinks the cache to `bytes_max`. Entries that are not durable yet stay and, at a leader, so do open slots,
-    /// which it may have to send again. All others can be read from the log store. So memory is bounded even at a
-    /// follower that lacks one slot while later ones keep arriving.
+    /// which it may have to send again. All other entries can be read from the log store. So memory is bounded even at
+    /// a follower that lacks one slot while later slots keep arriving.
     pub(crate) fn evict(&mut self, bytes_max: usize, leads: bool) {
         if self.cache.size_bytes() <= bytes_max {
             return;

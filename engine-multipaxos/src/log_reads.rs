@@ -9,7 +9,7 @@ use crate::MultiPaxosProtocol;
 use crate::catch_up::{Wanted, pages_max};
 use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message};
 
-/// The pending reads from the log store. Bounded: [`pages_max`] for each peer, and one for this node.
+/// The pending reads from the log store. There are at most [`pages_max`] for each peer, and one for this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct LogReads {
     last: LogReadId,
@@ -18,14 +18,14 @@ pub(crate) struct LogReads {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ReadPurpose {
-    /// To reply to a [`LearnRequest`] for the slots `from..=through`.
+    /// The read is for a reply to a [`LearnRequest`] for the slots `from..=through`.
     Learned { to: NodeId, from: LogIndex, through: LogIndex },
-    /// To propose the values up to `through` again.
+    /// The read is for re-proposing the values up to `through`.
     OwnValues { through: LogIndex },
 }
 
 impl ReadPurpose {
-    /// The peer that waits for the entries.
+    /// Returns the peer that waits for the entries.
     fn peer(&self) -> Option<NodeId> {
         match self {
             ReadPurpose::Learned { to, .. } => Some(*to),
@@ -35,8 +35,8 @@ impl ReadPurpose {
 }
 
 impl MultiPaxosProtocol {
-    /// Reads entries from the log store, unless the same read is pending. At the limit it replaces the oldest read for the
-    /// same node.
+    /// Reads entries from the log store, unless the same read is pending. At the limit it replaces the oldest read for
+    /// the same node.
     pub(crate) fn fetch_entries(&mut self, purpose: ReadPurpose, first: LogIndex, last: LogIndex) {
         let pending = &mut self.log_reads.pending;
         if pending.values().any(|other| *other == purpose) {
@@ -72,11 +72,11 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Sends the requested values, as far as this node has them and one message can hold them. Compacted values are sent
-    /// as a snapshot; until then the reply says how far the log is chosen.
+    /// Sends the requested values, as far as this node has them and one message can hold them. Compacted values are
+    /// sent as a snapshot; until then the reply says how far the log is chosen.
     ///
-    /// Only a connected peer can get a snapshot. Any other node is told that this node lacks the values, so that it tries
-    /// another source: this node may have been removed, or may not know yet that the requesting node was added.
+    /// Only a connected peer can get a snapshot. Any other node is told that this node lacks the values, so that it
+    /// tries another source: this node may have been removed, or may not know yet that the requesting node was added.
     pub(crate) fn on_learn_request(&mut self, to: NodeId, request: LearnRequest) {
         if request.from <= self.log.base().index {
             if !self.connected_peers.members.contains_key(&to) {
@@ -111,8 +111,9 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// The requesting node may be the only one that knows the slots up to `through` to be chosen: a leader adds voters that
-    /// lag, is removed by that change and stops, and the other old members know that they must not campaign.
+    /// Fetches chosen values from the requesting node. It may be the only node that knows the slots up to `through` to
+    /// be chosen: a leader adds voters that lag, is removed by that change and stops, and the other old members know
+    /// that they must not campaign.
     fn learn_from_requester(&mut self, node: NodeId, through: LogIndex) {
         if through > self.log.chosen_through() && !self.is_catching_up() {
             self.request_chosen(node, through);

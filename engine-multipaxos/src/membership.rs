@@ -24,10 +24,10 @@
 //!
 //! ```text
 //!   1 leads {1, 2, 3} in 1.1    proposes {4, 5, 6} at t; only 1 accepts it, the other messages are delayed
-//!   3 leads in 2.3              by 2 and 3, which have nothing at t: proposes a no-op there, which reaches no other node, and
-//!                               a command at s = t+1, which 2 accepts too: it is chosen
-//!   1 leads in 3.1              by 1 and 2: must propose its change at t again, and 3's command at s; 1 and 2 accept both,
-//!                               and the command is acknowledged
+//!   3 leads in 2.3              by 2 and 3, which have nothing at t: proposes a no-op there, which reaches no other
+//!                               node, and a command at s = t+1, which 2 accepts too: it is chosen
+//!   1 leads in 3.1              by 1 and 2: must propose its change at t again, and 3's command at s; 1 and 2 accept
+//!                               both, and the command is acknowledged
 //! ```
 //!
 //! With a barrier {4, 5, 6} decide after t and know nothing of s: the next leader that they elect fills it with another
@@ -36,14 +36,15 @@
 //!
 //! **Why it is safe.** Each slot s is decided by Paxos among config(s), provided that every ballot that proposes in s
 //! has the promises of a quorum of config(s). A leader is elected when it knows everything through P to be chosen, by a
-//! quorum of each configuration that decides a slot of P+1 … P+α. These are at most two, the one in force and the
-//! latest chosen one, because a change is proposed only when the previous one is in force. It proposes in no other
-//! slots until it knows more to be chosen; if that adds another configuration, it asks its voters first, under its own
-//! ballot. Acceptors have one promise for all slots, so their reports are then as good as at the election.
+//! quorum of each configuration that decides a slot of P+1 … P+α. These are at most two, the configuration in force and
+//! the latest chosen configuration, because a change is proposed only when the previous change is in force. It proposes
+//! in no other slots until it knows more to be chosen; if that adds another configuration, it asks its voters first,
+//! under its own ballot. Acceptors have one promise for all slots, so their reports are then as good as at the
+//! election.
 //!
-//! **Which configuration counts.** Acceptances count by the slot's own configuration; a read at index I by that of I+1,
-//! which is the first to choose anything that the read would miss ([`reads`](crate::reads)); leases and check-quorum by
-//! that of the first slot that is not chosen.
+//! **Which configuration counts.** Acceptances count by the slot's own configuration; a read at index I by the
+//! configuration of I+1, which is the first to choose anything that the read would miss ([`reads`](crate::reads));
+//! leases and check-quorum by the configuration of the first slot that is not chosen.
 //!
 //! **A change that alters no quorum** (of a learner or an address) is in force from t+1 on, without no-ops or phase 1.
 //! Slots above t may be open by then, and their proposers may not know of the change. But they count the same voters
@@ -53,14 +54,15 @@
 //!
 //! **What it costs.** At most α slots are chosen per round trip, and a change of voters takes α−1 no-ops. The leader
 //! proposes them together with the change: they lie in slots of the old voters, where any value may be proposed whether
-//! or not the change is chosen. They are one [record](consensus_api::record), so the change takes one round trip and one
-//! sync, as in Raft. The next command waits for that round.
+//! or not the change is chosen. They are one [record](consensus_api::record), so the change takes one round trip and
+//! one sync, as in Raft. The next command waits for that round.
 //!
-//! Removed members must run until a write quorum of the new ones knows all slots up to t+α−1 to be chosen, because only the
-//! old members may know it: until then the leader reports that a change is pending. That knowledge must survive a
-//! crash of all of them. The commit index is stored only along with other writes, and there may be none; so each node
-//! writes to disk when a configuration takes effect, and reports how far it knows the log to be chosen once that write
-//! is durable. Until then its heartbeat replies report the earlier commit index: they must not wait for a slow disk.
+//! Removed members must run until a write quorum of the new members knows all slots up to t+α−1 to be chosen, because
+//! only the old members may know it: until then the leader reports that a change is pending. That knowledge must
+//! survive a crash of all of them. The commit index is stored only along with other writes, and there may be none; so
+//! each node writes to disk when a configuration takes effect, and reports how far it knows the log to be chosen once
+//! that write is durable. Until then its heartbeat replies report the earlier commit index: they must not wait for a
+//! slow disk.
 //!
 //! Removed members stay connected until they know of their removal, or for two election timeouts. A node that knows
 //! that it was removed never campaigns.
@@ -85,9 +87,9 @@ const REMOVED_PEER_TIMEOUTS: u32 = 2;
 /// The configurations that decide the slots which may be proposed for now. A leader needs a quorum of each.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ActiveConfigs {
-    /// The one in force: it decides the first slot that is not known to be chosen.
+    /// The configuration in force: it decides the first slot that is not known to be chosen.
     pub(crate) current: Arc<Membership>,
-    /// The latest chosen one, which decides the slot α above the chosen ones. Usually the same.
+    /// The latest chosen configuration, which decides the slot α above the chosen slots. It usually equals `current`.
     pub(crate) latest: Arc<Membership>,
     write_quorum: WriteQuorum,
 }
@@ -96,7 +98,7 @@ pub(crate) struct ActiveConfigs {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct RemovedPeer {
     member: Member,
-    /// It knows of its removal once it knows this slot to be chosen.
+    /// The peer knows of its removal once it knows that this slot is chosen.
     through: LogIndex,
     until: MonoTime,
 }
@@ -110,7 +112,7 @@ impl ActiveConfigs {
         }
     }
 
-    /// An election quorum of each.
+    /// Returns the quorum rule that requires an election quorum of both configurations.
     pub(crate) fn election_quorums(&self) -> Quorums<'_> {
         static NONE: BTreeSet<NodeId> = BTreeSet::new();
         let is_one = self.current.voters == self.latest.voters;
@@ -140,12 +142,12 @@ impl ActiveConfigs {
 }
 
 impl MultiPaxosProtocol {
-    /// The configuration in force.
+    /// Returns the configuration in force.
     pub(crate) fn current(&self) -> &Arc<Membership> {
         self.log.current_config()
     }
 
-    /// The latest chosen configuration.
+    /// Returns the latest chosen configuration.
     pub(crate) fn latest(&self) -> &Arc<Membership> {
         &self.log.configs().committed().latest
     }
@@ -154,20 +156,20 @@ impl MultiPaxosProtocol {
         ActiveConfigs::of(&self.log)
     }
 
-    /// Whether the latest chosen configuration is in force.
+    /// Returns whether the latest chosen configuration is in force.
     pub(crate) fn is_latest_active(&self) -> bool {
         self.current().version == self.latest().version
     }
 
-    /// Whether this node may campaign. Whether it may *promise* is never checked: a candidate may know a newer
+    /// Returns whether this node may campaign. Whether it may *promise* is never checked: a candidate may know a newer
     /// configuration in which this node is a voter, and the promise is as good as its durable state.
     pub(crate) fn is_voter(&self) -> bool {
         self.config.is_voter_in(self.current()) || self.config.is_voter_in(self.latest())
     }
 
-    /// Whether a change is proposed, or chosen and not in force; at the leader also until a write quorum of the new voters
-    /// durably knows that it is in force. Until then removed members must run: the others may have to learn it from
-    /// them.
+    /// Returns whether a change is proposed, or chosen and not in force; at the leader it stays true until a write
+    /// quorum of the new voters durably knows that it is in force. Until then removed members must run: the others may
+    /// have to learn it from them.
     pub(crate) fn is_changing(&self) -> bool {
         let is_known = match &self.role {
             RoleState::Leader(leader) if self.voters_from > LogIndex::ZERO => {
@@ -181,20 +183,22 @@ impl MultiPaxosProtocol {
         self.has_open_change() || !self.is_latest_active() || !is_known
     }
 
-    /// Whether the leader of the current ballot has proposed a change that is not chosen. One that an earlier leader
-    /// has left open does not count until it is proposed again: the voters that elected this leader may not have it.
+    /// Returns whether the leader of the current ballot has proposed a change that is not chosen. A change that an
+    /// earlier leader has left open does not count until it is proposed again: the voters that elected this leader may
+    /// not have it.
     fn has_open_change(&self) -> bool {
         self.log.configs().uncommitted().any(|slot| self.log.ballot_at(slot) == Some(self.ballot))
     }
 
-    /// The first slot of the configuration that this leader has proposed and that is not chosen yet, if there is one.
+    /// Returns the first slot of the configuration that this leader has proposed and that is not chosen yet, if there
+    /// is one.
     pub(crate) fn proposed_config_from(&self) -> Option<LogIndex> {
         let is_own = |(slot, _): &(LogIndex, _)| self.log.ballot_at(*slot) == Some(self.ballot);
         let (slot, target) = self.log.configs().successors().find(is_own)?;
         Some(LogIndex(slot.0 + self.log.delay(self.latest(), target)))
     }
 
-    /// Whether a membership change may begin now.
+    /// Returns whether a membership change may begin now.
     pub(crate) fn check_changeable(&self) -> Result<(), Rejection> {
         let RoleState::Leader(leader) = &self.role else { return Err(Rejection::NotLeader { leader: None }) };
         if self.log.chosen_through() < leader.inherited_through {
@@ -208,12 +212,12 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Every voter but this node, in order of id.
+    /// Returns every voter but this node, in order of id.
     pub(crate) fn other_voters(&self) -> Vec<NodeId> {
         self.active_configs().voters().into_iter().filter(|node| *node != self.config.node).collect()
     }
 
-    /// After each step: activates the configurations that are chosen, and continues a change.
+    /// Runs after each step. Activates the configurations that are chosen, and continues a change.
     pub(crate) fn update_membership(&mut self) {
         self.record_config();
         self.activate_configs();
@@ -224,7 +228,7 @@ impl MultiPaxosProtocol {
         self.start_deferred_reads();
     }
 
-    /// Follows the configurations that are chosen now, if they have changed.
+    /// Activates the configurations that are chosen now, if they have changed.
     pub(crate) fn activate_configs(&mut self) {
         if (self.current().version, self.latest().version) == self.active.versions() {
             return;
@@ -259,7 +263,7 @@ impl MultiPaxosProtocol {
             RoleState::Leader(leader) => {
                 leader.lease.update_quorums(me, current.quorums().for_writes(self.config.write_quorum));
                 if before.current.version != current.version {
-                    // A new voter gets an election timeout to answer.
+                    // A new voter gets an election timeout to reply.
                     leader.activity = QuorumActivity::new(now);
                     leader.deferred_reads.extend(leader.reads.take_all());
                 }
@@ -272,7 +276,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// These nodes return with another disk: the earlier disk's answers no longer count.
+    /// Discards the replies of nodes that return with a different disk: the earlier disk's replies no longer count.
     fn forget_replaced_stores(&mut self, replaced: &BTreeSet<NodeId>) {
         for node in replaced {
             self.quorum_reads.forget(*node);
@@ -302,8 +306,9 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Asks an idle leader to fill the window of a change that alters no quorum. A leader with immediate changes proposes no
-    /// no-ops for that change, so at a follower without the option it would stay pending until clients have filled the window.
+    /// Asks an idle leader to fill the window of a change that alters no quorum. A leader with immediate changes
+    /// proposes no no-ops for that change, so at a follower without the option it would stay pending until clients have
+    /// filled the window.
     pub(crate) fn request_window(&mut self, leader: NodeId, leader_chosen: LogIndex) {
         if !self.is_latest_active()
             && self.latest().same_quorums(self.current())
@@ -316,7 +321,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Updates the leader's peers to the connected ones. Nodes that return with another disk start without any
+    /// Updates the leader's peers to the connected peers. Nodes that return with a different disk start without any
     /// progress.
     pub(crate) fn refresh_peers(&mut self, replaced: &BTreeSet<NodeId>) {
         let next = self.log.chosen_through().next();
@@ -351,7 +356,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Drops removed peers that know of their removal, or do not answer.
+    /// Drops removed peers that know of their removal, or do not reply.
     fn drop_removed_peers(&mut self) {
         if self.removed_peers.is_empty() {
             return;

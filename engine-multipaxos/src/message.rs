@@ -34,34 +34,53 @@ use engine_core::leader_transfer::TimeoutNow;
 
 pub use crate::catch_up::Wanted;
 
+/// A message between two Multi-Paxos nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Message {
+    /// Asks a voter whether it would support a campaign.
     PreVote(PreVote),
+    /// Grants or rejects a pre-vote.
     PreVoteReply(PreVoteReply),
+    /// Requests a promise (phase 1a).
     Prepare(Prepare),
+    /// Carries a page of a promise (phase 1b).
     Promise(Promise),
+    /// Proposes values (phase 2a).
     Accept(Accept),
+    /// Acknowledges values (phase 2b).
     Accepted(Accepted),
+    /// Asks an acceptor which slots have not arrived.
     AcceptQuery(AcceptQuery),
+    /// Lists the slots that have not arrived.
     AcceptReport(AcceptReport),
+    /// Asserts the sender's leadership and carries its commit index.
     Heartbeat(Heartbeat),
+    /// Confirms a read round, and may grant a lease.
     HeartbeatReply(HeartbeatReply),
+    /// Rejects an outdated ballot.
     Nack(Nack),
+    /// Requests values from any peer.
     LearnRequest(LearnRequest),
+    /// Carries a page of values.
     Learned(Learned),
+    /// Asks whether requested pages are lost.
     LearnQuery(LearnQuery),
+    /// Shows that a query has arrived, and possibly that pages are lost.
     LearnReport(LearnReport),
+    /// Asks a voter where its log ends, for a quorum read.
     ReadQuery(ReadQuery),
+    /// Reports where the sender's log ends.
     ReadReport(ReadReport),
+    /// Tells the successor in a leadership transfer to campaign at once.
     TimeoutNow(TimeoutNow),
 }
 
 impl Message {
-    /// Small, urgent messages must not wait behind entries.
+    /// Returns the lane on which the message travels. Small, urgent messages must not wait behind entries.
     pub fn lane(&self) -> Lane {
         match self {
             Message::LearnReport(report) if report.follows_pages => Lane::Replication,
-            // Questions must follow the messages that they ask about.
+            // Queries must follow the messages that they ask about.
             Message::Accept(_)
             | Message::Accepted(_)
             | Message::AcceptQuery(_)
@@ -74,10 +93,11 @@ impl Message {
     }
 }
 
-/// "Would you promise me this ballot?" (Raft thesis §9.6, applied to Prepare). Changes no state and waits for no write.
+/// Asks an acceptor whether it would promise the ballot (Raft thesis §9.6, applied to Prepare). It changes no state and
+/// does not wait for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct PreVote {
-    /// The ballot in which the sender would campaign. It has not promised it itself.
+    /// The ballot in which the sender would campaign. The sender has not promised this ballot yet.
     pub ballot: Ballot,
     /// The first slot that the sender does not know to be chosen.
     pub from: LogIndex,
@@ -85,29 +105,30 @@ pub struct PreVote {
     pub held: LogId,
 }
 
-/// The answer to a [`PreVote`]. It promises nothing.
+/// The reply to a [`PreVote`]. It promises nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct PreVoteReply {
     /// The ballot of the request.
     pub ballot: Ballot,
-    /// The acceptor's own promise. If it rejects, the sender learns a higher ballot and campaigns above it.
+    /// The acceptor's own promise. From a rejection, the sender may learn a higher ballot and campaign above it.
     pub promised: Ballot,
-    /// Whether the acceptor would promise.
+    /// Whether the acceptor would promise the ballot.
     pub granted: bool,
 }
 
-/// "Promise me this ballot, and report what you have accepted" (phase 1a). One for all slots. Sent once the candidate's
-/// own promise is durable. Otherwise a candidate that restarts could use the ballot twice. Sent again, with the same
-/// ballot, for the next page, and by a leader to the voters of a new configuration.
+/// Asks an acceptor to promise the ballot and to report what it has accepted (phase 1a). One message covers all slots.
+/// It is sent once the candidate's own promise is durable. Otherwise a candidate that restarts could use the ballot
+/// twice. It is sent again with the same ballot to request the next page, and a leader sends it to the voters of a new
+/// configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Prepare {
     /// The candidate's ballot.
     pub ballot: Ballot,
     /// The first slot to report: the first that the sender does not know to be chosen, or the start of the next page.
     pub from: LogIndex,
-    /// As in [`PreVote`]. The promise carries no values that the sender probably holds.
+    /// The last slot up to which the sender's log has no hole. The promise omits values that the sender probably holds.
     pub held: LogId,
-    /// Requested by an operator or by a leader that transfers its leadership. Acceptors answer even if they have a
+    /// Whether an operator or a leadership transfer started the election. If so, acceptors reply even if they have a
     /// leader.
     pub forced: bool,
     /// The ballot of the leader that transferred its leadership to the sender. Leases granted to that leader in this
@@ -115,8 +136,8 @@ pub struct Prepare {
     pub transferred_from: Option<Ballot>,
 }
 
-/// A page of a promise (phase 1b): everything accepted from `from` to before `next`. Sent once the promise and these
-/// entries are durable. The promise counts once its last page has arrived.
+/// A page of a promise (phase 1b): everything accepted from `from` to before `next`. It is sent once the promise and
+/// these entries are durable. The promise counts once its last page has arrived.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Promise {
     /// The ballot of the Prepare.
@@ -125,42 +146,43 @@ pub struct Promise {
     pub from: LogIndex,
     /// The accepted slots with their ballots, in order: all above `chosen_through`, and the last range up to there.
     pub accepted: Vec<BallotRange>,
-    /// The first few values that the candidate lacks, which usually saves it a [`LearnRequest`]. Only the first reply in a
-    /// ballot carries them. Up to `chosen_through` these are the chosen values.
+    /// The first few values that the candidate lacks, which usually saves it a [`LearnRequest`]. Only the first reply
+    /// in a ballot carries them. Up to `chosen_through` these are the chosen values.
     pub values: Entries,
-    /// The first slot of the next page; `None` on the last one.
+    /// The first slot of the next page, or `None` on the last page.
     pub next: Option<LogIndex>,
-    /// The acceptor knows everything up to here to be chosen. The promise counts once the candidate has caught up to
-    /// here.
+    /// The acceptor knows that all slots up to this index are chosen. The promise counts once the candidate has caught
+    /// up to this index.
     pub chosen_through: LogIndex,
-    /// The acceptor's log begins after this slot. It can send earlier ones only as a snapshot.
+    /// The acceptor's log begins after this slot. It can send compacted slots only as a snapshot.
     pub compacted_through: LogIndex,
 }
 
-/// "Accept these values" (phase 2a), each for its own slot. Does not wait for the leader's own disk.
+/// Asks an acceptor to accept values, each for its own slot (phase 2a). It does not wait for the leader's own disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Accept {
-    /// The leader's ballot; every entry's too.
+    /// The leader's ballot, which is also the ballot of every entry.
     pub ballot: Ballot,
+    /// The proposed values, each with its slot.
     pub entries: Entries,
-    /// Every slot up to here is chosen. A value that the receiver has accepted there under this ballot is the chosen
-    /// one; a value under another ballot may not be.
+    /// Every slot up to this index is chosen. A value that the receiver has accepted there under this ballot is the
+    /// chosen value; a value under another ballot may not be.
     pub chosen_through: LogIndex,
 }
 
-/// "Accepted" (phase 2b). Sent once the values, and the promise that they imply, are durable.
+/// Acknowledges accepted values (phase 2b). It is sent once the values, and the promise that they imply, are durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Accepted {
     /// The ballot of the Accept.
     pub ballot: Ballot,
-    /// The slots accepted under this ballot, as inclusive ranges; one answer may cover several messages.
+    /// The slots accepted under this ballot, as inclusive ranges; one reply may cover several messages.
     pub slots: Vec<(LogIndex, LogIndex)>,
-    /// The acceptor knows everything up to here to be chosen. It does not accept those slots again.
+    /// The acceptor knows that all slots up to this index are chosen. It does not accept those slots again.
     pub chosen_through: LogIndex,
 }
 
-/// "Which of the slots that I have sent have not arrived?" Sent after their Accepts if no answer comes. The acceptor answers
-/// at once with an [`AcceptReport`] if some are missing, and with [`Accepted`] once the others are durable.
+/// Asks an acceptor which of the sent slots have not arrived. It follows their Accepts if no reply comes. The acceptor
+/// replies at once with an [`AcceptReport`] if some are missing, and with [`Accepted`] once the others are durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct AcceptQuery {
     /// The leader's ballot.
@@ -169,115 +191,121 @@ pub struct AcceptQuery {
     pub through: LogIndex,
 }
 
-/// "These slots have not arrived." Promises nothing.
+/// Lists the slots that have not arrived at an acceptor. It promises nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct AcceptReport {
     /// The ballot of the query.
     pub ballot: Ballot,
-    /// Inclusive ranges, some of which may never have been sent.
+    /// The missing slots, as inclusive ranges. Some of them may never have been sent.
     pub missing: Vec<(LogIndex, LogIndex)>,
 }
 
-/// "I lead." Sent every heartbeat interval, for every read round, and if the commit index has advanced and no entries
-/// bring it in time ([`engine_core::commit_notice`]).
+/// Asserts the sender's leadership. It is sent every heartbeat interval, for every read round, and if the commit index
+/// has advanced and no entries carry it in time ([`engine_core::commit_notice`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Heartbeat {
     /// The leader's ballot.
     pub ballot: Ballot,
-    /// As in [`Accept`].
+    /// The leader's commit index, with the same meaning as in [`Accept`].
     pub chosen_through: LogIndex,
-    /// The leader sends no Accepts for the chosen slots up to here. A follower that lacks some requests them, and waits
-    /// for the others.
+    /// The leader sends no Accepts for the chosen slots up to this index. A follower requests any of these slots that
+    /// it lacks, and waits for later slots.
     pub learn_through: LogIndex,
-    /// The last range of those slots in the leader's log, while the follower may not know them to be chosen. The follower
-    /// need not request the slots that it holds under this ballot or a higher one.
+    /// The last range of the slots up to `learn_through` in the leader's log, while the follower may not know them to
+    /// be chosen. The follower need not request the slots that it holds under this ballot or a higher one.
     pub chosen_range: Option<BallotRange>,
     /// The latest read round.
     pub round: u64,
 }
 
-/// The answer to the first [`Heartbeat`] of each round.
+/// The reply to the first [`Heartbeat`] of each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct HeartbeatReply {
     /// The ballot of the heartbeat.
     pub ballot: Ballot,
+    /// The read round of the heartbeat.
     pub round: u64,
-    /// The follower knows everything up to here to be chosen.
+    /// The follower knows that all slots up to this index are chosen.
     pub chosen_through: LogIndex,
     /// How long the follower promises no other node, by its own clock, from when it received the heartbeat
-    /// ([`engine_core::lease`]). Zero: no lease, or the grant is not durable yet.
+    /// ([`engine_core::lease`]). Zero means no lease, or that the grant is not durable yet. A non-zero grant is durable
+    /// before the reply is sent.
     pub lease_grant: Duration,
 }
 
-/// "Your ballot is over." A receiver that still leads or campaigns in it steps down, and campaigns above `promised`
-/// next.
+/// Tells a node that its ballot is over. A receiver that still leads or campaigns in it steps down, and campaigns above
+/// `promised` next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Nack {
     /// The rejected ballot.
     pub ballot: Ballot,
-    /// What the sender has promised.
+    /// The ballot that the sender has promised.
     pub promised: Ballot,
 }
 
-/// "Send me the values of these slots." Belongs to no ballot, and gets one [`Learned`] in reply.
+/// Requests the values of a range of slots. It belongs to no ballot, and gets one [`Learned`] in reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct LearnRequest {
+    /// The first requested slot.
     pub from: LogIndex,
+    /// The last requested slot, inclusive.
     pub through: LogIndex,
+    /// Whether the sender wants only chosen values, or any accepted values.
     pub wanted: Wanted,
-    /// The sender knows everything up to here to be chosen.
+    /// The sender knows that all slots up to this index are chosen.
     pub chosen_through: LogIndex,
 }
 
-/// A page of consecutive values. It belongs to no ballot and waits for no write.
+/// A page of consecutive values. It belongs to no ballot and does not wait for a write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Learned {
-    /// The values from the first requested slot on, without a hole. Empty if the sender lacks that slot, or has compacted
-    /// it: then a snapshot follows.
+    /// The values from the first requested slot on, without a hole. Empty if the sender lacks that slot, or has
+    /// compacted it: then a snapshot follows.
     pub entries: Entries,
-    /// The sender knows everything up to here to be chosen. Later entries are only accepted. Zero if the sender has
-    /// compacted the slot and cannot send a snapshot to the requesting node.
+    /// The sender knows that all slots up to this index are chosen. Later entries are only accepted. Zero if the sender
+    /// has compacted the slot and cannot send a snapshot to the requesting node.
     pub chosen_through: LogIndex,
 }
 
-/// "Are the pages that I have requested lost?" Follows the requests on their lane.
+/// Asks whether the requested pages are lost. It follows the requests on their lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct LearnQuery {
-    /// Grows with each query of the sender.
+    /// The number of the query, which grows with each query of the sender.
     pub round: u64,
 }
 
 /// The reply to a [`LearnQuery`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct LearnReport {
-    /// As in the query.
+    /// The value of the same field in the query.
     pub round: u64,
     /// Whether this reply follows all requested pages on their lane, so that a page which has not arrived is lost.
     /// Otherwise it overtakes them, and only shows that the requests arrive.
     pub follows_pages: bool,
 }
 
-/// "What is the last slot that you have accepted?" One query for all waiting reads. Belongs to no ballot.
+/// Asks an acceptor for the last slot that it has accepted. One query serves all waiting quorum reads. It belongs to no
+/// ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct ReadQuery {
-    /// The sender's boot. Its earlier boots used the same round numbers.
+    /// The sender's boot number. It is needed because earlier boots used the same round numbers.
     pub boot: u64,
-    /// The sender's round.
+    /// The sender's read round.
     pub round: u64,
     /// The highest slot that a read waits for, or zero. The leader ensures that everything up to there gets chosen.
     pub awaited: LogIndex,
 }
 
-/// The answer to a [`ReadQuery`]. It promises nothing and waits for no write: it must only cover everything
+/// The reply to a [`ReadQuery`]. It promises nothing and does not wait for a write: it must only cover everything
 /// acknowledged before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct ReadReport {
-    /// As in the query.
+    /// The value of the same field in the query.
     pub boot: u64,
-    /// As in the query.
+    /// The value of the same field in the query.
     pub round: u64,
     /// The last slot that the acceptor has accepted under any ballot, or knows to be chosen.
     pub accepted_through: LogIndex,
-    /// The acceptor knows everything up to here to be chosen.
+    /// The acceptor knows that all slots up to this index are chosen.
     pub chosen_through: LogIndex,
 }

@@ -7,21 +7,21 @@
 //!   ────────────┴────────┴────────┴────────┴───────
 //! ```
 //!
-//! Each slot is decided by itself and by its own configuration: here the second one was chosen before the first. The
+//! Each slot is decided by itself and by its own configuration: here the second slot was chosen before the first. The
 //! commit index covers only the chosen prefix.
 
 use std::collections::VecDeque;
 
 use consensus_api::{LogIndex, NodeId};
 
-/// Consecutive; the first one follows the commit index.
+/// The open slots of a leader. They are consecutive, and the first slot follows the commit index.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct OpenSlots {
     first: LogIndex,
     // The size of each slot's value, and their sum.
     sizes: VecDeque<usize>,
     bytes: usize,
-    // Consecutive: together they cover all slots.
+    // The ranges are consecutive, and together cover all slots.
     ranges: VecDeque<OpenRange>,
 }
 
@@ -50,7 +50,7 @@ impl OpenSlots {
         self.bytes
     }
 
-    /// The slot for the next proposal.
+    /// Returns the slot for the next proposal.
     pub(crate) fn next(&self) -> LogIndex {
         LogIndex(self.first.0 + self.sizes.len() as u64)
     }
@@ -72,8 +72,8 @@ impl OpenSlots {
         }
     }
 
-    /// `node` has durably accepted the slots `first..=last`, which one configuration decides. Those that are not open are
-    /// ignored: they are chosen. `is_quorum` tells whether these nodes can choose a value in a slot.
+    /// Records that `node` has durably accepted the slots `first..=last`, which one configuration decides. Slots that
+    /// are not open are ignored: they are chosen. `is_quorum` tells whether these nodes can choose a value in a slot.
     pub(crate) fn accepted(
         &mut self,
         node: NodeId,
@@ -92,8 +92,8 @@ impl OpenSlots {
         }
     }
 
-    /// Everything up to `last` is chosen, by the count of another node. Some of these slots may never have been opened
-    /// here.
+    /// Marks all slots up to `last` as chosen, because another node has counted a quorum for them. Some of these slots
+    /// may never have been opened here.
     pub(crate) fn mark_chosen_through(&mut self, last: LogIndex) {
         if self.is_empty() {
             self.first = self.first.max(last.next());
@@ -102,7 +102,7 @@ impl OpenSlots {
         self.ranges.range_mut(..end).for_each(|range| range.is_chosen = true);
     }
 
-    /// Closes the chosen slots at the front, and returns the last slot before the first open one.
+    /// Closes the chosen slots at the front, and returns the last slot before the first open slot.
     pub(crate) fn close_chosen(&mut self) -> LogIndex {
         while self.ranges.front().is_some_and(|range| range.is_chosen)
             && let Some(range) = self.ranges.pop_front()

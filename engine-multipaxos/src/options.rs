@@ -2,8 +2,9 @@
 
 use consensus_api::{EngineOption, EngineOptions, OptionKind};
 
-/// Lamport's α. The default covers a round trip across an ocean at 40,000 entries per second, and equals the default
-/// limit of uncommitted entries, which Raft has too. Nodes with different values would disagree on who votes.
+/// The number of slots between a change of voters and its effect (Lamport's α). The default covers a round trip across
+/// an ocean at 40,000 entries per second, and equals the default limit of uncommitted entries, which Raft has too.
+/// Nodes with different values would disagree on who votes.
 pub const RECONFIGURATION_WINDOW: EngineOption = EngineOption {
     name: "reconfiguration-window",
     help: "The number of slots between a membership change and its effect (α), and the maximum number of open slots.",
@@ -11,20 +12,24 @@ pub const RECONFIGURATION_WINDOW: EngineOption = EngineOption {
     must_agree: true,
 };
 
+/// Lets a new leader and its followers identify values by slot and ballot, and fetch only the values that they lack.
 pub const PROMISE_RANGES: EngineOption = EngineOption::optimisation(
     "promise-ranges",
     "A new leader and its followers identify values by slot and ballot, and fetch only those that they lack.",
 );
 
+/// Lets a candidate skip phase 2 for slots that a write quorum reports under one ballot.
 pub const CHOSEN_BY_PROMISES: EngineOption = EngineOption::optimisation(
     "chosen-by-promises",
     "Slots that a write quorum reports under one ballot count as chosen, without phase 2.",
 );
 
+/// Lets a lagging node request several pages of values at a time. Without this option it requests one page at a time.
 pub const PIPELINED_CATCH_UP: EngineOption =
     EngineOption::optimisation("pipelined-catch-up", "A node that lags requests several pages of values at a time.");
 
-/// The default keeps a step far below an election timeout, even if each entry takes 200 µs of CPU time.
+/// The maximum number of open slots while a new leader re-proposes inherited values. The default keeps a step far below
+/// an election timeout, even if each entry takes 200 µs of CPU time.
 pub const REPROPOSAL_SLICE: EngineOption = EngineOption {
     name: "reproposal-slice",
     help: "The maximum number of open slots while a new leader proposes the values of earlier ballots again.",
@@ -32,13 +37,15 @@ pub const REPROPOSAL_SLICE: EngineOption = EngineOption {
     must_agree: false,
 };
 
-/// Members may differ in this option: every slot has the same voters either way.
+/// Lets a membership change that alters no quorum take effect in the next slot. Members may differ in this option:
+/// every slot has the same voters either way.
 pub const IMMEDIATE_CHANGES: EngineOption = EngineOption::optimisation(
     "immediate-changes",
     "A membership change that alters no quorum takes effect in the next slot, not α slots later.",
 );
 
-/// Without this option a leader waits until the change is chosen and the new voters have promised.
+/// Lets a leader send a change's no-ops and Prepare together with the change. Without this option the leader waits
+/// until the change is chosen and the new voters have promised.
 pub const PIPELINED_CHANGES: EngineOption = EngineOption::optimisation(
     "pipelined-changes",
     "A leader sends the no-ops of a membership change and the Prepare for its voters together with the change.",

@@ -13,20 +13,22 @@
 //! ```
 //!
 //! **What it may find.** Another leader may have seen the change chosen first. E saw it, prepared the new members, had
-//! commands chosen in their slots, and was cut off. Then the old members elected this leader, which knew none of it:
-//! correctly so, because they decide all slots that it knew of. E's values are with the new members.
+//! commands chosen in their slots, and was partitioned. Then the old members elected this leader, which knew none of
+//! it: correctly so, because they decide all slots that it knew of. E's values are with the new members.
 //!
 //! An acceptor that has promised at the election has promised for every slot, and is not asked again. So if the new
 //! configuration already has a quorum of promises, as when a learner is added or removed, there is nothing to do.
 //!
-//! **Why the Prepare may leave together with the change.** Phase 1 is allowed at any time and with any acceptors: a promise
-//! holds for all later slots, and its report stays complete because the acceptor accepts nothing below the ballot any
-//! more. It is only counted once the change is chosen. The Prepare must name a slot in which this leader has not proposed
-//! and below which the new voters decide nothing. Both hold for t+α if no earlier change can make this change void.
+//! **Why the Prepare may leave together with the change.** Phase 1 is allowed at any time and with any acceptors: a
+//! promise holds for all later slots, and its report stays complete because the acceptor accepts nothing below the
+//! ballot any more. It is only counted once the change is chosen. The Prepare must name a slot in which this leader has
+//! not proposed and below which the new voters decide nothing. Both hold for t+α if no earlier change can make this
+//! change void.
 //!
 //! **Leases.** E may hold a lease granted by the new members, while the old ones, which granted it none, elect this
-//! leader. The new members follow this leader all the same, and so does E once it learns of it; but E may learn
-//! nothing. So a node that has granted an earlier leader a lease answers this phase 1 only when that grant has expired.
+//! leader. The new members follow this leader nevertheless, and so does E once it learns of it; but E may learn
+//! nothing. So a node that has granted an earlier leader a lease replies to this phase 1 only when that grant has
+//! expired.
 //!
 //! A member that knows more than this leader, and is lost before it has sent its values, does not block the change: its
 //! promise is dropped, and the others may be a quorum without it.
@@ -37,8 +39,8 @@ use crate::MultiPaxosProtocol;
 use crate::role::{Leader, RoleState};
 
 impl MultiPaxosProtocol {
-    /// The first slot in which this leader must not propose, because the configuration that decides it has yet to
-    /// promise with a quorum.
+    /// Returns the first slot in which this leader must not propose, because the configuration that decides it has yet
+    /// to promise with a quorum.
     pub(crate) fn proposal_limit(&self, leader: &Leader) -> Option<LogIndex> {
         if leader.prepared_config >= self.latest().version {
             return None;
@@ -66,7 +68,7 @@ impl MultiPaxosProtocol {
         self.request_promises();
     }
 
-    /// The promises of `before`, the latest configuration until now, also hold for its successors with the same quorums.
+    /// Extends the promises of `before`, the latest configuration until now, to its successors with the same quorums.
     /// Their voters must not be asked again: this leader may have proposed in their slots already.
     pub(crate) fn keep_promises(&mut self, before: &Membership) {
         let RoleState::Leader(leader) = &mut self.role else { return };
@@ -82,7 +84,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// A leader has learnt of a new configuration: requests the promises that it lacks.
+    /// Requests the missing promises after a leader has learnt of a new configuration.
     pub(crate) fn prepare_new_config(&mut self) {
         let (current, latest) = (self.current().clone(), self.latest().clone());
         let RoleState::Leader(leader) = &self.role else { return };
@@ -96,7 +98,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Finishes the preparation if possible; otherwise repeats unanswered requests.
+    /// Finishes the preparation if possible; otherwise repeats requests that have had no reply.
     pub(crate) fn check_new_config(&mut self) {
         if self.is_preparing_config() {
             self.count_own_promise();
@@ -132,7 +134,8 @@ impl MultiPaxosProtocol {
         leader.inherited_through = leader.inherited_through.max(leader.promises.last_reported().unwrap_or_default());
     }
 
-    /// If the node from which values are fetched does not respond, its promise does not count until it is given again.
+    /// Discards the promise of the catch-up source if that node does not respond. The promise counts again once it is
+    /// renewed.
     fn forget_lost_source(&mut self) {
         let RoleState::Leader(leader) = &self.role else { return };
         let Some((limit, source)) = self.proposal_limit(leader).zip(self.catch_up_source()) else { return };

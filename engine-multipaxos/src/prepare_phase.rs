@@ -16,10 +16,10 @@
 //! A promise is small and travels on the control lane, so an election never waits behind values on a slow link, and a
 //! repeated Prepare costs no more than a repeated vote request in Raft.
 //!
-//! Why pages may be taken one after another: an acceptor that has promised the ballot accepts nothing below it, so the
-//! values in a later page were there when the promise was made, except for values learnt as chosen. If compaction has
-//! passed the start of a page, the missing entries lie at or below its "chosen through", to which the candidate catches
-//! up before the promise counts.
+//! Pages may be fetched one after another because an acceptor that has promised the ballot accepts nothing below it, so
+//! the values in a later page were there when the promise was made, except for values learnt as chosen. If compaction
+//! has passed the start of a page, the missing entries lie at or below its "chosen through", to which the candidate
+//! catches up before the promise counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,18 +36,19 @@ use crate::promises::PromiseSet;
 use crate::queued_proposals::QueuedProposals;
 use crate::role::{Leader, RoleState};
 
-/// The maximum size of the values in a promise, and of its ranges. On a link of 10 Mbit/s each takes 26 ms.
+/// The maximum size in bytes of the values in a promise, and also of its ranges. On a link of 10 Mbit/s each takes 26
+/// ms.
 pub(crate) const PROMISE_VALUE_BYTES_MAX: usize = 32 << 10;
 
-/// What a range counts towards the size of a promise.
+/// The number of bytes that one range counts towards the size of a promise.
 const RANGE_BYTES: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Candidate {
     pub(crate) promises: PromiseSet,
-    /// When to send requests that are not answered yet.
+    /// When to repeat the requests that have had no reply.
     pub(crate) resend_at: MonoTime,
-    /// An operator or the previous leader has requested this election.
+    /// Whether an operator or the previous leader has requested this election.
     pub(crate) forced: bool,
     /// The ballot of the leader that transfers its leadership to this node.
     pub(crate) transferred_from: Option<Ballot>,
@@ -72,7 +73,7 @@ impl MultiPaxosProtocol {
         self.send_durable(to, Message::Prepare(prepare));
     }
 
-    /// A candidate has learnt of another configuration: asks its voters too.
+    /// Requests promises from the voters of another configuration of which a candidate has learnt.
     pub(crate) fn request_new_voters(&mut self) {
         let (configs, from) = (self.active_configs(), self.log.chosen_through().next());
         let RoleState::Candidate(candidate) = &mut self.role else { return };
@@ -83,7 +84,7 @@ impl MultiPaxosProtocol {
         self.try_to_lead();
     }
 
-    /// Once the ballot is durable, and every heartbeat interval: requests the promises that are missing.
+    /// Requests the missing promises once the ballot is durable, and again every heartbeat interval.
     pub(crate) fn check_resend_timer(&mut self) {
         let RoleState::Candidate(candidate) = &mut self.role else { return };
         if self.now >= candidate.resend_at {
@@ -101,15 +102,15 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// The first slot of the next page of this node's own promise, if one is missing and may be given.
+    /// Returns the first slot of the next page of this node's own promise, if one is missing and may be given.
     fn own_cursor(&self) -> Option<LogIndex> {
         let cursor = self.role.promises()?.cursor(self.config.node)?;
         let is_blocked = self.lease_grant.blocks_vote_for(self.config.node, self.now);
         (self.persisted >= self.ballot_write && !is_blocked).then_some(cursor)
     }
 
-    /// Sends the requested page of this node's promise. Only the first reply in a ballot carries values, so that none is sent
-    /// twice.
+    /// Sends the requested page of this node's promise. Only the first reply in a ballot carries values, so that none
+    /// is sent twice.
     pub(crate) fn answer_prepare(&mut self, to: NodeId, prepare: &Prepare, is_first: bool) {
         let mut promise = self.promise_page(prepare.from);
         if is_first {
@@ -124,14 +125,14 @@ impl MultiPaxosProtocol {
         PROMISE_VALUE_BYTES_MAX.min(self.config.limits.message_bytes_max)
     }
 
-    /// The cached values from `first` on, up to the first hole and strictly within `bytes_max`.
+    /// Returns the cached values from `first` on, up to the first hole and strictly within `bytes_max`.
     pub(crate) fn values_for_promise(&self, first: LogIndex, bytes_max: usize) -> Entries {
         let fits = self.log.cache().get(first).is_some_and(|entry| entry.size_bytes() <= bytes_max);
         if fits { self.log.cache().run(first, self.log.last_index(), bytes_max) } else { Entries::default() }
     }
 
-    /// The page that starts at `from`, without values. Of the chosen slots it reports only the last range, because those
-    /// are the slots that the candidate is likely to hold.
+    /// Returns the page that starts at `from`, without values. Of the chosen slots it reports only the last range,
+    /// because the candidate is likely to hold those slots.
     fn promise_page(&self, from: LogIndex) -> Promise {
         let (chosen_through, compacted_through) = (self.log.chosen_through(), self.log.base().index);
         let begin = self.log.range_through(chosen_through).map_or(from, |range| range.first.max(from));
@@ -156,7 +157,7 @@ impl MultiPaxosProtocol {
         }
         if let RoleState::Candidate(_) = self.role {
             while self.choose_known_to_acceptors() {}
-            // A candidate that makes progress continues.
+            // Restart the election timer, so that a candidate that makes progress continues its campaign.
             self.detector.rearm(self.now + self.extra_timeout());
         }
         self.learn_page(&promise.values, promise.chosen_through);
@@ -178,8 +179,8 @@ impl MultiPaxosProtocol {
     }
 
     /// Requests the acceptor's promise again if the acceptor now knows fewer slots to be chosen than it has reported. A
-    /// restart may lower its commit index. The old promise would never count, because no node may be able to send those slots
-    /// as chosen.
+    /// restart may lower its commit index. The old promise would never count, because no node may be able to send those
+    /// slots as chosen.
     pub(crate) fn renew_outdated_promise(&mut self, acceptor: NodeId, chosen_through: LogIndex) {
         let known = self.log.chosen_through();
         let first = match &self.role {
@@ -194,7 +195,8 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Leads if a quorum has promised and this node has every value that it inherits; otherwise requests what is missing.
+    /// Leads if a quorum has promised and this node has every value that it inherits; otherwise requests what is
+    /// missing.
     pub(crate) fn try_to_lead(&mut self) {
         while self.is_elected() && (self.choose_known_to_acceptors() || self.choose_accepted_by_quorum()) {}
         if !self.is_elected() {
@@ -206,9 +208,9 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Whether this node is a candidate to which a quorum of each known configuration has promised.
+    /// Returns whether this node is a candidate to which a quorum of each known configuration has promised.
     fn is_elected(&mut self) -> bool {
-        // The values just learnt may invalidate promises: those of nodes that returned with another disk.
+        // The values just learnt may invalidate promises: the promises of nodes that returned with a different disk.
         self.activate_configs();
         let RoleState::Candidate(candidate) = &self.role else { return false };
         // They may also have removed this node.
@@ -250,7 +252,7 @@ impl MultiPaxosProtocol {
         }));
         self.refresh_peers(&BTreeSet::new());
         if let RoleState::Leader(leader) = &mut self.role {
-            // Clients of any node may have proposed these.
+            // Clients of any node may have proposed these values.
             leader.commit_notice.await_index(leader.inherited_through);
             for (node, progress) in &mut leader.peers {
                 progress.has_answered = leader.promises.has_promised(*node);
@@ -259,9 +261,9 @@ impl MultiPaxosProtocol {
         self.repropose_open_slots();
     }
 
-    /// Proposes the inherited values again, one slice at a time. A whole tail in one step could keep this node, and then its
-    /// followers, busy for longer than an election timeout, and every later leader would start over. The slices that are
-    /// chosen stay chosen.
+    /// Proposes the inherited values again, one slice at a time. A whole tail in one step could keep this node, and
+    /// then its followers, busy for longer than an election timeout, and every later leader would start over. The
+    /// slices that are chosen stay chosen.
     pub(crate) fn repropose_open_slots(&mut self) {
         if self.role.promises().is_none_or(|promises| promises.reported.is_empty()) {
             return;

@@ -1,5 +1,5 @@
-//! The promises to one ballot (phase 1b). Used by [`prepare_phase`](crate::prepare_phase) for all open slots and by
-//! [`prepare_new_config`](crate::prepare_new_config) for those of a new configuration.
+//! The promises to one ballot (phase 1b). They are used by [`prepare_phase`](crate::prepare_phase) for all open slots
+//! and by [`prepare_new_config`](crate::prepare_new_config) for the slots of a new configuration.
 //!
 //! ```text
 //!   Prepare{from: cursor} ──▶ acceptor ──▶ Promise{11–13 under 2.1, next: Some(15)}   cursor = 15, requested next
@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A promise reports ranges of slots with their ballots. A slot and a ballot identify a value, so the values themselves
-//! are needed only where the proposer lacks them ([`inherited`](crate::inherited)). A promise covers every slot from its
-//! first page on, so an acceptor that has promised is not asked again when it becomes a voter for other slots.
+//! are needed only where the proposer lacks them ([`inherited`](crate::inherited)). A promise covers every slot from
+//! its first page on, so an acceptor that has promised is not asked again when it becomes a voter for other slots.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,8 @@ use crate::message::Promise;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PromiseSet {
     acceptors: BTreeMap<NodeId, Report>,
-    /// At a leader: the inherited value of each slot that is neither known to be chosen nor proposed again yet.
+    /// At a leader, this holds the inherited value of each slot that is neither known to be chosen nor proposed again
+    /// yet.
     pub(crate) reported: BTreeMap<LogIndex, SharedEntry>,
 }
 
@@ -36,10 +37,10 @@ pub(crate) struct Report {
     is_complete: bool,
     chosen_through: LogIndex,
     compacted_through: LogIndex,
-    /// In order of slots.
+    /// The accepted ranges, in slot order.
     accepted: Vec<BallotRange>,
-    /// The slots that the acceptor knew to be chosen when it reported them. A later page may show more to be chosen, but
-    /// with other values than an earlier page has reported.
+    /// The slots that the acceptor knew to be chosen when it reported them. A later page may show more to be chosen,
+    /// but with other values than an earlier page has reported.
     chosen: Option<BallotRange>,
 }
 
@@ -53,12 +54,12 @@ impl Report {
         self.accepted.get(at).copied().filter(|range| range.first <= slot)
     }
 
-    /// The ballot under which the acceptor has accepted `slot`.
+    /// Returns the ballot under which the acceptor has accepted `slot`.
     pub(crate) fn ballot_at(&self, slot: LogIndex) -> Option<Ballot> {
         self.range_at(slot).map(|range| range.ballot)
     }
 
-    /// The last slot that the acceptor has accepted, or zero.
+    /// Returns the last slot that the acceptor has accepted, or zero.
     pub(crate) fn last(&self) -> LogIndex {
         self.accepted.last().map_or(LogIndex::ZERO, |range| range.last)
     }
@@ -86,8 +87,8 @@ impl PromiseSet {
         self.acceptors.retain(|_, report| report.is_complete);
     }
 
-    /// The acceptors other than `me` whose next page must be requested now, and its first slot. A page is small, so a
-    /// request is repeated every interval, as a vote request is in Raft.
+    /// Returns the acceptors other than `me` whose next page must be requested now, and its first slot. A page is
+    /// small, so a request is repeated every interval, as a vote request is in Raft.
     pub(crate) fn due(&mut self, me: NodeId, now: MonoTime, interval: Duration) -> Vec<(NodeId, LogIndex)> {
         let mut due = Vec::new();
         for (node, report) in &mut self.acceptors {
@@ -100,17 +101,17 @@ impl PromiseSet {
         due
     }
 
-    /// The first slot of the next page of this acceptor's promise, if a page is missing.
+    /// Returns the first slot of the next page of this acceptor's promise, if a page is missing.
     pub(crate) fn cursor(&self, acceptor: NodeId) -> Option<LogIndex> {
         self.acceptors.get(&acceptor).filter(|report| !report.is_complete).map(|report| report.cursor)
     }
 
-    /// Whether this is the next missing page.
+    /// Returns whether this is the next missing page.
     pub(crate) fn expects(&self, from: NodeId, promise: &Promise) -> bool {
         self.cursor(from) == Some(promise.from)
     }
 
-    /// Takes an [expected](Self::expects) page. Returns the first slot of the next page, if there is one.
+    /// Adds an [expected](Self::expects) page. Returns the first slot of the next page, if there is one.
     pub(crate) fn add_page(&mut self, from: NodeId, promise: &Promise, now: MonoTime) -> Option<LogIndex> {
         let report = self.acceptors.get_mut(&from)?;
         report.chosen_through = report.chosen_through.max(promise.chosen_through);
@@ -125,18 +126,19 @@ impl PromiseSet {
         Some(report.cursor)
     }
 
-    /// The complete promises that report everything accepted from `first` on. An acceptor that knows `first` to be
-    /// chosen may have compacted the slot, so its promise counts only after the proposer has caught up.
+    /// Returns the complete promises that report everything accepted from `first` on. An acceptor that knows `first` to
+    /// be chosen may have compacted the slot, so its promise counts only after the proposer has caught up.
     pub(crate) fn covering(&self, first: LogIndex) -> BTreeMap<NodeId, &Report> {
         self.complete().filter(|(_, report)| report.first <= first && report.chosen_through < first).collect()
     }
 
-    /// The ranges that acceptors have reported as chosen.
+    /// Returns the ranges that acceptors have reported as chosen.
     pub(crate) fn chosen_ranges(&self) -> impl Iterator<Item = BallotRange> {
         self.acceptors.values().filter_map(|report| report.chosen)
     }
 
-    /// The acceptors that report `slot` under `ballot`, and the last slot up to which all of them continue to do so.
+    /// Returns the acceptors that report `slot` under `ballot`, and the last slot up to which all of them continue to
+    /// do so.
     pub(crate) fn accepted_under(&self, slot: LogIndex, ballot: Ballot) -> (Vec<NodeId>, LogIndex) {
         let (mut nodes, mut last) = (Vec::new(), LogIndex(u64::MAX));
         for (node, report) in &self.acceptors {
@@ -155,14 +157,14 @@ impl PromiseSet {
         }
     }
 
-    /// The last slot with an inherited value.
+    /// Returns the last slot with an inherited value.
     pub(crate) fn last_reported(&self) -> Option<LogIndex> {
         self.reported.keys().next_back().copied()
     }
 
-    /// The node from which to learn the chosen values after `known`, and how far it knows them. A node whose log still
-    /// holds the values comes first, because a snapshot takes longer; then `current`, whose pages are in flight; then the
-    /// node that knows most.
+    /// Returns the node from which to learn the chosen values after `known`, and how far it knows them. A node whose
+    /// log still holds the values comes first, because a snapshot takes longer; then `current`, whose pages are in
+    /// flight; then the node that knows most.
     pub(crate) fn catch_up_source(&self, known: LogIndex, current: Option<NodeId>) -> Option<(LogIndex, NodeId)> {
         let ahead = self.complete().filter(|(_, report)| report.chosen_through > known);
         let best = ahead.max_by_key(|(node, report)| {
@@ -171,12 +173,12 @@ impl PromiseSet {
         best.map(|(node, report)| (report.chosen_through, node))
     }
 
-    /// The commit index in this acceptor's promise, or zero.
+    /// Returns the commit index in this acceptor's promise, or zero.
     pub(crate) fn chosen_through(&self, acceptor: NodeId) -> LogIndex {
         self.acceptors.get(&acceptor).map_or(LogIndex::ZERO, |report| report.chosen_through)
     }
 
-    /// Whether this acceptor's promise is complete.
+    /// Returns whether this acceptor's promise is complete.
     pub(crate) fn has_promised(&self, acceptor: NodeId) -> bool {
         self.acceptors.get(&acceptor).is_some_and(|report| report.is_complete)
     }

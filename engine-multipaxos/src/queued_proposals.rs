@@ -1,8 +1,8 @@
 //! Proposals that wait at the leader for a slot.
 //!
-//! A Raft leader can always append. A Multi-Paxos leader has no slot for a new command while it proposes inherited values
-//! again, or while a membership change fills the window. That is no overload, so the command waits instead of being
-//! rejected. If the leader steps down first, the command is lost like an entry that no other node has received.
+//! A Raft leader can always append. A Multi-Paxos leader has no slot for a new command while it proposes inherited
+//! values again, or while a membership change fills the window. That is not overload, so the command waits instead of
+//! being rejected. If the leader steps down first, the command is lost like an entry that no other node has received.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use consensus_api::{LogTime, Payload, Protocol, Rejection};
 use crate::MultiPaxosProtocol;
 use crate::role::RoleState;
 
-/// Bounded by the limits of uncommitted entries.
+/// A queue of commands that wait for a slot. The limits on uncommitted entries bound its size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct QueuedProposals {
     proposals: VecDeque<(Payload, LogTime)>,
@@ -24,7 +24,7 @@ impl QueuedProposals {
     }
 }
 
-/// The size of a command. Other payloads do not wait, because the checks before them would be outdated.
+/// Returns the size of a command. Other payloads do not wait, because the checks before them would be outdated.
 fn command_bytes(payload: &Payload) -> Option<usize> {
     if let Payload::Command { data, .. } = payload { Some(data.len()) } else { None }
 }
@@ -38,7 +38,8 @@ impl MultiPaxosProtocol {
             return Ok(());
         }
         let limits = &self.config.limits;
-        // Afterwards the queue must drain even under load, because no other payload gets a slot until then.
+        // Commands may wait only while a membership change cannot begin. Afterwards the queue must drain even under
+        // load, because no other payload gets a slot until it is empty.
         let may_wait = self.check_changeable().is_err();
         let has_capacity = leader.queued.proposals.len() < limits.uncommitted_entries_max
             && leader.queued.bytes + leader.open.size_bytes() < limits.uncommitted_bytes_max;

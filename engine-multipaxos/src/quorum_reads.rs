@@ -2,10 +2,11 @@
 //! 2019): any node asks the acceptors which slots they have accepted, waits until these are chosen, and reads.
 //!
 //! ```text
-//!   reads ──▶ queued ──▶ querying: one round for all ──ReadQuery──▶ acceptors: what is the last slot that you accepted?
+//!   reads ──▶ queued ──▶ querying: one round for all ──ReadQuery──▶ acceptors: what is your last accepted slot?
 //!                           │◀───────────────────ReadReport──── 12 · 9 · 10
 //!                           ▼
-//!                        indexed: the least v such that a quorum of the configuration that decides v+1 reports "v or less"
+//!                        indexed: the least v such that a quorum of the configuration that decides v+1
+//!                           │     reports "v or less"
 //!                           │
 //!                           └──chosen through v──▶ ReadState
 //! ```
@@ -13,40 +14,41 @@
 //! **Why it is linearizable.** Say a write was acknowledged before the read arrived, or another read has seen it: it
 //! was chosen in some slot s, and so was everything below. Suppose that s > v. Then v+1 was chosen, so a quorum of its
 //! configuration had accepted something there, durably, before this round began. The acceptors that report v or less
-//! are an election quorum; the two share an acceptor, and that one has reported v+1 or more. So s ≤ v, and a node that has
-//! applied v has applied the write. An acceptor reports at least the slots that it knows to be chosen, because it may
-//! have learnt s, or received it in a snapshot, instead of accepting it. A report waits for no disk: it promises
-//! nothing, and to report more than is durable only makes the read wait.
+//! are an election quorum; the two share an acceptor, and that acceptor has reported v+1 or more. So s ≤ v, and a node
+//! that has applied v has applied the write. An acceptor reports at least the slots that it knows to be chosen, because
+//! it may have learnt s, or received it in a snapshot, instead of accepting it. A report waits for no disk: it promises
+//! nothing, and reporting more than is durable only makes the read wait.
 //!
 //! **Which nodes are asked.** Every voter of the configurations that this node knows, and more when it learns of more.
 //! It knows which one decides v+1 once it knows everything up to α below to be chosen. Until then the round stays open,
-//! and this node learns from those that have answered. Why not only the configuration in force here:
+//! and this node learns from the nodes that have replied. This example shows why the configuration in force at this
+//! node is not enough:
 //!
 //! ```text
-//!   {4, 5, 6} is chosen at t, and in force from t+α on; 3 of {1, 2, 3} was cut off before t
-//!   a read at 3: 1, 2 and 3 answer, and neither 1 nor 2 has accepted anything above t+α−1, their last slot
+//!   {4, 5, 6} is chosen at t, and in force from t+α on; 3 of {1, 2, 3} was partitioned before t
+//!   a read at 3: 1, 2 and 3 reply, and neither 1 nor 2 has accepted anything above t+α−1, their last slot
 //!   3 learns up to there and serves the read: it misses the values that 4, 5 and 6 have chosen since
 //! ```
 //!
 //! By the rule the read waits: t+α is decided by 4, 5 and 6, as 3 finds when it has learnt t, and then it asks them.
 //!
-//! **Why accepted and not chosen slots are reported.** A leader gets slot 7 accepted by one other of three, counts two,
-//! acknowledges the write, and stops before it has sent the new commit index. The two others know nothing above 6 to be
-//! chosen, and a read at 6 misses the write. But one of them has accepted 7.
+//! **Why accepted and not chosen slots are reported.** A leader of three nodes gets slot 7 accepted by one other node,
+//! counts two acceptances, acknowledges the write, and stops before it has sent the new commit index. The two others
+//! know nothing above 6 to be chosen, and a read at 6 misses the write. But one of them has accepted 7.
 //!
 //! **The wait** (the paper's rinse phase). A slot that is accepted and not chosen, perhaps by a single acceptor, delays
 //! the read until something is chosen there. An acceptor outside the first quorum may report less, and so may a later
 //! round; the least report counts, because each was given after the read had arrived. So while reads wait the query is
 //! repeated every heartbeat interval.
 //!
-//! It may be that no leader proposes for that slot. C leads, is the only one to accept 8, and is cut off; A is elected
-//! by A and B, which have nothing at 8; C returns and follows A, and B dies. A and C are a quorum that has accepted 8,
-//! A has nothing to propose, and the read would wait for the next write. So the query contains the slot for which reads
-//! wait, and a leader that receives it proposes no-ops up to there, within its limits.
+//! It may be that no leader proposes for that slot. C leads, is the only one to accept 8, and is partitioned; A is
+//! elected by A and B, which have nothing at 8; C returns and follows A, and B dies. A and C are a quorum that has
+//! accepted 8, A has nothing to propose, and the read would wait for the next write. So the query contains the slot for
+//! which reads wait, and a leader that receives it proposes no-ops up to there, within its limits.
 //!
-//! [`engine_core::quorum_reads`] runs the rounds. If others know more to be chosen than this node, it learns that from them, page after
-//! page, and from another one if the first does not answer. So if no slot is open, reads are served without a leader,
-//! however far this node lags.
+//! [`engine_core::quorum_reads`] runs the rounds. If others know more to be chosen than this node, it learns that from
+//! them, page after page, and from another node if the first does not reply. So if no slot is open, reads are served
+//! without a leader, however far this node lags.
 
 use consensus_api::{LogIndex, Membership, NodeId, WriteQuorum};
 use engine_core::quorum_reads::LogView;
@@ -62,7 +64,7 @@ struct View<'a> {
     chosen_through: LogIndex,
     config_known_through: LogIndex,
     current: &'a Membership,
-    // With the first slot that it decides.
+    // The latest configuration, with the first slot that it decides.
     latest: (LogIndex, &'a Membership),
     write_quorum: WriteQuorum,
 }
@@ -103,7 +105,8 @@ impl MultiPaxosProtocol {
         if self.quorum_reads.is_idle() {
             return;
         }
-        // A node that is no voter because it has another disk reports nothing: it has lost the slots that it accepted.
+        // A node that is not a voter because it has a different disk reports nothing: it has lost the slots that it
+        // accepted.
         let own = self.is_voter().then_some((self.config.node, self.accepted_through()));
         let (repeat_after, chosen_through) = (self.config.timing.heartbeat_interval, self.log.chosen_through());
         if !self.is_catching_up()
@@ -126,8 +129,8 @@ impl MultiPaxosProtocol {
         self.output.read_states.extend(self.quorum_reads.take_ready(&View::of(&self.log)));
     }
 
-    /// The slot that must be chosen before this node knows the configuration by which the highest report counts. Zero if the
-    /// round does not wait for a configuration.
+    /// Returns the slot that must be chosen before this node knows the configuration by which the highest report
+    /// counts. Returns zero if the round does not wait for a configuration.
     fn awaited_by_open_round(&self) -> LogIndex {
         let report = self.quorum_reads.highest_open_report(&View::of(&self.log));
         let unknown = report.map(LogIndex::next).filter(|slot| *slot > self.log.config_known_through());
@@ -156,7 +159,7 @@ impl MultiPaxosProtocol {
         self.quorum_reads.record_commit(from, report.chosen_through);
     }
 
-    /// The last slot that this node has accepted, or knows to be chosen without having accepted it.
+    /// Returns the last slot that this node has accepted, or knows to be chosen without having accepted it.
     fn accepted_through(&self) -> LogIndex {
         self.log.last_index().max(self.log.chosen_through())
     }
@@ -176,7 +179,7 @@ mod tests {
         Membership::of_voters(ids.iter().map(|id| (NodeId(*id), member.clone())))
     }
 
-    /// The view of a node that knows of no change, and of no chosen slot.
+    /// Returns the view of a node that knows of no change, and of no chosen slot.
     fn view_of(members: &Membership) -> View<'_> {
         let config_known_through = LogIndex(100);
         View {

@@ -5,8 +5,8 @@
 //!   log        ──▶ ballots, recent entries    nothing accepted above the promise
 //! ```
 //!
-//! Everything recovered is durable. The commit index on disk may be lower than the last known one; the next leader
-//! sends it again. A node starts as a follower without a leader.
+//! Everything recovered is durable. The commit index on disk may be lower than the last known commit index; the next
+//! leader sends it again. A node starts as a follower without a leader.
 
 use consensus_api::{
     Ballot, EngineConfig, EngineError, HardState, LogIndex, MonoTime, ProtocolOutput, Recovered, WriteId,
@@ -59,7 +59,7 @@ impl MultiPaxosProtocol {
             role: RoleState::Follower { leader: None },
             detector: FailureDetector::new(&config.timing, config.seed, now),
             is_disk_stalled: false,
-            // The last grant may have gone to an earlier leader than the one whose ballot is promised.
+            // The last grant may have gone to an earlier leader than the leader whose ballot is promised.
             earlier_grants_expire_at: lease_grant.expires_at(),
             lease_grant,
             quorum_reads: QuorumReads::default(),
@@ -78,7 +78,7 @@ impl MultiPaxosProtocol {
     }
 }
 
-/// Checks that Multi-Paxos can have written this state. Returns the reason if it cannot.
+/// Checks that Multi-Paxos could have written this state. Returns the reason if it could not.
 fn validate(recovered: &Recovered, ballot: Ballot, chosen_through: LogIndex) -> Result<(), String> {
     let (base, runs) = (recovered.base, &recovered.log.ballots);
     let applied = recovered.applied.index;

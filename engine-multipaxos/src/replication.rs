@@ -13,8 +13,8 @@
 //! not wait for the leader's disk; its own acceptance counts once it is durable.
 //!
 //! No Accept depends on another. If a peer does not acknowledge one for some time, the leader asks what has arrived
-//! ([`engine_core::inflights`]), and sends again what is lost. A peer that lags so far that its slots have left the cache
-//! learns the chosen values ([`catch_up`](crate::catch_up)).
+//! ([`engine_core::inflights`]), and sends again what is lost. A peer that lags so far that its slots have left the
+//! cache learns the chosen values ([`catch_up`](crate::catch_up)).
 
 use consensus_api::record::RECORD_ENTRIES_MAX;
 use consensus_api::{
@@ -29,7 +29,7 @@ use crate::open_slots::OpenSlots;
 use crate::options::Options;
 use crate::role::{Leader, Progress, RoleState};
 
-/// What sending to a peer needs besides the state of the leader.
+/// The context that a leader needs, besides its own state, to send to a peer.
 pub(crate) struct Sender<'a> {
     pub(crate) ballot: Ballot,
     pub(crate) now: MonoTime,
@@ -59,13 +59,14 @@ impl MultiPaxosProtocol {
         Some((leader, sender))
     }
 
-    /// Whether the limits allow a proposal for the next slot, whose configuration must be known and prepared. A quorum
-    /// may choose values without this node's disk, so the entries that it has yet to write are bounded too.
+    /// Returns whether the limits allow a proposal for the next slot, whose configuration must be known and prepared. A
+    /// quorum may choose values without this node's disk, so the entries that this node has yet to write are bounded
+    /// too.
     pub(crate) fn has_room(&self) -> bool {
         self.has_room_after(0)
     }
 
-    /// Like [`has_room`](Self::has_room), after so many further no-ops.
+    /// Returns what [`has_room`](Self::has_room) would return after `noops` further no-ops.
     fn has_room_after(&self, noops: usize) -> bool {
         let limits = &self.config.limits;
         let RoleState::Leader(leader) = &self.role else { return false };
@@ -77,8 +78,8 @@ impl MultiPaxosProtocol {
             && self.log.cache().size_bytes() + bytes < limits.cache_bytes_max + limits.uncommitted_bytes_max
     }
 
-    /// Whether this leader may propose a new value: it has room, and has proposed all values again that promises have
-    /// reported.
+    /// Returns whether this leader may propose a new value: it has capacity, and has re-proposed all values that
+    /// promises have reported.
     pub(crate) fn may_propose(&self) -> bool {
         let RoleState::Leader(leader) = &self.role else { return false };
         let has_inherited = leader.promises.last_reported().is_some_and(|last| last >= leader.open.next());
@@ -122,8 +123,8 @@ impl MultiPaxosProtocol {
     }
 
     /// As leader, proposes no-ops up to `wanted`, where an acceptor reports an accepted slot. No leader proposes more
-    /// than α above what is chosen, and no earlier one knew more to be chosen than this one inherited, so a report
-    /// beyond that is wrong and ignored.
+    /// than α above what is chosen, and no earlier leader knew more to be chosen than this leader inherited, so a
+    /// report beyond that is wrong and ignored.
     pub(crate) fn propose_through(&mut self, wanted: LogIndex) {
         let window = self.options.reconfiguration_window;
         while let RoleState::Leader(leader) = &self.role {
@@ -136,7 +137,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Every heartbeat interval: sends heartbeats, starts a read round, and asks silent peers what has arrived.
+    /// Sends heartbeats, starts a read round and asks silent peers what has arrived, once per heartbeat interval.
     pub(crate) fn check_heartbeat_timer(&mut self) {
         let Some((leader, mut sender)) = self.as_leader() else { return };
         if sender.now < leader.heartbeat_at {
@@ -158,8 +159,8 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Sends new entries, the commit index if no entries bring it in time, and heartbeats if they are due or reads wait for
-    /// a round. An inactive peer gets only the heartbeats that are due; its first answer resumes replication.
+    /// Sends new entries, the commit index if no entries carry it in time, and heartbeats if they are due or reads wait
+    /// for a round. An inactive peer gets only the heartbeats that are due; its first reply resumes replication.
     pub(crate) fn replicate(&mut self, write: Option<&Write>) {
         let Some((leader, mut sender)) = self.as_leader() else { return };
         if leader.activity.is_suspended() {
@@ -192,7 +193,7 @@ impl MultiPaxosProtocol {
         sender.output.read_states.extend(leader.reads.take_confirmed(me, quorums));
     }
 
-    /// Processes the answer to an `Accept` of this ballot.
+    /// Processes the reply to an `Accept` of this ballot.
     pub(crate) fn on_accepted(&mut self, from: NodeId, reply: Accepted) {
         if reply.ballot != self.ballot || !self.record_answer(from, reply.chosen_through) {
             return;
@@ -210,7 +211,7 @@ impl MultiPaxosProtocol {
         self.advance_chosen();
     }
 
-    /// Sends the slots again that have not arrived.
+    /// Queues the slots that have not arrived, to send them again.
     pub(crate) fn on_accept_report(&mut self, from: NodeId, report: AcceptReport) {
         if report.ballot != self.ballot {
             return;
@@ -224,7 +225,7 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Processes the answer to a heartbeat of this ballot. An answer to a round that was never started is dropped.
+    /// Processes the reply to a heartbeat of this ballot. A reply to a round that was never started is dropped.
     pub(crate) fn on_heartbeat_reply(&mut self, from: NodeId, reply: HeartbeatReply) {
         let RoleState::Leader(leader) = &self.role else { return };
         let is_known_round = reply.ballot == self.ballot && reply.round <= leader.reads.round();
@@ -239,25 +240,25 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// Records that a peer has answered in this ballot, and how much it knows to be chosen. False unless this node
-    /// leads and `from` is a peer.
+    /// Records that a peer has replied in this ballot, and how much it knows to be chosen. Returns false unless this
+    /// node leads and `from` is a peer.
     fn record_answer(&mut self, from: NodeId, chosen_through: LogIndex) -> bool {
         let Some((leader, sender)) = self.as_leader() else { return false };
         let Some(progress) = leader.peers.get_mut(&from) else { return false };
         progress.record_answer(sender.now, &sender.config.timing);
         progress.chosen_through = progress.chosen_through.max(chosen_through);
         leader.activity.record(from, sender.now);
-        // The peer knows more to be chosen, from an earlier leader, than the quorum that elected this one. It does not
-        // accept those slots again, so without the other voters this node can only learn them from the peer.
+        // The peer knows more to be chosen, from an earlier leader, than the quorum that elected this leader. It does
+        // not accept those slots again, so without the other voters this node can only learn them from the peer.
         if chosen_through > sender.log.chosen_through() && !self.is_catching_up() {
             self.request_chosen(from, chosen_through);
         }
         true
     }
 
-    /// Counts this node's own acceptance of the open slots up to the first one that is not durable. Take slot 5, accepted
-    /// under 1.2 and, before that write is done, proposed again under 3.1: the completion of the first write does not make
-    /// the second durable.
+    /// Counts this node's own acceptance of the open slots up to the first slot that is not durable. Take slot 5,
+    /// accepted under 1.2 and, before that write is done, proposed again under 3.1: the completion of the first write
+    /// does not make the second durable.
     pub(crate) fn count_own_accepts(&mut self) {
         let (log, RoleState::Leader(leader)) = (&self.log, &mut self.role) else { return };
         for slots in log.divide_by_config((log.chosen_through().next(), log.persisted_index())) {
@@ -315,7 +316,7 @@ impl Sender<'_> {
         self.send(peer, Message::Heartbeat(Heartbeat { ballot, chosen_through, learn_through, chosen_range, round }));
     }
 
-    /// A leader's messages wait for no write: its ballot was durable before it was elected.
+    /// Sends a message without waiting for a write: the leader's ballot was durable before it was elected.
     fn send(&mut self, to: NodeId, message: Message) {
         self.output.messages.push(Outgoing { to, lane: message.lane(), after: WriteId(0), message });
     }

@@ -10,8 +10,8 @@
 //!                                            also: no quorum for an election timeout
 //! ```
 //!
-//! With a small write quorum, a leader without a quorum is suspended instead: it keeps its state, but acts like a follower
-//! until it resumes or learns of a higher ballot ([`QuorumActivity::suspend`]).
+//! With a small write quorum, a leader without a quorum is suspended instead: it keeps its state, but acts like a
+//! follower until it resumes or learns of a higher ballot ([`QuorumActivity::suspend`]).
 //!
 //! A learner is a follower without a vote. It never campaigns, but without a leader it asks the voters which values are
 //! chosen.
@@ -52,7 +52,7 @@ pub(crate) enum RoleState {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leader {
     pub(crate) peers: BTreeMap<NodeId, Progress>,
-    /// When each voter last answered (check-quorum).
+    /// When each voter last replied (check-quorum).
     pub(crate) activity: QuorumActivity,
     /// Read batches that the current members can confirm.
     pub(crate) reads: ReadQueue,
@@ -79,24 +79,24 @@ pub(crate) struct Leader {
 /// ```text
 ///   ──── learn_through ─────────────── next_slot ───── last
 ///     chosen, not       sent; each        not sent
-///     sent: the peer    slot answered
+///     sent: the peer    slot confirmed
 ///     learns them       by itself
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Progress {
     pub(crate) next_slot: LogIndex,
-    /// Ranges that were lost on the way and are sent again first.
+    /// The ranges that were lost in transit. They are sent again first.
     pub(crate) lost: Vec<(LogIndex, LogIndex)>,
     pub(crate) learn_through: LogIndex,
-    /// Messages that are not acknowledged yet.
+    /// The messages that are not acknowledged yet.
     pub(crate) in_flight: InFlight,
-    /// When the peer last answered; at first, when it became a peer.
+    /// When the peer last replied. Initially, this is when it became a peer.
     pub(crate) last_active: MonoTime,
-    /// Whether the peer has answered in this ballot.
+    /// Whether the peer has replied in this ballot.
     pub(crate) has_answered: bool,
     /// The last commit index sent.
     pub(crate) sent_chosen: LogIndex,
-    /// The peer knows everything up to here to be chosen, by its answers to this ballot.
+    /// The highest slot up to which the peer knows all slots to be chosen, according to its replies in this ballot.
     pub(crate) chosen_through: LogIndex,
 }
 
@@ -105,25 +105,26 @@ pub(crate) struct Progress {
 pub(crate) struct FollowerState {
     /// The highest commit index that the leader has sent.
     pub(crate) leader_chosen: LogIndex,
-    /// The leader does not send the chosen slots up to here: this node must request them.
+    /// The leader does not send the chosen slots up to this index, so this node must request them.
     pub(crate) learn_through: LogIndex,
-    /// Chosen slots under an earlier ballot, as the leader has reported them.
+    /// The chosen slots under an earlier ballot, as the leader has reported them.
     pub(crate) chosen_range: Option<BallotRange>,
     /// The first slot of the last page that the candidate has requested.
     pub(crate) promised_from: LogIndex,
-    /// The last read round that this node has answered.
+    /// The last read round to which this node has replied.
     pub(crate) answered_round: u64,
-    /// Slots to acknowledge with the next output, if an answer is due.
+    /// The slots to acknowledge with the next output, if a reply is due.
     pub(crate) ack_pending: Option<Vec<(LogIndex, LogIndex)>>,
 }
 
-/// What this node's disk says of the configuration in force.
+/// The configuration in force, as recorded on this node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct RecordedConfig {
     pub(crate) version: u64,
-    /// The write that makes durable that all slots before this configuration are chosen.
+    /// The write that durably records that all slots before this configuration are chosen.
     pub(crate) write: WriteId,
-    /// The commit index that may be reported without waiting for the disk. It stands still while `write` is in flight.
+    /// The commit index that may be reported without waiting for the disk. It does not advance while `write` is in
+    /// flight.
     pub(crate) chosen_through: LogIndex,
 }
 
@@ -146,7 +147,8 @@ impl RoleState {
 }
 
 impl Progress {
-    /// A peer of a new leader, or a new member. It is sent everything from the first open slot on.
+    /// Creates the progress for a new leader's peer or a new member. The peer is sent everything from the first open
+    /// slot on.
     pub(crate) fn new(next_slot: LogIndex, now: MonoTime) -> Progress {
         Progress {
             next_slot,
@@ -167,18 +169,18 @@ impl Progress {
         (self.last_active, self.has_answered) = (now, true);
     }
 
-    /// Whether the peer has not answered for an election timeout. Then it is only sent heartbeats.
+    /// Returns whether the peer has not replied for an election timeout. An inactive peer is only sent heartbeats.
     pub(crate) fn is_inactive(&self, now: MonoTime, timing: &Timing) -> bool {
         now.since(self.last_active) >= timing.election_timeout
     }
 
-    /// The next slots to send, if the log ends before `end`.
+    /// Returns the next slots to send, if the log ends before `end`.
     pub(crate) fn unsent(&self, end: LogIndex) -> Option<(LogIndex, LogIndex)> {
         let new = (self.next_slot < end).then(|| (self.next_slot, end.previous()));
         self.lost.first().copied().or(new)
     }
 
-    /// The [unsent](Self::unsent) slots up to `last` are sent.
+    /// Records that the [unsent](Self::unsent) slots were sent up to `last`.
     pub(crate) fn sent_through(&mut self, last: LogIndex) {
         match self.lost.first_mut() {
             Some((first, end)) if last < *end => *first = last.next(),
@@ -189,8 +191,8 @@ impl Progress {
 }
 
 impl MultiPaxosProtocol {
-    /// Promises a higher ballot, after acknowledging what was accepted under the current one. Durable with the write
-    /// `ballot_write`.
+    /// Promises a higher ballot, after acknowledging what was accepted under the current ballot. The promise becomes
+    /// durable with the write `ballot_write`.
     pub(crate) fn set_ballot(&mut self, ballot: Ballot) {
         assert!(ballot > self.ballot, "promise {} may not become {ballot}", self.ballot);
         self.acknowledge();
@@ -201,7 +203,7 @@ impl MultiPaxosProtocol {
         self.ballot_write = self.write_hard_state();
     }
 
-    /// Returns the write that makes the hard state durable.
+    /// Writes the hard state, and returns the write that makes it durable.
     fn write_hard_state(&mut self) -> WriteId {
         let write = self.log.writer.next_write();
         let state = HardState { ballot: self.ballot, lease_grant: self.lease_grant.persist(write) };
@@ -209,7 +211,8 @@ impl MultiPaxosProtocol {
         write
     }
 
-    /// Writes the lease grant to the hard state, if needed. Returns the grant for a reply that waits for `ballot_write`.
+    /// Writes the lease grant to the hard state, if needed. Returns the grant for a reply that waits for
+    /// `ballot_write`.
     pub(crate) fn record_lease_grant(&mut self) -> Duration {
         if self.lease_grant.must_persist() {
             self.write_hard_state();
@@ -217,7 +220,7 @@ impl MultiPaxosProtocol {
         self.lease_grant.durable_duration(self.now, self.persisted.max(self.ballot_write))
     }
 
-    /// Makes it durable that another configuration is in force, before any message reports that or this node relies on
+    /// Records durably that another configuration is in force, before any message reports that or this node relies on
     /// it ([`membership`](crate::membership)). A follower tells its leader as soon as the write is complete.
     pub(crate) fn record_config(&mut self) {
         let version = self.current().version;

@@ -6,11 +6,11 @@
 //!                  ◀──────────────────── SnapshotInstalled ─────────────────────────────────────────┘
 //! ```
 //!
-//! Any node, not only a leader, answers Prepare, Accept and LearnRequest for slots up to its base with "chosen through N": a
-//! candidate may need a snapshot before it can lead.
+//! Any node, not only a leader, replies to Prepare, Accept and LearnRequest for slots up to its base with "chosen
+//! through N": a candidate may need a snapshot before it can lead.
 //!
-//! Only chosen slots are trimmed, and a snapshot does not affect the slots above it. So every accepted value above the base
-//! stays, on disk and in memory.
+//! Only chosen slots are trimmed, and a snapshot does not affect the slots above it. So every accepted value above the
+//! base stays, on disk and in memory.
 
 use consensus_api::{AppliedMembership, LogId, NodeId, SendSnapshot};
 
@@ -18,7 +18,8 @@ use crate::MultiPaxosProtocol;
 use crate::role::RoleState;
 
 impl MultiPaxosProtocol {
-    /// Requests a snapshot for a connected peer, and again every election timeout while the peer needs compacted entries.
+    /// Requests a snapshot for a connected peer, and again every election timeout while the peer needs compacted
+    /// entries.
     pub(crate) fn request_snapshot(&mut self, to: NodeId) {
         let repeat_after = self.config.timing.election_timeout;
         let is_recent = self.snapshots_requested.get(&to).is_some_and(|at| self.now.since(*at) < repeat_after);
@@ -28,14 +29,14 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// The log store has removed everything up to `base`.
+    /// Records that the log store has removed everything up to `base`.
     pub(crate) fn on_trimmed(&mut self, base: LogId) {
         if base.index > self.log.base().index {
             self.log.trim(base);
         }
     }
 
-    /// A snapshot has replaced the log up to `base`.
+    /// Records that a snapshot has replaced the log up to `base`.
     ///
     /// If the snapshot is ahead of a leader, the leader steps down. It may have proposed for slots at or below the
     /// base, and the snapshot does not contain the entries chosen there: take slot 9, where this leader's Accept has

@@ -5,13 +5,13 @@
 //!     │ gives up its lease, proposes nothing new
 //!     │◀───────────────────everything is chosen, and it knows it
 //!     ├──TimeoutNow────────────────────────────────────────▶│ no pre-vote, forced
-//!     │                                                     ├──Prepare{transferred_from}─────────────▶│ release their grants
+//!     │                                                     ├──Prepare{transferred_from}─────────────▶│ release grants
 //!     ▼ steps down when it learns of the new ballot         │◀──Promise───────────────────────────────│ to the leader
 //! ```
 //!
-//! Any voter could campaign at once, because a new leader learns the missing values. But if there are none, the
-//! election takes one round trip. The leader gives up its lease first, or voters would have to wait until their grants
-//! expire.
+//! Any voter could campaign at once, because a new leader learns the missing values. But if no values are missing, the
+//! election takes one round trip. The leader gives up its lease first; otherwise voters would have to wait until their
+//! grants expire.
 
 use consensus_api::NodeId;
 use engine_core::leader_transfer::{TimeoutNow, Transfer};
@@ -25,7 +25,7 @@ impl MultiPaxosProtocol {
         if let RoleState::Leader(leader) = &mut self.role {
             leader.lease.give_up();
             leader.transfer = Some(Transfer::new(to, &self.config.timing, self.now));
-            // The answer to a heartbeat shows how much the successor knows.
+            // The reply to a heartbeat shows how much the successor knows.
             leader.heartbeat_at = self.now;
         }
         self.check_transfer_timer();
@@ -41,7 +41,7 @@ impl MultiPaxosProtocol {
         let Some(progress) = leader.peers.get(&transfer.to) else { return };
         let is_idle = leader.open.is_empty() && leader.promises.reported.is_empty() && leader.queued.is_empty();
         if is_idle && progress.sent_chosen < chosen_through {
-            // Asks at once whether the successor knows the end of the log, and not with the next interval.
+            // Asks at once whether the successor knows the end of the log, instead of waiting for the next interval.
             leader.heartbeat_at = now;
         }
         if is_idle && progress.chosen_through >= chosen_through && transfer.is_due(now, interval) {
@@ -50,8 +50,8 @@ impl MultiPaxosProtocol {
         }
     }
 
-    /// The leader of this ballot transfers its leadership to this node. It has given up its lease, so neither this node
-    /// nor the voters have to wait.
+    /// Campaigns because the leader transfers its leadership to this node. The leader has given up its lease, so
+    /// neither this node nor the voters have to wait.
     pub(crate) fn on_timeout_now(&mut self, from: NodeId, request: TimeoutNow) {
         if request.ballot < self.ballot || !self.accept_leader(from, request.ballot) {
             return;

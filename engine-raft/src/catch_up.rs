@@ -5,14 +5,16 @@
 //!          ◀─Fetched: one page, and the peer's term───── or a snapshot, if the entries are compacted
 //! ```
 //!
-//! **Why it is safe**, although in the paper entries flow only from the leader. The entries are committed and follow the
-//! reader's committed entries, so they need no `prev`, and every later leader has them (paper §5.4.3). An entry that they
-//! replace can never be committed. The reader first enters the peer's term, which is not below the term that committed
-//! them. Otherwise its log could end in a term above its own, or lose entries that it has acknowledged to a leader whom it
-//! still follows. Leaders and candidates fetch nothing: votes were requested for the log as it is.
+//! **Why it is safe.** In the paper, entries flow only from the leader. Here they may come from any peer. The entries
+//! are committed and follow the reader's committed entries, so they need no `prev`, and every later leader has them
+//! (paper §5.4.3). An entry that they replace can never be committed. The reader first enters the peer's term, which is
+//! not below the term that committed them. Otherwise its log could end in a term above its own, or lose entries that it
+//! has acknowledged to a leader that it still follows. Leaders and candidates fetch nothing: votes were requested for
+//! the log as it is.
 //!
 //! One request is in flight at a time. If the reply is late, the reader asks whether it is lost
-//! ([`engine_core::inflights`]), and turns to another peer only if this one is silent for an election timeout.
+//! ([`engine_core::inflights`]), and turns to another peer only if the current source is silent for an election
+//! timeout.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,7 @@ use crate::role::RoleState;
 /// The state of this node as a reader that lags, and as a source for such readers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct CatchUp {
-    // A commit index that a peer exceeds, and until when the leader may advance it before this node fetches.
+    // A commit index that a peer has exceeded, and the deadline for the leader to advance it before this node fetches.
     waiting: Option<(LogIndex, MonoTime)>,
     request: Option<Request>,
     // The pending log reads, at most one for each peer, with the first requested index.
@@ -56,7 +58,8 @@ impl CatchUp {
 }
 
 impl RaftProtocol {
-    /// While quorum reads wait: requests the next committed entries, if a peer has them and the leader does not send them.
+    /// Requests the next committed entries for waiting quorum reads, if a peer has them and the leader does not send
+    /// them.
     pub(crate) fn fetch_committed(&mut self) {
         let (now, commit, timing) = (self.now, self.log.commit(), &self.config.timing);
         let leader = self.leader().filter(|_| self.detector.hears_leader(now));
@@ -89,7 +92,7 @@ impl RaftProtocol {
         matches!(self.role, RoleState::Follower { .. } | RoleState::PreCandidate { .. })
     }
 
-    /// Whether the cache is full, and committed entries wait for the disk.
+    /// Returns whether the cache is full, and committed entries wait for the disk.
     fn is_disk_behind(&self) -> bool {
         self.log.persisted_index() < self.log.commit()
             && self.log.cache().size_bytes() > self.config.limits.cache_bytes_max
@@ -101,7 +104,7 @@ impl RaftProtocol {
             self.advance_term(term);
         }
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
-            // The reply to the question has arrived before the page, on the same lane, so the page is lost.
+            // The reply to the loss query arrived before the page on the same lane, so the page is lost.
             self.catch_up.request.take_if(|request| request.source == from && request.asked);
             return;
         };
@@ -114,7 +117,7 @@ impl RaftProtocol {
         }
     }
 
-    /// Sends a page of committed entries. A question, or a request that no page can serve, gets an empty reply.
+    /// Sends a page of committed entries. A loss query, or a request that no page can serve, gets an empty reply.
     pub(crate) fn on_fetch(&mut self, from: NodeId, fetch: Fetch) {
         let (last, bytes_max) = (self.log.commit(), self.config.limits.message_bytes_max);
         if self.catch_up.log_reads.contains_key(&from) {
@@ -137,7 +140,7 @@ impl RaftProtocol {
         }
     }
 
-    /// Sends the entries if they were read for a `Fetch`, unless the first ones were compacted meanwhile.
+    /// Sends the entries if they were read for a `Fetch`, unless the first entries were compacted meanwhile.
     pub(crate) fn on_entries_read_for_fetch(&mut self, id: LogReadId, entries: Vec<SharedEntry>) {
         let Some((&to, &(_, first))) = self.catch_up.log_reads.iter().find(|(_, (read, _))| *read == id) else {
             return;

@@ -19,8 +19,8 @@ use crate::message::Conflict;
 use crate::replication::Sender;
 use crate::role::{Phase, Progress};
 
-/// The pending reads from the log store, each with the peer that needs the entries and the ballot of the request.
-/// Bounded: one per peer and leadership.
+/// The pending reads from the log store, each with the peer that needs the entries and the ballot of the request. There
+/// is at most one read per peer and leadership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct LogReads {
     last: LogReadId,
@@ -36,8 +36,8 @@ impl LogReads {
 }
 
 impl Progress {
-    /// The peer keeps an append that has arrived after a gap. If the entries in the gap are in flight, they are late or
-    /// lost, and the leader asks with its next heartbeat.
+    /// Handles a reply that the peer has kept an append that arrived after a gap. If the entries in the gap are in
+    /// flight, they are late or lost, and the leader asks about them with its next heartbeat.
     pub(crate) fn on_early(&mut self, conflict: &Conflict, log: &Log) {
         let is_gap_in_flight = match self.phase {
             Phase::Optimistic => self.in_flight.first().is_some_and(|first| first <= conflict.prev),
@@ -51,7 +51,8 @@ impl Progress {
         }
     }
 
-    /// The peer has reported which entries it lacks. If the logs are known to agree, only these entries are sent again.
+    /// Handles a peer's report of the entries that it lacks. If the logs are known to agree, only these entries are
+    /// sent again.
     pub(crate) fn on_missing(&mut self, conflict: &Conflict, ranges: &[(LogIndex, LogIndex)], log: &Log) {
         if self.phase != Phase::Replicate {
             return self.back_off(conflict, log);
@@ -61,18 +62,18 @@ impl Progress {
         }
     }
 
-    /// The peer does not have the entry before a message, or after the last one: continues where its log ends, or skips
-    /// the whole term that differs.
+    /// Moves `next_index` back because the peer lacks the `prev` entry of an append. Continues where the peer's log
+    /// ends, or skips the whole conflicting term.
     pub(crate) fn back_off(&mut self, conflict: &Conflict, log: &Log) {
         let is_answer = match self.phase {
-            // Others answer messages that were sent before the last conflict.
+            // Any other reply belongs to a message that was sent before the last conflict.
             Phase::Probe => {
                 let probed = self.in_flight.first().map(LogIndex::previous);
                 Some(conflict.prev) == probed || conflict.prev == self.next_index.previous()
             }
             Phase::Optimistic | Phase::Replicate | Phase::Snapshot { .. } => true,
         };
-        // The peer still has everything that it has acknowledged, so such an answer is late.
+        // The peer still has everything that it has acknowledged, so such a reply is late.
         if !is_answer || conflict.prev <= self.match_index {
             return;
         }

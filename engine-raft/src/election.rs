@@ -12,13 +12,13 @@
 //! - pre-vote (thesis §9.6); a voter with a working leader elects no other node, and a leader without a quorum steps
 //!   down (thesis §6.2, §4.2.3);
 //! - a voter that has granted a lease votes for no other node, not even for itself, until the grant expires
-//!   ([`engine_core::lease`]). A forced election succeeds all the same: the leader steps down if the request reaches
+//!   ([`engine_core::lease`]). A forced election succeeds nevertheless: the leader steps down if the request reaches
 //!   it, and other voters grant no more leases, in case it does not. The candidate waits until the existing grants have
 //!   expired.
 //!
-//! Why a rejected pre-vote raises the candidate's term: take a node in term 5 with a short log, and two in term 3 with
-//! a long one. The first is rejected for its log, the others for their term, forever, unless they learn of term 5 and
-//! campaign above it.
+//! A rejected pre-vote must raise the candidate's term. Suppose that one node is in term 5 with a short log, and two
+//! are in term 3 with a long log. The first node is rejected for its log, the others for their term, forever, unless
+//! they learn of term 5 and campaign above it.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ use crate::message::{Message, Nack, PreVote, PreVoteReply, RequestVote, Vote};
 use crate::role::{Leader, RoleState};
 
 impl RaftProtocol {
-    /// Steps down, or suspends the leadership, if no quorum has answered for an election timeout. Called before an input is
-    /// processed: a leader that was paused may have been replaced, and must not answer anything.
+    /// Steps down, or suspends the leadership, if no quorum has replied for an election timeout. Called before an input
+    /// is processed: a leader that was paused may have been replaced, and must not reply to anything.
     pub(crate) fn check_quorum(&mut self) {
         if let RoleState::Leader(leader) = &self.role
             && self.config.timing.checks_quorum()
@@ -76,7 +76,7 @@ impl RaftProtocol {
     fn is_election_due(&self) -> bool {
         match &self.role {
             RoleState::Leader(_) => false,
-            // It only waits for its own vote.
+            // A single voter only waits for its own vote.
             RoleState::Candidate { .. } if self.is_single_voter() => false,
             RoleState::Follower { leader: None } | RoleState::PreCandidate { .. } if self.is_single_voter() => true,
             _ => {
@@ -87,7 +87,7 @@ impl RaftProtocol {
         }
     }
 
-    /// When the election timeout ends, but not before this node may vote for itself.
+    /// Returns when the election timeout expires, but no earlier than this node may vote for itself.
     pub(crate) fn election_deadline(&self) -> MonoTime {
         match &self.role {
             _ if self.is_disk_stalled => MonoTime::NEVER,
@@ -96,8 +96,8 @@ impl RaftProtocol {
         }
     }
 
-    /// Whether this node is an election quorum by itself. Then it campaigns at once, without a pre-vote, unless it follows a
-    /// removed leader that has yet to transfer its leadership.
+    /// Returns whether this node is an election quorum by itself. If so, it campaigns at once, without a pre-vote,
+    /// unless it follows a removed leader that has yet to transfer its leadership.
     pub(crate) fn is_single_voter(&self) -> bool {
         self.is_voter()
             && self
@@ -121,7 +121,8 @@ impl RaftProtocol {
         self.broadcast_to_voters(WriteId(0), Message::PreVote(PreVote { ballot, last: self.log.last() }));
     }
 
-    /// Campaigns in a new term. `transferred_from` is the ballot of the leader that transfers its leadership to this node.
+    /// Campaigns in a new term. `transferred_from` is the ballot of the leader that transfers its leadership to this
+    /// node.
     pub(crate) fn campaign(&mut self, forced: bool, transferred_from: Option<Ballot>) {
         if matches!(self.role, RoleState::Leader(_)) || !self.is_voter() || self.is_disk_stalled {
             return;
@@ -133,8 +134,8 @@ impl RaftProtocol {
         self.role = RoleState::Candidate { votes, forced, transferred_from, resend_at };
     }
 
-    /// Once this node's ballot is durable, starts the election timer and, at a candidate, the vote requests. If they
-    /// waited in the driver for a disk that hangs, they could depose another leader long after it was elected.
+    /// Starts the election timer and, at a candidate, the vote requests once this node's ballot is durable. If the
+    /// requests waited in the driver for a hung disk, they could depose another leader long after it was elected.
     fn check_ballot_write(&mut self) {
         if self.persisted >= self.ballot_write
             && self.detector.record_durable_ballot(self.now, self.extra_timeout())
@@ -144,14 +145,14 @@ impl RaftProtocol {
         }
     }
 
-    /// A forced election outlasts the lease grants that exist when it begins.
+    /// Returns the extra timeout that lets a forced election outlast the lease grants that exist when it begins.
     fn extra_timeout(&self) -> Duration {
         let is_forced = matches!(self.role, RoleState::Candidate { forced: true, .. });
         if is_forced { self.lease_grant.duration(self.now) } else { Duration::ZERO }
     }
 
-    /// Requests votes, and again every heartbeat interval (paper §5.1): otherwise one lost message would cost a whole
-    /// election timeout.
+    /// Requests votes, and repeats the requests every heartbeat interval (paper §5.1): otherwise one lost message would
+    /// cost a whole election timeout.
     fn request_votes(&mut self) {
         let RoleState::Candidate { forced, transferred_from, resend_at, .. } = &mut self.role else { return };
         if self.now >= *resend_at {
@@ -169,20 +170,21 @@ impl RaftProtocol {
         }
     }
 
-    /// Grants a pre-vote if this node has no working leader, the term is new to it, and the log would get its vote.
+    /// Grants a pre-vote if this node has no working leader, the term is new to it, and the sender's log would get its
+    /// vote.
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, request: PreVote) {
         let timing = &self.config.timing;
         let protects_leader = (timing.pre_vote || timing.check_quorum) && self.hears_leader()
             || self.lease_grant.blocks_vote_for(from, self.now);
         let granted = !protects_leader && request.ballot.round > self.ballot.round && self.is_up_to_date(request.last);
         let reply = PreVoteReply { ballot: request.ballot, promised: self.ballot, granted };
-        // A rejection reveals this node's term. That need not be durable: a node that enters the term does so by
-        // itself.
+        // A rejection reveals this node's term. The term need not be durable: a node that enters the term persists it
+        // by itself.
         self.send(from, Message::PreVoteReply(reply));
     }
 
-    /// Counts the answer. If the voter's term is higher, enters that term and asks again at once. That ends, because
-    /// some node's term must have risen each time.
+    /// Counts the reply. If the voter's term is higher, enters that term and asks again at once. The retries terminate,
+    /// because some node's term must have risen each time.
     pub(crate) fn on_pre_vote_reply(&mut self, from: NodeId, reply: PreVoteReply) {
         let RoleState::PreCandidate { ballot, votes } = &mut self.role else { return };
         if reply.ballot != *ballot {
@@ -200,9 +202,9 @@ impl RaftProtocol {
         }
     }
 
-    /// Grants or denies a vote. A voter with a working leader ignores the request, or a node that was cut off would
-    /// replace that leader. So does a voter whose lease grant blocks the vote: a denial would be final, while the
-    /// candidate repeats its request.
+    /// Grants or denies a vote. A voter with a working leader ignores the request; otherwise a node that was
+    /// partitioned would replace that leader. A voter whose lease grant blocks the vote also ignores the request: a
+    /// denial would be final, while the candidate repeats its request.
     pub(crate) fn on_request_vote(&mut self, from: NodeId, request: RequestVote) {
         if request.ballot.node != from {
             return;
@@ -270,8 +272,8 @@ impl RaftProtocol {
         self.send_after(to, self.ballot_write, Message::Nack(nack));
     }
 
-    /// The leader's first entry is a no-op: only an entry of its own term can be committed by counting copies, and that
-    /// commits everything below (paper §5.4.2).
+    /// Becomes leader and appends a no-op. Only an entry of the leader's own term can be committed by counting copies,
+    /// and that commits all earlier entries (paper §5.4.2).
     fn become_leader(&mut self) {
         let RoleState::Candidate { votes, .. } = &self.role else { return };
         assert!(self.ballot.node == self.config.node, "leads in a ballot of {}", self.ballot.node);
@@ -325,7 +327,7 @@ impl RaftProtocol {
         if ballot.round > self.ballot.round {
             self.advance_term(ballot.round);
         }
-        // Both would have had a quorum in one term, so a voter voted twice (paper §5.2, Election Safety).
+        // Two leaders would have had a quorum in one term, so a voter voted twice (paper §5.2, Election Safety).
         let known = self.follower.leader.unwrap_or(from);
         assert!(known == from, "two leaders in term {}: {known} and {from}", ballot.round);
         self.follower.leader = Some(from);
@@ -347,7 +349,7 @@ impl RaftProtocol {
         }
     }
 
-    /// Whether there is a working leader: this node has heard from it, or leads itself and hears from a quorum.
+    /// Returns whether there is a working leader: this node has heard from it, or leads itself and hears from a quorum.
     fn hears_leader(&self) -> bool {
         match &self.role {
             RoleState::Leader(leader) => !self.has_lost_quorum(leader),
@@ -355,7 +357,8 @@ impl RaftProtocol {
         }
     }
 
-    /// The election restriction (paper §5.4.1): the log ends in a later term, or in the same term and is not shorter.
+    /// Checks the election restriction (paper §5.4.1): the candidate's log ends in a later term than this node's log,
+    /// or in the same term and is not shorter.
     fn is_up_to_date(&self, last: LogId) -> bool {
         let own = self.log.last();
         (last.ballot.round, last.index) >= (own.ballot.round, own.index)

@@ -10,9 +10,9 @@
 //!              commit = min(leader's commit, verified)
 //! ```
 //!
-//! Why `verified` bounds the commit index: a heartbeat may arrive before the entries that it reports as committed, and
-//! until then another leader's entries may be at those indexes. Only entries that an `Append` of this term has matched,
-//! or that this node has acknowledged in this term, are known to equal the leader's.
+//! `verified` bounds the commit index because a heartbeat may arrive before the entries that it reports as committed,
+//! and until then another leader's entries may be at those indexes. Only entries that an `Append` of this term has
+//! matched, or that this node has acknowledged in this term, are known to equal the leader's.
 
 use consensus_api::{Ballot, LogIndex, NodeId};
 
@@ -47,7 +47,7 @@ impl RaftProtocol {
         }
     }
 
-    /// After each message: accepts the early appends whose gap has closed.
+    /// Runs after each message. Accepts the early appends whose gap has closed.
     pub(crate) fn accept_early_appends(&mut self) {
         while let Some(append) = self.follower.early_appends.take_next(self.follower.verified) {
             if !self.conflicts_with_base(&append) && self.conflict_with(&append).is_none() {
@@ -66,8 +66,8 @@ impl RaftProtocol {
         self.learn_commit(append.commit);
     }
 
-    /// Where the logs differ, if this one lacks `prev`. Up to the commit index they cannot differ: every leader has all
-    /// committed entries (paper §5.4.3, Leader Completeness).
+    /// Returns where the logs differ, if this node's log lacks `prev`. Up to the commit index they cannot differ: every
+    /// leader has all committed entries (paper §5.4.3, Leader Completeness).
     fn conflict_with(&self, append: &Append) -> Option<Conflict> {
         let prev = append.prev;
         let own = self.log.ballot_at(prev.index);
@@ -88,8 +88,8 @@ impl RaftProtocol {
         })
     }
 
-    /// Processes a heartbeat, and answers the first one of each read round. Repeated ones only carry the commit index;
-    /// if the answer is lost, the next interval starts another round.
+    /// Processes a heartbeat, and replies to the first heartbeat of each read round. Repeated heartbeats only carry the
+    /// commit index; if the reply is lost, the next interval starts another round.
     pub(crate) fn on_heartbeat(&mut self, from: NodeId, heartbeat: Heartbeat) {
         if !self.accept_leader(from, heartbeat.ballot) {
             return;
@@ -106,7 +106,8 @@ impl RaftProtocol {
     }
 
     /// Restores what this node has acknowledged in this term from the leader's records. An empty log has acknowledged
-    /// nothing: that was an earlier disk under the same node id. A log with fewer entries has lost some.
+    /// nothing: the acknowledgements came from an earlier disk under the same node id. A log with fewer entries has
+    /// lost some.
     fn learn_match_index(&mut self, match_index: LogIndex) {
         let last = self.log.last_index();
         if last > LogIndex::ZERO {
@@ -115,18 +116,18 @@ impl RaftProtocol {
         }
     }
 
-    /// Follows the leader's commit index, as far as the log is verified. The rest is remembered.
+    /// Advances to the leader's commit index, as far as the log is verified, and remembers that index for later.
     fn learn_commit(&mut self, commit: LogIndex) {
         let follower = &mut self.follower;
         follower.leader_commit = follower.leader_commit.max(commit);
         self.log.commit_through(follower.leader_commit.min(follower.verified));
     }
 
-    /// Acknowledges everything verified, in one answer for all messages since the last one. The answer waits for the
+    /// Acknowledges everything verified, in one reply for all messages since the last reply. The reply waits for the
     /// latest write: an entry that was already in the log may not be durable yet.
     ///
-    /// Committed entries count only as far as the leader has sent or committed them too. A snapshot may come from a later
-    /// leader, and then the leader of this term may lack its entries.
+    /// Committed entries count only as far as the leader has sent or committed them too. A snapshot may come from a
+    /// later leader, and then the leader of this term may lack its entries.
     pub(crate) fn acknowledge(&mut self) {
         if !std::mem::take(&mut self.follower.ack_pending) {
             return;

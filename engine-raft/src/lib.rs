@@ -1,7 +1,7 @@
 //! Raft as a pure state machine (Ongaro & Ousterhout 2014, "the paper"; Ongaro 2014, "the thesis").
 //!
-//! [`Raft`] has no clock, disk or network. A driver steps it with everything that has arrived, then carries out the
-//! effects. The `replica` crate is such a driver. The loop in short, for a cluster of one node:
+//! [`Raft`] has no clock, disk or network. A driver feeds it all pending inputs, then carries out the effects. The
+//! `replica` crate is such a driver. This is a minimal driver loop for a single-node cluster:
 //!
 //! ```
 //! use testkit::node::{Disk, config, request, voters};
@@ -39,7 +39,8 @@
 //!
 //! - a follower accepts entries only after the entry that precedes them in the leader's log (log matching);
 //! - only a node whose log is up to date is elected, so uncommitted entries flow from leaders to followers alone;
-//! - an entry keeps the term in which it was first appended, and is committed only through one of the current term;
+//! - an entry keeps the term in which it was first appended, and is committed only through an entry of the current
+//!   term;
 //! - the last configuration in a node's log is in force there, committed or not.
 //!
 //! Request forwarding, deduplication, read batching and the apply order are the same for all protocols: see
@@ -99,9 +100,10 @@ pub use crate::message::Message;
 use crate::options::Options;
 use crate::role::{FollowerState, RoleState};
 
+/// The Raft engine: [`RaftProtocol`] combined with the logic that all protocols share.
 pub type Raft = ProtocolEngine<RaftProtocol>;
 
-/// One node's Raft state.
+/// The Raft state of one node. Drivers use it through [`Raft`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RaftProtocol {
     config: EngineConfig,
@@ -109,10 +111,10 @@ pub struct RaftProtocol {
     now: MonoTime,
     // The configuration in force: the last one in the log.
     membership: Arc<Membership>,
-    // The peers that were last reported, and whether that must be checked again.
+    // The last reported set of peers, and whether it must be recomputed.
     connected_peers: Arc<Membership>,
     peers_changed: bool,
-    // The term, and the vote in it.
+    // The current term, and this node's vote in that term.
     ballot: Ballot,
     // The write that makes `ballot` durable.
     ballot_write: WriteId,
@@ -122,7 +124,7 @@ pub struct RaftProtocol {
     follower: FollowerState,
     detector: FailureDetector,
     is_disk_stalled: bool,
-    // What this node has granted to leaders.
+    // The lease grant that this node has given to leaders.
     lease_grant: LeaseGrant,
     quorum_reads: QuorumReads,
     // The version of the committed configuration by which `quorum_reads` has counted its reports.

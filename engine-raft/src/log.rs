@@ -34,7 +34,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// The log as recovered from disk, validated.
+    /// Creates the log from the recovered and validated state.
     pub(crate) fn new(
         base: LogId,
         ballots: BallotIndex,
@@ -69,7 +69,7 @@ impl Log {
         &self.cache
     }
 
-    /// The last entry, or the base if there is none.
+    /// Returns the last entry, or the base if the log is empty.
     pub(crate) fn last(&self) -> LogId {
         self.ballots.last_range().map_or(self.base, |range| LogId { index: range.last, ballot: range.ballot })
     }
@@ -78,22 +78,22 @@ impl Log {
         self.ballots.last().unwrap_or(self.base.index)
     }
 
-    /// The ballot of the entry at `index`, which may be the base.
+    /// Returns the ballot of the entry at `index`, which may be the base.
     pub(crate) fn ballot_at(&self, index: LogIndex) -> Option<Ballot> {
         if index == self.base.index { Some(self.base.ballot) } else { self.ballots.get(index) }
     }
 
-    /// The id of the entry at `index`; `None` outside of base..=last.
+    /// Returns the id of the entry at `index`; `None` outside of base..=last.
     pub(crate) fn id_at(&self, index: LogIndex) -> Option<LogId> {
         self.ballot_at(index).map(|ballot| LogId { index, ballot })
     }
 
-    /// The term of the entry at `index`, and the first index of that term.
+    /// Returns the term of the entry at `index`, and the first index of that term.
     pub(crate) fn term_start(&self, index: LogIndex) -> Option<(u64, LogIndex)> {
         self.ballots.range_at(index).map(|run| (run.ballot.round, run.first))
     }
 
-    /// The last index before `before` whose entry has this term.
+    /// Returns the last index before `before` whose entry has this term.
     pub(crate) fn last_of_term(&self, term: u64, before: LogIndex) -> Option<LogIndex> {
         self.ballots
             .iter_from(self.base.index.next())
@@ -102,7 +102,7 @@ impl Log {
             .map(|run| run.last.min(before.previous()))
     }
 
-    /// Everything up to this index is durable.
+    /// Returns the index up to which the log is durable.
     pub(crate) fn persisted_index(&self) -> LogIndex {
         let last = self.last_index();
         self.writer.first_volatile().map_or(last, |volatile| volatile.previous().min(last))
@@ -151,8 +151,8 @@ impl Log {
         entries.iter().filter(|entry| entry.index > base).for_each(|entry| self.accept(entry.clone()));
     }
 
-    /// An equal entry stays. A conflicting one is removed with everything after it (paper §5.3). Nothing else is
-    /// removed: a late `Append` may be a part of this log.
+    /// Accepts one entry. An equal entry stays in the log. A conflicting entry is removed with everything after it
+    /// (paper §5.3). Nothing else is removed: a late `Append` may cover only a part of this log.
     fn accept(&mut self, entry: SharedEntry) {
         match self.ballot_at(entry.index) {
             None => self.append(entry),
@@ -185,7 +185,7 @@ impl Log {
         self.configs_changed |= self.configs.commit_through(self.commit);
     }
 
-    /// The log store has removed everything up to `base`.
+    /// Records that the log store has removed everything up to `base`.
     pub(crate) fn trim(&mut self, base: LogId) {
         assert!(base.index <= self.commit, "{} trimmed before it was committed ({})", base.index, self.commit);
         self.ballots.trim(base.index);
@@ -210,12 +210,12 @@ impl Log {
         self.trim(base);
     }
 
-    /// All changes since the last call, as one write.
+    /// Takes all changes since the last call as one write.
     pub(crate) fn take_write(&mut self) -> Option<Write> {
         self.writer.take(self.commit)
     }
 
-    /// The write that makes the log and the hard state durable as they are now.
+    /// Returns the write that makes the log and the hard state durable in their current state.
     pub(crate) fn dependency(&self) -> WriteId {
         self.writer.dependency()
     }

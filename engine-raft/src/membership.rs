@@ -11,39 +11,40 @@
 //!
 //! **The last configuration in a node's log is in force there**, committed or not (§4.1). So a leader counts an entry
 //! by a configuration at or below it, and a candidate counts votes by its own log. If a configuration entry is
-//! overwritten, the previous one is in force again.
+//! overwritten, the previous configuration is in force again.
 //!
 //! **Why one entry is enough for one voter**: any majority of a set and any majority of the same set with one more
-//! share a voter. So of two leaders, one with the entry and one without it, only one can be elected in a term, and only
-//! one can commit. For two voters at once that does not hold, and both majorities must agree for a while (§4.3).
+//! voter share a voter. So of two leaders, one with the entry and one without it, only one can be elected in a term,
+//! and only one can commit. That does not hold if two voters change at once, and both majorities must agree for a while
+//! (§4.3).
 //!
-//! **With a fixed write quorum one entry is not enough.** Let two voters commit. S1 leads S1 to S3, adds S4, and commits
-//! with S4 alone. S2 and S3 lack the entry, so they are still an election quorum, and overwrite it. So every change of voters
-//! is joint.
+//! **With a fixed write quorum one entry is not enough.** Suppose that the write quorum is two. S1 leads S1 to S3, adds
+//! S4, and commits with S4 alone. S2 and S3 lack the entry, so they are still an election quorum, and overwrite it. So
+//! every change of voters is joint.
 //!
 //! **Why a leader first commits an entry of its own term.** Each change shares a voter with the configuration that it
-//! follows, but not with another change that follows the same one, and two such changes may be in two logs (Ongaro's
-//! mail to raft-dev, July 2015). Take S1 to S4:
+//! follows, but not with another change that follows the same configuration, and two such changes may be in two logs
+//! (Ongaro's mail to raft-dev, July 2015). Take S1 to S4:
 //!
 //! ```text
-//!   term 1   S1 leads, writes "add S5" to itself alone, and is cut off
+//!   term 1   S1 leads, writes "add S5" to itself alone, and is partitioned
 //!   term 2   S2 is elected by S2, S3, S4; writes "remove S1": in force, and committed by S2 and S3, which are 2 of 3
 //!   term 3   S1, whose log says 1 2 3 4 5, is elected by S1, S4, S5, and sends "add S5" over the committed entry
 //! ```
 //!
 //! S2, S3 and S1, S4, S5 are majorities, each of its own set, without a common voter. Had S2 first committed an entry
 //! of term 2 with a majority of S1 to S4, then every majority that could elect S1 would have had a voter whose log ends
-//! in term 2. For the same reason a change must not begin before the last one is committed.
+//! in term 2. For the same reason a change must not begin before the previous change is committed.
 //!
-//! **A peer that returns with another disk** must not be credited with what the earlier disk acknowledged. Two things
-//! ensure that. Answers that arrive before this leader has sent the new peer anything are dropped
-//! ([`Progress::was_contacted`]). Later ones come over connections between disks: each is bound to the store ids in the
-//! latest [`connected_peers`](consensus_api::ProtocolOutput::connected_peers), which are reported before the first
-//! message to the peer, and the driver must drop what arrived on a connection that they have ended.
+//! **A peer that returns with a different disk** must not be credited with what the earlier disk acknowledged. Two
+//! things ensure that. Replies that arrive before this leader has sent the new peer anything are dropped
+//! ([`Progress::was_contacted`]). Later replies come over connections between disks: each is bound to the store ids in
+//! the latest [`connected_peers`](consensus_api::ProtocolOutput::connected_peers), which are reported before the first
+//! message to the peer, and the driver must drop what arrived on a connection that such a report has closed.
 //!
-//! Crediting such an answer would lose no data: it covers nothing above the entry with the new disk, and everything up
-//! to there is committed without it before the node may vote. But the leader would never send those entries, and the
-//! node could not use the ones after them.
+//! Crediting such a reply would lose no data: it covers nothing above the entry with the new disk, and everything up to
+//! there is committed without it before the node may vote. But the leader would never send those entries, and the node
+//! could not use the entries after them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +57,8 @@ use engine_core::detector::QuorumActivity;
 use crate::RaftProtocol;
 use crate::role::{Leader, Phase, Progress, RoleState};
 
-/// A removed peer is dropped this many election timeouts after its removal is committed, or earlier if it confirms it.
+/// A removed peer is dropped this many election timeouts after its removal is committed, or earlier if it confirms the
+/// removal.
 const REMOVED_PEER_TIMEOUTS: u32 = 2;
 
 /// A peer that is no longer a member.
@@ -65,10 +67,10 @@ pub(crate) struct RemovedPeer {
     member: Member,
     /// The entry that removed it.
     since: LogIndex,
-    /// Set once that entry is committed: when to drop the peer, and the first read round whose heartbeats carry the
-    /// commit.
+    /// Set once that entry is committed. Holds the time at which to drop the peer, and the first read round whose
+    /// heartbeats carry the commit.
     notified: Option<(MonoTime, u64)>,
-    /// The last read round that the peer has answered.
+    /// The last read round to which the peer has replied.
     answered_round: u64,
 }
 
@@ -83,10 +85,10 @@ impl RemovedPeer {
 }
 
 impl RaftProtocol {
-    /// Whether this node may campaign: it is a voter in the configuration in force, or in one to which its log may fall
-    /// back. Take a leader of two that has removed itself and stopped before that was committed. Its log is longer, so
-    /// the other node is not elected without its vote, and does not get it. The old leader must lead once more, to
-    /// commit its own removal (thesis §4.2.2).
+    /// Returns whether this node may campaign: it is a voter in the configuration in force, or in a configuration to
+    /// which its log may fall back. Take a leader of two voters that has removed itself and stopped before that was
+    /// committed. Its log is longer, so the other node is not elected without its vote, and does not get it. The old
+    /// leader must lead once more, to commit its own removal (thesis §4.2.2).
     ///
     /// Whether this node may *vote* is never checked: a candidate may know a newer configuration in which this node is
     /// a voter, and the vote is as good as its durable state (thesis §4.2.1).
@@ -99,7 +101,7 @@ impl RaftProtocol {
         self.log.configs().has_uncommitted() || self.log.configs().latest().1.is_joint()
     }
 
-    /// Whether a membership change may begin now.
+    /// Returns whether a membership change may begin now.
     pub(crate) fn check_changeable(&self) -> Result<(), Rejection> {
         match &self.role {
             RoleState::Leader(leader) if self.log.commit() < leader.term_start => Err(Rejection::NotReady),
@@ -120,7 +122,8 @@ impl RaftProtocol {
         self.activate_config();
     }
 
-    /// After each step: activates the log's last configuration, and leaves a joint one that is committed.
+    /// Runs after each step. Activates the log's last configuration, and leaves a joint configuration that is
+    /// committed.
     pub(crate) fn update_membership(&mut self) {
         self.activate_config();
         self.leave_joint_config();
@@ -144,12 +147,12 @@ impl RaftProtocol {
         let RoleState::Leader(leader) = &mut self.role else { return };
         leader.update_peers((&before, &self.membership), since, (me, next, now));
         leader.lease.update_quorums(me, self.membership.quorums().for_writes(self.config.write_quorum));
-        // A new voter gets an election timeout to answer.
+        // A new voter gets an election timeout to reply.
         leader.activity = QuorumActivity::new(now);
     }
 
-    /// Appends the final configuration once the joint one is committed. Any later leader can do it, because the joint
-    /// one is in its log.
+    /// Appends the final configuration once the joint configuration is committed. Any later leader can do it, because
+    /// the joint entry is in its log.
     fn leave_joint_config(&mut self) {
         let RoleState::Leader(leader) = &self.role else { return };
         let (at, latest) = self.log.configs().latest();
@@ -170,7 +173,7 @@ impl RaftProtocol {
         self.append_config(id.unwrap_or(unknown), last, LogTime::default());
     }
 
-    /// A new leader's peers: the members, and those that an uncommitted entry removes.
+    /// Returns a new leader's peers: the members, and the nodes that an uncommitted entry removes.
     pub(crate) fn first_peers(&self, next: LogIndex) -> BTreeMap<NodeId, Progress> {
         let phase = if self.options.optimistic_appends { Phase::Optimistic } else { Phase::Probe };
         let (me, log, fresh) =
@@ -185,7 +188,7 @@ impl RaftProtocol {
         peers
     }
 
-    /// Stops replicating to removed peers that have confirmed their removal, or do not answer.
+    /// Stops replicating to removed peers that have confirmed their removal, or do not reply.
     pub(crate) fn drop_removed_peers(&mut self) {
         let (now, commit) = (self.now, self.log.commit());
         let timeout = self.config.timing.election_timeout.saturating_mul(REMOVED_PEER_TIMEOUTS);
@@ -238,8 +241,8 @@ impl RaftProtocol {
     }
 }
 
-/// The first configuration on the way from `current` to `target`: the target itself if at most one voter changes, else
-/// a joint one. With a fixed write quorum, every change of voters is joint.
+/// Returns the first configuration on the way from `current` to `target`: the target itself if at most one voter
+/// changes, otherwise a joint configuration. With a fixed write quorum, every change of voters is joint.
 fn next_config(current: &Membership, target: &Membership, write_quorum: WriteQuorum) -> Membership {
     let single_step_max = usize::from(write_quorum == WriteQuorum::Majority);
     let mut next = Membership { version: current.version + 1, ..target.clone() };
@@ -253,8 +256,8 @@ fn next_config(current: &Membership, target: &Membership, write_quorum: WriteQuo
 }
 
 impl Leader {
-    /// Follows a change of members by the entry at `since`. New members, and nodes that return with another disk, start
-    /// without any progress.
+    /// Updates the peers for the membership change at `since`. New members, and nodes that return with a different
+    /// disk, start without any progress.
     fn update_peers(
         &mut self,
         (before, current): (&Membership, &Membership),

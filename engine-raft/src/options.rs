@@ -2,15 +2,15 @@
 
 use consensus_api::{EngineOption, EngineOptions};
 
-/// A follower keeps appends that have overtaken others. Otherwise it rejects them, and the leader sends everything after
-/// the gap again (thesis §10.2.2).
+/// Lets a follower keep appends that arrive out of order. Without this option the follower rejects them, and the leader
+/// sends everything after the gap again (thesis §10.2.2).
 pub const EARLY_APPENDS: EngineOption = EngineOption::optimisation(
     "early-appends",
     "A follower keeps entries that arrive after a gap, so that the leader sends only the lost entries again.",
 );
 
-/// A new leader assumes that its peers have its log. Otherwise its first command waits until a peer has acknowledged the
-/// no-op, which takes a round trip and a sync.
+/// Lets a new leader assume that its peers have its log. Without this option its first command waits until a peer has
+/// acknowledged the no-op, which takes a round trip and a sync.
 pub const OPTIMISTIC_APPENDS: EngineOption = EngineOption::optimisation(
     "optimistic-appends",
     "A new leader sends entries without waiting for the reply to its first append.",

@@ -2,16 +2,17 @@
 //! committed, and reads. [`engine_core::quorum_reads`] runs the rounds, and finds the least index v such that an
 //! election quorum reports "v or less". This file shows that v+1 was not committed when the round began.
 //!
-//! **Logs are truncated, but not below a committed entry.** The leader that first committed v+1 has counted a write quorum
-//! in its own term. Those voters reject earlier leaders, and later leaders have the entry, so they hold it for ever, in
-//! the log or in a snapshot. One of them is in the election quorum, for every size of the write quorum, and reports v+1
-//! or more. A report waits for no disk: to report more than is durable only makes the read wait.
+//! **Logs are truncated, but not below a committed entry.** The leader that first committed v+1 has counted a write
+//! quorum in its own term. Those voters reject earlier leaders, and later leaders have the entry, so they hold it
+//! forever, in the log or in a snapshot. One of them is in the election quorum, for every size of the write quorum, and
+//! reports v+1 or more. A report waits for no disk: reporting more than is durable only makes the read wait.
 //!
 //! **Which configuration counts.** The reader counts by its last *committed* configuration K. It serves the read once v
-//! is committed, and starts again if another configuration is committed by then. So K is the last one up to v. The leader
-//! that first committed v+1 counted by the last configuration in its log. That is K or its successor, because a second
-//! change begins only when the first one is committed, which commits v+1. An election quorum of K intersects the write
-//! quorums of both ([`membership`](crate::membership)); if K is joint, it needs both halves. Why the read starts again:
+//! is committed, and starts again if another configuration is committed by then. So K is the last configuration up to
+//! v. The leader that first committed v+1 counted by the last configuration in its log. That is K or its successor,
+//! because a second change begins only when the first change is committed, which commits v+1. An election quorum of K
+//! intersects the write quorums of both ([`membership`](crate::membership)); if K is joint, it needs both halves. This
+//! example shows why the read must start again:
 //!
 //! ```text
 //!   {1, 2, 3} is replaced by {4, 5} in two entries, 8 and 9; 3 was partitioned before 8
@@ -19,18 +20,19 @@
 //!   3 fetches up to 9 and serves the read: it misses the entries that 4 and 5 have committed since
 //! ```
 //!
-//! An uncommitted configuration does not count, although it is in force: it may be overwritten, and its quorums need not
-//! intersect those of another successor of K.
+//! An uncommitted configuration does not count, although it is in force: it may be overwritten, and its quorums need
+//! not intersect the quorums of another successor of K.
 //!
 //! **A reported index may never be committed.** A deposed leader has entries up to 100, and its successor stops at 10.
 //! Multi-Paxos must fill such slots with no-ops. Raft needs no further entry: terms never decrease along the log, so a
-//! voter whose last entry has an earlier term than the reader's last committed entry holds nothing above that entry which
-//! is committed. Its report counts as the reader's commit index. Every leader commits a no-op, so this applies to the logs
-//! of all earlier terms, and every other log is a prefix of the leader's.
+//! voter whose last entry has an earlier term than the reader's last committed entry holds nothing above that entry
+//! which is committed. Its report counts as the reader's commit index. Every leader commits a no-op, so this applies to
+//! the logs of all earlier terms, and every other log is a prefix of the leader's.
 //!
-//! **What needs a leader.** A reader fetches committed entries from any peer ([`catch_up`](crate::catch_up)). But only a
-//! leader can commit an entry, and no node can tell whether an entry in a quorum's logs was acknowledged to a client. So
-//! if every election quorum holds an entry that no reachable node knows to be committed, the read waits for a leader.
+//! **What needs a leader.** A reader fetches committed entries from any peer ([`catch_up`](crate::catch_up)). But only
+//! a leader can commit an entry, and no node can tell whether an entry in a quorum's logs was acknowledged to a client.
+//! So if every election quorum holds an entry that no reachable node knows to be committed, the read waits for a
+//! leader.
 
 use consensus_api::{LogId, LogIndex, Membership, NodeId, WriteQuorum};
 use engine_core::quorum_reads::LogView;
@@ -69,7 +71,7 @@ impl RaftProtocol {
         if self.quorum_reads.is_idle() {
             return;
         }
-        // A node with another disk than the configuration names has lost its entries, and reports nothing.
+        // A node whose disk differs from the disk in the configuration has lost its entries, and reports nothing.
         let own = self.config.is_voter_in(committed).then_some((self.config.node, self.log.last_index()));
         let view = View { log: &self.log, write_quorum: self.config.write_quorum };
         let round = self.quorum_reads.next_query(&view, (self.now, self.config.timing.heartbeat_interval), own);
@@ -82,7 +84,8 @@ impl RaftProtocol {
         }
     }
 
-    /// Asks the voters of every configuration in the log. Those of an uncommitted one may know that it is committed.
+    /// Asks the voters of every configuration in the log. The voters of an uncommitted configuration may know that it
+    /// is committed.
     fn send_read_queries(&mut self, round: u64) {
         let mut voters: Vec<NodeId> = self.log.configs().iter().flat_map(|members| members.all_voters()).collect();
         voters.sort_unstable();
@@ -93,7 +96,7 @@ impl RaftProtocol {
         }
     }
 
-    /// Reports where the log ends. A leader also sends its commit index without delay up to there.
+    /// Reports where the log ends. A leader also announces its commit index without delay until it reaches that index.
     pub(crate) fn on_read_query(&mut self, from: NodeId, ReadQuery { boot, round }: ReadQuery) {
         let (last, commit) = (self.log.last(), self.log.commit());
         self.send(from, Message::ReadReport(ReadReport { boot, round, last, commit }));
@@ -110,15 +113,15 @@ impl RaftProtocol {
         }
     }
 
-    /// A bound on the committed entries of a log that ends in `last`.
+    /// Returns an upper bound on the committed entries of a log that ends in `last`.
     fn committed_at_most(&self, last: LogId) -> LogIndex {
         let commit = self.log.commit();
         let is_outdated = self.log.ballot_at(commit).is_some_and(|ballot| last.ballot.round < ballot.round);
         if is_outdated { commit } else { last.index }
     }
 
-    /// Whether all configurations in the log name the same disk for the node. Otherwise the connection may lead to a new
-    /// disk, whose report must not count for the old one.
+    /// Returns whether all configurations in the log name the same disk for the node. Otherwise the connection may lead
+    /// to a new disk, whose report must not count for the old disk.
     fn has_one_disk(&self, node: NodeId) -> bool {
         let mut stores = self.log.configs().iter().filter_map(|members| Some(members.members.get(&node)?.store));
         stores.next().is_some_and(|first| stores.all(|store| store == first))

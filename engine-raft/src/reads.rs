@@ -6,12 +6,12 @@
 //!                                                └─▶ or none, in lease mode, while the lease is valid
 //! ```
 //!
-//! Why at least the leader's own no-op: a new leader has every committed entry but does not know how far they reach.
-//! Its predecessor may have acknowledged a write that this leader still counts as uncommitted, and a read at its commit
-//! index would miss that write.
+//! The read index is at least the index of the leader's no-op, because a new leader has every committed entry but does
+//! not know how far they reach. Its predecessor may have acknowledged a write that this leader still counts as
+//! uncommitted, and a read at its commit index would miss that write.
 //!
-//! A lease ([`engine_core::lease`]) saves the round once the no-op is committed: the answers to earlier heartbeats
-//! have shown that no other node leads yet. For reads without the leader see [`quorum_reads`](crate::quorum_reads).
+//! A lease ([`engine_core::lease`]) saves the round once the no-op is committed: the replies to earlier heartbeats have
+//! shown that no other node leads yet. For reads without the leader see [`quorum_reads`](crate::quorum_reads).
 
 use consensus_api::{ReadMode, ReadState};
 
@@ -26,7 +26,7 @@ impl RaftProtocol {
         }
         let (now, commit) = (self.now, self.log.commit());
         let RoleState::Leader(leader) = &mut self.role else { return };
-        // It may be a peer's read, which waits there until that much is applied.
+        // The read may belong to a peer, where it waits until this index is applied.
         leader.commit_notice.await_index(commit);
         if mode == ReadMode::Lease && commit >= leader.term_start && leader.lease.is_valid(now) {
             self.output.read_states.push(ReadState { context, index: commit });

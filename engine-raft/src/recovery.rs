@@ -6,8 +6,8 @@
 //!                  configurations             each has the next version
 //! ```
 //!
-//! Everything recovered is durable. The commit index on disk may be lower than the last known one; the next leader
-//! sends it again. A node starts as a follower without a leader, with the last configuration of its log.
+//! Everything recovered is durable. The commit index on disk may be lower than the last known commit index; the next
+//! leader sends it again. A node starts as a follower without a leader, with the last configuration of its log.
 
 use consensus_api::ballot_index::BallotIndex;
 use consensus_api::{
@@ -96,14 +96,15 @@ impl RaftProtocol {
     }
 }
 
-/// Whether this node is the only voter in every configuration that the log contains. Then no other node can hold a
-/// lease.
+/// Returns whether this node is the only voter in every configuration that the log contains. If so, no other node can
+/// hold a lease.
 fn has_been_single_voter(me: NodeId, log: &Log) -> bool {
     let previous = log.configs().committed().previous.iter();
     log.configs().iter().chain(previous).all(|membership| membership.all_voters().eq([me]))
 }
 
-/// Whether the node stopped after it had installed a snapshot and before it had removed entries that conflict with it.
+/// Returns whether the node stopped after it had installed a snapshot and before it had removed entries that conflict
+/// with it.
 ///
 /// One case remains undetected (figure 8). S1 writes 19 at term 3 to itself alone. S5 leads in term 5 and writes 19 and
 /// 20. S1 returns in term 7 and commits its 19 by committing its 20. S5 installs a snapshot that ends in that 19 and
@@ -114,7 +115,7 @@ fn suffix_conflicts(recovered: &Recovered) -> bool {
     recovered.log.ballots.conflicts_with(recovered.applied)
 }
 
-/// Checks that Raft can have written this state. Returns the reason if it cannot.
+/// Checks that Raft could have written this state. Returns the reason if it could not.
 fn validate(recovered: &Recovered, ballot: Ballot, commit: LogIndex) -> Result<(), String> {
     let (base, runs) = (recovered.base, &recovered.log.ballots);
     let last = runs.last().unwrap_or(base.index);

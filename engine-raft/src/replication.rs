@@ -9,16 +9,17 @@
 //!                └─────[ Snapshot ]◀───┘
 //! ```
 //!
-//! A new member starts in `Probe`. The peers of a new leader start in [`Phase::Optimistic`], which their first reply turns
-//! into `Replicate` or `Probe`.
+//! A new member starts in `Probe`. The peers of a new leader start in [`Phase::Optimistic`], which their first reply
+//! turns into `Replicate` or `Probe`.
 //!
 //! Entries are sent when the output is taken, so all entries appended since the last output go in one message. They do
 //! not wait for the leader's disk (thesis §10.2.1); its own copy counts once it is durable.
 //!
-//! If a peer acknowledges nothing for some time, the leader asks what has arrived ([`engine_core::inflights`]) by an
-//! empty `Append` after the last entry sent. If everything has arrived, `Matched` follows once it is durable. A peer that
-//! keeps [early appends](crate::early_appends) reports the gaps, and only these are sent again; an `Early` reply makes the
-//! leader ask with its next heartbeat. Any other peer replies with `Conflict`, and is sent everything after its log's end.
+//! If a peer acknowledges nothing for some time, the leader asks what has arrived ([`engine_core::inflights`]) with an
+//! empty `Append` after the last entry sent. If everything has arrived, `Matched` follows once it is durable. A peer
+//! that keeps [early appends](crate::early_appends) reports the gaps, and only these are sent again; an `Early` reply
+//! makes the leader ask with its next heartbeat. Any other peer replies with `Conflict`, and is sent everything after
+//! its log's end.
 
 use consensus_api::entry::size_bytes;
 use consensus_api::{
@@ -32,7 +33,7 @@ use crate::log::Log;
 use crate::message::{Append, AppendOutcome, AppendReply, Heartbeat, HeartbeatReply, Message};
 use crate::role::{Leader, Phase, Progress, RoleState};
 
-/// What sending to a peer needs besides the state of the leader.
+/// The context that a leader needs, besides its own state, to send to a peer.
 pub(crate) struct Sender<'a> {
     pub(crate) ballot: Ballot,
     pub(crate) now: MonoTime,
@@ -61,8 +62,8 @@ impl RaftProtocol {
         Some((leader, sender))
     }
 
-    /// Whether the limits allow another uncommitted entry. A quorum may commit without this node's disk, so the entries
-    /// that it has yet to write are bounded too.
+    /// Returns whether the limits allow another uncommitted entry. A quorum may commit without this node's disk, so the
+    /// entries that this node has yet to write are bounded too.
     pub(crate) fn has_room(&self) -> bool {
         let limits = &self.config.limits;
         let RoleState::Leader(leader) = &self.role else { return false };
@@ -83,8 +84,8 @@ impl RaftProtocol {
         self.log.append(entry);
     }
 
-    /// **The commit rule** (paper §5.3, §5.4.2): an entry is committed once a quorum holds it durably and it is of the
-    /// leader's own term. That commits everything below.
+    /// Applies **the commit rule** (paper §5.3, §5.4.2): an entry is committed once a quorum holds it durably and it is
+    /// of the leader's own term. That commits all earlier entries.
     ///
     /// An entry of an earlier term is never committed by counting copies (paper figure 8): a leader of term 4 finds its
     /// entry of term 2 on a majority, commits it and stops; the node with an entry of term 3 at that index is elected
@@ -107,7 +108,7 @@ impl RaftProtocol {
         leader.uncommitted_bytes -= leader.uncommitted.drain(..committed).sum::<usize>();
     }
 
-    /// Every heartbeat interval: sends heartbeats, starts a read round, and asks silent peers what has arrived.
+    /// Sends heartbeats, starts a read round and asks silent peers what has arrived, once per heartbeat interval.
     pub(crate) fn check_heartbeat_timer(&mut self) {
         if !matches!(&self.role, RoleState::Leader(leader) if self.now >= leader.heartbeat_at) {
             return;
@@ -133,8 +134,8 @@ impl RaftProtocol {
         }
     }
 
-    /// Sends new entries, the commit index if no entries bring it in time, and heartbeats if they are due or reads wait for
-    /// a round. An inactive peer gets only the heartbeats that are due; its first answer resumes replication.
+    /// Sends new entries, the commit index if no entries carry it in time, and heartbeats if they are due or reads wait
+    /// for a round. An inactive peer gets only the heartbeats that are due; its first reply resumes replication.
     pub(crate) fn replicate(&mut self, write: Option<&Write>) {
         let Some((leader, mut sender)) = self.as_leader() else { return };
         if leader.activity.is_suspended() {
@@ -166,8 +167,8 @@ impl RaftProtocol {
         sender.output.read_states.extend(leader.reads.take_confirmed(me, quorums));
     }
 
-    /// Processes the answer to an `Append` of this term. An answer from before the node became this peer, perhaps with
-    /// another disk, is dropped ([`membership`](crate::membership)).
+    /// Processes the reply to an `Append` of this term. A reply from before the node became this peer, perhaps with a
+    /// different disk, is dropped ([`membership`](crate::membership)).
     pub(crate) fn on_append_reply(&mut self, from: NodeId, reply: AppendReply) {
         if reply.ballot != self.ballot {
             return;
@@ -183,7 +184,8 @@ impl RaftProtocol {
                 progress.next_index = progress.next_index.max(progress.match_index.next());
                 progress.in_flight.acknowledged(LogIndex::ZERO, through, sender.now);
                 progress.lost.retain(|(_, last)| *last > through);
-                // An answer that does not cover the last message is an earlier one: the peer may lack the entries between.
+                // A reply that does not cover the last message belongs to an earlier message: the peer may lack the
+                // entries in between.
                 let is_covered = progress.next_index == progress.match_index.next();
                 if progress.phase == Phase::Optimistic || is_covered && progress.match_index >= sender.log.base().index
                 {
@@ -197,7 +199,7 @@ impl RaftProtocol {
         }
     }
 
-    /// Processes the answer to a heartbeat of this term. An answer to a round that was never started is dropped.
+    /// Processes the reply to a heartbeat of this term. A reply to a round that was never started is dropped.
     pub(crate) fn on_heartbeat_reply(&mut self, from: NodeId, reply: HeartbeatReply) {
         let Some((leader, sender)) = self.as_leader() else { return };
         if reply.ballot != sender.ballot || reply.round > leader.reads.round() {
@@ -232,8 +234,8 @@ impl Sender<'_> {
         }
     }
 
-    /// Sends the first entries, to learn whether the peer has the one before them. If they have left the cache, asks
-    /// without them.
+    /// Sends the first entries, to learn whether the peer has the entry before them. If they have left the cache, sends
+    /// an empty append instead.
     fn probe(&mut self, peer: NodeId, progress: &mut Progress) {
         let next = progress.next_index;
         let entries = self.cached_entries((next, self.log.last_index()));
@@ -254,13 +256,13 @@ impl Sender<'_> {
         self.send_append(peer, progress, prev.unwrap_or(self.log.base()), Entries::default());
     }
 
-    /// The cached entries at the start of the range, as far as one message can hold them.
+    /// Returns the cached entries at the start of the range, as far as one message can hold them.
     fn cached_entries(&mut self, range: (LogIndex, LogIndex)) -> Entries {
         self.log.cache().shared_run(range, self.config.limits.message_bytes_max, &mut self.recent)
     }
 
-    /// Sends the lost entries, and everything from `next_index` on as far as the limits allow. Entries that have left the
-    /// cache are read first.
+    /// Sends the lost entries, and everything from `next_index` on as far as the limits allow. Entries that have left
+    /// the cache are read first.
     fn pipeline(&mut self, peer: NodeId, progress: &mut Progress) {
         while progress.pending_read.is_none()
             && let Some((first, last)) = progress.unsent(self.log.last_index(), &self.config.limits)
@@ -277,7 +279,7 @@ impl Sender<'_> {
         }
     }
 
-    /// Sends these entries, which are the first [`unsent`](Progress::unsent) ones, and assumes that they arrive.
+    /// Sends these entries, which are the first [`unsent`](Progress::unsent) entries, and assumes that they arrive.
     pub(crate) fn send_next(&mut self, peer: NodeId, progress: &mut Progress, entries: Entries) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
         let Some(prev) = self.log.id_at(first.index.previous()) else { return };
@@ -298,7 +300,7 @@ impl Sender<'_> {
         self.send(peer, Message::Heartbeat(Heartbeat { ballot, commit, match_index, round }));
     }
 
-    /// A leader's messages wait for no write: its ballot was durable before it was elected.
+    /// Sends a message without waiting for a write: the leader's ballot was durable before it was elected.
     fn send(&mut self, to: NodeId, message: Message) {
         self.output.messages.push(Outgoing { to, lane: message.lane(), after: WriteId(0), message });
     }

@@ -10,8 +10,8 @@
 //!                                            also: no quorum for an election timeout
 //! ```
 //!
-//! With a small write quorum, a leader without a quorum is suspended instead: it keeps its state, but acts like a follower
-//! until it resumes or learns of a higher ballot ([`QuorumActivity::suspend`]).
+//! With a small write quorum, a leader without a quorum is suspended instead: it keeps its state, but acts like a
+//! follower until it resumes or learns of a higher ballot ([`QuorumActivity::suspend`]).
 //!
 //! A learner is a follower without a vote. It never campaigns.
 
@@ -42,7 +42,7 @@ pub(crate) enum RoleState {
     },
     Candidate {
         votes: Votes,
-        /// An operator or the previous leader has requested this election.
+        /// Whether an operator or the previous leader has requested this election.
         forced: bool,
         /// The ballot of the leader that transfers its leadership to this node.
         transferred_from: Option<Ballot>,
@@ -54,9 +54,9 @@ pub(crate) enum RoleState {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leader {
-    /// The members, and removed ones that may not know of their removal.
+    /// The members, and removed members that may not know of their removal.
     pub(crate) peers: BTreeMap<NodeId, Progress>,
-    /// When each voter last answered (check-quorum).
+    /// When each voter last replied (check-quorum).
     pub(crate) activity: QuorumActivity,
     pub(crate) reads: ReadQueue,
     pub(crate) lease: Lease,
@@ -66,7 +66,8 @@ pub(crate) struct Leader {
     pub(crate) heartbeat_at: MonoTime,
     pub(crate) heartbeat_due: bool,
     pub(crate) commit_notice: CommitNotice,
-    /// The leader's own log is durable up to here. Counts towards the commit index like a peer's `match_index`.
+    /// The leader's own log is durable up to this index. It counts towards the commit index like a peer's
+    /// `match_index`.
     pub(crate) persisted_index: LogIndex,
     /// The sizes of the uncommitted entries of this term, which end the log.
     pub(crate) uncommitted: VecDeque<usize>,
@@ -83,20 +84,20 @@ pub(crate) struct Leader {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Progress {
-    /// The peer has durably acknowledged everything up to here in this term.
+    /// The peer has durably acknowledged everything up to this index in this term.
     pub(crate) match_index: LogIndex,
     /// The next entry to send; always above `match_index`.
     pub(crate) next_index: LogIndex,
     pub(crate) phase: Phase,
-    /// Messages that are not acknowledged yet.
+    /// The messages that are not acknowledged yet.
     pub(crate) in_flight: InFlight,
     /// The inclusive ranges that were in flight and that the peer has reported as missing. They are sent again first.
     pub(crate) lost: VecDeque<(LogIndex, LogIndex)>,
-    /// When the peer last answered; at first, when it became a peer.
+    /// When the peer last replied. Initially, this is when it became a peer.
     pub(crate) last_active: MonoTime,
-    /// Whether the peer has answered in this term.
+    /// Whether the peer has replied in this term.
     pub(crate) has_answered: bool,
-    /// The last commit index sent; `None`: nothing was sent yet.
+    /// The last commit index sent, or `None` if nothing was sent yet.
     pub(crate) sent_commit: Option<LogIndex>,
     /// The pending read of entries that this peer needs and that have left the cache.
     pub(crate) pending_read: Option<LogReadId>,
@@ -107,13 +108,13 @@ pub(crate) struct Progress {
 /// How entries are sent to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Phase {
-    /// A new leader assumes that the peer has its whole log, and sends as in `Replicate` until the peer replies. This is
-    /// safe because the peer checks `prev` in every append, and only its replies raise `match_index`. A wrong assumption
-    /// costs the messages of one round trip.
+    /// A new leader assumes that the peer has its whole log, and sends as in `Replicate` until the peer replies. This
+    /// is safe because the peer checks `prev` in every append, and only its replies raise `match_index`. A wrong
+    /// assumption costs the messages of one round trip.
     Optimistic,
-    /// The logs may differ: one message at a time, until an answer covers it.
+    /// The logs may differ, so the leader sends one message at a time until a reply covers that message.
     Probe,
-    /// The logs agree up to `next_index`, which advances with each message, without waiting for answers.
+    /// The logs agree up to `next_index`, which advances with each message, without waiting for replies.
     Replicate,
     /// The peer needs compacted entries. It is asked every heartbeat interval, to notice when it has installed the
     /// snapshot.
@@ -128,25 +129,27 @@ pub(crate) enum Phase {
 /// term.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct FollowerState {
-    /// Known once the leader has sent a message.
+    /// The leader of this term, which is known once it has sent a message.
     pub(crate) leader: Option<NodeId>,
-    /// This node's log equals the leader's up to here, or is committed.
+    /// This node's log equals the leader's up to this index, or is committed.
     pub(crate) verified: LogIndex,
     /// The highest index that an accepted `Append` has covered.
     pub(crate) accepted_through: LogIndex,
-    /// The end of the log at a restart within this term. The node may have acknowledged entries up to here before it.
+    /// The end of the log at a restart within this term. The node may have acknowledged entries up to this index before
+    /// the restart.
     pub(crate) recovered_through: LogIndex,
     /// The highest commit index that the leader has sent.
     pub(crate) leader_commit: LogIndex,
-    /// The last read round that this node has answered.
+    /// The last read round to which this node has replied.
     pub(crate) answered_round: u64,
-    /// An acknowledgement up to `verified` is due with the next output.
+    /// Whether an acknowledgement up to `verified` is due with the next output.
     pub(crate) ack_pending: bool,
     pub(crate) early_appends: EarlyAppends,
 }
 
 impl Progress {
-    /// A peer of a new leader, or a new member. Assumed to have everything before `next_index` until it answers.
+    /// Creates the progress for a new leader's peer or a new member. The peer is assumed to have everything before
+    /// `next_index` until it replies.
     pub(crate) fn new(next_index: LogIndex, now: MonoTime) -> Progress {
         Progress {
             match_index: LogIndex::ZERO,
@@ -162,7 +165,7 @@ impl Progress {
         }
     }
 
-    /// Whether the peer was sent anything in this term.
+    /// Returns whether the peer was sent anything in this term.
     pub(crate) fn was_contacted(&self) -> bool {
         self.sent_commit.is_some()
     }
@@ -174,12 +177,12 @@ impl Progress {
         (self.last_active, self.has_answered) = (now, true);
     }
 
-    /// Whether the peer has not answered for an election timeout. Then it is only sent heartbeats.
+    /// Returns whether the peer has not replied for an election timeout. An inactive peer is only sent heartbeats.
     pub(crate) fn is_inactive(&self, now: MonoTime, timing: &Timing) -> bool {
         now.since(self.last_active) >= timing.election_timeout
     }
 
-    /// Sends everything from `next_index` on again: the peer has shown that it lacks it.
+    /// Restarts probing at `next_index`, because the peer has shown that it lacks the entries from there on.
     pub(crate) fn probe_from(&mut self, next_index: LogIndex) {
         self.next_index = next_index.max(self.match_index.next());
         self.phase = Phase::Probe;
@@ -187,8 +190,8 @@ impl Progress {
         self.lost.clear();
     }
 
-    /// The entries to send next, of a log that ends at `last`. Lost entries are sent even if the limits are reached:
-    /// they replace messages that were in flight, and the peer can acknowledge nothing after them.
+    /// Returns the range of entries to send next, for a log that ends at `last`. Lost entries are sent even if the
+    /// limits are reached: they replace messages that were in flight, and the peer can acknowledge nothing after them.
     pub(crate) fn unsent(&self, last: LogIndex, limits: &Limits) -> Option<(LogIndex, LogIndex)> {
         let has_new = self.next_index <= last && self.in_flight.has_room(limits);
         self.lost.front().copied().or(has_new.then_some((self.next_index, last)))
@@ -205,7 +208,7 @@ impl Progress {
 }
 
 impl RaftProtocol {
-    /// Enters a higher term, or votes in the current one. Durable with the write `ballot_write`.
+    /// Enters a higher term, or votes in the current term. The ballot becomes durable with the write `ballot_write`.
     pub(crate) fn set_ballot(&mut self, ballot: Ballot) {
         let first_vote = ballot.round == self.ballot.round && self.ballot.node == NodeId::NONE;
         assert!(ballot.round > self.ballot.round || first_vote, "ballot {} may not become {ballot}", self.ballot);
@@ -217,7 +220,8 @@ impl RaftProtocol {
         self.ballot_write = self.write_hard_state();
     }
 
-    /// Writes the lease grant to the hard state, if needed. Returns the grant for a reply that waits for `ballot_write`.
+    /// Writes the lease grant to the hard state, if needed. Returns the grant for a reply that waits for
+    /// `ballot_write`.
     pub(crate) fn record_lease_grant(&mut self) -> Duration {
         if self.lease_grant.must_persist() {
             self.write_hard_state();
@@ -225,7 +229,7 @@ impl RaftProtocol {
         self.lease_grant.durable_duration(self.now, self.persisted.max(self.ballot_write))
     }
 
-    /// Returns the write that makes the hard state durable.
+    /// Writes the hard state, and returns the write that makes it durable.
     fn write_hard_state(&mut self) -> WriteId {
         let write = self.log.writer.next_write();
         let state = HardState { ballot: self.ballot, lease_grant: self.lease_grant.persist(write) };

@@ -13,8 +13,8 @@ use crate::replication::Sender;
 use crate::role::{Phase, Progress, RoleState};
 
 impl Sender<'_> {
-    /// The peer needs compacted entries: requests a snapshot for it, and again every election timeout until its log
-    /// reaches the base. A removed peer gets none.
+    /// Requests a snapshot for a peer that needs compacted entries, and repeats the request every election timeout
+    /// until the peer's log reaches the base. A removed peer gets no snapshot.
     pub(crate) fn request_snapshot(&mut self, peer: NodeId, progress: &mut Progress) {
         let repeat_after = self.config.timing.election_timeout;
         let since = match progress.phase {
@@ -33,7 +33,7 @@ impl Sender<'_> {
 }
 
 impl RaftProtocol {
-    /// The log store has removed everything up to `base`.
+    /// Records that the log store has removed everything up to `base`.
     pub(crate) fn on_trimmed(&mut self, base: LogId) {
         if base.index > self.log.base().index {
             let own = self.log.ballot_at(base.index).map(|ballot| ballot.round);
@@ -42,11 +42,12 @@ impl RaftProtocol {
         }
     }
 
-    /// A snapshot has replaced the log up to `base`. The entries after it are kept if the entry at `base` is the same.
+    /// Records that a snapshot has replaced the log up to `base`. The entries after it are kept if the entry at `base`
+    /// is the same.
     ///
-    /// A leader or candidate steps down if the snapshot advances its commit index. A later term may have committed these
-    /// entries, and the leaders of the terms between may lack them. Followers that learned this commit index in the
-    /// current term would still accept such a leader, whose entries contradict their committed entries.
+    /// A leader or candidate steps down if the snapshot advances its commit index. A later term may have committed
+    /// these entries, and the leaders of the terms in between may lack them. Followers that learned this commit index
+    /// in the current term would still accept such a leader, whose entries contradict their committed entries.
     pub(crate) fn on_snapshot_installed(&mut self, base: LogId, membership: AppliedMembership) {
         if base.index <= self.log.base().index {
             return;
@@ -62,21 +63,21 @@ impl RaftProtocol {
             self.become_follower(None);
         }
         self.log.install(base, membership);
-        // Every later leader has all committed entries, so the leader's log equals this one up to here.
+        // Every later leader has all committed entries, so the leader's log equals this log up to here.
         self.follower.verified = self.follower.verified.max(self.log.commit());
     }
 
-    /// Whether the snapshot proves that the current term is over, although it ends in an entry of an earlier one: this
-    /// log has another entry at `base`, or none, so a leader unknown to this node has committed the snapshot's (figure
-    /// 8).
+    /// Returns whether the snapshot proves that the current term is over, although it ends in an entry of an earlier
+    /// term: this log has a different entry at `base`, or none, so a leader unknown to this node has committed the
+    /// snapshot's entry (figure 8).
     ///
     /// Take a leader of term 5 with entries 19 and 20 of its own, which no other node has, and a snapshot that ends in
     /// 19 at term 3. If it continued to lead, it would write another 20 at term 5. Or take its follower, which has
     /// acknowledged both: the next heartbeat refers to a 20 that is no longer there.
     ///
-    /// A follower that has restarted does not know what it has acknowledged, so it assumes its whole log. It may then end
-    /// a term that was not over, which costs one election. If the snapshot ends in the current term, the leader has the
-    /// snapshot's entry, and the follower cannot have acknowledged another one.
+    /// A follower that has restarted does not know what it has acknowledged, so it assumes that it has acknowledged its
+    /// whole log. It may then end a term that was not over, which costs one election. If the snapshot ends in the
+    /// current term, the leader has the snapshot's entry, and the follower cannot have acknowledged a different entry.
     fn proves_newer_term(&self, base: LogId) -> bool {
         let own = self.log.ballot_at(base.index).map(|ballot| ballot.round);
         let leads = matches!(self.role, RoleState::Leader(_));
@@ -86,9 +87,10 @@ impl RaftProtocol {
         leads && base.index > self.log.commit() && differs || may_be_acknowledged && own.is_some() && differs
     }
 
-    /// Whether the leader's log has another entry where this one begins. A snapshot contains committed entries, but not
-    /// the term that committed them. So it may arrive before the first message of the leader that committed them, while
-    /// the leader of this term, already replaced, still sends. None of its entries may follow the snapshot.
+    /// Returns whether the leader's log has a different entry at the base of this log. A snapshot contains committed
+    /// entries, but not the term that committed them. So it may arrive before the first message of the leader that
+    /// committed them, while the leader of this term, already replaced, still sends. None of its entries may follow the
+    /// snapshot.
     ///
     /// Terms never decrease along a log, so an entry of a later term before the base also shows a conflict.
     pub(crate) fn conflicts_with_base(&self, append: &Append) -> bool {

@@ -6,12 +6,12 @@
 //!     ├──Append: the missing entries───────────────────────▶│
 //!     │◀──────────────────────────────Matched, up to the last
 //!     ├──TimeoutNow────────────────────────────────────────▶│ no pre-vote, forced
-//!     │                                                     ├──RequestVote{transferred_from}─────────▶│ release their grants
+//!     │                                                     ├──RequestVote{transferred_from}─────────▶│ release grants
 //!     ▼ steps down when it learns of the new term           │◀──Vote──────────────────────────────────│ to the leader
 //! ```
 //!
-//! The leader waits until the successor has the whole log, or voters would reject it (§5.4.1). It gives up its lease
-//! first, or voters would have to wait until their grants expire.
+//! The leader waits until the successor has the whole log; otherwise voters would reject it (§5.4.1). It gives up its
+//! lease first; otherwise voters would have to wait until their grants expire.
 
 use consensus_api::{LogIndex, NodeId};
 use engine_core::leader_transfer::{TimeoutNow, Transfer};
@@ -43,8 +43,8 @@ impl RaftProtocol {
         }
     }
 
-    /// The leader of this term transfers its leadership to this node. It has given up its lease, so neither this node
-    /// nor the voters have to wait.
+    /// Campaigns because the leader transfers its leadership to this node. The leader has given up its lease, so
+    /// neither this node nor the voters have to wait.
     pub(crate) fn on_timeout_now(&mut self, from: NodeId, request: TimeoutNow) {
         if request.ballot.round < self.ballot.round || !self.accept_leader(from, request.ballot) {
             return;
