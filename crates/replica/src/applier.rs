@@ -1,8 +1,8 @@
-//! The applier: applies committed entries in batches, answers their proposers and installs snapshots.
+//! The applier applies committed entries in batches, replies to their proposers and installs snapshots.
 //!
-//! It has a thread of its own, because the state machine may wait for the disk. If it need not for the next entries, and
-//! the thread has nothing to do, the engine's task applies them itself ([`try_apply`](ApplyHere::try_apply)): a lone request
-//! then needs two changes of thread less.
+//! It has its own thread, because the state machine may block on the disk. There is a fast path: if the next entries
+//! need no disk access and the thread is idle, the engine's task applies them itself
+//! ([`try_apply`](ApplyHere::try_apply)). This saves a lone request two thread switches.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender};
@@ -56,13 +56,13 @@ impl ApplierJob {
 /// The outcome of an installation: the applied index, or the reason of a failure.
 pub(crate) type Installed = (SnapshotId, Result<LogIndex, String>);
 
-/// The most entries in one batch.
+/// A batch takes in no further jobs once it has this many entries.
 const ENTRIES_PER_BATCH_MAX: usize = 4096;
 
 /// Applies entries on the calling thread, which must not wait.
 pub(crate) trait ApplyHere: Send + Sync {
-    /// Call this only if everything before these entries was applied. Removes those that it has applied; the others are for
-    /// the applier's thread. Applies none if that thread is busy, or if the state machine may have to wait for the disk.
+    /// Applies entries and removes them from `entries`; the rest are for the applier's thread. Applies nothing if that
+    /// thread is busy, or if the state machine may block on the disk. All earlier entries must have been applied.
     fn try_apply(&self, epoch: u64, entries: &mut Vec<SharedEntry>) -> Result<Option<AppliedHash>, String>;
 }
 
@@ -93,8 +93,8 @@ impl<S: StateMachine, N: SnapshotStore> ApplyHere for Mutex<Applier<S, N>> {
 
 const PANICKED: &str = "the state machine panicked";
 
-/// Runs the applier's thread until [`ApplierJob::Finish`], until the senders are gone, or until the state machine fails,
-/// which is fatal.
+/// Runs the applier's thread until [`ApplierJob::Finish`], until the senders are gone, or until the state machine
+/// fails, which is fatal.
 pub(crate) fn run<S: StateMachine, N: SnapshotStore>(
     applier: &Mutex<Applier<S, N>>,
     jobs: &Receiver<ApplierJob>,
@@ -136,7 +136,8 @@ pub(crate) struct Applier<S, N> {
 }
 
 impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
-    /// Executes a job, together with those after it that contain entries as well. Returns the first other job.
+    /// Executes a job, and batches it with any directly following jobs that also contain entries. Returns the first job
+    /// that was dequeued but not executed.
     fn execute(&mut self, job: ApplierJob, jobs: &Receiver<ApplierJob>) -> Result<Option<ApplierJob>, String> {
         let (iteration, began) = (job.iteration(), clock::now());
         self.watchdog.applier.set(Some(began));
@@ -235,7 +236,7 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
         }
     }
 
-    /// Installs a snapshot, unless the tables have applied as much by now.
+    /// Installs a snapshot, unless the tables have already reached its index.
     fn install(&mut self, manifest: &SnapshotManifest) -> Result<(), String> {
         let applied = self.machine.applied().map_err(failed)?.position.index;
         let outcome = if manifest.position.index <= applied {
@@ -252,8 +253,9 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
                 }
             }
         };
-        // In two steps: the queue may be full while the transfers thread waits for the disk, and this one must not wait.
-        // With a full queue that thread needs no wake-up. If it has ended, the replica is about to stop.
+        // Report in two steps: the task queue may be full while the transfers thread waits for the disk, and the
+        // applier must not block. If the queue is full, that thread needs no wake-up. If it has exited, the replica is
+        // stopping.
         let _ = self.installed.send((manifest.id, outcome));
         let _ = self.tasks.try_send(TransferTask::Wake);
         Ok(())

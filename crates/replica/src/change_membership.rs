@@ -7,10 +7,10 @@
 //!                └───────────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! Each step names the membership version that it follows: first the caller's, then the one that the previous step led
-//! to. So a concurrent change is never overwritten; it ends the operation with [`Rejection::MembershipChanged`]. If a
-//! step's answer is lost, the members show whether the step took effect. Until then the outcome is unknown, whatever
-//! later attempts return.
+//! Each step names the membership version that it follows: first the caller's version, then the version that the
+//! previous step produced. So a concurrent change is never overwritten; it fails the operation with
+//! [`Rejection::MembershipChanged`]. If a step's response is lost, the members show whether the step took effect. Until
+//! then the outcome is unknown, whatever later attempts return.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::pending::{Answer, Awaits};
 
 /// The longest pause between two attempts.
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How long to retry while no majority of the new voters answers. A node that restarts is back within this time.
+/// How long to retry while no majority of the new voters responds. A node that restarts is back within this time.
 const NO_MAJORITY_MAX: Duration = Duration::from_millis(2500);
 
 /// The progress of a membership change.
@@ -42,7 +42,7 @@ struct ChangeState {
     unresolved: Option<Membership>,
     /// The next pause for a rejection that takes long to clear.
     pause: Duration,
-    /// Since when no majority of the new voters has answered.
+    /// When the leader began to report that no majority of the new voters responds.
     no_majority_since: Option<Instant>,
 }
 
@@ -84,7 +84,8 @@ impl Replica {
                     }
                 }
                 StepOutcome::Retry(reason) => {
-                    // Without time for an answer, another attempt would turn this rejection into an unknown outcome.
+                    // If no time is left for a response, another attempt would turn this rejection into an unknown
+                    // outcome.
                     let attempt_time = 2 * sent_at.elapsed().min(NEW_LEADER_GRACE) + 3 * RETRY_PAUSE;
                     if state.should_give_up(&reason) {
                         return Err(state.error_for(reason));
@@ -101,8 +102,8 @@ impl Replica {
         }
     }
 
-    /// The caller knows a later membership than this node. A read barrier makes this node catch up with everything that
-    /// was in force before the call.
+    /// Catches up when the caller knows a later membership than this node. A read barrier makes this node apply
+    /// everything that was in force before the call.
     async fn catch_up(&self, state: &ChangeState) -> Result<(), RequestError> {
         self.read_barrier(ReadMode::Index, state.deadline.duration_since(Instant::now())).await?;
         match self.present_version() {
@@ -111,7 +112,7 @@ impl Replica {
         }
     }
 
-    /// The members that the next step changes, once no change is in progress.
+    /// Waits until no change is in progress, and returns the members that the next step starts from.
     async fn stable_members(&self, state: &mut ChangeState) -> Result<Arc<Membership>, RequestError> {
         let present = self.await_members(state).await?;
         if present.version > state.version {
@@ -186,7 +187,7 @@ impl ChangeState {
         }
     }
 
-    /// Whether to stop after this rejection, because waiting is unlikely to help.
+    /// Returns whether to stop after this rejection, because waiting is unlikely to help.
     fn should_give_up(&mut self, reason: &Rejection) -> bool {
         if !matches!(reason, Rejection::NoLiveMajority { .. }) {
             self.no_majority_since = None;
@@ -195,7 +196,7 @@ impl ChangeState {
         self.no_majority_since.get_or_insert_with(Instant::now).elapsed() >= NO_MAJORITY_MAX
     }
 
-    /// The pause before the next attempt. It grows, unless the rejection is about the leader.
+    /// Returns the pause before the next attempt. The pause grows for rejections that take long to clear.
     fn pause_after(&mut self, reason: &Rejection) -> Duration {
         use Rejection::{ChangePending, LearnerLags, NoLiveMajority};
         if !matches!(reason, ChangePending | LearnerLags { .. } | NoLiveMajority { .. }) {
@@ -209,8 +210,8 @@ impl ChangeState {
         Rejection::MembershipChanged { expected: self.version, present }.into()
     }
 
-    /// The error for this rejection. It covers only the last attempt: an unresolved step may have been applied, or may
-    /// yet be.
+    /// Returns the error for this rejection. A rejection covers only the last attempt: an unresolved step may have been
+    /// applied, or may yet be.
     fn error_for(&self, reason: Rejection) -> RequestError {
         if self.unresolved.is_none() { reason.into() } else { self.unknown() }
     }
@@ -220,7 +221,7 @@ impl ChangeState {
     }
 }
 
-/// Whether the same request may succeed a little later.
+/// Returns whether the same request may succeed a little later.
 fn is_temporary(reason: &Rejection) -> bool {
     use Rejection::{
         Busy, ChangePending, LearnerLags, MembershipChanged, NoLeader, NoLiveMajority, NotLeader, NotReady,
@@ -229,7 +230,7 @@ fn is_temporary(reason: &Rejection) -> bool {
         NotReady | ChangePending | LearnerLags { .. } | NoLiveMajority { .. } | Busy | NoLeader | NotLeader { .. } => {
             true
         }
-        // An old leader that has yet to notice. It knows less than this node.
+        // The rejection came from a stale leader, whose membership is older than this node's.
         MembershipChanged { expected: asked, present } => present < asked,
         _ => false,
     }
@@ -259,14 +260,14 @@ mod tests {
             step
         }
 
-        /// Leaves the next step without an answer.
+        /// Leaves the next step without a response.
         async fn ignore_next(&self) -> Arc<Membership> {
             let (_, step) = self.next_change().await;
             self.replica.pending.fail_pending_entries();
             step
         }
 
-        /// Rejects the request `id`. Returns the pause before the next request, and sets `id` to that.
+        /// Rejects the request `id`. Returns the pause before the next request, and sets `id` to that request's id.
         async fn pause_after(&self, id: &mut RequestId, reason: Rejection) -> Duration {
             self.reject(*id, reason);
             let refused = Instant::now();

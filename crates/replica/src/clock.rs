@@ -1,9 +1,11 @@
+//! The monotonic clock that the driver passes to the engine.
+
 use consensus_api::MonoTime;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Reads `CLOCK_BOOTTIME`, which advances while the operating system is suspended: after a suspension, a leader must see
-/// that its election timeout has passed. A hypervisor can stop this clock, so [leases](engine_core::lease) are not safe on
-/// a virtual machine that may be paused.
+/// Reads `CLOCK_BOOTTIME`, which advances while the operating system is suspended: after a suspension, a leader must
+/// see that its election timeout has passed. A hypervisor can stop this clock, so [leases](engine_core::lease) are not
+/// safe on a virtual machine that may be paused.
 pub fn now() -> MonoTime {
     let reading = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(reading.tv_sec).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Reports of the threads to the driver.
+//! The reports that the worker threads send to the driver.
 
 use std::time::Duration;
 
@@ -40,7 +40,8 @@ pub(crate) enum SnapshotOutcome {
     Failed(String),
 }
 
-/// Unbounded, but each report answers one request of the engine or one request for a snapshot, and those are bounded.
+/// The channel for reports. It is unbounded, but each report completes one engine request or one snapshot request, and
+/// the number of such requests is bounded.
 #[derive(Clone)]
 pub(crate) struct Completions(pub(crate) UnboundedSender<Completion>);
 

@@ -6,14 +6,14 @@
 //!   the other members' hashes ────────────────┴──▶ most members differ from this one: stop
 //! ```
 //!
-//! Replicas apply the same entries, unless a disk has lost writes that it had confirmed, or a node runs on an old copy of
-//! its data. The same entries give the same [state](AppliedState::state_hash), unless two builds execute an entry
+//! Replicas apply the same entries, unless a disk has lost writes that it had confirmed, or a node runs on an old copy
+//! of its data. The same entries give the same [state](AppliedState::state_hash), unless two builds execute an entry
 //! differently, or memory is faulty. Without this check the replicas would then serve different data forever.
 //!
-//! A replica knows its [hash](AppliedState::hash) only at the end of a batch, and each replica makes its own batches. So
-//! all of them end a batch at every [`INTERVAL`]th index and remember the hash there. Two replicas that are up to 260,000
-//! entries apart still find an index that both know. The hash at the last applied index is remembered as well; that is the
-//! one to compare in an idle cluster.
+//! A replica knows its [hash](AppliedState::hash) only at the end of a batch, and each replica forms its own batches.
+//! So every replica ends a batch at every [`INTERVAL`]th index and remembers the hash there. Two replicas that are up
+//! to 260,000 entries apart still find an index that both know. The hash at the last applied index is remembered as
+//! well, so that an idle cluster can be compared.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -27,7 +27,7 @@ const INTERVAL: u64 = 4096;
 const HASHES_MAX: usize = 64;
 /// How often a replica sends its hashes.
 pub(crate) const SEND_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a replica judges what it has received: after every other member has had the time to report.
+/// How often a replica evaluates the received hashes. The interval gives every other member time to report.
 pub(crate) const JUDGE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The hashes of the entries up to an index, and of the state there.
@@ -64,7 +64,7 @@ impl From<&AppliedState> for AppliedHash {
     }
 }
 
-/// How many entries, from this one on, may be in one batch.
+/// Returns the maximum number of entries in a batch that starts at `first`.
 pub(crate) fn batch_max(first: LogIndex) -> usize {
     // The cast is exact: the result is at most INTERVAL.
     (INTERVAL - first.previous().0 % INTERVAL) as usize
@@ -75,12 +75,12 @@ pub(crate) fn batch_max(first: LogIndex) -> usize {
 pub(crate) struct RecentHashes(VecDeque<AppliedHash>);
 
 impl RecentHashes {
-    /// Begins with the present state of the tables.
+    /// Starts with the hash of the tables' current state.
     pub(crate) fn new(applied: AppliedHash) -> RecentHashes {
         RecentHashes([applied].into())
     }
 
-    /// Adds the hash after a batch. The one before it is only kept at a multiple of [`INTERVAL`].
+    /// Adds the hash after a batch. The previous hash is kept only if its index is a multiple of [`INTERVAL`].
     pub(crate) fn add(&mut self, applied: AppliedHash) {
         if self.0.back().is_some_and(|last| !last.index.0.is_multiple_of(INTERVAL)) {
             self.0.pop_back();
@@ -95,8 +95,8 @@ impl RecentHashes {
         self.0.iter().copied().collect()
     }
 
-    /// The first difference from another replica, or `Ok` if there is none. `None` without a common index. Before the
-    /// first entry all replicas are the same.
+    /// Returns the first difference from another replica, `Ok` if there is none, or `None` if the two share no index.
+    /// Index 0 does not count, because all replicas are equal before the first entry.
     fn compare(&self, others: &[AppliedHash]) -> Option<Result<(), Difference>> {
         let own = |index| self.0.iter().find(|applied| applied.index == index && index > LogIndex::ZERO);
         let common = others.iter().take(HASHES_MAX).filter_map(|other| Some((own(other.index)?, other)));
@@ -116,11 +116,11 @@ impl Comparisons {
         }
     }
 
-    /// Judges whether this replica is the one that is wrong: more members differ from it than agree with it, itself
-    /// included. If they are equally many, the leader is right.
+    /// Decides whether this replica has diverged: more members differ from it than agree with it, counting itself. In a
+    /// tie, the leader is right.
     ///
     /// # Errors
-    /// The reason to stop: the first index at which it differs, and what to do.
+    /// Returns the reason to stop: the first index at which this replica differs, and what to do.
     pub(crate) fn judge(&mut self, leader: Option<NodeId>) -> Result<(), String> {
         let members = std::mem::take(&mut self.0);
         let differing: BTreeMap<NodeId, Difference> =
@@ -151,7 +151,7 @@ impl Comparisons {
 mod tests {
     use super::*;
 
-    /// The hashes of a replica with such batches. From entry `changed` on, its log differs.
+    /// Returns the hashes of a replica whose batches end at `ends`. From entry `changed` on, its log differs.
     fn after_batches(ends: impl IntoIterator<Item = u64>, changed: u64) -> RecentHashes {
         let mut recent = RecentHashes::new(AppliedHash { index: LogIndex::ZERO, hash: 0, state_hash: 0 });
         for end in ends {

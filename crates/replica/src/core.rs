@@ -18,11 +18,11 @@ use consensus_api::{
     RoleChange, SendSnapshot, Write, WriteId,
 };
 
-/// The most messages that wait for the disk. A disk that hangs completes no write, while peers keep sending requests.
-/// Beyond this bound the oldest messages are dropped, as a network may do.
+/// The maximum number of messages that wait for the disk. A hung disk completes no write, while peers keep sending
+/// requests. Beyond this bound the oldest messages are dropped, as a network may drop them.
 const HELD_MAX: usize = 4096;
-/// The most reads that wait for the state machine. Further reads are rejected; this module does not know which clients
-/// have given up.
+/// The maximum number of reads that wait for the state machine. Further reads are rejected; this module does not know
+/// which clients have given up.
 const READS_MAX: usize = 262_144;
 
 /// An engine, with the effects that still wait.
@@ -40,19 +40,21 @@ pub struct Core<E: Engine> {
 /// Effects that may be executed now, all of them in parallel.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Actions<M> {
-    /// Its completion comes back as [`Input::Persisted`].
+    /// The write to persist. Report its completion as [`Input::Persisted`].
     pub write: Option<Write>,
-    /// The writes that these waited for are durable.
+    /// The messages to send. The writes that they depend on are durable.
     pub messages: Vec<Outgoing<M>>,
-    /// To be applied in order. Comes back as [`Input::Applied`].
+    /// The committed entries to apply, in order. Report progress as [`Input::Applied`].
     pub apply: Vec<Record>,
-    /// Reads that the state machine can answer now.
+    /// Reads that the state machine can serve now.
     pub reads: Vec<RequestId>,
     /// Requests that were definitely not applied.
     pub rejected: Vec<Rejected>,
-    /// Comes back as [`Input::EntriesRead`].
+    /// The ranges to read from the log. Report each result as [`Input::EntriesRead`].
     pub log_read: Vec<LogRead>,
+    /// Requests to send a snapshot to a peer.
     pub snapshots: Vec<SendSnapshot>,
+    /// The new role, leader and ballot, if they have changed.
     pub role: Option<RoleChange>,
     /// The peers to be connected to from now on.
     pub connected_peers: Option<Arc<Membership>>,
@@ -60,20 +62,26 @@ pub struct Actions<M> {
 
 /// Executes actions. The driver does so with threads, sockets and a disk; the simulator in virtual time.
 pub trait ActionHandler<M> {
-    /// Why the remaining actions are not executed.
+    /// The error that stops the dispatch of the remaining actions.
     type Error;
 
+    /// Publishes this node's new role, leader and ballot.
     fn change_role(&mut self, change: RoleChange) -> Result<(), Self::Error>;
-    /// Connects to exactly these peers. Comes before any message to them.
+    /// Connects to exactly these peers. It is called before any message is sent to them.
     fn change_connected_peers(&mut self, connected_peers: &Membership) -> Result<(), Self::Error>;
+    /// Starts a write to the log store. Its completion must be reported as [`Input::Persisted`].
     fn write(&mut self, write: Write) -> Result<(), Self::Error>;
+    /// Sends messages to peers. The writes that they depend on are durable.
     fn send(&mut self, messages: Vec<Outgoing<M>>) -> Result<(), Self::Error>;
     /// Applies entries, after all earlier ones.
     fn apply(&mut self, entries: Vec<Record>) -> Result<(), Self::Error>;
-    /// Answers reads from the present state.
+    /// Serves reads from the current state.
     fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), Self::Error>;
+    /// Fails requests that were definitely not applied.
     fn reject(&mut self, rejected: Vec<Rejected>) -> Result<(), Self::Error>;
+    /// Starts a read from the log store. Its result must be reported as [`Input::EntriesRead`].
     fn log_read(&mut self, read: LogRead) -> Result<(), Self::Error>;
+    /// Asks for a snapshot transfer to a peer.
     fn send_snapshot(&mut self, request: SendSnapshot) -> Result<(), Self::Error>;
 }
 
@@ -114,26 +122,31 @@ impl<M> Actions<M> {
 }
 
 impl<E: Engine> Core<E> {
-    /// The engine's state machine has applied everything up to `applied`.
+    /// Wraps an engine whose state machine has applied everything up to `applied`.
     pub fn new(engine: E, applied: LogIndex) -> Core<E> {
         let (held, reads) = (Vec::new(), BTreeMap::new());
         Core { engine, persisted: WriteId(0), applied, held, reads, reads_held: 0 }
     }
 
+    /// Returns the engine for inspection. Inputs must go through [`Core::step`].
     pub fn engine(&self) -> &E {
         &self.engine
     }
 
+    /// Returns the highest index that was reported as applied or installed.
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// Whether reads wait until the state machine has applied their index.
+    /// Returns whether any read is waiting for the state machine to apply its index.
     pub fn has_waiting_reads(&self) -> bool {
         self.reads_held > 0
     }
 
     /// Passes one input to the engine. Read `now` after the input has arrived.
+    ///
+    /// # Panics
+    /// Panics if writes are reported as persisted out of order or twice.
     pub fn step(&mut self, now: MonoTime, input: Input<E::Message>) {
         match &input {
             Input::Persisted { write } => {
@@ -147,7 +160,7 @@ impl<E: Engine> Core<E> {
         self.engine.step(now, input);
     }
 
-    /// All effects that may be executed, after the steps since the last call.
+    /// Returns all effects that may be executed after the steps since the last call.
     pub fn take(&mut self) -> Actions<E::Message> {
         let effects = self.engine.take_effects();
         let mut rejected = effects.rejected;
@@ -182,7 +195,8 @@ impl<E: Engine> Core<E> {
         self.held.dedup();
     }
 
-    /// Messages that wait for the same write keep their order. A message that waits for nothing may overtake others.
+    /// Returns the messages whose writes are durable, and holds the rest. Messages that wait for the same write keep
+    /// their order. A message that waits for nothing may overtake others.
     fn release_messages(&mut self, mut new: Vec<Outgoing<E::Message>>) -> Vec<Outgoing<E::Message>> {
         if self.held.is_empty() {
             self.held = new;

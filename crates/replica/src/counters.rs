@@ -8,32 +8,34 @@ use crate::histogram::Histogram;
 use crate::holes::{Holes, StoredIndexes};
 use crate::watchdog::ITERATIONS;
 
-/// What a replica has done since its start, and the work that waits now.
+/// A replica's counters since it started, and its current queue lengths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaCounts {
     /// Entries that the state machine has applied. Entries covered by an installed snapshot do not count.
     pub applied_entries: u64,
     /// How often this node has become a candidate, pre-votes included.
     pub elections_started: u64,
+    /// How often this node has become the leader.
     pub leaderships: u64,
-    /// Iterations of more than 50 ms of the threads that must not wait, in the order of [`ITERATIONS`].
+    /// The number of loop iterations over 50 ms in the threads that must not block, in the order of [`ITERATIONS`].
     pub slow_iterations: [u64; ITERATIONS.len()],
-    /// Writing a batch to the log, with its fsync.
+    /// The time to write each batch to the log, including its fsync.
     pub sync_durations: Histogram,
-    /// Applying a batch of entries.
+    /// The time to apply each batch of entries.
     pub apply_durations: Histogram,
-    /// Proposals and read barriers of this node that wait for an answer.
+    /// The number of proposals and read barriers that are pending at this node.
     pub pending_requests: u64,
     /// Writes that are not durable yet.
     pub pending_writes: u64,
-    /// Messages of peers that were waiting when the engine last ran.
+    /// The number of peer messages that were queued when the engine last ran.
     pub pending_messages: u64,
+    /// The gaps in this node's durable log.
     pub holes: Holes,
     /// How many committed entries each peer had yet to apply when its last hashes arrived. Followers know this too.
     pub reported_lags: BTreeMap<NodeId, u64>,
 }
 
-/// No lock is held during I/O.
+/// The live counters behind [`ReplicaCounts`]. None of the locks is held during I/O.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) applied_entries: AtomicU64,
@@ -65,7 +67,7 @@ impl Counters {
     }
 }
 
-/// Statistics stay usable after a panic.
+/// Locks the mutex and ignores poisoning: statistics stay usable after a panic.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::applier::ApplierJob;
 
-/// The most callers that wait for the next digest.
+/// The maximum number of callers that wait for the next digest.
 pub(crate) const DIGEST_REQUESTS_MAX: usize = 64;
 
 /// Receives the applied index, and the digest of the tables there.
@@ -29,8 +29,8 @@ impl DigestWorker {
         while !self.is_stopping.load(Ordering::Acquire)
             && let Ok(first) = self.requests.recv()
         {
-            // All callers that wait now share one digest. Later callers get the next one, since this one need not cover
-            // the writes that they know of.
+            // All callers that are waiting share one digest. Later callers get the next digest, because this digest may
+            // miss writes that they have seen.
             let replies: Vec<DigestReply> = [first].into_iter().chain(self.requests.try_iter()).flatten().collect();
             let (sender, task) = threads::channel();
             // If the applier has ended, the replica is about to stop.

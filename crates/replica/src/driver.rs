@@ -8,8 +8,9 @@
 //!                     └─────────────────────────────────────────────────────┘
 //! ```
 //!
-//! It steps the engine through all waiting inputs, and then dispatches the effects in the order of [`crate::core`].
-//! There is no linger timer: inputs form a batch while the disk is busy, and an idle system answers at once.
+//! The task steps the engine through all queued inputs, and then dispatches the effects in the order of
+//! [`crate::core`]. There is no linger timer: inputs form a batch while the disk is busy, and an idle system responds
+//! at once.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ pub(crate) enum Request {
     Stop,
 }
 
-/// The most inputs of one kind per batch.
+/// The maximum number of inputs of one kind per batch.
 const INPUTS_PER_BATCH_MAX: usize = 8192;
 /// The task runs at least this often, which shows that it is alive.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -64,7 +65,7 @@ pub(crate) struct Driver<E: Engine, T: Transport> {
     pub(crate) completions: mpsc::UnboundedReceiver<Completion>,
     pub(crate) changes: threads::Sender<LogChange>,
     pub(crate) applier: Arc<dyn ApplyHere>,
-    /// What this task has applied itself, until the engine is told.
+    /// The result of entries that this task applied itself, kept until it is reported to the engine.
     pub(crate) applied_here: Option<AppliedHash>,
     pub(crate) jobs: threads::Sender<ApplierJob>,
     pub(crate) log_reads: threads::Sender<LogRead>,
@@ -80,15 +81,15 @@ pub(crate) struct Driver<E: Engine, T: Transport> {
     pub(crate) judged_at: MonoTime,
 }
 
-/// The most bytes of entries that may wait for this node's disk while it still takes proposals of its own clients. A
-/// quorum may go on without this disk. An engine that bounds its unwritten entries rejects earlier, forwarded proposals
-/// included.
+/// The maximum size of the entries that wait for this node's disk; above it, the node rejects its own clients'
+/// proposals. A quorum may make progress without this disk. An engine that bounds its unwritten entries rejects
+/// earlier, and also rejects forwarded proposals.
 const BACKLOG_BYTES_MAX: usize = 256 << 20;
 
 /// Writes that are not durable yet.
 #[derive(Default)]
 pub(crate) struct Backlog {
-    /// In order, with their sizes and the times at which they began.
+    /// The writes in order, each with its size and start time.
     writes: VecDeque<(WriteId, usize, MonoTime)>,
     bytes: usize,
 }
@@ -109,7 +110,7 @@ impl Backlog {
         }
     }
 
-    /// When the oldest write began.
+    /// Returns when the oldest write began.
     fn oldest(&self) -> Option<MonoTime> {
         self.writes.front().map(|(_, _, began)| *began)
     }
@@ -185,8 +186,8 @@ impl<E: Engine, T: Transport> Driver<E, T> {
             if stop {
                 return Ok(());
             }
-            // Read after the whole batch has arrived, so that the engine notices a pause of the process before it
-            // answers anything.
+            // Read the clock after the whole batch has arrived, so that the engine notices a pause of the process
+            // before it responds to anything.
             let now = clock::now();
             self.step(now, batch).await?;
             // After a pause of the process, a request may come before the timer that is overdue.
@@ -210,7 +211,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
         }
         loop {
             let actions = self.core.take();
-            // Before any answer: a client that learns of a result finds it in the status.
+            // Publish the status before any response, so that a client that learns of a result finds it in the status.
             self.shared.status.send_replace(StatusSnapshot {
                 engine: self.core.engine().status(),
                 applied_index: self.core.applied(),
@@ -224,7 +225,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
                 self.core.step(now, input);
             }
             if !self.core.has_waiting_reads() {
-                // Nothing waits for the effects, so they come with the next ones.
+                // No read is waiting, so these effects can be dispatched with the next batch.
                 self.shared.status.send_modify(|status| status.applied_index = self.core.applied());
                 break;
             }
@@ -259,8 +260,8 @@ impl<E: Engine, T: Transport> Driver<E, T> {
         }
     }
 
-    /// The reason that a thread reported for its end. Its channel closes shortly before the report arrives, and only
-    /// the report names the cause, such as a full disk.
+    /// Returns the reason that a thread reported for exiting. Its channel closes shortly before the report arrives, and
+    /// only the report names the cause, such as a full disk.
     async fn fatal_report(&mut self) -> Option<String> {
         while let Some(completion) = self.completions.recv().await {
             if let Completion::Fatal(reason) = completion {
@@ -290,8 +291,8 @@ impl<E: Engine, T: Transport> Driver<E, T> {
         Ok(false)
     }
 
-    /// Converts a peer's message to an input, if it is for the engine. The error is the reason to stop: this replica
-    /// differs from the leader.
+    /// Converts a peer's message to an input if it is for the engine. Records a member's hashes for the consistency
+    /// check.
     fn on_peer_message(&mut self, message: PeerMessage<E::Message>) -> Result<Option<Input<E::Message>>, String> {
         let PeerMessage { from, content } = message;
         match content {
@@ -306,7 +307,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
         Ok(None)
     }
 
-    /// A peer's hashes tell how far it has applied the log.
+    /// Records how far a peer's applied index, as its hashes show it, lags behind the commit index.
     fn record_lag(&self, peer: NodeId, hashes: &[AppliedHash]) {
         let Some(applied) = hashes.iter().map(|hash| hash.index).max() else { return };
         let engine = &self.shared.status.borrow().engine;
@@ -315,7 +316,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
         lags.retain(|node, _| engine.membership.members.contains_key(node));
     }
 
-    /// Converts a thread's report to an input, if the engine needs one. A fatal report is the error.
+    /// Converts a thread's report to an input, if the engine needs one. Returns a fatal report as the error.
     fn on_completion(&mut self, completion: Completion) -> Result<Option<Input<E::Message>>, String> {
         match completion {
             Completion::Persisted(write) => return Ok(Some(Input::Persisted { write })),
@@ -359,7 +360,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
         self.changes.send(LogChange::Trim(position)).map_err(|_| thread_ended("writer"))
     }
 
-    /// The log was trimmed to `base`, after an installation or behind a snapshot taken here.
+    /// Returns the engine's input after the log was trimmed to `base`, for an installed or a local snapshot.
     fn on_log_trimmed(&mut self, base: LogId) -> Input<E::Message> {
         tracing::debug!(base = base.index.0, "log trimmed");
         let present = || self.core.engine().status().membership;
@@ -418,7 +419,7 @@ impl<E: Engine, T: Transport> ActionHandler<E::Message> for Driver<E, T> {
     }
 
     fn send(&mut self, messages: Vec<Outgoing<E::Message>>) -> Result<(), String> {
-        // Followers that keep up get the same message, which is encoded once. Shared entries compare by their addresses.
+        // Followers that keep up get the same message, which is encoded once. Shared entries compare by address.
         for same in messages.chunk_by(|one, next| one.message == next.message) {
             match codec::encode(&same[0].message) {
                 Ok(payload) => same.iter().for_each(|copy| self.transport.send(copy.to, copy.lane, payload.clone())),

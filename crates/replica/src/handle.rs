@@ -1,9 +1,9 @@
 //! The handle of a running replica.
 //!
-//! A request that is rejected because there is no leader was definitely not applied, so the handle repeats it, under a
-//! new id. It gives up after the time that an election takes, so that the client can ask another node: this one may be cut
-//! off. A write without an answer in time has an unknown outcome. A read changes nothing and is repeated. Operations that
-//! take several requests are in [`change_membership`](crate::change_membership) and
+//! A request that is rejected because there is no leader was definitely not applied, so the handle retries it under a
+//! new id. The handle gives up after the time that an election takes, so that the client can try another node: this
+//! node may be partitioned. A write that times out has an unknown outcome. A read changes nothing and is retried.
+//! Operations that take several requests are in [`change_membership`](crate::change_membership) and
 //! [`leader_transfer`](crate::leader_transfer).
 
 use std::sync::Arc;
@@ -26,13 +26,14 @@ use crate::pending::{Answer, Awaits, Pending};
 /// The pause before a rejected request is repeated, unless the leader changes first. The node that rejected it may
 /// still follow a leader that has stepped down.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// How long a request still waits for its answer after another leader was elected. The new leader answers the requests
-/// that it took over within a few round trips. Requests that were on their way to the old leader are lost.
+/// How long a request keeps waiting after another leader was elected. The new leader completes the requests that it
+/// took over within a few round trips. Requests that were in flight to the old leader are lost.
 pub(crate) const NEW_LEADER_GRACE: Duration = Duration::from_millis(500);
 /// How long one attempt of a repeatable request waits for the leader, beyond an election timeout. The request or its
-/// answer may have been lost, while the leader is alive.
+/// response may have been lost even though the leader is alive.
 pub(crate) const ATTEMPT_TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
+/// The handle of a running replica, returned by [`start`](crate::start). It implements [`ReplicatedLog`].
 pub struct Replica {
     pub(crate) engine_name: fn(Era) -> EngineName,
     pub(crate) node: NodeId,
@@ -58,7 +59,10 @@ impl Drop for RemoveOnDrop<'_> {
 }
 
 impl Replica {
-    /// Waits until the replica has stopped. The error is the reason of a stop that was no orderly shutdown.
+    /// Waits until the replica has stopped.
+    ///
+    /// # Errors
+    /// Returns the reason if the stop was not an orderly shutdown.
     pub async fn stopped(&self) -> Result<(), String> {
         let mut stopped = self.stopped.clone();
         match stopped.wait_for(Option::is_some).await {
@@ -67,6 +71,7 @@ impl Replica {
         }
     }
 
+    /// Returns the replica's current metrics, without waiting for the engine's task.
     pub fn counts(&self) -> ReplicaCounts {
         ReplicaCounts {
             slow_iterations: self.shared.watchdog.slow_iterations(),
@@ -75,8 +80,8 @@ impl Replica {
         }
     }
 
-    /// Sends one request and waits for its answer. Returns `None` at the deadline, or once `abandoned` completes: then
-    /// no node will answer any more.
+    /// Sends one request and waits for its outcome. Returns `None` at the deadline, or once `abandoned` completes,
+    /// which means that no response is expected any more.
     async fn request_once(
         &self,
         deadline: Instant,
@@ -105,8 +110,9 @@ impl Replica {
         }
     }
 
-    /// As `request_once`, repeated while there is no leader, for at most the time of an attempt. Returns `None` if a
-    /// request has no answer by the deadline, after `attempt_timeout`, or some time after another leader was elected.
+    /// Calls `request_once`, and retries while there is no leader, for at most the duration of one attempt. Returns
+    /// `None` if a request has no response by the deadline, after `attempt_timeout`, or shortly after another leader
+    /// was elected.
     pub(crate) async fn request_leader(
         &self,
         deadline: Instant,
@@ -118,7 +124,7 @@ impl Replica {
         let mut leader_deadline = None;
         loop {
             role.mark_unchanged();
-            // A clone, so that the pause below still sees a change that this one has seen.
+            // Clone the receiver, so that the pause below still sees a change that `leader_replaced` has seen.
             let leader_replaced = leader_replaced(role.clone());
             let abandoned = async {
                 tokio::select! { () = leader_replaced => {}, () = tokio::time::sleep(attempt_timeout) => {} }
@@ -138,7 +144,7 @@ impl Replica {
         }
     }
 
-    /// Pauses before a rejected request is repeated, until the role or the members change at the latest.
+    /// Pauses before a rejected request is retried. Returns early if the role or the members change.
     pub(crate) async fn pause(&self, pause: Duration, deadline: Instant) {
         let (mut role, mut status) = (self.shared.role.subscribe(), self.shared.status.subscribe());
         let (members, is_changing) = {
@@ -160,7 +166,7 @@ impl Replica {
         RequestError::Stopped { reason }
     }
 
-    /// Converts an answer that is not the expected one to an error.
+    /// Converts an unexpected outcome to an error.
     pub(crate) fn unexpected(&self, answer: Option<Answer>, since: Instant) -> RequestError {
         match answer {
             Some(Answer::Rejected(reason)) => reason.into(),
@@ -172,16 +178,16 @@ impl Replica {
     }
 }
 
-/// Completes some time after another leader was elected.
+/// Completes [`NEW_LEADER_GRACE`] after another leader was elected.
 async fn leader_replaced(mut role: watch::Receiver<RoleChange>) {
-    // Borrow only once. A second borrow while the first still holds the lock waits behind the engine's task, which may
-    // by then wait for the first to end.
+    // Borrow only once. A second borrow would queue behind the engine's task, which may be waiting for the first borrow
+    // to release the lock: a deadlock.
     let present = *role.borrow();
     let elected = |role: &RoleChange| {
         role.leader.is_some() && (role.leader, role.ballot.round) != (present.leader, present.ballot.round)
     };
     if role.wait_for(elected).await.is_err() {
-        // The replica has stopped, and its end answers all requests.
+        // The replica has stopped, and its shutdown fails all pending requests.
         std::future::pending::<()>().await;
     }
     tokio::time::sleep(NEW_LEADER_GRACE).await;

@@ -1,4 +1,4 @@
-//! A histogram of durations with fixed buckets, as Prometheus has them.
+//! A Prometheus-style histogram of durations with fixed buckets.
 
 use std::time::Duration;
 
@@ -7,39 +7,43 @@ use std::time::Duration;
 pub struct Histogram {
     /// One count for each of [`Histogram::BOUNDS_US`], and one for longer durations. Not cumulative.
     pub buckets: [u64; Histogram::BOUNDS_US.len() + 1],
+    /// The saturating sum of all recorded durations.
     pub sum: Duration,
 }
 
 impl Histogram {
-    /// The inclusive upper bounds of the buckets.
+    /// The inclusive upper bounds of the buckets, in microseconds.
     pub const BOUNDS_US: [u32; 18] = [
         25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
         2_500_000, 5_000_000, 10_000_000,
     ];
 
+    /// Adds a duration to its bucket and to the sum.
     pub fn record(&mut self, duration: Duration) {
         let nanos = duration.as_nanos();
         self.buckets[Histogram::BOUNDS_US.partition_point(|bound| u128::from(*bound) * 1000 < nanos)] += 1;
         self.sum = self.sum.saturating_add(duration);
     }
 
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
+    /// Adds all durations that `other` has recorded.
     pub fn merge(&mut self, other: &Histogram) {
         self.buckets.iter_mut().zip(other.buckets).for_each(|(count, more)| *count += more);
         self.sum = self.sum.saturating_add(other.sum);
     }
 
-    /// The durations that were recorded after `earlier`, a copy of this histogram.
+    /// Returns the durations that were recorded since `earlier`, an older copy of this histogram.
     pub fn since(&self, earlier: &Histogram) -> Histogram {
         let buckets = std::array::from_fn(|at| self.buckets[at].saturating_sub(earlier.buckets[at]));
         Histogram { buckets, sum: self.sum.saturating_sub(earlier.sum) }
     }
 
-    /// Estimates a quantile from 0 to 1 as PromQL's `histogram_quantile` does: linearly within its bucket, and at most
-    /// the last bound. `None` if the histogram is empty.
+    /// Estimates a quantile (0 to 1) in microseconds, as PromQL's `histogram_quantile` does: it interpolates linearly
+    /// within the bucket, and caps the result at the last bound. Returns `None` if the histogram is empty.
     pub fn quantile_us(&self, quantile: f64) -> Option<u32> {
         let (mut rank, mut lower) = (quantile * self.count() as f64, 0);
         for (upper, count) in Histogram::BOUNDS_US.into_iter().zip(self.buckets) {

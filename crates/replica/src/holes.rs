@@ -1,19 +1,20 @@
-//! Finds the holes of the durable log, for any engine: indexes without an entry below the last one.
+//! Finds the holes in the durable log, for any engine. A hole is a range of missing entries below the last entry.
 //!
-//! A running node also replaces the entries that a later leader has overruled. They are not counted here, because it never
-//! applies them: they only hold its commit index back.
+//! A running node also replaces entries that a later leader has overruled. Such entries are not counted here, because
+//! the node never applies them: they only hold its commit index back.
 
 use consensus_api::ballot_index::BallotIndex;
 use consensus_api::{LogIndex, Write};
 
-/// The most ranges that [`Holes`] lists.
+/// The maximum number of ranges that [`Holes`] lists.
 const RANGES_MAX: usize = 64;
 
+/// The ranges of missing entries between the base and the last entry of the durable log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holes {
     /// The first and the last index of each of the first 64 holes.
     pub ranges: Vec<(LogIndex, LogIndex)>,
-    /// The missing entries of all holes.
+    /// The number of missing entries in all holes, including unlisted holes.
     pub entries: u64,
 }
 

@@ -1,6 +1,6 @@
 //! Transfers leadership to another node (Ongaro's thesis, §3.10).
 //!
-//! The leader answers only if it rejects the transfer. Success shows in the role: another node leads.
+//! The leader responds only if it rejects the transfer. Success shows as a role change: another node leads.
 
 use std::time::Duration;
 
@@ -12,8 +12,9 @@ use crate::handle::{RETRY_PAUSE, Replica, millis};
 use crate::pending::{Answer, Awaits};
 
 impl Replica {
-    /// Transfers leadership to the most advanced other voter, if this node leads and has one, so that the cluster need
-    /// not wait for an election timeout after a shutdown. Logs a failure.
+    /// Transfers leadership to the most up-to-date other voter, so that the cluster need not wait for an election
+    /// timeout after a shutdown. Does nothing unless this node leads and another voter exists. A failure is only
+    /// logged.
     pub async fn transfer_before_shutdown(&self, timeout: Duration) {
         let engine = self.shared.read().engine;
         if engine.role != Role::Leader || !engine.membership.all_voters().any(|voter| voter != self.node) {
@@ -25,7 +26,7 @@ impl Replica {
         }
     }
 
-    /// Returns once `to` leads or, without it, any node but the present leader.
+    /// Returns once `to` leads or, if `to` is `None`, once any node other than the current leader leads.
     pub(crate) async fn transfer(&self, to: Option<NodeId>, deadline: Instant) -> Result<(), RequestError> {
         let since = Instant::now();
         let mut role = self.shared.role.subscribe();
@@ -50,7 +51,7 @@ impl Replica {
                 Some(Answer::Rejected(Rejection::NotReady | Rejection::Busy)) if Instant::now() < deadline => {
                     self.pause(RETRY_PAUSE, deadline).await;
                 }
-                // The request was lost, or a third node was elected. Ask the present leader.
+                // The request was lost, or a third node was elected. Ask the current leader.
                 Some(Answer::Unknown) | None if Instant::now() < deadline => {}
                 Some(Answer::Unknown) | None => {
                     return Err(RequestError::Unknown { waited_ms: millis(since.elapsed()) });

@@ -41,9 +41,9 @@
 //!                        digest
 //! ```
 //!
-//! A storage error, a broken invariant or a thread that ends stops the whole replica. It then answers all waiting
-//! requests with the reason, and rejects new ones. A replica whose entries or state differ from those of most members stops
-//! in the same way (`consistency_check`).
+//! A storage error, a broken invariant or a thread that exits stops the whole replica. The replica then fails all
+//! waiting requests with the reason, and rejects new requests. It stops in the same way if its entries or its state
+//! differ from those of most members (`consistency_check`).
 
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
@@ -109,31 +109,44 @@ pub use snapshots::{
 };
 pub use watchdog::ITERATIONS;
 
+/// The storage, the transport and the state machine that a replica runs on.
 pub struct Parts<L, T, S, N> {
+    /// Stores the entries and the hard state.
     pub log: Arc<L>,
+    /// Carries messages to and from the peers.
     pub transport: Arc<T>,
+    /// Applies the committed entries.
     pub machine: S,
-    /// Use [`NoSnapshots`] for a state machine without snapshots.
+    /// Stores the snapshots. Use [`NoSnapshots`] for a state machine without snapshots.
     pub snapshots: Arc<N>,
 }
 
+/// The settings that [`start`] takes.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
+    /// The engine's settings, including this node's id.
     pub engine: EngineConfig,
     /// The initial members, until an entry of the log changes them.
     pub founders: Membership,
-    /// The most client requests that wait for an answer at this node.
+    /// The maximum number of pending client requests at this node. Further requests are rejected as busy.
     pub requests_max: usize,
+    /// When to take snapshots, and how to transfer them.
     pub snapshots: SnapshotSettings,
 }
 
-/// Its error says why the replica cannot go on.
+/// A worker thread. Its error says why the replica must stop.
 type Worker = JoinHandle<Result<(), String>>;
 
-/// The most peer messages that wait for the engine's task.
+/// The maximum number of peer messages queued for the engine's task.
 const INBOX_MAX: usize = 4096;
 
-/// Recovers from the disk and starts the replica. Call it within a tokio runtime.
+/// Recovers from the disk and starts the replica.
+///
+/// # Errors
+/// Fails if a store cannot be read, if [`recover`] fails, or if a thread cannot be spawned.
+///
+/// # Panics
+/// Panics if called outside a tokio runtime.
 pub fn start<E, L, T, S, N>(config: ReplicaConfig, parts: Parts<L, T, S, N>) -> Result<Replica, ReplicaError>
 where
     E: Engine,
@@ -160,7 +173,7 @@ where
     // A snapshot that was received but not installed covers entries that this node has yet to apply.
     let covered = kept.iter().map(|manifest| manifest.position.index).find(|index| *index <= core.applied());
     let newest = covered.unwrap_or_default();
-    // The latest members. If others must be connected too, the engine's first effects name them.
+    // Connect to the latest members. If other peers are needed too, the engine's first effects name them.
     parts.transport.set_membership(&core.engine().status().membership);
 
     let transport = parts.transport.clone();
@@ -225,7 +238,7 @@ struct Threads {
     is_stopping: Arc<AtomicBool>,
 }
 
-/// The state machine has applied `applied`; the newest snapshot covers `newest`.
+/// Starts the worker threads. The applied index is `applied`, and the newest snapshot covers `newest`.
 fn start_threads<L: LogStore, T: Transport, S: StateMachine, N: SnapshotStore>(
     parts: Parts<L, T, S, N>,
     settings: SnapshotSettings,
@@ -301,7 +314,7 @@ fn spawn_receiver<E: Engine, T: Transport>(
     })
 }
 
-/// Ends the threads that need a message for it. The others end when their channel closes.
+/// Stops the threads that need a message to exit. The other threads exit when their channel closes.
 struct Shutdown {
     jobs: threads::Sender<ApplierJob>,
     tasks: threads::SyncSender<TransferTask>,
@@ -310,7 +323,7 @@ struct Shutdown {
 }
 
 impl Shutdown {
-    /// Waits while a queue is full.
+    /// Tells the threads to exit. Blocks while a queue is full.
     #[allow(clippy::disallowed_methods)] // Runs on a thread that may wait.
     fn run(self) {
         self.is_stopping.store(true, Ordering::Release);
@@ -338,8 +351,8 @@ fn thread(
     })
 }
 
-/// Reports on drop that a worker has ended. After a normal shutdown no one receives the report, and after an error the
-/// worker has reported the cause first.
+/// Reports on drop that a worker has exited. After a normal shutdown nothing receives the report, and after an error
+/// the worker has already reported the cause.
 struct ExitGuard {
     worker: &'static str,
     completions: Completions,
@@ -351,8 +364,8 @@ impl Drop for ExitGuard {
     }
 }
 
-/// Waits for the engine's task to end, then shuts the rest down in order: applies and flushes committed entries,
-/// answers waiting requests, closes the transport.
+/// Waits for the engine's task to exit, then shuts the rest down in order: applies and flushes committed entries, fails
+/// pending requests, and closes the transport.
 async fn supervise<E: Engine, T: Transport>(
     driver: Driver<E, T>,
     workers: Vec<Worker>,
@@ -371,7 +384,7 @@ async fn supervise<E: Engine, T: Transport>(
         workers.into_iter().map(JoinHandle::join).collect::<Vec<_>>()
     });
     for ended in joined.await.unwrap_or_default() {
-        // Errors after the driver's end have no other way out.
+        // The driver has exited, so this is the only place that can report a thread's error.
         outcome = outcome.and(ended.unwrap_or_else(|_| Err("a thread of the replica panicked".into())));
     }
     match &outcome {

@@ -1,4 +1,4 @@
-//! Client requests of this node that wait for an answer.
+//! Tracks this node's pending client requests.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -27,7 +27,7 @@ pub(crate) enum Awaits {
     Index,
 }
 
-/// Waiting requests by sequence number. Their number is bounded.
+/// A bounded map of pending requests, keyed by sequence number.
 pub(crate) struct Pending {
     node: NodeId,
     boot: u64,
@@ -52,7 +52,8 @@ impl Pending {
         self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Assigns an id to a request and waits for its answer. Fails if too many requests wait or the replica has stopped.
+    /// Assigns an id to a request, and returns a receiver for its outcome. Fails if too many requests are pending or
+    /// the replica has stopped.
     pub(crate) fn register(&self, awaits: Awaits) -> Result<(RequestId, oneshot::Receiver<Answer>), Answer> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.lock();
@@ -67,7 +68,7 @@ impl Pending {
         Ok((RequestId { origin: self.node, boot: self.boot, sequence }, receiver))
     }
 
-    /// Answers requests. Ignores unknown ids, and those of other nodes or earlier runs of this node.
+    /// Completes requests. Ignores unknown ids, and ids from other nodes or from earlier runs of this node.
     pub(crate) fn answer(&self, answers: impl IntoIterator<Item = (RequestId, Answer)>) {
         let mut state = self.lock();
         for (id, answer) in answers {
@@ -81,8 +82,8 @@ impl Pending {
         }
     }
 
-    /// Answers all requests that wait for an entry with an unknown outcome: a snapshot has replaced entries that this
-    /// node will never apply one by one.
+    /// Reports an unknown outcome to all requests that wait for an entry: a snapshot has replaced entries that this
+    /// node will never apply individually.
     pub(crate) fn fail_pending_entries(&self) {
         for (_, (_, sender)) in self.lock().waiting.extract_if(|_, (awaits, _)| *awaits == Awaits::Entry) {
             // The client may have given up.
@@ -98,7 +99,7 @@ impl Pending {
         self.lock().waiting.remove(&id.sequence);
     }
 
-    /// Answers all requests, present and future, with the reason of the stop. The first reason stays.
+    /// Fails all current and future requests with `reason`. If called again, it keeps the first reason.
     pub(crate) fn stop(&self, reason: &str) {
         let mut state = self.lock();
         let reason = state.stopped.get_or_insert_with(|| reason.to_owned()).clone();
@@ -107,7 +108,7 @@ impl Pending {
         }
     }
 
-    /// The reason of the stop, if the replica has stopped.
+    /// Returns why the replica has stopped, or `None` if it is running.
     pub(crate) fn stopped(&self) -> Option<String> {
         self.lock().stopped.clone()
     }

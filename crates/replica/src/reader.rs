@@ -1,4 +1,4 @@
-//! The reader thread: reads entries from the log that have left the engine's cache.
+//! The reader thread reads entries that were evicted from the engine's cache back from the log.
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -7,8 +7,8 @@ use consensus_api::{LogRead, LogStore};
 
 use crate::completions::{Completion, Completions};
 
-/// Runs until the senders are gone or the store fails. A read error stops the replica: otherwise a peer would take the
-/// missing entry for one that this node never had.
+/// Runs until the senders are gone or the store fails. A read error stops the replica: otherwise a peer would conclude
+/// that this node never had the missing entry.
 pub(crate) fn run<L: LogStore>(
     log: &Arc<L>,
     requests: &Receiver<LogRead>,

@@ -1,5 +1,5 @@
-//! Receives messages from the transport and decodes them outside the engine's task. Parts of snapshots go to the transfers
-//! thread, all others to the engine's task, in order.
+//! Receives messages from the transport and decodes them outside the engine's task. Snapshot transfer messages go to
+//! the transfers thread, and all other messages go to the engine's task, in order.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -51,7 +51,7 @@ pub(crate) async fn run<E: Engine, T: Transport>(
     }
 }
 
-/// Decodes a message. Passes it on by itself if it is for the transfers thread.
+/// Decodes a message. Forwards it and returns `None` if it is for the transfers thread.
 fn decode<M: bincode::Decode<()>>(
     incoming: &Incoming,
     tasks: &SyncSender<TransferTask>,
@@ -62,8 +62,8 @@ fn decode<M: bincode::Decode<()>>(
     match codec::decode(&incoming.payload)? {
         ReplicaMessage::AppliedHashes(hashes) => Ok(Some(PeerContent::AppliedHashes(hashes))),
         ReplicaMessage::Transfer(message) => {
-            // Dropped if the queue is full: transfers repeat lost messages, and the engine's messages must not wait for a
-            // slow disk.
+            // Drop the message if the queue is full: transfers resend lost messages, and the engine's messages must not
+            // wait for a slow disk.
             let _ = tasks.try_send(TransferTask::Message { from: incoming.from, message });
             Ok(None)
         }

@@ -21,10 +21,13 @@ use crate::holes::StoredIndexes;
 ///
 /// Entries are applied only once they are durable in this node's log. So the log can lack the last applied entry, or
 /// hold another entry there, in two cases only: a snapshot was `installed` above the log's base and the node stopped
-/// before it had trimmed the log; or a power failure took writes that did not wait for the disk. Then the log's base
-/// moves up to the applied index. Later entries stay, because this node may have acknowledged them; the engine learns
-/// which ballot the log had at the base, and decides whether they are valid. In any other case the disk has lost
-/// confirmed writes, and recovery fails.
+/// before it had trimmed the log; or a power failure lost writes that were not synced. Then the log's base moves up to
+/// the applied index. Later entries stay, because this node may have acknowledged them; the engine learns which ballot
+/// the log had at the base, and decides whether they are valid.
+///
+/// # Errors
+/// Returns [`ReplicaError::LogBehindTables`] for any other mismatch, because the disk has lost confirmed writes. Also
+/// fails if the log or the state machine fails, or if the engine rejects its settings or the recovered state.
 pub fn recover<E: Engine, L: LogStore, S: StateMachine>(
     config: EngineConfig,
     founders: Membership,
@@ -36,7 +39,7 @@ pub fn recover<E: Engine, L: LogStore, S: StateMachine>(
     recover_with_indexes(config, founders, log, machine, installed, now).map(|(core, _)| core)
 }
 
-/// As [`recover`]. Also returns which indexes the log holds.
+/// Works like [`recover`], and also returns which indexes the log holds.
 pub(crate) fn recover_with_indexes<E: Engine, L: LogStore, S: StateMachine>(
     config: EngineConfig,
     founders: Membership,

@@ -40,10 +40,10 @@ use crate::applier::{ApplierJob, Installed};
 use crate::completions::{Completions, SnapshotOutcome};
 use crate::transfer::{RetentionHold, TransferManager};
 
-/// What the transfers retain, shared with the snapshots thread.
+/// The log and snapshots that transfers need retained, shared with the snapshots thread.
 pub(crate) type SharedHold = Arc<Mutex<RetentionHold>>;
 
-/// The most tasks that wait for the transfers thread. Further messages are dropped; the peers repeat them.
+/// The maximum number of tasks queued for the transfers thread. Further messages are dropped; the peers resend them.
 const TASKS_MAX: usize = 64;
 
 /// What the two threads need from the rest of the replica.
@@ -97,7 +97,7 @@ pub(crate) fn build<L: LogStore, T: Transport, N: SnapshotStore>(
     )
 }
 
-/// The driver's side.
+/// The driver's handle to the snapshots thread and the transfers thread.
 pub(crate) struct SnapshotHandle {
     pub(crate) policy: SnapshotPolicy,
     requests: Sender<Option<SnapshotReply>>,
@@ -150,6 +150,7 @@ impl SnapshotHandle {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NoSnapshots;
 
+/// The error that [`NoSnapshots`] returns when asked to take, receive or install a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this state machine has no snapshots; start the replica with a snapshot store")]
 pub struct NoSnapshotsError;

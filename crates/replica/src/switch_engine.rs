@@ -1,6 +1,6 @@
 //! Switches the engine of a running cluster; see [`engine_core::switchable`].
 //!
-//! The request names the engine, and changes nothing if that engine runs. So it may be repeated until it is answered.
+//! The request names the engine, and changes nothing if that engine is already running. So it is safe to retry.
 
 use consensus_api::membership::VOID_REPLY;
 use consensus_api::{EngineName, Era, Rejection, RequestError};

@@ -29,7 +29,7 @@ pub(crate) struct Harness {
     pub(crate) stopped: watch::Sender<Option<Result<(), String>>>,
 }
 
-/// The role of node 1 while this node leads.
+/// Returns the role of node 1 while `leader` leads.
 pub(crate) fn led_by(leader: u64) -> RoleChange {
     let node = NodeId(leader);
     let role = if leader == 1 { Role::Leader } else { Role::Follower };

@@ -3,13 +3,13 @@
 //! ```text
 //!   SnapshotSender (one for each peer)                       SnapshotReceiver (one at a time)
 //!      ──Offer{manifest}──────────────────────────────────▶     repeated after a timeout
-//!      ◀─────────────────────────────────Have{offset}──────     the first missing byte: a broken transfer resumes there
+//!      ◀─────────────────────────────────Have{offset}──────     the first missing byte: a transfer resumes there
 //!      ──Chunk{offset, bytes, crc}────────────────────────▶     a window of them, within the rate limit
 //!      ◀─────────────────────────────────Have{offset}──────     repeated where a chunk is missing or damaged
 //!      ◀────────────────────────────Installed{index}───────     or Rejected, with the reason
 //! ```
 //!
-//! Both ends are free of threads, and the caller passes the time. [`TransferManager`] combines them over one snapshot
+//! Neither end has threads, and the caller passes in the time. [`TransferManager`] combines both ends over one snapshot
 //! store; a thread runs it in the driver, and the simulator runs it in virtual time.
 //!
 //! The receiver takes bytes only in order, so neither end buffers more than one chunk. Every message names its snapshot
@@ -29,12 +29,14 @@ pub use rate::Rate;
 pub use receiver::SnapshotReceiver;
 pub use sender::{SnapshotSender, TransferOutcome};
 
+/// The sizes, rate limit and timeouts of snapshot transfers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransferSettings {
+    /// The maximum number of snapshot bytes in one message.
     pub chunk_bytes: usize,
-    /// The most unacknowledged bytes. Less than what a transport queues for the bulk lane.
+    /// The sender pauses while this many bytes are unacknowledged. Keep it below the transport's bulk lane capacity.
     pub window_bytes: u64,
-    /// The most bytes per second that this node sends, to all peers together.
+    /// The maximum rate at which this node sends snapshots, to all peers together.
     pub bytes_per_second: u64,
     /// Without progress for this long, the sender repeats its offer to learn the receiver's offset.
     pub offer_timeout: Duration,

@@ -1,8 +1,8 @@
-//! Watches what must never wait: the engine's task, the applier and the receiver.
+//! Watches the loops that must never block: the engine's task, the applier and the receiver.
 //!
-//! They call nothing that may block on a file, on a pipe or on a lock that is held during I/O, and do no work whose size a
-//! client chooses. Otherwise a full pipe or a hung disk would stop the node's heartbeats. Clippy rejects such calls, see
-//! `clippy.toml`. Other delays are measured: a slow iteration of a thread's loop is counted by its cause, and logged.
+//! These loops call nothing that may block on a file, on a pipe or on a lock that is held during I/O, and do no work
+//! whose size a client chooses. Otherwise a full pipe or a hung disk would stop the node's heartbeats. Clippy rejects
+//! such calls; see `clippy.toml`. Other delays are measured: a slow iteration is counted by its cause, and logged.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,8 +16,8 @@ const SLOW_ITERATION: Duration = Duration::from_millis(50);
 /// At most one slow iteration is logged in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// One iteration of a thread's loop, by thread and cause. The engine's count from when its timer was due, if that is
-/// earlier, so a task that could not run in time is slow, too.
+/// The kind of a loop iteration, by thread and cause. An engine iteration is measured from when its timer was due, if
+/// that is earlier, so a task that was scheduled late also counts as slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Iteration {
     EngineTimer,
@@ -26,7 +26,7 @@ pub(crate) enum Iteration {
     /// A report of another thread.
     EngineReport,
     ApplierEntries,
-    /// The installation of a snapshot, which takes as long as it is large.
+    /// The installation of a snapshot, whose duration grows with the snapshot's size.
     ApplierSnapshot,
     ApplierQuery,
     ReceiverMessages,
@@ -53,7 +53,7 @@ pub(crate) struct Watchdog {
     pub(crate) engine: Since,
     /// When the oldest write that is in progress began.
     pub(crate) disk: Since,
-    /// When the applier's present job began.
+    /// When the applier's current job began.
     pub(crate) applier: Since,
 }
 
@@ -75,7 +75,7 @@ impl Since {
 }
 
 impl Watchdog {
-    /// Ends an iteration.
+    /// Records the end of an iteration, and counts it if it was slow.
     pub(crate) fn end(&self, iteration: Iteration, began: MonoTime) {
         let now = clock::now();
         let took = now.since(began);

@@ -21,33 +21,36 @@ pub struct Installations {
 }
 
 impl Installations {
+    /// Creates an empty tracker for tables that have applied everything up to `applied`.
     pub fn new(applied: LogIndex) -> Installations {
         Installations { waiting: VecDeque::new(), epoch: 0, applied }
     }
 
-    /// The number of installations that the engine knows of. Emitted entries carry it, and the applier skips entries
-    /// whose number differs from its own.
+    /// Returns the number of installations that the engine knows of. Emitted entries carry this number, and the applier
+    /// skips entries whose number differs from its own.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
+    /// Records that the tables have applied everything up to `through`.
     pub fn applied(&mut self, through: LogIndex) {
         self.applied = through;
     }
 
-    /// A snapshot has replaced the tables. The log must be trimmed to it next.
+    /// Records that a snapshot has replaced the tables. The log must be trimmed to the snapshot next.
     pub fn installed(&mut self, state: AppliedState) {
         self.applied = state.position.index;
         self.waiting.push_back(state);
     }
 
-    /// Whether the log may be trimmed to `position`. Not while the tables are ahead of what the engine knows.
+    /// Returns whether the log may be trimmed to `position`: the position must be applied, and the engine must know of
+    /// every installation.
     pub fn may_trim(&self, position: LogId) -> bool {
         self.waiting.is_empty() && position.index <= self.applied
     }
 
-    /// The log was trimmed to `base`, for an installation or behind a snapshot taken here. Returns the engine's input.
-    /// Tables without a membership date from before any change, so the membership is `present()`.
+    /// Returns the engine's input after the log was trimmed to `base`, for an installed or a local snapshot. Tables
+    /// without a membership predate any membership change, so `present()` supplies their membership.
     pub fn trimmed<M>(&mut self, base: LogId, present: impl FnOnce() -> Arc<Membership>) -> Input<M> {
         let is_next = self.waiting.front().is_some_and(|state| state.position == base);
         match is_next.then(|| self.waiting.pop_front()).flatten() {

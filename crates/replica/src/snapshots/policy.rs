@@ -17,11 +17,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 pub struct SnapshotSettings {
     /// Take a snapshot after this many entries.
     pub entries: u64,
-    /// Or after this many bytes of entries.
+    /// Take a snapshot after this many bytes of entries, even if `entries` is not reached.
     pub bytes: u64,
     /// How many entries before the snapshot stay in the log, for peers that are slightly behind. Entries covered by the
     /// previous snapshot do not stay, so that large entries do not make the log long.
     pub tail_entries: u64,
+    /// The rate limit, window and timeouts for sending snapshots to peers.
     pub transfer: TransferSettings,
 }
 
@@ -37,14 +38,15 @@ impl Default for SnapshotSettings {
 }
 
 impl SnapshotSettings {
-    /// Takes snapshots only on request.
+    /// Returns settings that take snapshots only on request.
     pub fn on_demand() -> SnapshotSettings {
         SnapshotSettings { entries: u64::MAX, bytes: u64::MAX, ..SnapshotSettings::default() }
     }
 }
 
-/// How far the log may be trimmed. It keeps `tail_entries` before the newest snapshot, but none covered by the older
-/// one; all entries that the tables would lose in a power failure; and those that receivers of a snapshot need next.
+/// Returns the index up to which the log may be trimmed. The log keeps `tail_entries` entries before the newest
+/// snapshot, unless the older snapshot covers them. It also keeps all entries that the tables would lose in a power
+/// failure, and the entries that receivers of a snapshot need next.
 pub fn trim_target(
     newest: LogIndex,
     older: Option<LogIndex>,
@@ -56,14 +58,14 @@ pub fn trim_target(
     behind.min(persisted).min(hold.log_from.unwrap_or(behind))
 }
 
-/// Whether another snapshot would remove one of `kept`, newest first, that is being sent. If snapshots are taken faster
-/// than a peer receives them, it would never get a whole one. So the next snapshot waits until the transfer completes
-/// or fails.
+/// Returns whether taking another snapshot would remove a snapshot that is being sent. `kept` is ordered newest first.
+/// If snapshots were replaced faster than a peer receives them, the peer would never get a complete snapshot. So the
+/// next snapshot waits until the transfer completes or fails.
 pub fn would_remove_snapshot_in_transfer(kept: &[Arc<SnapshotManifest>], hold: &RetentionHold) -> bool {
     kept.iter().skip(1).any(|manifest| hold.sending.contains(&manifest.id))
 }
 
-/// Counts the entries since the last snapshot.
+/// Decides when a snapshot is due, by counting the entries and bytes since the last snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotPolicy {
     entries_max: u64,
@@ -78,7 +80,7 @@ pub struct SnapshotPolicy {
 }
 
 impl SnapshotPolicy {
-    /// The tables have applied `applied`, and the newest snapshot covers `last`.
+    /// Creates a policy for tables that have applied `applied`, and whose newest snapshot covers `last`.
     pub fn new(settings: &SnapshotSettings, last: LogIndex, applied: LogIndex) -> SnapshotPolicy {
         SnapshotPolicy {
             entries_max: settings.entries,
@@ -92,7 +94,7 @@ impl SnapshotPolicy {
         }
     }
 
-    /// The last entry that the newest snapshot covers.
+    /// Returns the last index that the newest snapshot covers.
     pub fn last(&self) -> LogIndex {
         self.last
     }
@@ -103,9 +105,9 @@ impl SnapshotPolicy {
         self.through = records.last().map_or(self.through, Record::last_index);
     }
 
-    /// Whether to take a snapshot now that the tables have applied `applied`. If so, a snapshot counts as in progress.
-    /// Entries that were emitted but not applied do not count: the snapshot would not cover them, so the next one would
-    /// be due at once.
+    /// Returns whether to take a snapshot now that the tables have applied `applied`, and if so marks a snapshot as in
+    /// progress. Entries that were emitted but not applied do not count: the snapshot would not cover them, so the next
+    /// snapshot would be due at once.
     pub fn is_due(&mut self, now: MonoTime, applied: LogIndex) -> bool {
         let entries = self.through.min(applied).0.saturating_sub(self.last.0);
         let is_due = self.in_progress.is_none()
@@ -118,7 +120,7 @@ impl SnapshotPolicy {
         is_due
     }
 
-    /// A snapshot that covers everything up to `index` was taken or installed.
+    /// Records that a snapshot up to `index` was taken or installed.
     pub fn taken(&mut self, index: LogIndex) {
         self.last = self.last.max(index);
         self.through = self.through.max(index);
@@ -126,13 +128,14 @@ impl SnapshotPolicy {
         self.failures = 0;
     }
 
-    /// The snapshot was postponed, because it would remove one that is being sent.
+    /// Records that the snapshot was postponed because it would remove a snapshot that is being sent. The next attempt
+    /// waits 1 s.
     pub fn postponed(&mut self, now: MonoTime) {
         self.in_progress = None;
         self.not_before = now + PAUSE;
     }
 
-    /// The snapshot failed. The pause before the next attempt grows.
+    /// Records that the snapshot failed. The pause before the next attempt doubles, from 1 s up to 60 s.
     pub fn failed(&mut self, now: MonoTime) {
         self.in_progress = None;
         let pause = PAUSE.saturating_mul(1 << self.failures.min(16)).min(PAUSE_MAX);

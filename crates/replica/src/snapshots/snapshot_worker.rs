@@ -30,8 +30,8 @@ impl<L: LogStore, N: SnapshotStore> SnapshotWorker<L, N> {
         // The node may have stopped between a snapshot and the trim.
         self.trim()?;
         while let Ok(first) = self.requests.recv() {
-            // All callers that wait now share one snapshot. Later callers get the next one, since this one need not
-            // cover the writes that they know of.
+            // All callers that are waiting share one snapshot. Later callers get the next snapshot, because this
+            // snapshot may miss writes that they have seen.
             let replies: Vec<SnapshotReply> = [first].into_iter().chain(self.requests.try_iter()).flatten().collect();
             let outcome = self.take(!replies.is_empty())?;
             let is_taken = matches!(outcome, SnapshotOutcome::Taken(_));
@@ -50,8 +50,8 @@ impl<L: LogStore, N: SnapshotStore> SnapshotWorker<L, N> {
             tracing::debug!("snapshot postponed: it would remove one that is being sent");
             return Ok(SnapshotOutcome::Postponed);
         }
-        // The tables may lag, and the callers' writes must be in the snapshot. If the applier has ended, the replica is about
-        // to stop.
+        // The tables may lag, and the callers' writes must be in the snapshot. If the applier has exited, the replica
+        // is about to stop.
         let _written = self.ask_applier(ApplierJob::WriteTables);
         match self.store.take() {
             Ok(manifest) => {
@@ -71,7 +71,7 @@ impl<L: LogStore, N: SnapshotStore> SnapshotWorker<L, N> {
         self.hold.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Requests to trim the log as far as that is safe.
+    /// Asks the driver to trim the log as far as is safe.
     fn trim(&self) -> Result<(), String> {
         let kept = match self.store.list() {
             Ok(kept) => kept,
@@ -96,12 +96,12 @@ impl<L: LogStore, N: SnapshotStore> SnapshotWorker<L, N> {
         Ok(())
     }
 
-    /// The last index that would survive a power failure; `None` once the applier has ended.
+    /// Returns the last index that would survive a power failure, or `None` if the applier has exited.
     fn persisted(&self) -> Option<LogIndex> {
         self.ask_applier(ApplierJob::Persisted)
     }
 
-    /// Waits for the applier's answer; `None` once it has ended.
+    /// Sends a job to the applier and waits for its result. Returns `None` if the applier has exited.
     fn ask_applier<A>(&self, job: impl FnOnce(Sender<A>) -> ApplierJob) -> Option<A> {
         let (reply, answer) = std::sync::mpsc::channel();
         self.jobs.send(job(reply)).ok()?;

@@ -20,17 +20,17 @@ use super::rate::Rate;
 use super::receiver::SnapshotReceiver;
 use super::sender::{SnapshotSender, TransferOutcome};
 
-/// The most snapshots remembered as unusable.
+/// The maximum number of snapshots remembered as unusable.
 const UNUSABLE_MAX: usize = 8;
 
-/// What the caller has to do.
+/// The actions that the caller of [`TransferManager::poll`] must execute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransferActions {
-    /// To send on the bulk lane.
+    /// The messages to send on the bulk lane, each with its recipient.
     pub messages: Vec<(NodeId, TransferMessage)>,
-    /// To install. Report the outcome to [`TransferManager::installed`].
+    /// A completely received snapshot to install. Report the outcome to [`TransferManager::installed`].
     pub install: Option<Arc<SnapshotManifest>>,
-    /// Take a new snapshot: a peer needs one, and none of the present ones is suitable.
+    /// Whether to take a new snapshot, because a peer needs a snapshot and no existing snapshot is suitable.
     pub take: bool,
 }
 
@@ -40,7 +40,7 @@ impl TransferActions {
     }
 }
 
-/// What this node must keep for its peers.
+/// The log entries and snapshots that this node must retain for its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionHold {
     /// Do not trim the log past this index.
@@ -57,6 +57,8 @@ struct Cooldown {
     log_from: Option<(LogIndex, MonoTime)>,
 }
 
+/// Runs all snapshot transfers of one node: at most one to each peer, and one incoming. Outgoing transfers share a rate
+/// limit.
 #[derive(Debug)]
 pub struct TransferManager<N> {
     store: Arc<N>,
@@ -71,7 +73,7 @@ pub struct TransferManager<N> {
 }
 
 impl<N: SnapshotStore> TransferManager<N> {
-    /// The tables have applied `applied`.
+    /// Creates an idle manager for tables that have applied everything up to `applied`.
     pub fn new(store: Arc<N>, settings: TransferSettings, applied: LogIndex) -> TransferManager<N> {
         TransferManager {
             receiving: SnapshotReceiver::new(store.clone(), settings.sender_timeout, applied),
@@ -85,13 +87,13 @@ impl<N: SnapshotStore> TransferManager<N> {
         }
     }
 
-    /// The tables have applied everything up to here.
+    /// Records that the tables have applied everything up to `through`.
     pub fn applied(&mut self, through: LogIndex) {
         self.receiving.applied(through);
     }
 
-    /// Starts to send a snapshot. Does nothing while another transfer to this peer is in progress, or shortly after
-    /// one.
+    /// Starts to send a snapshot, or requests a new snapshot if none is suitable. Does nothing during another transfer
+    /// to this peer, or during the cooldown after it.
     pub fn send_snapshot(&mut self, now: MonoTime, request: SendSnapshot) {
         let is_cooling_down = self.cooldowns.get(&request.to).is_some_and(|cooldown| now < cooldown.until);
         if is_cooling_down || self.sending.contains_key(&request.to) {
@@ -116,6 +118,7 @@ impl<N: SnapshotStore> TransferManager<N> {
         self.sending.insert(request.to, sender);
     }
 
+    /// Passes a peer's message to the receiver, or to the transfer to that peer. The next `poll` returns any response.
     pub fn on_message(&mut self, now: MonoTime, from: NodeId, message: TransferMessage) {
         if !message.is_from_sender() {
             if let Some(sending) = self.sending.get_mut(&from) {
@@ -126,7 +129,7 @@ impl<N: SnapshotStore> TransferManager<N> {
         self.receiving.on_message(now, from, message, &mut self.actions);
     }
 
-    /// Ends transfers to all other peers, and keeps nothing for them any more.
+    /// Cancels the transfers to peers that are not in `connected_peers`, and retains nothing for them any more.
     pub fn retain_peers(&mut self, connected_peers: &Membership) {
         let stays = |peer: &NodeId| connected_peers.members.contains_key(peer);
         self.sending.retain(|peer, sending| {
@@ -139,11 +142,12 @@ impl<N: SnapshotStore> TransferManager<N> {
         self.cooldowns.retain(|peer, _| stays(peer));
     }
 
-    /// The outcome of the installation that [`TransferActions::install`] requested.
+    /// Reports the outcome of the installation that [`TransferActions::install`] requested.
     pub fn installed(&mut self, id: SnapshotId, outcome: Result<LogIndex, String>) {
         self.receiving.installed(id, outcome, &mut self.actions);
     }
 
+    /// Advances all transfers as far as their windows and the rate limit allow, and returns the accumulated actions.
     pub fn poll(&mut self, now: MonoTime) -> TransferActions {
         self.receiving.drop_obsolete();
         // Send one chunk to each peer in turn, so that all get a share of the rate.
@@ -160,14 +164,14 @@ impl<N: SnapshotStore> TransferManager<N> {
         std::mem::take(&mut self.actions)
     }
 
-    /// Call [`TransferManager::poll`] at this time at the latest.
+    /// Returns the latest time at which to call [`TransferManager::poll`].
     pub fn deadline(&self) -> MonoTime {
         let due = self.sending.values().map(|sending| sending.deadline(&self.rate)).min();
         let ends = self.cooldowns.values().filter_map(|cooldown| cooldown.log_from).map(|(_, until)| until).min();
         due.into_iter().chain(ends).min().unwrap_or(MonoTime::NEVER)
     }
 
-    /// What this node must keep for its peers.
+    /// Returns the log entries and snapshots that this node must retain for its peers.
     pub fn retention_hold(&self, now: MonoTime) -> RetentionHold {
         let sent = self.sending.values().map(|sending| sending.manifest().position.index);
         let arrived = self.cooldowns.values().filter_map(|cooldown| cooldown.log_from);

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use consensus_api::MonoTime;
 
-/// The credit after a pause.
+/// The maximum credit that accumulates while nothing is sent.
 const BURST: Duration = Duration::from_millis(20);
 
 /// A rate limit: a token bucket, stored as the time at which its debt is paid.
@@ -13,14 +13,17 @@ pub struct Rate {
 }
 
 impl Rate {
+    /// Creates a rate limit. A rate of 0 is treated as 1 byte per second.
     pub fn new(bytes_per_second: u64) -> Rate {
         Rate { bytes_per_second: bytes_per_second.max(1), free_at: MonoTime::default() }
     }
 
+    /// Returns whether more bytes may be sent at `now`.
     pub fn is_free(&self, now: MonoTime) -> bool {
         self.free_at <= now
     }
 
+    /// Returns the earliest time at which more bytes may be sent.
     pub fn free_at(&self) -> MonoTime {
         self.free_at
     }

@@ -24,7 +24,7 @@ struct Incoming {
     last_active: MonoTime,
 }
 
-/// The receiving end. Answers and complete snapshots go into [`TransferActions`].
+/// The receiving end of a transfer. It puts its responses and complete snapshots into [`TransferActions`].
 #[derive(Debug)]
 pub struct SnapshotReceiver<N> {
     store: Arc<N>,
@@ -35,22 +35,23 @@ pub struct SnapshotReceiver<N> {
 }
 
 impl<N: SnapshotStore> SnapshotReceiver<N> {
-    /// The tables have applied `applied`.
+    /// Creates an idle receiver for tables that have applied `applied`. Another sender may replace a sender that is
+    /// silent for `sender_timeout`.
     pub fn new(store: Arc<N>, sender_timeout: Duration, applied: LogIndex) -> SnapshotReceiver<N> {
         SnapshotReceiver { store, sender_timeout, applied, incoming: None }
     }
 
-    /// The snapshot that is being received or installed.
+    /// Returns the snapshot that is being received or installed.
     pub fn incoming(&self) -> Option<&Arc<SnapshotManifest>> {
         self.incoming.as_ref().map(|incoming| &incoming.manifest)
     }
 
-    /// The tables have applied everything up to here.
+    /// Records that the tables have applied everything up to `through`.
     pub fn applied(&mut self, through: LogIndex) {
         self.applied = self.applied.max(through);
     }
 
-    /// Discards the incoming snapshot if the tables have applied as much by now. Its sender may never return.
+    /// Discards the incoming snapshot if the tables have already reached its index. Its sender may never return.
     pub fn drop_obsolete(&mut self) {
         let applied = self.applied;
         let is_obsolete =
@@ -60,6 +61,8 @@ impl<N: SnapshotStore> SnapshotReceiver<N> {
         }
     }
 
+    /// Handles an offer or a chunk, and ignores other messages. A chunk is stored only if it is next in order and its
+    /// checksum matches.
     pub fn on_message(&mut self, now: MonoTime, from: NodeId, message: TransferMessage, actions: &mut TransferActions) {
         match message {
             TransferMessage::Offer { manifest } => self.on_offer(now, from, manifest, actions),
@@ -84,8 +87,8 @@ impl<N: SnapshotStore> SnapshotReceiver<N> {
             (incoming.from, incoming.last_active) = (from, now);
             return actions.send(from, TransferMessage::Have { id, offset: incoming.offset });
         }
-        // A newer snapshot of another sender has to wait. Otherwise two nodes that take snapshots faster than one
-        // arrives would replace each other's forever.
+        // A newer snapshot from another sender has to wait. Otherwise two nodes that take snapshots faster than they
+        // can transfer them would replace each other's transfer forever.
         let is_newer = manifest.position.index >= incoming.manifest.position.index;
         if is_silent || (!incoming.is_installing && incoming.from == from && is_newer) {
             self.start(now, from, manifest, actions);
@@ -103,7 +106,7 @@ impl<N: SnapshotStore> SnapshotReceiver<N> {
         self.on_stored(stored, actions);
     }
 
-    /// `None` stands for damaged bytes.
+    /// Handles a chunk. `bytes` is `None` if its checksum did not match.
     fn on_chunk(
         &mut self,
         now: MonoTime,
@@ -116,7 +119,7 @@ impl<N: SnapshotStore> SnapshotReceiver<N> {
         if incoming.from != from {
             return actions.send(from, TransferMessage::Rejected { id, why: RejectReason::Busy });
         }
-        // A late chunk of an older snapshot needs no answer.
+        // A late chunk of an older snapshot needs no response.
         if incoming.manifest.id != id || incoming.is_installing {
             return;
         }
@@ -137,13 +140,13 @@ impl<N: SnapshotStore> SnapshotReceiver<N> {
                 }
                 self.on_stored(stored, actions);
             }
-            // A repeated chunk needs no answer: another `Have` would look like a loss.
+            // A duplicate chunk needs no response: another `Have` would look like a loss.
             _ if offset < incoming.offset => {}
             _ => actions.send(from, TransferMessage::Have { id, offset: incoming.offset }),
         }
     }
 
-    /// The store has everything before this offset, or has failed.
+    /// Handles the store's result: the offset before which everything is stored, or an error.
     fn on_stored(&mut self, outcome: Result<u64, String>, actions: &mut TransferActions) {
         let Some(incoming) = &mut self.incoming else { return };
         let (to, id, bytes) = (incoming.from, incoming.manifest.id, incoming.manifest.bytes());
@@ -167,7 +170,7 @@ impl<N: SnapshotStore> SnapshotReceiver<N> {
         }
     }
 
-    /// The outcome of an installation: the applied index, or the reason of a failure.
+    /// Reports the outcome of an installation to the sender: the applied index, or the reason for the failure.
     pub fn installed(&mut self, id: SnapshotId, outcome: Result<LogIndex, String>, actions: &mut TransferActions) {
         let is_it = |incoming: &mut Incoming| incoming.manifest.id == id && incoming.is_installing;
         let Some(incoming) = self.incoming.take_if(is_it) else { return };

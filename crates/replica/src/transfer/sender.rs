@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!            Offer, repeated after a timeout                 chunks within the window
-//!   offering ──────────────── Have{offset} ──▶ streaming ─────────── Have{more} ──▶ …  all acknowledged: waits for Installed
+//!   offering ──────────────── Have{offset} ──▶ streaming ─────────── Have{more} ──▶ …  all acked: awaits Installed
 //!     ▲                                            │
-//!     └─────────── no progress: timeout ───────────┘         no answer for long, or Rejected: ended
+//!     └─────────── no progress: timeout ───────────┘         peer timeout, or Rejected: failed
 //! ```
 //!
-//! Only the answer to an offer moves the transfer back. While streaming, an older `Have` is a late message, and a
-//! repeated one means that the chunk at its offset is missing.
+//! Only the response to an offer lowers the acknowledged offset. While streaming, an older `Have` is a late message,
+//! and a repeated `Have` means that the chunk at its offset is missing.
 
 use std::sync::Arc;
 
@@ -18,15 +18,18 @@ use super::TransferSettings;
 use super::message::{RejectReason, TransferMessage};
 use super::rate::Rate;
 
+/// The result of a finished transfer, as the sender sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferOutcome {
-    /// The peer has applied this index: the snapshot or more.
+    /// The peer has applied this index, which is at or beyond the snapshot's index.
     Installed(LogIndex),
+    /// The peer rejected the snapshot.
     Rejected(RejectReason),
-    /// The peer has not answered for too long.
+    /// The peer has not responded within [`TransferSettings::peer_timeout`].
     Silent,
     /// The snapshot was removed here.
     Removed,
+    /// The local snapshot store failed to read the snapshot.
     Unreadable,
 }
 
@@ -36,6 +39,7 @@ enum Phase {
     Streaming,
 }
 
+/// The sending end of one snapshot's transfer to one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSender {
     to: NodeId,
@@ -46,7 +50,7 @@ pub struct SnapshotSender {
     /// The peer has stored everything before this offset.
     confirmed: u64,
     next: u64,
-    /// The offset of the last rewind. Further repetitions of that `Have` come from the same window and cause no other.
+    /// The offset of the last rewind. Further duplicates of that `Have` come from the same window and are ignored.
     rewound_to: Option<u64>,
     last_active: MonoTime,
     last_progress: MonoTime,
@@ -54,6 +58,7 @@ pub struct SnapshotSender {
 }
 
 impl SnapshotSender {
+    /// Creates a transfer to the peer `to`. Its first message is the offer.
     pub fn new(
         to: NodeId,
         manifest: Arc<SnapshotManifest>,
@@ -75,14 +80,18 @@ impl SnapshotSender {
         }
     }
 
+    /// Returns the manifest of the snapshot that is being sent.
     pub fn manifest(&self) -> &Arc<SnapshotManifest> {
         &self.manifest
     }
 
+    /// Returns the outcome, or `None` while the transfer is in progress.
     pub fn outcome(&self) -> Option<&TransferOutcome> {
         self.outcome.as_ref()
     }
 
+    /// Handles a response from the receiver. Ignores messages about other snapshots, and all messages once the transfer
+    /// has finished.
     pub fn on_message(&mut self, now: MonoTime, message: &TransferMessage) {
         if message.id() != self.manifest.id || self.outcome.is_some() {
             return;
@@ -120,7 +129,7 @@ impl SnapshotSender {
         self.last_progress = now;
     }
 
-    /// The next message; `None` if there is nothing to send until [`SnapshotSender::deadline`].
+    /// Returns the next message, or `None` if there is nothing to send until [`SnapshotSender::deadline`].
     pub fn next<N: SnapshotStore>(&mut self, now: MonoTime, rate: &mut Rate, store: &N) -> Option<TransferMessage> {
         if self.outcome.is_none() && now.since(self.last_active) >= self.settings.peer_timeout {
             self.outcome = Some(TransferOutcome::Silent);
@@ -163,7 +172,7 @@ impl SnapshotSender {
         Some(TransferMessage::chunk(id, offset, bytes))
     }
 
-    /// Call [`SnapshotSender::next`] at this time at the latest.
+    /// Returns the latest time at which to call [`SnapshotSender::next`].
     pub fn deadline(&self, rate: &Rate) -> MonoTime {
         if self.outcome.is_some() {
             return MonoTime::default();
