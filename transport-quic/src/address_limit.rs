@@ -19,7 +19,7 @@ struct Table<C> {
     last_id: u64,
 }
 
-/// Its connection counts until it is dropped or the connection is evicted.
+/// Counts a connection against the limit until the permit is dropped or the connection is evicted.
 #[derive(Debug)]
 pub(crate) struct Permit<C> {
     table: Arc<Mutex<Table<C>>>,
@@ -41,13 +41,13 @@ impl<C> AddressLimit<C> {
         AddressLimit { total_max, per_address_max, table }
     }
 
-    /// Whether the total limit is reached, so that a further connection would evict one.
+    /// Returns whether the total limit is reached, so that a new connection would have to evict another.
     pub(crate) fn is_full(&self) -> bool {
         lock(&self.table).addresses.values().map(BTreeMap::len).sum::<usize>() >= self.total_max
     }
 
-    /// Adds a connection. At the total limit it evicts the newest one of the address with the most, if that has at least
-    /// two more than this address. The caller closes the evicted connection.
+    /// Adds a connection. At the total limit, it evicts the newest connection of the busiest address, provided that
+    /// address has at least two more connections than this address. The caller closes the evicted connection.
     pub(crate) fn add(&self, address: IpAddr, connection: C) -> Result<(Permit<C>, Option<C>), LimitReached> {
         let address = address.to_canonical();
         let mut table = lock(&self.table);

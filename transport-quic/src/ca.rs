@@ -22,8 +22,10 @@ use crate::error::TransportError;
 use crate::tls::{CA_FILE, CLIENT_FILE, CLIENT_KEY_FILE, KEY_FILE, NODE_FILE, NodePem, NodeTls};
 
 pub(crate) const CA_KEY_FILE: &str = "ca.key";
+/// The default validity of a certificate authority: about ten years.
 pub const CA_VALID_DAYS: u32 = 3650;
 
+/// A certificate authority with its private key, which signs the certificates of nodes and clients.
 #[derive(Debug)]
 pub struct Authority {
     certificate_pem: String,
@@ -36,6 +38,10 @@ pub(crate) struct SignedCertificate {
 }
 
 impl Authority {
+    /// Creates a self-signed authority with a new key, in memory.
+    ///
+    /// # Errors
+    /// Fails if the key cannot be generated or cannot sign.
     pub fn generate(cluster: &str, valid_days: u32) -> Result<Authority, TransportError> {
         Authority::with_key(KeyPair::generate()?, cluster, valid_days)
     }
@@ -49,6 +55,9 @@ impl Authority {
     }
 
     /// Reads `ca.pem` and `ca.key` from `dir`.
+    ///
+    /// # Errors
+    /// Fails if a file is unreadable or invalid.
     pub fn load(dir: &Path) -> Result<Authority, TransportError> {
         let certificate_pem = read(&dir.join(CA_FILE))?;
         let key_pem = read(&dir.join(CA_KEY_FILE))?;
@@ -63,7 +72,10 @@ impl Authority {
         Ok(Authority { certificate_pem, issuer })
     }
 
-    /// Writes `ca.key` and `ca.pem` to `dir`, which is created if necessary. Never overwrites an authority.
+    /// Writes `ca.key` and `ca.pem` to `dir`, which is created if necessary.
+    ///
+    /// # Errors
+    /// Returns [`TransportError::Exists`] rather than overwrite an authority, and fails if a file cannot be written.
     pub fn save(&self, dir: &Path) -> Result<(), TransportError> {
         create_dir(dir)?;
         for file in [CA_FILE, CA_KEY_FILE] {
@@ -83,12 +95,13 @@ impl Authority {
         self.issue(dir, &CertificateInfo { name: name.clone(), hosts: Vec::new() }, valid_days)
     }
 
-    /// Like [`Authority::write_node`] for a client: writes `client.key` and `client.pem`, but not `ca.pem`.
+    /// Works like [`Authority::write_node`] for a client: writes `client.key` and `client.pem`, but not `ca.pem`.
     pub fn write_client(&self, dir: &Path, name: &CertificateName, valid_days: u32) -> Result<(), TransportError> {
         self.issue(dir, &CertificateInfo { name: name.clone(), hosts: Vec::new() }, valid_days)
     }
 
-    /// Writes a new key and its certificate to `dir`, under the file names of a node or of a client. Leaves `ca.pem` as it is.
+    /// Writes a new key and its certificate to `dir`, under the file names of a node or of a client. Leaves `ca.pem`
+    /// unchanged.
     pub fn issue(&self, dir: &Path, info: &CertificateInfo, valid_days: u32) -> Result<(), TransportError> {
         let (key_file, certificate_file) = match info.name.role() {
             CertificateRole::Node(_) => (KEY_FILE, NODE_FILE),
@@ -104,7 +117,7 @@ impl Authority {
     /// Writes `ca.pem`, the trusted certificate, to `dir`. An existing file stays: it may hold a second authority.
     ///
     /// # Errors
-    /// [`TransportError::Exists`] if that file does not contain this authority.
+    /// Returns [`TransportError::Exists`] if the existing file does not contain this authority.
     pub fn write_trust(&self, dir: &Path) -> Result<(), TransportError> {
         create_dir(dir)?;
         let path = dir.join(CA_FILE);
@@ -167,7 +180,7 @@ fn parameters(subject: &str, names: Vec<String>, valid_days: u32) -> Result<Cert
     Ok(params)
 }
 
-/// Creates a directory that only its owner can access. An existing one is not changed.
+/// Creates a directory that only its owner can access. An existing directory is not changed.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), TransportError> {
     use std::os::unix::fs::DirBuilderExt;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|source| TransportError::File {
@@ -177,7 +190,7 @@ pub(crate) fn create_dir(dir: &Path) -> Result<(), TransportError> {
     })
 }
 
-/// Writes a file atomically that only its owner can access.
+/// Atomically writes a file that only its owner can access.
 pub(crate) fn write_private(path: &Path, content: &str) -> Result<(), TransportError> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}", std::process::id()));

@@ -10,6 +10,7 @@ use crate::cert_name::CertificateName;
 /// The names in a certificate, which a renewal keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateInfo {
+    /// The node or client that holds the certificate, and its cluster.
     pub name: CertificateName,
     /// The other DNS names and IP addresses. Browsers and curl compare them with the URL.
     pub hosts: Vec<String>,
@@ -37,7 +38,7 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-/// The last second of a certificate's validity; zero if it cannot be parsed.
+/// Returns the last second of a certificate's validity as Unix time, or zero if the certificate cannot be parsed.
 pub(crate) fn expires_unix_s(der: &[u8]) -> u64 {
     let end = parse_x509_certificate(der).map_or(0, |(_, certificate)| certificate.validity().not_after.timestamp());
     u64::try_from(end).unwrap_or(0)

@@ -22,12 +22,16 @@ const SUFFIX: &str = ".quorate";
 /// The maximum length of a DNS label (RFC 1035 §2.3.4).
 const LABEL_BYTES_MAX: usize = 63;
 
+/// The holder of a certificate within its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateRole {
+    /// A node, named `node-<id>`. It may connect as a peer or as a client.
     Node(NodeId),
+    /// A client, named `client-<name>`. It cannot connect as a peer.
     Client(String),
 }
 
+/// The identity that a certificate proves, written as a DNS name such as `node-3.orders.quorate`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateName {
     role: CertificateRole,
@@ -35,20 +39,30 @@ pub struct CertificateName {
 }
 
 impl CertificateName {
-    /// Fails if the cluster's name is not a DNS label.
+    /// Creates the name of a node.
+    ///
+    /// # Errors
+    /// Fails if `cluster` is not a lower-case DNS label.
     pub fn node(node: NodeId, cluster: &str) -> Result<CertificateName, TransportError> {
         check_label(cluster)?;
         Ok(CertificateName { role: CertificateRole::Node(node), cluster: cluster.to_owned() })
     }
 
-    /// Fails if a name is not a DNS label.
+    /// Creates the name of a client.
+    ///
+    /// # Errors
+    /// Fails if `client-<name>` or `cluster` is not a lower-case DNS label.
     pub fn client(name: &str, cluster: &str) -> Result<CertificateName, TransportError> {
         check_label(&format!("client-{name}"))?;
         check_label(cluster)?;
         Ok(CertificateName { role: CertificateRole::Client(name.to_owned()), cluster: cluster.to_owned() })
     }
 
-    /// The name in a certificate. It must contain exactly one in this format, otherwise its owner would be ambiguous.
+    /// Reads the name from a DER certificate, without verifying the certificate.
+    ///
+    /// # Errors
+    /// Fails unless the certificate parses and contains exactly one name in this format; with several, its holder would
+    /// be ambiguous.
     pub fn of_certificate(der: &[u8]) -> Result<CertificateName, String> {
         let unreadable = || "it is not an X.509 certificate".to_owned();
         let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|_| unreadable())?;
@@ -65,10 +79,12 @@ impl CertificateName {
         }
     }
 
+    /// Returns which node or client holds the certificate.
     pub fn role(&self) -> &CertificateRole {
         &self.role
     }
 
+    /// Returns the cluster's name, a DNS label.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
@@ -83,7 +99,7 @@ impl fmt::Display for CertificateName {
     }
 }
 
-/// Encoded as text, which is checked when it is decoded: the name of a peer may be logged.
+/// Encodes the name as text. Decoding validates the text, because a peer's name may be logged.
 impl Encode for CertificateName {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         self.to_string().encode(encoder)

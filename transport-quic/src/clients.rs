@@ -1,7 +1,7 @@
-//! Connections of clients: checked, limited, and passed to the service, which defines their protocol.
+//! Checks and limits client connections, and passes them to the service, which defines their protocol.
 //!
 //! ```text
-//!   TLS, client ALPN ──▶ ClientListener: no certificate, or one of this cluster? below the limit? is the service ready?
+//!   TLS, client ALPN ──▶ ClientListener: no certificate, or this cluster's? below the limit? is the service ready?
 //!                             │ yes ──▶ ClientConnections ──▶ the service
 //!                             └ no ───▶ closed with a ClientCloseCode
 //! ```
@@ -22,20 +22,22 @@ use crate::endpoint;
 use crate::lock::lock;
 use crate::tls::PEER_ALPN;
 
-/// Accepted connections that wait for the service.
+/// The maximum number of accepted connections that wait for the service.
 const BACKLOG: usize = 64;
 
 /// The error code with which this crate closes a client's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum ClientCloseCode {
+    /// The client's certificate belongs to another cluster, or contains no valid name.
     OtherCluster = 0x101,
+    /// Too many clients are connected or connecting, in total or from this address.
     Full = 0x102,
     /// This node does not serve clients, or not yet.
     NotServing = 0x103,
 }
 
-/// Whether the connection uses the clients' protocol.
+/// Returns whether the connection uses the clients' protocol.
 pub(crate) fn is_client(connection: &Connection) -> bool {
     let data = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
     // There always is a protocol: both sides require one.
@@ -89,7 +91,7 @@ impl ClientListener {
                 return reject(ClientCloseCode::OtherCluster, format!("invalid certificate: {reason}"));
             }
         };
-        // It has proven nothing yet, so it evicts no other client.
+        // A client without a certificate has proven nothing yet, so it may not evict another client.
         if name.is_none() && self.limit.is_full() {
             return reject(ClientCloseCode::Full, LimitReached::Total.to_string());
         }
@@ -116,13 +118,14 @@ impl ClientListener {
     }
 }
 
+/// The queue of accepted client connections, returned by [`QuicTransport::clients`](crate::QuicTransport::clients).
 #[derive(Debug)]
 pub struct ClientConnections {
     receiver: mpsc::Receiver<ClientConnection>,
 }
 
 impl ClientConnections {
-    /// The next client; `None` once the transport is closed. Cancel-safe.
+    /// Waits for the next client. Returns `None` once the transport is closed. This method is cancel-safe.
     pub async fn next(&mut self) -> Option<ClientConnection> {
         self.receiver.recv().await
     }
@@ -138,25 +141,27 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
-    /// The name in the certificate: a client's, or that of a node that connects as a client. `None` if the client
-    /// has no certificate: any host can connect so, and the service must authenticate it.
+    /// Returns the name in the certificate, which belongs to a client or to a node that connects as a client. Returns
+    /// `None` if there is no certificate: any host can connect that way, so the service must authenticate the client.
     pub fn name(&self) -> Option<&CertificateName> {
         self.name.as_ref()
     }
 
-    /// Call this once the client is authenticated. Until then the node holds only a few KiB of its unread data.
+    /// Raises the receive window to its configured size. Call this once the client is authenticated; until then the
+    /// node buffers only a few KiB of its unread data.
     pub fn enlarge_window(&self) {
         self.connection.set_receive_window(VarInt::from_u32(self.window_bytes));
     }
 
+    /// Returns the client's current UDP address, which can change if the connection migrates.
     pub fn remote_address(&self) -> SocketAddr {
         self.connection.remote_address()
     }
 
-    /// The next stream that the client opens. Cancel-safe.
+    /// Waits for the next bidirectional stream that the client opens. This method is cancel-safe.
     ///
     /// # Errors
-    /// The reason why the connection has ended.
+    /// Fails with the reason once the connection is closed.
     pub async fn accept_stream(&self) -> Result<(SendStream, RecvStream), ConnectionError> {
         self.connection.accept_bi().await
     }
@@ -166,6 +171,7 @@ impl ClientConnection {
         self.connection.close(VarInt::from_u32(code), reason.as_bytes());
     }
 
+    /// Waits until the connection is closed, and returns the reason.
     pub async fn closed(&self) -> ConnectionError {
         self.connection.closed().await
     }

@@ -8,16 +8,18 @@ use consensus_api::{AgreedOptions, ClusterId, EngineName, Lane, NodeId, Snapshot
 
 use crate::tls::NodeTls;
 
+/// The settings that [`QuicTransport::bind`](crate::QuicTransport::bind) takes.
 #[derive(Debug)]
 pub struct TransportConfig {
+    /// This node's id. It must match the id in the certificate.
     pub node: NodeId,
     /// This node's store. The membership lists it with the node.
     pub store: StoreId,
-    /// The number of this start of the store: [`StoreIdent::boots`](consensus_api::StoreIdent::boots). Peers reject a store
-    /// whose number does not grow.
+    /// The store's boot count, including this start: [`StoreIdent::boots`](consensus_api::StoreIdent::boots). Peers
+    /// reject a store whose count does not grow.
     pub boots: u64,
-    /// The latest starts of the peers' stores, as [`QuicTransport::peer_starts`](crate::QuicTransport::peer_starts) returned
-    /// them before a restart.
+    /// The latest starts of the peers' stores, as [`QuicTransport::peer_starts`](crate::QuicTransport::peer_starts)
+    /// returned them before a restart.
     pub peer_starts: BTreeMap<NodeId, StoreStart>,
     /// The snapshot that the data directory was restored from, if any. Founders of a cluster must agree on it.
     pub restored_from: Option<SnapshotId>,
@@ -27,34 +29,39 @@ pub struct TransportConfig {
     pub options: AgreedOptions,
     /// This node's cluster; `None` until it was bootstrapped or joined.
     pub cluster: Option<ClusterId>,
+    /// The name of this node's engine. Peers with another engine are rejected.
     pub engine: EngineName,
     /// The addresses of other nodes, as `host:port`, which are dialed until there is a membership. Afterwards an
-    /// address here overrides that of a member, because this node may have to use another route than the others. It
-    /// does so only while the member's address and store are as in the first membership; later it is tried after the
-    /// listed one. Nodes that are not members are ignored.
+    /// address here overrides a member's listed address, because this node may need a different route than the others.
+    /// The override holds only while the member's address and store are as in the first membership; later the address
+    /// is tried after the listed address. Nodes that are not members are ignored.
     pub bootstrap_addresses: BTreeMap<NodeId, String>,
-    /// The listening address, as `host:port`; port 0: any free port.
+    /// The listening address, as `host:port`. Port 0 picks any free port.
     pub listen: String,
-    /// The address at which peers reach this node, as `host:port`; `None`: the listening address.
+    /// The address at which peers reach this node, as `host:port`. `None` advertises the listening address.
     pub advertise: Option<String>,
     /// The address at which this node serves clients, in any format without spaces, of at most
-    /// [`SERVICE_ADDRESS_BYTES_MAX`](crate::SERVICE_ADDRESS_BYTES_MAX) bytes. The transport only passes it on to the peers:
-    /// see [`QuicTransport::service_address`](crate::QuicTransport::service_address).
+    /// [`SERVICE_ADDRESS_BYTES_MAX`](crate::SERVICE_ADDRESS_BYTES_MAX) bytes. The transport only passes it on to the
+    /// peers: see [`QuicTransport::service_address`](crate::QuicTransport::service_address).
     pub service_address: Option<String>,
-    /// The ALPN protocol of the service's clients, which use the same port; `None`: no clients are accepted.
+    /// The ALPN protocol of the service's clients, which use the same port. With `None`, no clients are accepted.
     pub client_alpn: Option<&'static [u8]>,
+    /// This node's certificate and key, and the authorities that it trusts.
     pub tls: NodeTls,
+    /// The bounds on messages, queues and connections.
     pub limits: TransportLimits,
+    /// The timeouts and the reconnect backoff.
     pub timing: LinkTiming,
 }
 
 /// The maximum of [`TransportLimits::replication_streams`]. Every node accepts this many, however many it uses itself.
 pub const REPLICATION_STREAMS_MAX: usize = 16;
 
+/// The bounds on a transport's messages, queues, flow-control windows and clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransportLimits {
-    /// The maximum size of a message. Must be the same on every node: the connection to a peer that sends larger ones
-    /// is closed.
+    /// The maximum size of a message. It must be the same on every node: the connection to a peer that sends a larger
+    /// message is closed.
     pub frame_bytes_max: usize,
     /// The size of each peer's queue for each lane that carries commands (replication and requests).
     pub command_queue_bytes_max: usize,
@@ -66,16 +73,17 @@ pub struct TransportLimits {
     /// [`REPLICATION_STREAMS_MAX`]. With one stream messages arrive in order. With several a lost packet delays only
     /// the messages on its own stream, which helps engines whose entries do not depend on each other.
     pub replication_streams: usize,
-    /// The flow-control window of a stream. Should exceed bandwidth times round trip.
+    /// The flow-control window of a stream. It should exceed the bandwidth-delay product.
     pub stream_window_bytes: u32,
     /// The maximum number of client connections. At the limit, addresses get equal shares. Peers are not counted.
     pub clients_max: usize,
-    /// The maximum number of client connections from one IP address. Further ones are closed.
+    /// The maximum number of client connections from one IP address. Further connections are closed.
     pub clients_per_address_max: usize,
+    /// The maximum number of concurrent bidirectional streams on one client connection.
     pub client_streams_max: u32,
     /// The limit of unread data from a client over all its streams, and of unacknowledged data to it.
     pub client_window_bytes: u32,
-    /// The requested size of the kernel's socket buffers. Small ones lose packets under load.
+    /// The requested size of the kernel's socket buffers. Small buffers lose packets under load.
     pub socket_buffer_bytes: usize,
 }
 
@@ -116,15 +124,17 @@ impl TransportLimits {
 /// The timeouts of a transport. They are short because a failover depends on them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkTiming {
+    /// How long a connection may be idle before a keep-alive packet is sent. Keep it well below `idle_timeout`.
     pub keep_alive_interval: Duration,
+    /// How long a connection may receive nothing before it is closed (RFC 9000 §10.1).
     pub idle_timeout: Duration,
     /// The assumed round trip before the first measurement. Determines when a lost first packet is sent again.
     pub initial_rtt: Duration,
-    /// The time limit for TLS and for the exchange of hellos, each.
+    /// The time limit for the TLS handshake, and separately for the exchange of hellos.
     pub handshake_timeout: Duration,
     /// The delay before a peer is dialed again after the first failure.
     pub redial_min: Duration,
-    /// The maximum of that delay, which doubles with each failure.
+    /// The maximum redial delay. The delay doubles with each failure.
     pub redial_max: Duration,
 }
 

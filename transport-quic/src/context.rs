@@ -20,13 +20,14 @@ use crate::peer_table::PeerTable;
 use crate::rejections::Rejections;
 
 /// What a peer reported in its last successful handshake. The founders of a cluster need this to agree on the first
-/// membership, and a joining node to find the cluster.
+/// membership, and a joining node needs it to find the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Founder {
+    /// The id of the peer's store.
     pub store: StoreId,
-    /// Its advertised address.
+    /// The peer's advertised address, as `host:port`.
     pub address: String,
-    /// `None` if it is not part of a cluster yet either.
+    /// The peer's cluster, or `None` if it does not belong to a cluster yet.
     pub cluster: Option<ClusterId>,
 }
 
@@ -56,15 +57,15 @@ impl Context {
         read(&self.peers).policy.hello().clone()
     }
 
-    /// The scope of this node's frames; `None` until it belongs to a cluster.
+    /// Returns the scope of this node's frames, or `None` until it belongs to a cluster.
     pub(crate) fn scope(&self) -> Option<Scope> {
         let peers = read(&self.peers);
         let Hello { engine, cluster, .. } = *peers.policy.hello();
         cluster.map(|cluster| Scope { engine, cluster })
     }
 
-    /// Adds a dialed peer. Only here both sides have accepted each other's hello, so only here the peer's data are
-    /// published to [`QuicTransport::founders`](crate::QuicTransport::founders).
+    /// Adds a dialed peer. Only at this point have both sides accepted each other's hello, so this is the only place
+    /// that publishes to [`QuicTransport::founders`](crate::QuicTransport::founders).
     pub(crate) fn add_dialed_peer(&self, link: &Link) -> Result<(), HandshakeRejection> {
         write(&self.peers).add_outgoing(self, link)?;
         let Hello { node, store, cluster, address, .. } = link.hello.clone();

@@ -17,22 +17,26 @@ use quinn::Connection;
 
 use crate::lock::lock;
 
-/// Everything since the transport was bound.
+/// A transport's traffic counters since it was bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransportCounts {
-    /// In the order of [`Lane::ALL`].
+    /// The traffic of each lane, in the order of [`Lane::ALL`].
     pub lanes: [LaneCounts; Lane::ALL.len()],
-    /// All connections to and from peers, including closed ones.
+    /// The UDP traffic of all connections to and from peers, including closed connections.
     pub wire: WireCounts,
 }
 
-/// The traffic of one lane with all peers. Bytes are those of the messages, without frames, encryption and
+/// The traffic of one lane with all peers. Byte counts cover only the messages, without frame headers, encryption and
 /// retransmissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LaneCounts {
+    /// The number of messages passed to QUIC, whether or not they arrived.
     pub sent_messages: u64,
+    /// The total size of the sent messages.
     pub sent_bytes: u64,
+    /// The number of messages read from the peers' streams.
     pub received_messages: u64,
+    /// The total size of the received messages.
     pub received_bytes: u64,
     /// Messages dropped because a queue was full or because they were too large. Messages to a disconnected peer are
     /// not counted.
@@ -42,8 +46,9 @@ pub struct LaneCounts {
 /// The traffic at the level of UDP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WireCounts {
-    /// Without the headers of UDP and IP.
+    /// The bytes sent, without UDP and IP headers.
     pub sent_bytes: u64,
+    /// The number of datagrams sent, including acknowledgements and retransmissions.
     pub sent_datagrams: u64,
     /// Packets that QUIC considered lost.
     pub lost_packets: u64,

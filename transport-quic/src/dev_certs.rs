@@ -44,8 +44,8 @@ pub fn node_tls(node: NodeId, dir: Option<&Path>) -> Result<NodeTls, TransportEr
     authority(&dir)?.node_tls(&dir, &CertificateName::node(node, DEV_CLUSTER)?, CA_VALID_DAYS)
 }
 
-/// An authority whose key is public and the same on every machine, so its certificates prove nothing. QUIC cannot run
-/// without certificates; with these, nodes in a trusted network need no setup.
+/// Returns an authority whose key is public and the same on every machine, so its certificates prove nothing. QUIC
+/// cannot run without certificates; with this authority, nodes in a trusted network need no setup.
 pub fn insecure_authority() -> Result<Authority, TransportError> {
     // An Ed25519 key in PKCS #8 (RFC 8410 §7): this prefix, and 32 bytes.
     const PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
@@ -53,12 +53,15 @@ pub fn insecure_authority() -> Result<Authority, TransportError> {
     Authority::with_key(key, INSECURE_CLUSTER, CA_VALID_DAYS)
 }
 
-/// A node's certificate of the [`insecure_authority`].
+/// Signs a node's certificate with the [`insecure_authority`].
 pub fn insecure_node_tls(node: NodeId) -> Result<NodeTls, TransportError> {
     insecure_authority()?.node_tls(Path::new(""), &CertificateName::node(node, INSECURE_CLUSTER)?, CA_VALID_DAYS)
 }
 
-/// `$XDG_STATE_HOME/quorate`, or else `~/.local/state/quorate`.
+/// Returns `$XDG_STATE_HOME/quorate`, or else `~/.local/state/quorate`.
+///
+/// # Errors
+/// Fails if neither `XDG_STATE_HOME` nor `HOME` is an absolute path.
 pub fn default_dir() -> Result<PathBuf, TransportError> {
     // The XDG base directory specification requires relative paths to be ignored.
     let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
@@ -66,8 +69,8 @@ pub fn default_dir() -> Result<PathBuf, TransportError> {
     Ok(state.ok_or(TransportError::NoStateDirectory)?.join("quorate"))
 }
 
-/// Whether `host:port` is only reachable from this machine. Host names other than `localhost` are not resolved and
-/// count as reachable.
+/// Returns whether `host:port` is only reachable from this machine. Host names other than `localhost` are not resolved
+/// and count as reachable from outside.
 pub fn is_loopback(address: &str) -> bool {
     if let Ok(address) = address.parse::<SocketAddr>() {
         return address.ip().is_loopback();
@@ -103,13 +106,14 @@ fn authority(dir: &Path) -> Result<Authority, TransportError> {
         fs::remove_file(&leftover).map_err(failed("cannot remove", leftover))?;
     }
     let created = Authority::generate(DEV_CLUSTER, CA_VALID_DAYS)?;
-    // The client's certificate first: one of an earlier authority must be replaced before the new authority counts.
+    // Write the client's certificate first: a certificate from an earlier authority must be replaced before the new
+    // authority takes effect.
     write_client(&created, dir)?;
     created.save(dir)?;
     Ok(created)
 }
 
-/// Valid as long as the authority, because it is never renewed.
+/// Writes the client's certificate. It is valid as long as the authority, because it is never renewed.
 fn write_client(authority: &Authority, dir: &Path) -> Result<(), TransportError> {
     authority.write_client(dir, &CertificateName::client(DEV_CLIENT, DEV_CLUSTER)?, CA_VALID_DAYS)
 }

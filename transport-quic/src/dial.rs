@@ -1,7 +1,7 @@
 //! Connects to a peer that may be at any of several addresses (Happy Eyeballs, RFC 8305).
 //!
-//! Names are resolved anew for each connection. Attempts start one after another and run side by side, and the first that
-//! completes TLS wins. TLS verifies the node id, so an address that now belongs to another node does no harm.
+//! Names are resolved again for each connection. Attempts start one after another and run concurrently, and the first
+//! to complete TLS wins. TLS verifies the node id, so an address that now belongs to another node does no harm.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::lock::read;
 
 /// The time between the starts of two attempts: the recommended minimum of RFC 8305 §5.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
-/// The most IP addresses of one name that are tried.
+/// The maximum number of IP addresses that are tried for one name.
 const ATTEMPTS_MAX: u32 = 16;
 
 /// Connects to the holder of the certificate `name` at one of these addresses, each `host:port`.
@@ -43,7 +43,8 @@ async fn connect_to_ip(context: &Context, name: &str, address: SocketAddr) -> Re
     Ok(timeout(context.timing.handshake_timeout, connecting).await.map_err(|_| LinkError::TimedOut)??)
 }
 
-/// The first success. If all fail, a rejection if there is one, otherwise the last error.
+/// Returns the first attempt that succeeds. If all fail, returns a rejection if there was any, and otherwise the last
+/// error.
 async fn race(attempts: Vec<impl Future<Output = Result<Connection, LinkError>>>) -> Result<Connection, LinkError> {
     let mut running = FuturesUnordered::new();
     for (turn, attempt) in (0..ATTEMPTS_MAX).zip(attempts) {

@@ -22,10 +22,10 @@ use crate::tls::NodeTls;
 const BACKLOG: usize = 256;
 /// The amount of data that may be sent before the first acknowledgement.
 const INITIAL_WINDOW_BYTES: u64 = 256 << 10;
-/// The most unread data of a connection that is not authenticated yet.
+/// The maximum amount of unread data on a connection that is not authenticated yet.
 const HELLO_WINDOW_BYTES: u32 = 16 << 10;
-/// How many packets may arrive without an acknowledgement. Peers answer on another connection, so each acknowledgement
-/// is a datagram of its own. Its delay stays bounded, and a gap between packets is reported at once.
+/// How many packets may arrive without an acknowledgement. Peers respond on another connection, so each acknowledgement
+/// needs its own datagram. Its delay stays bounded, and a gap between packets is reported at once.
 const UNACKNOWLEDGED_MAX: u32 = 10;
 /// The maximum number of streams for the lanes of a peer.
 const STREAMS_MAX: u32 = (Lane::ALL.len() - 1 + REPLICATION_STREAMS_MAX) as u32;
@@ -50,7 +50,7 @@ pub(crate) async fn open(
     Ok((endpoint, client))
 }
 
-/// The configurations for incoming and for outgoing connections.
+/// Returns the configurations for incoming and for outgoing connections.
 pub(crate) fn configs(
     tls: &NodeTls,
     client_alpn: Option<&[u8]>,
@@ -87,8 +87,8 @@ fn open_socket(address: SocketAddr, buffer_bytes: usize) -> io::Result<UdpSocket
     Ok(socket.into())
 }
 
-/// A connection window for all streams of all lanes. If it were smaller, a full stream that is not read could block the
-/// others.
+/// Returns a connection window that covers all streams of all lanes. If it were smaller, a full stream that is not read
+/// could block the other streams.
 fn lanes_window(limits: &TransportLimits) -> VarInt {
     VarInt::from_u32(limits.stream_window_bytes.saturating_mul(STREAMS_MAX + 1).min(1 << 30))
 }

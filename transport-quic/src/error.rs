@@ -1,4 +1,4 @@
-//! Errors of starting a transport and of creating certificates. Failures of peers are not errors: see
+//! Errors from starting a transport or creating certificates. A peer's failure is not an error: see
 //! [`Rejection`](crate::Rejection).
 
 use std::io;
@@ -6,37 +6,101 @@ use std::path::PathBuf;
 
 use consensus_api::NodeId;
 
-/// Why a transport could not be started or a certificate not be created. Each message says what to do.
+/// The reason why a transport could not be started or a certificate could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
+    /// The listening address is malformed or does not resolve.
     #[error("cannot listen on '{address}': {reason}; write host:port, for example 127.0.0.1:7001")]
-    Address { address: String, reason: String },
+    Address {
+        /// The configured address.
+        address: String,
+        /// Why it could not be resolved.
+        reason: String,
+    },
+    /// Another socket is bound to the listening address.
     #[error("{address} is in use; stop the process that listens there, or listen on another port")]
-    AddressInUse { address: String },
+    AddressInUse {
+        /// The configured address.
+        address: String,
+    },
+    /// The service address is too long for a hello.
     #[error("the service address has {found} bytes, over the limit of {limit}; use a shorter host name")]
-    ServiceAddressTooLong { found: usize, limit: usize },
+    ServiceAddressTooLong {
+        /// Its length in bytes.
+        found: usize,
+        /// The maximum length in bytes.
+        limit: usize,
+    },
+    /// The UDP socket or the QUIC endpoint could not be opened for another reason.
     #[error("cannot listen on {address}: {source}; choose another address or port")]
-    Bind { address: String, source: io::Error },
+    Bind {
+        /// The configured address.
+        address: String,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// An operation on a certificate file or directory failed.
     #[error("{action} {path}: {source}; create the certificate files with 'kv-service cert'")]
-    File { action: &'static str, path: PathBuf, source: io::Error },
+    File {
+        /// What failed, such as "cannot read".
+        action: &'static str,
+        /// The file or directory.
+        path: PathBuf,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// A certificate or key file has invalid content.
     #[error("{path} contains no valid {expected}: {reason}; create a new one with 'kv-service cert'")]
-    Content { path: PathBuf, expected: &'static str, reason: String },
+    Content {
+        /// The invalid file.
+        path: PathBuf,
+        /// What the file should contain, such as "private key".
+        expected: &'static str,
+        /// Why the content was rejected.
+        reason: String,
+    },
+    /// An authority's file already exists, and is never overwritten.
     #[error("{path} exists and may be in use; delete it first if you want to replace it")]
-    Exists { path: PathBuf },
+    Exists {
+        /// The existing file.
+        path: PathBuf,
+    },
+    /// A name or a host cannot be used in a certificate.
     #[error("'{name}' is not a valid certificate name: {reason}")]
-    Name { name: String, reason: &'static str },
+    Name {
+        /// The rejected name, or the rejected part of it.
+        name: String,
+        /// The rule that it breaks.
+        reason: &'static str,
+    },
+    /// The certificate belongs to another node or to a client.
     #[error("the certificate is for {found}, but this is node {node}; use the certificate of node {node}")]
-    WrongCertificate { found: String, node: NodeId },
+    WrongCertificate {
+        /// The name in the certificate.
+        found: String,
+        /// This node's id.
+        node: NodeId,
+    },
+    /// The node's certificate is not valid now, or was not signed by an authority in `ca.pem`.
     #[error(
         "node.pem cannot be verified with ca.pem: {0}; copy ca.pem, node.pem and node.key of one 'kv-service cert'"
     )]
     Untrusted(rustls::Error),
+    /// A replacement certificate has a different name than the certificate in use.
     #[error("the new certificate is for {found}, but this node is {expected}; use a certificate with the same name")]
-    NameChanged { expected: String, found: String },
+    NameChanged {
+        /// The name in the certificate in use.
+        expected: String,
+        /// The name in the replacement.
+        found: String,
+    },
+    /// The TLS library failed, for example because the key does not match the certificate.
     #[error("the certificates cannot be used: {0}; create new ones with 'kv-service cert'")]
     Tls(#[from] rustls::Error),
+    /// A key could not be generated, or a certificate could not be signed.
     #[error("cannot create a certificate: {0}")]
     Signing(#[from] rcgen::Error),
+    /// Neither `XDG_STATE_HOME` nor `HOME` is an absolute path.
     #[error(
         "no directory for development certificates; set HOME or XDG_STATE_HOME, or pass certificates with --tls-dir"
     )]

@@ -1,4 +1,5 @@
-//! Feature levels: builds with the same protocol run in one cluster until it uses a feature that the older ones lack.
+//! Feature levels let builds with the same protocol run in one cluster, until the cluster uses a feature that the older
+//! builds lack.
 
 use bincode::de::{Decode, Decoder};
 use bincode::enc::{Encode, Encoder};
@@ -11,13 +12,13 @@ use crate::handshake::HandshakeRejection;
 pub const FEATURE_LEVEL: u8 = 2;
 const _: () = assert!(FEATURE_LEVEL <= 4, "the set of required features has four bits");
 
-/// The levels of a node, each below 16. They travel in a byte of the hello's prefix that builds of level 0 set to zero and
-/// ignore, and add nothing to the hello's body.
+/// The levels of a node, each below 16. They travel in a byte of the hello's prefix that builds of level 0 set to zero
+/// and ignore, and add nothing to the hello's body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FeatureLevels {
     pub(crate) supported: u8,
-    /// The features that the cluster uses, as far as the node knows: bit 0 for that of level 1, and so on. No bit is ever
-    /// cleared. Builds of level 1 read the set as a level, and so reject every set with a later feature too.
+    /// The features that the cluster uses, as far as the node knows: bit 0 is the feature of level 1, and so on. No bit
+    /// is ever cleared. Builds of level 1 read the set as a level, so they too reject every set with a later feature.
     pub(crate) required: u8,
 }
 
@@ -32,8 +33,8 @@ impl FeatureLevels {
         FeatureLevels { supported: byte & 0xf, required: byte >> 4 }
     }
 
-    /// Rejects a peer if one of the two lacks a level that the other requires. The rejection is one that every build can
-    /// report: each level counts as 100 protocol versions.
+    /// Rejects a peer if either node lacks a level that the other requires. So that every build can report the
+    /// rejection, it is encoded as a protocol mismatch: each level counts as 100 protocol versions.
     pub(crate) fn check(self, remote: FeatureLevels) -> Result<(), HandshakeRejection> {
         let (required, supported) = (level_of(self.required | remote.required), self.supported.min(remote.supported));
         if supported >= required {
@@ -44,7 +45,7 @@ impl FeatureLevels {
     }
 }
 
-/// The lowest level that supports this set of features.
+/// Returns the lowest level that supports this set of features.
 fn level_of(features: u8) -> u8 {
     (1..=8).rfind(|level| features >> (level - 1) != 0).unwrap_or(0)
 }

@@ -21,7 +21,7 @@ pub(crate) const HEADER_BYTES: usize = 32;
 pub(crate) const MAGIC: [u8; 2] = *b"Qr";
 /// The buffer grows by at least this much, so that small frames share an allocation.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Payloads up to this size are copied into one chunk: for each packet QUIC searches the chunks that are not acknowledged.
+/// Payloads up to this size are copied into one chunk, because QUIC searches the unacknowledged chunks for each packet.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// The log that a frame belongs to. Both ends must agree on all fields.
@@ -31,7 +31,7 @@ pub(crate) struct Scope {
     pub(crate) cluster: ClusterId,
 }
 
-/// Sent to the peer as the reason of the connection's close. It contains no text, because the peer logs it.
+/// An invalid frame. The error is sent to the peer as the close reason, and contains no text because the peer logs it.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("not a frame of this protocol")]
@@ -116,7 +116,7 @@ impl Header {
 pub(crate) struct FrameReader {
     buffer: BytesMut,
     frame_bytes_max: usize,
-    /// The lane of the first frame. All others must have the same.
+    /// The lane of the first frame. All later frames must have the same lane.
     lane: Option<Lane>,
 }
 
@@ -132,8 +132,8 @@ impl FrameReader {
         self.buffer.put_slice(bytes);
     }
 
-    /// The next complete payload. A frame of another scope is an error. If `expected` is `None`, because this node
-    /// belongs to no cluster yet, payloads are skipped.
+    /// Returns the next complete payload. A frame of another scope is an error. If `expected` is `None`, because this
+    /// node belongs to no cluster yet, payloads are skipped.
     pub(crate) fn next(&mut self, expected: Option<&Scope>) -> Result<Option<(Lane, Bytes)>, FrameError> {
         loop {
             let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };

@@ -8,8 +8,8 @@
 //!     │ ═══ one stream per lane ════════════════════▶ │
 //! ```
 //!
-//! A rejection is sent as the reason of the connection's close, so that both nodes can report it. It contains numbers and
-//! checked names, but no text of the sender, which could forge lines of the receiver's log.
+//! A rejection is sent as the connection's close reason, so that both nodes can report it. It contains numbers and
+//! validated names, but no free text, with which the sender could forge lines in the receiver's log.
 
 use std::fmt::Display;
 
@@ -28,9 +28,9 @@ use crate::link::LinkError;
 
 /// The maximum size of an encoded hello. Only its two addresses and its options have a variable size.
 const HELLO_BYTES_MAX: usize = 1536;
-/// The maximum length of a service address.
+/// The maximum length of a service address, in bytes.
 pub const SERVICE_ADDRESS_BYTES_MAX: usize = 300;
-/// Magic, version, feature levels, length.
+/// The size of a hello's prefix: magic, version, feature levels and length.
 const PREFIX_BYTES: usize = 6;
 
 /// A node's description of itself.
@@ -39,9 +39,9 @@ pub(crate) struct Hello {
     pub(crate) engine: EngineName,
     pub(crate) node: NodeId,
     pub(crate) store: StoreId,
-    /// The number of this start of the store.
+    /// The store's boot count, including this start.
     pub(crate) boots: u64,
-    /// A random number that changes with each start of the process. A new one shows that the peer has restarted, and
+    /// A random number that changes with each start of the process. A new number shows that the peer has restarted, and
     /// that the connections to its earlier incarnation are dead.
     pub(crate) incarnation: u64,
     /// Its advertised address for peers.
@@ -50,9 +50,9 @@ pub(crate) struct Hello {
     pub(crate) service_address: Option<String>,
     /// The snapshot that its data directory was restored from, if any.
     pub(crate) restored_from: Option<SnapshotId>,
-    /// Counts only among founders. Later the cluster id covers it.
+    /// Compared only among founders. Later the cluster id covers it.
     pub(crate) write_quorum: WriteQuorum,
-    /// These count only among founders, too.
+    /// Compared only among founders.
     pub(crate) options: AgreedOptions,
     /// `None` until the node belongs to a cluster.
     pub(crate) cluster: Option<ClusterId>,
@@ -67,68 +67,134 @@ impl Hello {
         StoreStart { store: self.store, boots: self.boots, incarnation: self.incarnation }
     }
 
-    /// Whether its texts can be logged.
+    /// Returns whether the hello's addresses are safe to log.
     fn is_printable(&self) -> bool {
         let texts = [Some(&self.address), self.service_address.as_ref()];
         !texts.into_iter().flatten().any(|text| text.contains(|c: char| c.is_control() || c.is_whitespace()))
     }
 }
 
-/// Why a node rejects another. Both nodes report it, hence the third person. `expected` is the value of the rejecting
-/// node, `found` that of the rejected one.
+/// The reason why a node rejects another node. Both nodes report it, so the messages use the third person.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum HandshakeRejection {
-    /// This variant stays the first one, so that every build can decode it.
+    /// The protocol versions differ, or a node lacks a required feature level; each level adds 100 to the versions.
+    /// This variant must stay first, so that every build can decode it.
     #[error("protocol version {found}, but version {expected} is required; {}", version_remedy(*.expected, *.found))]
-    OtherProtocol { expected: u8, found: u8 },
+    OtherProtocol {
+        /// The version that is required.
+        expected: u8,
+        /// The version that was found instead.
+        found: u8,
+    },
+    /// The nodes run different engines.
     #[error("engine {found}, but {expected} is required; start every node with the same engine")]
-    OtherEngine { expected: EngineName, found: EngineName },
+    OtherEngine {
+        /// The rejecting node's engine.
+        expected: EngineName,
+        /// The rejected node's engine.
+        found: EngineName,
+    },
+    /// The nodes belong to different clusters.
     #[error("cluster {found}, but {expected} is required; check the peers' addresses and the data directory")]
-    OtherCluster { expected: ClusterId, found: ClusterId },
+    OtherCluster {
+        /// The rejecting node's cluster.
+        expected: ClusterId,
+        /// The rejected node's cluster.
+        found: ClusterId,
+    },
+    /// Two founders would start from different tables.
     #[error(
         "it starts with {}, but {} is required; restore the data directories of all founders from the same snapshot, or \
          none",
         initial_tables(.found),
         initial_tables(.expected)
     )]
-    OtherSnapshot { expected: Option<SnapshotId>, found: Option<SnapshotId> },
+    OtherSnapshot {
+        /// The snapshot that the rejecting node was restored from, if any.
+        expected: Option<SnapshotId>,
+        /// The snapshot that the rejected node was restored from, if any.
+        found: Option<SnapshotId>,
+    },
+    /// Two founders want different write quorums.
     #[error("its write quorum is {found}, but {expected} is required; start all founders with the same write quorum")]
-    OtherWriteQuorum { expected: WriteQuorum, found: WriteQuorum },
+    OtherWriteQuorum {
+        /// The rejecting node's write quorum.
+        expected: WriteQuorum,
+        /// The rejected node's write quorum.
+        found: WriteQuorum,
+    },
+    /// The certificate is not for the node in the hello, or not for this cluster.
     #[error(
         "it claims to be node {claimed}, but its certificate is for {}; use the certificate of node {claimed}",
         certified(.certificate)
     )]
-    WrongCertificate { claimed: NodeId, certificate: Option<CertificateName> },
+    WrongCertificate {
+        /// The node id in the hello.
+        claimed: NodeId,
+        /// The name in the certificate, or `None` if it contains no valid name.
+        certificate: Option<CertificateName>,
+    },
+    /// Both ends of the connection have the same node id.
     #[error("both sides are node {node}; give every node its own id")]
-    SameNode { node: NodeId },
+    SameNode {
+        /// The duplicate id.
+        node: NodeId,
+    },
+    /// The node is not a member, and is not accepted as an unlisted peer either.
     #[error(
         "node {node} is not a member of the cluster; start it with --join and an empty data directory, or, to start a \
          new cluster, list it as a peer on every node"
     )]
-    UnknownNode { node: NodeId },
+    UnknownNode {
+        /// The rejected node.
+        node: NodeId,
+    },
+    /// A member has a different store than the membership lists, so it may have lost its votes.
     #[error(
         "node {node} had store {known} and now has store {found}: its disk was replaced, so it may have lost its votes; \
          remove it ('kv-service members remove {node}') and join under an id that was never used, with --join and an \
          empty data directory"
     )]
-    DiskReplaced { node: NodeId, known: StoreId, found: StoreId },
-    /// Its data directory is an old copy, or was restored from a backup.
+    DiskReplaced {
+        /// The rejected node.
+        node: NodeId,
+        /// The store in the membership.
+        known: StoreId,
+        /// The store in the hello.
+        found: StoreId,
+    },
+    /// The node's data directory is an old copy, or was restored from a backup.
     #[error(
         "the store of node {node} went back in time: it reports start {found}, but start {known} was seen before, so it \
          lacks recent promises; {}",
         REPLACE_NODE
     )]
-    StoreWentBack { node: NodeId, known: u64, found: u64 },
+    StoreWentBack {
+        /// The rejected node.
+        node: NodeId,
+        /// The latest boot count that the rejecting node has seen.
+        known: u64,
+        /// The boot count in the hello.
+        found: u64,
+    },
+    /// A hello or a rejection could not be encoded, decoded or validated.
     #[error("a message of the handshake is invalid; run the same build on every node")]
     Malformed,
+    /// Two founders want different engine options.
     #[error(
         "its engine options are [{found}], but [{expected}] are required; start all founders with the same values of \
          these options"
     )]
-    OtherOptions { expected: AgreedOptions, found: AgreedOptions },
+    OtherOptions {
+        /// The rejecting node's options.
+        expected: AgreedOptions,
+        /// The rejected node's options.
+        found: AgreedOptions,
+    },
 }
 
-/// The hundreds of a version are a [feature level](FeatureLevels::check), which an upgrade of one node can raise.
+/// Returns the advice for a version mismatch. The hundreds digit of a version is a [feature
+/// level](FeatureLevels::check), which upgrading a single node can raise.
 fn version_remedy(expected: u8, found: u8) -> &'static str {
     if expected % 100 == found % 100 {
         return "run the same build on every node";
@@ -178,7 +244,7 @@ async fn write(connection: &Connection, send: &mut SendStream, hello: &Hello) ->
     Ok(())
 }
 
-/// The format of the prefix never changes, so that a node of any version learns the required version.
+/// Reads a hello. The format of its prefix never changes, so that a node of any version learns the required version.
 async fn read(connection: &Connection, receive: &mut RecvStream) -> Result<Hello, LinkError> {
     let mut prefix = [0; PREFIX_BYTES];
     receive.read_exact(&mut prefix).await.map_err(|error| stream_error(connection, &error))?;
@@ -204,7 +270,7 @@ fn malformed(what: &dyn Display) -> LinkError {
     HandshakeRejection::Malformed.into()
 }
 
-/// A stream fails because its connection failed, or because the peer ended it early.
+/// Returns the cause of a stream error: the connection failed, or the peer finished the stream early.
 fn stream_error(connection: &Connection, what: &dyn Display) -> LinkError {
     connection.close_reason().map_or_else(|| malformed(what), LinkError::Connection)
 }

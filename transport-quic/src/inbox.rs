@@ -72,7 +72,7 @@ impl Inbox {
         true
     }
 
-    /// Waits for messages and takes all of them; false once closed. Only one task may call this.
+    /// Waits for messages and takes all of them. Returns false once the inbox is closed. Only one task may call this.
     pub(crate) async fn receive(&self, batch: &mut Vec<Incoming>) -> bool {
         loop {
             match self.take(batch) {
@@ -99,7 +99,7 @@ impl Inbox {
         Some(batch.len() - before)
     }
 
-    /// Ends `receive` and drops all messages.
+    /// Makes `receive` return false, and drops all messages.
     pub(crate) fn close(&self) {
         let mut state = lock(&self.state);
         state.closed = true;

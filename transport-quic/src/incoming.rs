@@ -26,11 +26,11 @@ use crate::link::{CLOSE_BAD_FRAME, CLOSE_DONE, Link, LinkError, close_rejected, 
 use crate::lock::write;
 use crate::rejections::{Rejection, RejectionCause};
 
-/// The maximum number of connections of peers, and of those that are not authenticated yet.
+/// The maximum number of incoming connections that belong to peers or are not authenticated yet.
 const CONNECTIONS_MAX: usize = 1024;
-/// The same for one IP address, so that its unfinished handshakes do not keep peers out.
+/// The same limit for one IP address, so that its unfinished handshakes do not keep peers out.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
-/// With this many, a sender must first prove that it receives at its address (RFC 9000 §8.1.2).
+/// With this many connections, a sender must first validate its address (RFC 9000 §8.1.2).
 const UNVALIDATED_MAX: usize = 128;
 /// The maximum number of chunks that are read from a stream at once.
 const CHUNKS: usize = 64;
@@ -38,7 +38,7 @@ const CHUNKS: usize = 64;
 /// Accepts connections until the endpoint is closed. Dropping the future closes all of them.
 pub(crate) async fn accept(context: SharedContext) {
     let mut connections = JoinSet::new();
-    // Without a total, because no peer may be evicted.
+    // There is no total limit here, because no peer may be evicted.
     let limit = AddressLimit::new(usize::MAX, CONNECTIONS_PER_ADDRESS_MAX);
     loop {
         tokio::select! {
@@ -157,7 +157,7 @@ fn check_certificate(
     Err(HandshakeRejection::WrongCertificate { claimed: hello.node, certificate: found })
 }
 
-/// The name in the certificate, which TLS has verified.
+/// Returns the name in the certificate that TLS has verified.
 fn certificate_of(connection: &Connection) -> Result<CertificateName, String> {
     let chain = connection
         .peer_identity()

@@ -44,7 +44,7 @@ pub(crate) struct Lanes {
 #[derive(Debug)]
 struct LaneQueues {
     queues: Vec<StreamQueue>,
-    /// The number of messages assigned to a queue so far, which determines the next one.
+    /// The number of messages assigned to a queue so far, which selects the next queue.
     next: AtomicUsize,
     dropped: AtomicU64,
 }
@@ -100,7 +100,7 @@ impl Lanes {
 }
 
 impl LaneQueues {
-    /// `count` queues share the lane's limit.
+    /// Creates `count` queues that share the lane's limit.
     fn new(count: usize, bytes_max: usize) -> LaneQueues {
         let queue = |_| StreamQueue { state: Mutex::default(), filled: Notify::new(), bytes_max: bytes_max / count };
         LaneQueues { queues: (0..count).map(queue).collect(), next: AtomicUsize::new(0), dropped: AtomicU64::new(0) }

@@ -38,11 +38,11 @@
 //!                             └── dials, sends hello ◀──────────▶ checks hello against the peer policy
 //! ```
 //!
-//! Each node dials every other one. It sends on the connections that it dialed and receives on those that it accepted.
-//! A certificate proves the node id and the cluster's name ([`CertificateName`]). A hello contains the node's engine,
-//! cluster and store, with the number of its start; if a node rejects it, both report the reason
-//! ([`HandshakeRejection`]). Until a node belongs to a cluster it exchanges no messages. The founders learn each other's
-//! stores from the hellos ([`QuicTransport::founders`]).
+//! Each node dials every other node. It sends on the connections that it dialed and receives on the connections that it
+//! accepted. A certificate proves the node id and the cluster's name ([`CertificateName`]). A hello contains the node's
+//! engine, cluster, store and boot count; if a node rejects the hello, both nodes report the reason
+//! ([`HandshakeRejection`]). Until a node belongs to a cluster it exchanges no messages. The founders learn each
+//! other's stores from the hellos ([`QuicTransport::founders`]).
 //!
 //! Clients of the service use the same port with another ALPN protocol. This crate checks their certificates, if
 //! they have any, and passes their connections to the service ([`QuicTransport::clients`]).

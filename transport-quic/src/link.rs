@@ -45,7 +45,7 @@ pub(crate) enum LinkError {
 }
 
 impl LinkError {
-    /// The rejection to report to the operator; `None` if the peer is just unreachable.
+    /// Returns the rejection to report to the operator, or `None` if the peer is just unreachable.
     pub(crate) fn rejection(&self) -> Option<Rejection> {
         match self {
             LinkError::Rejected(reason) => {
@@ -64,7 +64,7 @@ pub(crate) fn close_rejected(connection: &Connection, reason: &HandshakeRejectio
     connection.close(CLOSE_REJECTED, &encoded);
 }
 
-/// The rejection that ended a connection, if it was one.
+/// Returns the rejection that closed a connection, if a rejection closed it.
 pub(crate) fn rejection_of(error: &ConnectionError) -> Option<Rejection> {
     match error {
         ConnectionError::ApplicationClosed(close) => rejection_by_peer(close),
@@ -78,7 +78,7 @@ pub(crate) fn rejection_of(error: &ConnectionError) -> Option<Rejection> {
     }
 }
 
-/// Describes the end of a connection without text of the peer: any host can send some, with line breaks.
+/// Describes why a connection closed. It omits the peer's text, because any host can send text with line breaks.
 fn describe(error: &ConnectionError) -> String {
     match error {
         ConnectionError::TransportError(error) => error.code.to_string(),
@@ -99,7 +99,7 @@ fn rejection_by_peer(close: &ApplicationClose) -> Option<Rejection> {
     Some(Rejection { by_peer: true, cause })
 }
 
-/// The TLS alert of a QUIC error, if it is one (RFC 9001 §4.8).
+/// Returns the TLS alert that a QUIC error code carries, if any (RFC 9001 §4.8).
 fn tls_alert(code: TransportErrorCode) -> Option<u8> {
     u8::try_from(u64::from(code).checked_sub(0x100)?).ok()
 }

@@ -1,4 +1,4 @@
-//! One peer: dials it, writes messages while it is connected, and dials it again.
+//! Manages one peer: dials it, writes messages while it is connected, and redials it.
 //!
 //! ```text
 //!        ┌──────────── backoff: 20 ms … 500 ms, with jitter ◀──────────────┐
@@ -41,7 +41,7 @@ pub(crate) struct Peer {
     node: NodeId,
     pub(crate) address: String,
     pub(crate) lanes: Arc<Lanes>,
-    /// The incarnation in the last accepted hello; zero before the first one. Only incoming connections wake the dialer.
+    /// The incarnation in the last accepted hello, or zero before any hello. Only incoming connections wake the dialer.
     incarnation_seen: watch::Sender<u64>,
     task: AbortHandle,
     /// The connection that the peer dialed.
@@ -72,7 +72,7 @@ impl Peer {
         self.incoming.iter().chain(&self.outgoing)
     }
 
-    /// Sets the connection that the peer dialed; returns the one that it replaces.
+    /// Sets the connection that the peer dialed, and returns the connection that it replaces.
     pub(crate) fn set_incoming(&mut self, link: Link) -> Option<Link> {
         self.incarnation_seen.send_replace(link.hello.incarnation);
         self.incoming.replace(link)
@@ -169,8 +169,8 @@ impl Dialer {
         let limit = self.context.timing.handshake_timeout;
         let connection = tokio::select! {
             connected = dial::connect(&self.context, &name, &addresses) => connected?,
-            // Only until TLS is done. If two nodes dialed each other and both aborted their hellos, each would make the
-            // other one start again, forever.
+            // Abort only during TLS. If two nodes dialed each other and both aborted their hellos, they would restart
+            // each other forever.
             Ok(()) = self.incarnation_seen.changed() => return Err(LinkError::PeerReconnected),
         };
         let link = timeout(limit, self.handshake(&connection)).await.map_err(|_| LinkError::TimedOut).flatten();

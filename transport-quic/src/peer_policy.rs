@@ -14,17 +14,17 @@
 //! [`peer_starts`](crate::peer_starts) then rejects a store that went back in time.
 //!
 //! Why unlisted peers are accepted: a node with an outdated membership may need to catch up from a leader that has
-//! joined, moved or replaced its disk since. If it rejected that leader or answered at the old address, it would never
+//! joined, moved or replaced its disk since. If it rejected that leader or responded to the old address, it would never
 //! learn the new membership. (Ongaro 2014, §4.1: a server accepts entries from a leader that is not in its
 //! configuration.) A joining node knows only the founders, which may all be gone. So this node sends messages for an
-//! unlisted peer to the address that it connects from.
+//! unlisted peer to the address that the peer connects from.
 //!
 //! A bootstrap address overrides the address of a member while the membership lists the same address and store for it
 //! as the first membership did. Once the member has moved or replaced its disk, its listed address is used; otherwise a
 //! node with an old bootstrap address could never reach it again.
 //!
-//! The store identifies a member, not the address. If all members move at once, there is no quorum that could list their new
-//! addresses. So the bootstrap address is always tried as well, and so is a new address in the peer's hello.
+//! The store identifies a member, not the address. If all members move at once, there is no quorum that could list
+//! their new addresses. So the bootstrap address is always tried as well, and so is a new address in the peer's hello.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -99,7 +99,8 @@ impl PeerPolicy {
         assert!(before.is_none_or(|before| before == cluster), "bound to {before:?}, cannot bind to {cluster}");
     }
 
-    /// The address at which to dial a peer. `incoming` is the hello of the connection that the peer dialed, if any.
+    /// Returns the address at which to dial a peer. `incoming` is the hello of the connection that the peer dialed, if
+    /// any.
     pub(crate) fn dial_target(&self, node: NodeId, incoming: Option<&Hello>) -> DialTarget {
         if incoming.is_some_and(|hello| self.check(hello) == Ok(PeerKind::Unlisted)) {
             return DialTarget::Source;
@@ -107,8 +108,8 @@ impl PeerPolicy {
         self.known.get(&node).map_or(DialTarget::None, |known| DialTarget::Address(known.address.clone()))
     }
 
-    /// The addresses that are tried if the [`PeerPolicy::dial_target`] does not answer. The listed address is never among
-    /// them, so a route that the operator has chosen is not bypassed.
+    /// Returns the addresses to try if the [`PeerPolicy::dial_target`] does not respond. The listed address is never
+    /// among them, so a route that the operator has chosen is not bypassed.
     pub(crate) fn fallback_addresses(&self, node: NodeId, incoming: Option<&Hello>) -> Vec<String> {
         let moved = incoming.filter(|hello| self.known.get(&node).is_none_or(|known| !known.matches(hello)));
         let advertised = moved.map(|hello| &hello.address);
@@ -116,7 +117,7 @@ impl PeerPolicy {
         bootstrap.into_iter().chain(advertised).cloned().collect()
     }
 
-    /// Replaces the known peers by those in the membership.
+    /// Replaces the known peers with the members.
     pub(crate) fn set_members(&mut self, membership: &Membership) {
         self.local.members_version = membership.version;
         if self.bootstrap_members.is_none() {
@@ -139,7 +140,7 @@ impl PeerPolicy {
         }
     }
 
-    /// The bootstrap address of a member, if the member is as in the first membership.
+    /// Returns a member's bootstrap address, if its address and store are unchanged since the first membership.
     fn bootstrap_address(&self, node: NodeId, member: &Member) -> Option<&String> {
         let initial = self.bootstrap_members.as_ref()?.get(&node)?;
         self.bootstrap_addresses
@@ -191,7 +192,8 @@ impl PeerPolicy {
 }
 
 impl KnownPeer {
-    /// Whether the hello has the listed store and address. A bootstrap address matches any hello.
+    /// Returns whether the hello has the listed store and address. A peer that only has a bootstrap address matches any
+    /// hello.
     fn matches(&self, remote: &Hello) -> bool {
         let reported = (remote.store, remote.address.as_str());
         self.member.as_ref().is_none_or(|member| (member.store, member.address.as_str()) == reported)

@@ -1,11 +1,11 @@
-//! The latest start of each peer's store, to reject a store that went back in time.
+//! Tracks the latest start of each peer's store, to reject a store that went back in time.
 //!
 //! ```text
 //!   node 2: start 5 · start 6 · start 7            seen: 7
 //!           ╰── copied ──▶ the copy starts as 6    rejected: it lacks what node 2 has promised since
 //! ```
 //!
-//! The service saves them, so that a restart does not forget them
+//! The service saves these starts, so that they survive a restart
 //! ([`TransportConfig::peer_starts`](crate::TransportConfig::peer_starts)).
 
 use std::collections::BTreeMap;

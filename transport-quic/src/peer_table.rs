@@ -51,7 +51,7 @@ impl PeerTable {
         self.close_rejected_links();
     }
 
-    /// Adds to the features that peers need, also those that are connected.
+    /// Adds to the features that peers must support, and closes connections to peers that lack them.
     pub(crate) fn require_features(&mut self, features: u8) {
         if features & !self.policy.hello().levels.required != 0 {
             self.policy.require_features(features);
@@ -83,7 +83,7 @@ impl PeerTable {
         }
     }
 
-    /// `first`, and then the other addresses at which the peer may be.
+    /// Returns `first`, followed by the other addresses at which the peer may be reachable.
     pub(crate) fn addresses_to_try(&self, node: NodeId, first: &str) -> Vec<String> {
         let incoming = self.peers.get(&node).and_then(|peer| peer.incoming.as_ref());
         let mut addresses = self.policy.fallback_addresses(node, incoming.map(|link| &link.hello));
@@ -126,7 +126,7 @@ impl PeerTable {
         Ok(())
     }
 
-    /// Removes a closed connection that a peer dialed, unless another one has replaced it.
+    /// Removes a closed connection that a peer dialed, unless a newer connection has replaced it.
     pub(crate) fn remove_incoming(&mut self, context: &SharedContext, link: &Link) {
         let node = link.hello.node;
         let peer = self.peers.get_mut(&node);

@@ -1,6 +1,6 @@
-//! Records rejections: the last one of each peer, for the service to show, and a rate-limited log.
+//! Records each peer's last rejection for the service to show, and logs rejections at a limited rate.
 //!
-//! The log contains codes and fixed texts, never text of the peer: any host can connect and send some.
+//! The log contains codes and fixed texts, never text from the peer, because any host can connect and send text.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -23,13 +23,16 @@ const ENTRIES_MAX: usize = 256;
 /// A rejection between this node and a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
-    /// Whether the peer rejected this node, rather than this node the peer.
+    /// True if the peer rejected this node, and false if this node rejected the peer.
     pub by_peer: bool,
+    /// The check that failed.
     pub cause: RejectionCause,
 }
 
+/// The check that a rejected connection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RejectionCause {
+    /// The hello was rejected.
     #[error(transparent)]
     Hello(HandshakeRejection),
     /// The TLS handshake has failed with this alert (RFC 8446 §6.2).
@@ -38,6 +41,7 @@ pub enum RejectionCause {
         problem = tls_problem(*.0)
     )]
     Tls(u8),
+    /// A frame was invalid. The text describes the error, and is never supplied by the peer.
     #[error("{0}")]
     Frame(String),
 }

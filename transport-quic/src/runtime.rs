@@ -32,8 +32,8 @@ impl Runtime for QuicRuntime {
     }
 }
 
-/// A connection moves its timer to a later time with almost every packet, and it rarely expires. So tokio's timer stays
-/// where it is, and follows when it fires.
+/// A timer that is cheap to postpone. A connection postpones its timer with almost every packet, and the timer rarely
+/// expires. So tokio's timer is left alone, and is only moved when it fires early.
 #[derive(Debug)]
 struct LazyTimer {
     at: Instant,
@@ -76,8 +76,8 @@ impl AsyncUdpSocket for Socket {
         self.io.try_io(Interest::WRITABLE, || self.state.send((&self.io).into(), transmit))
     }
 
-    /// Receives until the socket is empty. Fewer datagrams than buffers show that it is, so no further call has to find
-    /// out. `WouldBlock` tells tokio, which ignores it if another datagram has arrived since.
+    /// Receives a batch of datagrams. Fewer datagrams than buffers mean that the socket is empty, which saves a system
+    /// call to find that out. `WouldBlock` tells tokio so, and tokio ignores it if another datagram has arrived since.
     fn poll_recv(
         &self,
         context: &mut Context<'_>,
@@ -118,7 +118,8 @@ impl AsyncUdpSocket for Socket {
 
 type Writable = Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>;
 
-/// Waits until the socket can send again. Each connection has its own, because `poll_send_ready` wakes only one task.
+/// Waits until the socket can send again. Each connection has its own poller, because `poll_send_ready` wakes only one
+/// task.
 struct SendPoller {
     socket: Arc<Socket>,
     waiting: Option<Writable>,

@@ -6,19 +6,24 @@ use crate::cert_name::{CertificateName, CertificateRole};
 use crate::error::TransportError;
 use crate::tls::{NodeTls, provider};
 
-/// Precedes each message. What TLS signs begins with spaces (RFC 8446 §4.4.3), so neither can pass for the other.
+/// The prefix of each signed message. The data that TLS signs begins with spaces (RFC 8446 §4.4.3), so neither kind of
+/// signature can pass for the other.
 const CONTEXT: &[u8] = b"quorate node signature\0";
 
+/// A node's signature of a message, with the certificates needed to verify it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSignature {
+    /// The signature, in the encoding of the key's signature scheme.
     pub bytes: Vec<u8>,
-    /// The node's certificate and any intermediate ones, as DER.
+    /// The node's certificate and any intermediate certificates, as DER.
     pub chain: Vec<Vec<u8>>,
 }
 
 impl NodeTls {
+    /// Signs a message with this node's key.
+    ///
     /// # Errors
-    /// If the key cannot sign.
+    /// Fails if the key cannot sign.
     pub fn sign(&self, message: &[u8]) -> Result<NodeSignature, TransportError> {
         let provider = provider();
         let key = provider.key_provider.load_private_key(self.key.clone_key())?;
@@ -28,7 +33,7 @@ impl NodeTls {
         Ok(NodeSignature { bytes, chain: self.chain.iter().map(|der| der.to_vec()).collect() })
     }
 
-    /// Whether a node of this cluster has signed the message, and its certificate is trusted now.
+    /// Returns whether a node of this cluster has signed the message, and its certificate is currently trusted.
     pub fn is_signed_by_a_node(&self, message: &[u8], signature: &NodeSignature) -> bool {
         let chain: Vec<_> = signature.chain.iter().map(|der| CertificateDer::from_slice(der)).collect();
         let (Some((first, rest)), Ok(verifier)) = (chain.split_first(), self.verifier()) else { return false };

@@ -6,8 +6,8 @@
 //!   node.key   private key ───┘           └──▶ acceptor: TLS 1.3, verifies a certificate with the same CA
 //! ```
 //!
-//! TLS itself lets a client in without a certificate, because it may have a password or a token. A peer without one is
-//! rejected right after the TLS handshake.
+//! TLS itself accepts a client without a certificate, because the client may have a password or a token. A peer without
+//! a certificate is rejected right after the TLS handshake.
 //!
 //! Session resumption and early data are disabled: a resumed session could outlive a change of certificates, and early
 //! data can be replayed.
@@ -29,7 +29,7 @@ use crate::cert_info::{CertificateInfo, expires_unix_s};
 use crate::cert_name::CertificateName;
 use crate::error::TransportError;
 
-/// The ALPN protocol of peers. Clients of the service use another one.
+/// The ALPN protocol of peers. Clients of the service use a different protocol.
 pub(crate) const PEER_ALPN: &[u8] = b"quorate-peer/1";
 pub(crate) const CA_FILE: &str = "ca.pem";
 pub(crate) const NODE_FILE: &str = "node.pem";
@@ -40,13 +40,19 @@ pub(crate) const CLIENT_KEY_FILE: &str = "client.key";
 /// The contents of `ca.pem`, `node.pem` and `node.key`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodePem {
+    /// The contents of `ca.pem`: one or more trusted authorities.
     pub ca: Vec<u8>,
+    /// The contents of `node.pem`: the node's certificate, followed by any intermediate certificates.
     pub certificate: Vec<u8>,
+    /// The contents of `node.key`: the private key.
     pub key: Vec<u8>,
 }
 
 impl NodePem {
-    /// Reads the three files. Waits for the disk.
+    /// Reads the three files from `dir`. Blocks on the disk.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be read.
     pub fn read(dir: &Path) -> Result<NodePem, TransportError> {
         Ok(NodePem {
             ca: read(&dir.join(CA_FILE))?,
@@ -56,6 +62,7 @@ impl NodePem {
     }
 }
 
+/// A node's parsed certificate chain, private key and trusted authorities.
 #[derive(Clone)]
 pub struct NodeTls {
     roots: Arc<RootCertStore>,
@@ -94,20 +101,22 @@ impl NodeTls {
         Ok(NodeTls { roots: Arc::new(roots), chain, key: Arc::new(key), info, expires_unix_s, pem })
     }
 
+    /// Returns the identity in the node's certificate.
     pub fn name(&self) -> &CertificateName {
         &self.info.name
     }
 
-    /// See [`CertificateInfo::hosts`].
+    /// Returns the certificate's other DNS names and IP addresses; see [`CertificateInfo::hosts`].
     pub fn hosts(&self) -> &[String] {
         &self.info.hosts
     }
 
-    /// When the certificate expires, or the last trusted CA if that is earlier.
+    /// Returns when the certificate chain expires, or when the last trusted CA expires if that is earlier.
     pub fn expires_unix_s(&self) -> u64 {
         self.expires_unix_s
     }
 
+    /// Returns the file contents that were parsed, including the private key.
     pub fn pem(&self) -> &NodePem {
         &self.pem
     }
@@ -115,7 +124,7 @@ impl NodeTls {
     /// Checks that a running node can change from `present` to this certificate.
     ///
     /// # Errors
-    /// If it has another name, is not valid now, or was not signed by a CA in its `ca.pem`.
+    /// Fails if this certificate has another name, is not valid now, or was not signed by a CA in its `ca.pem`.
     pub fn check_replaces(&self, present: &NodeTls) -> Result<(), TransportError> {
         if self.name() != present.name() {
             return Err(TransportError::NameChanged {
@@ -142,17 +151,17 @@ impl NodeTls {
         QuicClientConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()).into())
     }
 
-    /// The configuration for incoming connections: of peers, and of clients if `client_alpn` is given.
+    /// Returns the configuration for incoming connections from peers, and from clients if `client_alpn` is given.
     pub(crate) fn server_config(&self, client_alpn: Option<&[u8]>) -> Result<QuicServerConfig, TransportError> {
         let protocols: Vec<&[u8]> = [PEER_ALPN].into_iter().chain(client_alpn).collect();
         let config = self.acceptor_config(&protocols)?;
         QuicServerConfig::try_from(config).map_err(|error| rustls::Error::General(error.to_string()).into())
     }
 
-    /// The configuration of a TLS server with these ALPN protocols. A client's certificate is optional.
+    /// Returns the configuration of a TLS server with these ALPN protocols. A client's certificate is optional.
     ///
     /// # Errors
-    /// If the key does not belong to the certificate.
+    /// Fails if the key does not belong to the certificate.
     pub fn acceptor_config(&self, protocols: &[&[u8]]) -> Result<ServerConfig, TransportError> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
@@ -170,7 +179,7 @@ impl NodeTls {
 }
 
 impl CertificateInfo {
-    /// Reads `node.pem` in `dir`, or else `client.pem`; `None` if there is neither. Waits for the disk.
+    /// Reads `node.pem` in `dir`, or else `client.pem`. Returns `None` if neither exists. Blocks on the disk.
     pub fn in_dir(dir: &Path) -> Result<Option<CertificateInfo>, TransportError> {
         let Some(path) = [NODE_FILE, CLIENT_FILE].into_iter().map(|file| dir.join(file)).find(|path| path.exists())
         else {
@@ -188,12 +197,13 @@ impl fmt::Debug for NodeTls {
     }
 }
 
-/// Named explicitly, because another crate may set the process-wide default.
+/// Returns the crypto provider. It is named explicitly, because another crate may set the process-wide default.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// All certificates in a PEM file; at least one. The parser's own errors are dumps of bytes.
+/// Returns all certificates in a PEM file, and fails if there are none. The parser's own errors are dropped, because
+/// they are byte dumps.
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
         Ok(found) if !found.is_empty() => Ok(found),

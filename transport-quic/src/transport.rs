@@ -43,14 +43,16 @@ pub struct QuicTransport {
     local: SocketAddr,
 }
 
+/// The state of this node's two connections with one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
+    /// The address that this node dials first, as `host:port`.
     pub address: String,
-    /// Whether messages to the peer are sent.
+    /// Whether the outgoing connection is up, so that messages can be sent to the peer.
     pub sending: bool,
-    /// Whether messages from the peer are received.
+    /// Whether the incoming connection is up, so that messages can be received from the peer.
     pub receiving: bool,
-    /// The smoothed round-trip time (RFC 9002 §5.3), while messages are sent.
+    /// The smoothed round-trip time (RFC 9002 §5.3) of the outgoing connection, if it is up.
     pub round_trip: Option<std::time::Duration>,
 }
 
@@ -58,7 +60,8 @@ impl QuicTransport {
     /// Starts to listen, and to dial the bootstrap addresses. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// If the address is not available, or the certificate belongs to another node.
+    /// Fails if the address is not available, the service address is too long, or the certificate is unusable or
+    /// belongs to another node.
     pub async fn bind(config: TransportConfig) -> Result<QuicTransport, TransportError> {
         let TransportConfig {
             node,
@@ -117,7 +120,7 @@ impl QuicTransport {
     /// [`NodeTls::check_replaces`] first.
     ///
     /// # Errors
-    /// If the key does not belong to the certificate. The earlier certificates then stay in use.
+    /// Fails if the key does not belong to the certificate. The earlier certificates then stay in use.
     pub fn set_tls(&self, tls: &NodeTls) -> Result<(), TransportError> {
         let context = &self.context;
         let (server, client) = endpoint::configs(tls, context.client_alpn, &context.limits, &context.timing)?;
@@ -126,38 +129,38 @@ impl QuicTransport {
         Ok(())
     }
 
-    /// The clients that connect from now on. A later call takes over from the earlier one. Before the first call
+    /// Returns the clients that connect from now on. A later call replaces the earlier receiver. Before the first call,
     /// clients are rejected.
     pub fn clients(&self) -> ClientConnections {
         self.context.clients.open()
     }
 
-    /// The address that this node advertises to its peers.
+    /// Returns the address that this node advertises to its peers.
     pub fn address(&self) -> String {
         self.context.hello().address
     }
 
-    /// The listening address, with the actual port if 0 was configured.
+    /// Returns the listening address, with the actual port if 0 was configured.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// The [service address](TransportConfig::service_address) of a connected peer, if it has one.
+    /// Returns the [service address](TransportConfig::service_address) of a connected peer, if it has one.
     pub fn service_address(&self, node: NodeId) -> Option<String> {
         let peers = read(&self.context.peers);
         let link = peers.peers.get(&node)?.links().next()?;
         link.hello.service_address.clone()
     }
 
-    /// The address that a connected peer advertises. The membership may list another one.
+    /// Returns the address that a connected peer advertises. The membership may list a different address.
     pub fn advertised_address(&self, node: NodeId) -> Option<String> {
         let peers = read(&self.context.peers);
         let link = peers.peers.get(&node)?.links().next()?;
         Some(link.hello.address.clone())
     }
 
-    /// What each peer reported in its last handshake. The founders can start the cluster once this contains all
-    /// bootstrap peers.
+    /// Watches what each peer reported in its last handshake. The founders can bootstrap the cluster once the map
+    /// contains all bootstrap peers.
     pub fn founders(&self) -> watch::Receiver<BTreeMap<NodeId, Founder>> {
         self.context.founders.subscribe()
     }
@@ -166,42 +169,44 @@ impl QuicTransport {
     /// existing connections.
     ///
     /// # Panics
-    /// If it was bound to another cluster before.
+    /// Panics if the node is already bound to another cluster.
     pub fn set_cluster(&self, cluster: ClusterId, membership: &Membership) {
         write(&self.context.peers).set_members(&self.context, Some(cluster), membership);
     }
 
-    /// The highest feature level that a connected peer supports.
+    /// Returns the highest feature level that a peer supports, or `None` if it is not connected.
     pub fn feature_level_of(&self, node: NodeId) -> Option<u8> {
         read(&self.context.peers).peers.get(&node)?.links().map(|link| link.hello.levels.supported).min()
     }
 
-    /// Rejects peers that lack one of these features from now on: bit 0 is the feature of level 1, and so on. Peers that
-    /// connect later adopt them.
+    /// Rejects peers that lack any of these features from now on. Bit 0 is the feature of level 1, and so on. Peers
+    /// that connect later adopt the requirement.
     pub fn require_features(&self, features: u8) {
         write(&self.context.peers).require_features(features);
     }
 
-    /// The set of features that this node or one of its peers has required.
+    /// Returns the bit set of features that this node or one of its peers has required.
     pub fn required_features(&self) -> u8 {
         read(&self.context.peers).policy.hello().levels.required
     }
 
-    /// The current rejections between this node and its peers.
+    /// Watches the current rejections between this node and its peers.
     pub fn rejections(&self) -> watch::Receiver<BTreeMap<NodeId, Rejection>> {
         self.context.rejections.watch()
     }
 
-    /// The latest start of each peer's store. Save them when they change, and pass them to the next
+    /// Watches the latest start of each peer's store. Save the map when it changes, and pass it to the next
     /// [`bind`](QuicTransport::bind).
     pub fn peer_starts(&self) -> watch::Receiver<BTreeMap<NodeId, StoreStart>> {
         self.context.peer_starts.watch()
     }
 
+    /// Returns the traffic counters since the transport was bound.
     pub fn counts(&self) -> TransportCounts {
         self.context.counters.read()
     }
 
+    /// Returns the connection state of every known peer, including disconnected peers.
     pub fn peers(&self) -> BTreeMap<NodeId, PeerStatus> {
         let peers = read(&self.context.peers);
         let status = peers.peers.iter().map(|(node, peer)| {
@@ -252,7 +257,7 @@ impl Drop for QuicTransport {
     }
 }
 
-/// Never zero, which means that no hello was received yet.
+/// Returns a random incarnation. It is never zero, because zero means that no hello was received yet.
 fn random_incarnation() -> Result<u64, TransportError> {
     let mut bytes = [0; 8];
     let random: &dyn SecureRandom = tls::provider().secure_random;

@@ -78,7 +78,7 @@ async fn a_client_cannot_connect_as_a_peer() {
     let (_endpoint, connection) =
         cluster.dial(&cluster.client("ada", "test"), crate::tls::PEER_ALPN).await.expect("TLS");
     let hello = super::hostile::hello_of(2);
-    // Fails whether the answer or the close arrives first.
+    // Fails whether the response or the close arrives first.
     let refused = within(crate::handshake::exchange(&connection, &hello)).await;
     assert!(refused.is_err());
     assert_eq!(closed(&connection).await.0, CLOSE_REJECTED);

@@ -107,7 +107,7 @@ async fn a_hello_must_match_the_certificate() {
     }
 }
 
-/// The address would appear in the log and in the answers to clients.
+/// The address would appear in the log and in the responses to clients.
 #[tokio::test]
 async fn an_address_with_line_breaks_is_rejected() {
     let reason = rejection("node-2.test.quorate", &Hello { address: "a:1\nforged".into(), ..hello_of(2) }).await;

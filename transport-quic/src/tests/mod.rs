@@ -158,7 +158,7 @@ async fn until<T: Clone>(mut watched: watch::Receiver<T>, condition: impl Fn(&T)
     within(watched.wait_for(condition)).await.expect("still watched").clone()
 }
 
-/// Sends until `receiver` receives a message, and returns that one.
+/// Sends until `receiver` receives a message, and returns that message.
 async fn reach(from: &QuicTransport, to: NodeId, receiver: &QuicTransport) -> Incoming {
     within(async {
         let mut batch = Vec::new();
