@@ -1,7 +1,7 @@
-//! Compaction of the tables on a disk with little room.
+//! Compaction of the tables on a disk with little free space.
 //!
-//! A compaction writes its output before it deletes its input, and a write to a full disk is fatal. So background work
-//! stops while it may not fit, and deleted data is removed in steps that do.
+//! A compaction writes its output before it deletes its input, and a write to a full disk is fatal. So background
+//! compaction stops while its output may not fit, and deleted data is removed in steps that do fit.
 
 use std::fs;
 use std::path::Path;
@@ -17,11 +17,11 @@ use crate::generations::Generation;
 const COMPACTION_BYTES_MAX: u64 = 2 << 30;
 /// The share of the oldest value files that a background compaction rewrites: RocksDB's default.
 const AGE_CUTOFF: f64 = 0.25;
-/// Value files are rewritten while more than one of this many bytes is deleted.
+/// Value files are rewritten while more than one in this many bytes belongs to a deleted value.
 const BYTES_PER_DELETED_BYTE: u64 = 16;
 const UNBOUNDED: Option<&[u8]> = None;
 
-/// The data files of one database.
+/// The sizes of one database's data files.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FileSizes {
     sorted_bytes: u64,
@@ -30,7 +30,7 @@ pub(crate) struct FileSizes {
 }
 
 impl FileSizes {
-    /// Files that cannot be read count as deleted.
+    /// Measures the files in `directory`. Files that cannot be read count as deleted.
     pub(crate) fn of(directory: &Path) -> FileSizes {
         let mut sizes = FileSizes::default();
         for file in fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -47,12 +47,12 @@ impl FileSizes {
         sizes
     }
 
-    /// The most that one compaction writes if it leaves the value files alone.
+    /// Returns the maximum number of bytes that one compaction writes if it does not rewrite value files.
     pub(crate) fn compaction_bytes(self) -> u64 {
         self.sorted_bytes.min(COMPACTION_BYTES_MAX)
     }
 
-    /// The background work that fits into so many bytes.
+    /// Returns the background compaction that fits into `room_bytes` of free space.
     pub(crate) fn background_within(self, room_bytes: u64) -> Background {
         match room_bytes.checked_sub(self.compaction_bytes()) {
             None => Background::Nothing,
@@ -62,7 +62,7 @@ impl FileSizes {
     }
 }
 
-/// What RocksDB compacts by itself.
+/// The files that RocksDB compacts automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Background {
     Nothing,
@@ -77,7 +77,7 @@ impl Background {
 }
 
 impl Generation {
-    /// Changes nothing during a manual compaction.
+    /// Sets which files are compacted automatically. Does nothing during a manual compaction.
     pub(crate) fn set_background(&self, wanted: Background) -> Result<(), StorageError> {
         let Ok(mut background) = self.background.try_lock() else { return Ok(()) };
         if *background != wanted {
@@ -89,8 +89,8 @@ impl Generation {
         Ok(())
     }
 
-    /// Removes deleted records from each table whose compaction fits into `room_bytes`, and with them the value files
-    /// that contain nothing else. No table has more than `live_bytes` of other records.
+    /// Removes deleted records from each table whose compaction fits into `room_bytes`, along with the value files that
+    /// contain only deleted values. `live_bytes` is an upper bound on the live records of any table.
     pub(crate) fn compact(&self, room_bytes: u64, live_bytes: u64) -> Result<(), StorageError> {
         for family in self.families() {
             let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
@@ -101,8 +101,8 @@ impl Generation {
         Ok(())
     }
 
-    /// Rewrites as many of the oldest value files as fit into `room_bytes`, without their deleted values. Returns false
-    /// if none fits, or if little is deleted.
+    /// Rewrites as many of the oldest value files as fit into `room_bytes`, dropping their deleted values. Returns
+    /// false if no file fits, or if too little is deleted.
     pub(crate) fn rewrite_values(&self, room_bytes: u64) -> Result<bool, StorageError> {
         let file_bytes = FileSizes::of(self.path()).largest_value_file_bytes.max(1);
         for family in self.families() {

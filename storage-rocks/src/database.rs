@@ -1,4 +1,4 @@
-//! The log's RocksDB: numbered batches, written one at a time. After a failed batch no other is written.
+//! The log's RocksDB, which writes numbered batches one at a time. After a batch fails, no further batch is written.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ const BATCH_FLAT_BYTES: usize = 256;
 /// Whether `commit` returns only after a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// As the [`sync`](crate::StoreOptions::sync) option says.
+    /// Syncs only if the [`sync`](crate::StoreOptions::sync) option is set.
     AsOpened,
     Synced,
 }
@@ -28,7 +28,7 @@ pub(crate) enum Durability {
 pub(crate) struct Database {
     pub(crate) db: DB,
     pub(crate) counter: LogCounter,
-    /// Closed together with the database; `None` until the store is open.
+    /// The record of this run, which is closed together with the database. It is `None` until the store is open.
     pub(crate) last_run: Option<LastRun>,
     sync: bool,
     writer: Mutex<Writer>,
@@ -40,7 +40,7 @@ struct Writer {
     synced: u64,
     /// Whether the last batch has content and no later batch records that it was synced.
     unsealed: bool,
-    /// A batch failed or is in progress: no other may be written.
+    /// Whether a batch has failed or is in progress. No other batch may be written then.
     failed: bool,
     buffer: Vec<u8>,
 }
@@ -52,9 +52,9 @@ pub(crate) struct Batch<'a> {
 }
 
 impl Database {
-    /// Opens the database, or creates it. `expected` is the last batch that the [read-only
-    /// check](crate::preflight::ReadOnlyLog) found; it must be the one that comes back. Everything that came back is
-    /// synced then.
+    /// Opens or creates the database. `expected` is the last batch that the [read-only
+    /// check](crate::preflight::ReadOnlyLog) found, and recovery must end at the same batch. Afterwards, all recovered
+    /// batches are synced.
     pub(crate) fn open(
         path: &Path,
         (sync, memory_bytes): (bool, usize),
@@ -119,7 +119,7 @@ impl Database {
         };
         let batch = WriteBatch::with_capacity_bytes(BATCH_FLAT_BYTES + bytes);
         let mut batch = Batch { batch, entries: self.entries(), buffer: &mut writer.buffer };
-        // First, because `wal` looks for it there.
+        // The mark comes first, because `wal` looks for it there.
         batch.put(BATCH_KEY, &mark)?;
         fill(&mut batch)?;
         let mut options = WriteOptions::default();
@@ -135,8 +135,8 @@ impl Database {
         Ok(())
     }
 
-    /// Writes an empty last batch, which records that all others are synced. So damage to any of them can be told from
-    /// a torn tail.
+    /// Writes an empty last batch, which records that all earlier batches are synced. Damage to any of them can then be
+    /// distinguished from a torn tail.
     fn seal(&self) -> Result<(), StorageError> {
         let unsealed = {
             let mut writer = self.writer();
@@ -211,8 +211,8 @@ pub(crate) fn check_background(db: &DB) -> Result<(), StorageError> {
     }
 }
 
-/// The memory for the write buffers of these column families, and for blocks that were read, which they share. Zero if
-/// RocksDB does not tell: nothing depends on it.
+/// Returns the memory used by the write buffers of these column families and by their shared block cache. A value that
+/// RocksDB does not report counts as zero, because nothing depends on the result.
 pub(crate) fn memory_bytes(db: &DB, families: &[impl AsRef<str>]) -> u64 {
     let read = |name: &str, property| {
         let value = db.cf_handle(name).and_then(|family| db.property_int_value_cf(family, property).ok());
@@ -222,7 +222,7 @@ pub(crate) fn memory_bytes(db: &DB, families: &[impl AsRef<str>]) -> u64 {
     buffers + families.first().map_or(0, |name| read(name.as_ref(), properties::BLOCK_CACHE_USAGE))
 }
 
-/// The error of a database that cannot be opened. A lock held by another process gets its own variant.
+/// Converts the error of a failed open. A lock held by another process becomes [`StorageError::InUse`].
 pub(crate) fn open_error(path: &Path, doing: &'static str, source: rocksdb::Error) -> StorageError {
     let text = source.as_ref();
     if text.contains("lock file") || text.contains("lock hold by current process") {

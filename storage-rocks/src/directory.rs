@@ -10,18 +10,18 @@ use crate::files;
 
 pub(crate) const LOG: &str = "log";
 pub(crate) const TABLES: &str = "tables";
-/// A note: how much of the manifest of the log's database is synced.
+/// The note that records how much of the log database's manifest is synced.
 pub(crate) const LOG_MANIFEST_LENGTH: &str = "log.manifest";
-/// A note: see [`last_run`](crate::last_run).
+/// The note that records whether the store was closed; see [`last_run`](crate::last_run).
 pub(crate) const LAST_RUN: &str = "last-run";
-/// A note: the latest starts of the peers' stores.
+/// The note that records the latest starts of the peers' stores.
 pub(crate) const PEER_STARTS: &str = "peer-starts";
-/// See [`reserve`](crate::reserve).
+/// The file that holds the [`reserve`](crate::reserve).
 pub(crate) const RESERVE: &str = "reserve";
 const LOCK: &str = "lock";
 
-/// Checks that `path` is a data directory or may become one, creates it if necessary, and locks it. Only its owner can
-/// access it then. The lock lasts until the returned file is dropped.
+/// Checks that `path` is a data directory or may become one, creates it if necessary, restricts access to its owner,
+/// and locks it. The lock lasts until the returned file is dropped.
 pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
     match fs::metadata(path) {
         Ok(found) if !found.is_dir() => return Err(StorageError::NotADirectory { path: path.to_owned() }),
@@ -39,8 +39,7 @@ pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
     lock_file(&path.join(LOCK), path)
 }
 
-/// Removes the access of other users, which directories of earlier versions gave. A warning alone would leave all values
-/// readable.
+/// Removes other users' access, which earlier versions allowed. A warning alone would leave all values readable.
 fn restrict_access(path: &Path, mode: u32) {
     if mode & 0o077 == 0 {
         return;
@@ -53,14 +52,14 @@ fn restrict_access(path: &Path, mode: u32) {
     }
 }
 
-/// Makes the directory's name durable, and the names in it. RocksDB syncs the names of its files, but not those of the
-/// directories that it creates: a power failure could remove a whole synced log.
+/// Makes the directory's name and the names inside it durable. RocksDB syncs the names of its files, but not the names
+/// of the directories that it creates, so a power failure could remove a whole synced log.
 pub(crate) fn sync_names(path: &Path) -> Result<(), StorageError> {
     let absolute = path.canonicalize().map_err(StorageError::io("access", path))?;
     absolute.ancestors().take(2).try_for_each(files::sync_directory)
 }
 
-/// Locks a data directory for reading: no node can run on it meanwhile.
+/// Locks a data directory for reading, so that no node can run on it in the meantime.
 pub(crate) fn lock_shared(path: &Path) -> Result<File, StorageError> {
     let found = fs::metadata(path).map_err(StorageError::io("access", path))?;
     if !found.is_dir() {
@@ -83,7 +82,7 @@ pub(crate) fn check_not_running(path: &Path) -> Result<(), StorageError> {
 }
 
 /// Creates and locks the file `lock` on behalf of the directory `path`, until the returned file is dropped. The caller
-/// removes the file in the end.
+/// removes the file when it is done.
 pub(crate) fn lock_file(lock: &Path, path: &Path) -> Result<File, StorageError> {
     let opened = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(lock);
     let file = opened.map_err(StorageError::io("create the lock file", lock))?;
@@ -105,7 +104,7 @@ fn check_locked(path: &Path, outcome: Result<(), TryLockError>) -> Result<(), St
     }
 }
 
-/// Refuses a directory that contains other files.
+/// Rejects a directory that has no log and contains files that do not belong to a store.
 pub(crate) fn check_contents(path: &Path) -> Result<(), StorageError> {
     if path.join(LOG).join("CURRENT").exists() {
         return Ok(());

@@ -7,124 +7,309 @@ use consensus_api::codec::CodecError;
 use consensus_api::store::REPLACE_NODE;
 use consensus_api::{ClusterId, EngineName, LogIndex, NodeId, SnapshotId};
 
-/// Why a store cannot be opened, read or written.
+/// The reason why a store cannot be opened, read or written.
 ///
-/// Most errors are fatal: the replica stops. Errors of taking, receiving or installing a snapshot are not, except for
-/// those that [`SnapshotStore::is_fatal`](consensus_api::SnapshotStore::is_fatal) names.
+/// Most errors are fatal: the replica stops. An error while taking, receiving or installing a snapshot is fatal only if
+/// [`SnapshotStore::is_fatal`](consensus_api::SnapshotStore::is_fatal) says so.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
+    /// A file system operation failed.
     #[error("cannot {doing} {path}: {source}; check the disk's free space and the directory's permissions")]
-    Io { doing: &'static str, path: PathBuf, source: io::Error },
+    Io {
+        /// The operation, as a verb phrase.
+        doing: &'static str,
+        /// The file or directory that was accessed.
+        path: PathBuf,
+        /// The operating system's error.
+        source: io::Error,
+    },
+    /// A path cannot be used as a directory, for example because it or a parent is a file.
     #[error("{path} is not a directory; name a directory or a path that does not exist")]
-    NotADirectory { path: PathBuf },
+    NotADirectory {
+        /// The rejected path.
+        path: PathBuf,
+    },
+    /// A directory is neither empty nor a valid data directory.
     #[error("{path} contains {found} and is not a data directory; name an empty directory or one that does not exist")]
-    NotADataDirectory { path: PathBuf, found: String },
+    NotADataDirectory {
+        /// The rejected directory.
+        path: PathBuf,
+        /// A description of the unexpected content.
+        found: String,
+    },
+    /// A directory that was to be inspected is not a node's data directory.
     #[error("{path} contains no node's data; name the data directory of a stopped node")]
-    NoData { path: PathBuf },
-    /// See [`last_run`](crate::last_run).
+    NoData {
+        /// The rejected directory.
+        path: PathBuf,
+    },
+    /// The directory was copied while the node was running or after it had crashed. The original may have granted votes
+    /// or acknowledged entries since then.
     #[error(
         "{path} is a copy that was made while the node ran or after it had crashed, so it may lack promises that the \
          node has made since; start the original directory, or {}",
         REPLACE_NODE
     )]
-    UnsafeCopy { path: PathBuf },
+    UnsafeCopy {
+        /// The copied data directory.
+        path: PathBuf,
+    },
+    /// The directory was marked by [`RocksStore::mark_outdated`](crate::RocksStore::mark_outdated).
     #[error(
         "{path} is an old copy, because other nodes know a later start of it, or its cluster was recovered without it; {}",
         REPLACE_NODE
     )]
-    OutdatedStore { path: PathBuf },
+    OutdatedStore {
+        /// The outdated data directory.
+        path: PathBuf,
+    },
+    /// A move to a new cluster was begun but not finished; see [`is_between_clusters`](crate::is_between_clusters).
     #[error("the recovery of {path} was interrupted; run the command 'recover' again")]
-    RecoveryInterrupted { path: PathBuf },
+    RecoveryInterrupted {
+        /// The data directory.
+        path: PathBuf,
+    },
+    /// The target of a restore already contains files.
     #[error("{path} exists and is not empty; name a directory that does not exist")]
-    TargetNotEmpty { path: PathBuf },
+    TargetNotEmpty {
+        /// The target directory.
+        path: PathBuf,
+    },
+    /// The target of a restore cannot be replaced by a rename.
     #[error("{path} is {what}, which a restore cannot replace; name a subdirectory of it")]
-    TargetNotReplaceable { path: PathBuf, what: &'static str },
+    TargetNotReplaceable {
+        /// The target directory.
+        path: PathBuf,
+        /// What the target is: a symbolic link or a mount point.
+        what: &'static str,
+    },
+    /// The directory is already locked.
     #[error("{path} is in use by another process; stop that process or name another data directory")]
-    InUse { path: PathBuf },
+    InUse {
+        /// The locked directory.
+        path: PathBuf,
+    },
+    /// The data has a format that this build cannot read.
     #[error(
         "{path} has data format {found}, but this build reads format {expected}; run the build that wrote it, or, to \
          upgrade, save a backup with that build and restore it with this one"
     )]
-    OtherFormat { path: PathBuf, found: u32, expected: u32 },
+    OtherFormat {
+        /// The data directory, or the manifest of a snapshot.
+        path: PathBuf,
+        /// The stored format number.
+        found: u32,
+        /// The format number of this build.
+        expected: u32,
+    },
+    /// The directory belongs to another node.
     #[error(
         "{path} belongs to node {found}, not to node {expected}; start node {found}, or name another data directory"
     )]
-    OtherNode { path: PathBuf, found: NodeId, expected: NodeId },
+    OtherNode {
+        /// The data directory.
+        path: PathBuf,
+        /// The node that owns the directory.
+        found: NodeId,
+        /// The node that tried to open it.
+        expected: NodeId,
+    },
+    /// The directory was created for another engine.
     #[error(
         "{path} was written by engine {found}, not {expected}; start with engine {found}, or name another data directory"
     )]
-    OtherEngine { path: PathBuf, found: EngineName, expected: EngineName },
+    OtherEngine {
+        /// The data directory.
+        path: PathBuf,
+        /// The engine in the stored identity.
+        found: EngineName,
+        /// The engine that tried to open the directory.
+        expected: EngineName,
+    },
+    /// The directory is already bound to another cluster.
     #[error(
         "{path} belongs to cluster {found}, not {expected}; check the peers' addresses, or name another data directory"
     )]
-    OtherCluster { path: PathBuf, found: ClusterId, expected: ClusterId },
+    OtherCluster {
+        /// The data directory.
+        path: PathBuf,
+        /// The cluster in the stored identity.
+        found: ClusterId,
+        /// The cluster that the caller tried to bind the directory to.
+        expected: ClusterId,
+    },
+    /// Batches that were synced to the log could not be recovered.
     #[error("the log in {path} has lost the synced batches {first} to {through}; {}", REPLACE_NODE)]
-    LostBatches { path: PathBuf, first: u64, through: u64 },
+    LostBatches {
+        /// The log's directory.
+        path: PathBuf,
+        /// The number of the first lost batch.
+        first: u64,
+        /// The number of the last lost batch.
+        through: u64,
+    },
+    /// The log has data files, but RocksDB's `CURRENT` file is missing.
     #[error("{path} holds data but no file CURRENT; {}", REPLACE_NODE)]
-    MissingCurrentFile { path: PathBuf },
+    MissingCurrentFile {
+        /// The log's directory.
+        path: PathBuf,
+    },
+    /// A RocksDB manifest has damage that a torn last record does not explain.
     #[error("{path} is damaged, and not only at its end; {}", REPLACE_NODE)]
-    DamagedManifest { path: PathBuf },
+    DamagedManifest {
+        /// The manifest file.
+        path: PathBuf,
+    },
+    /// A stored record cannot be decoded.
     #[error("{what} is damaged ({source}); {}", REPLACE_NODE)]
-    DamagedRecord { what: String, source: CodecError },
+    DamagedRecord {
+        /// A description of the record.
+        what: String,
+        /// The decoder's error.
+        source: CodecError,
+    },
     /// A record is intact, but belongs to another key or store.
     #[error(
         "{found} was found in place of {what}: a block was written to the wrong place, or files were copied; {}",
         REPLACE_NODE
     )]
-    MisplacedRecord { what: String, found: String },
+    MisplacedRecord {
+        /// A description of the expected record.
+        what: String,
+        /// A description of the record that was found instead.
+        found: String,
+    },
+    /// A value cannot be encoded for storage, for example because it is too large.
     #[error("{what} cannot be encoded ({source}); lower the size limit of commands")]
-    NotEncodable { what: String, source: CodecError },
+    NotEncodable {
+        /// A description of the value.
+        what: String,
+        /// The encoder's error.
+        source: CodecError,
+    },
+    /// The database has a table that [`StoreOptions::tables`](crate::StoreOptions::tables) does not list.
     #[error("{path} has the table {found}, which this build does not know; run the build that wrote it")]
-    UnknownTable { path: PathBuf, found: String },
+    UnknownTable {
+        /// The directory of the tables.
+        path: PathBuf,
+        /// The name of the unknown table.
+        found: String,
+    },
+    /// A RocksDB call failed.
     #[error("cannot {doing}: {source}; check the disk's free space and errors, then restart the node")]
-    Rocks { doing: &'static str, source: rocksdb::Error },
+    Rocks {
+        /// The operation, as a verb phrase.
+        doing: &'static str,
+        /// RocksDB's error.
+        source: rocksdb::Error,
+    },
+    /// A background flush or compaction failed. This error is always fatal.
     #[error(
         "RocksDB reports {errors} background errors, which its file LOG describes; check the disk, then restart the node"
     )]
-    BackgroundErrors { errors: u64 },
+    BackgroundErrors {
+        /// The number of background errors that RocksDB has counted.
+        errors: u64,
+    },
+    /// The live tables are missing, although a snapshot was installed earlier.
     #[error("the current tables are missing from {path}; {}", REPLACE_NODE)]
-    MissingTables { path: PathBuf },
-    /// The pointer to the tables was replaced, but could not be synced. After a power failure either the old or the new
-    /// tables come back. Fatal.
+    MissingTables {
+        /// The directory where the tables should be.
+        path: PathBuf,
+    },
+    /// The pointer to the tables was replaced, but could not be synced. After a power failure, either the old or the
+    /// new tables may be live. This error is always fatal.
     #[error("{path} was replaced, but cannot be synced ({source}); check the disk, then restart the node")]
-    PointerNotSynced { path: PathBuf, source: Box<StorageError> },
+    PointerNotSynced {
+        /// The pointer file.
+        path: PathBuf,
+        /// The error of the sync.
+        source: Box<StorageError>,
+    },
+    /// No snapshot can be taken, because the tables contain no membership yet.
     #[error("cannot take a snapshot: the tables contain no members yet; start the cluster first")]
     NoMembers,
+    /// The state machine's callback failed to read the applied state, or to prepare the tables during a restore.
     #[error("cannot read the applied index from the tables of {what} ({source}); run the build that wrote them")]
-    UnreadableAppliedState { what: String, source: Box<dyn std::error::Error + Send + Sync> },
+    UnreadableAppliedState {
+        /// A description of whose tables were read.
+        what: String,
+        /// The callback's error.
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// A snapshot's manifest failed validation.
     #[error("the manifest of snapshot {id} is invalid: {what}; run the same build on every node")]
-    BadManifest { id: SnapshotId, what: String },
+    BadManifest {
+        /// The id that the manifest states.
+        id: SnapshotId,
+        /// A description of the defect.
+        what: String,
+    },
     /// A file that the tables share with an earlier snapshot is damaged. A new snapshot would contain it too.
     #[error("cannot take a snapshot: the file {file} of the tables is damaged; check the disk, then {}", REPLACE_NODE)]
-    DamagedTables { file: String },
+    DamagedTables {
+        /// The name of the damaged file.
+        file: String,
+    },
+    /// A snapshot's files or tables do not match its manifest.
     #[error("snapshot {id} is damaged: {what}; take or fetch a new one")]
-    DamagedSnapshot { id: SnapshotId, what: String },
+    DamagedSnapshot {
+        /// The damaged snapshot.
+        id: SnapshotId,
+        /// A description of the mismatch.
+        what: String,
+    },
+    /// A snapshot does not exist or has not been received completely.
     #[error("snapshot {id} is incomplete: {have} bytes were received; receive the rest first")]
-    MissingSnapshot { id: SnapshotId, have: u64 },
+    MissingSnapshot {
+        /// The requested snapshot.
+        id: SnapshotId,
+        /// The number of bytes received so far.
+        have: u64,
+    },
+    /// A snapshot cannot be installed, because it is older than the tables.
     #[error("snapshot {id} ends at entry {index}, but the tables have applied entry {applied}; install a newer one")]
-    OutdatedSnapshot { id: SnapshotId, index: LogIndex, applied: LogIndex },
+    OutdatedSnapshot {
+        /// The rejected snapshot.
+        id: SnapshotId,
+        /// The index of the last entry that the snapshot covers.
+        index: LogIndex,
+        /// The applied index of the tables.
+        applied: LogIndex,
+    },
+    /// An exported snapshot file is truncated, damaged or in another format.
     #[error("invalid snapshot file: {what}; use another copy or export the snapshot again")]
-    BadExport { what: String },
+    BadExport {
+        /// A description of the defect.
+        what: String,
+    },
+    /// Reading or writing an exported snapshot file failed.
     #[error("cannot {doing} the snapshot file: {source}; check the disk that holds it")]
-    ExportIo { doing: &'static str, source: io::Error },
+    ExportIo {
+        /// The operation: "read" or "write".
+        doing: &'static str,
+        /// The error of the reader or writer.
+        source: io::Error,
+    },
+    /// A write was refused because an earlier failure left the disk's state unknown. This error is always fatal.
     #[error("an earlier write to the log failed; check the disk, then restart the node")]
     EarlierWriteFailed,
 }
 
 impl StorageError {
-    /// For `map_err`: the operation that RocksDB failed in.
+    /// Returns a `map_err` adapter for a failed RocksDB operation.
     pub(crate) fn rocks(doing: &'static str) -> impl FnOnce(rocksdb::Error) -> StorageError {
         move |source| StorageError::Rocks { doing, source }
     }
 
-    /// For `map_err`: the operation that the system refused.
+    /// Returns a `map_err` adapter for a failed file system operation.
     pub(crate) fn io(doing: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> StorageError {
         let path = path.into();
         move |source| StorageError::Io { doing, path, source }
     }
 
-    /// Whether this is an I/O error, which says nothing about the stored data. A missing file is not: it means that
-    /// data are missing.
+    /// Returns whether this is an I/O error, which says nothing about the stored data. A missing file does not count,
+    /// because it means that data is missing.
     pub(crate) fn is_io_error(&self) -> bool {
         match self {
             StorageError::Io { source, .. } => {

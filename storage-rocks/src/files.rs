@@ -1,6 +1,6 @@
 //! File operations that are durable when they return.
 //!
-//! A **note** is a small file that a start can do without. So a damaged one counts as missing, and never prevents a
+//! A **note** is a small file that the store can start without. A damaged note counts as missing, and never prevents a
 //! start.
 
 use std::ffi::OsString;
@@ -16,7 +16,7 @@ use nix::sys::statvfs::fstatvfs;
 
 use crate::error::StorageError;
 
-/// The free space that must remain, because the log is written meanwhile. A full disk stops the node.
+/// The free space that must remain for concurrent writes to the log. A full disk stops the node.
 const SPARE_BYTES: u64 = 32 << 20;
 
 pub(crate) fn sync_directory(path: &Path) -> Result<(), StorageError> {
@@ -38,11 +38,11 @@ pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> Result<(), StorageError
     written.map_err(StorageError::io("write", path))
 }
 
-/// Replaces a file durably and atomically: after a crash the old or the new content is there.
+/// Replaces a file durably and atomically: after a crash, it has either the old or the new content.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
     let temporary = PathBuf::from([path.as_os_str(), ".new".as_ref()].into_iter().collect::<OsString>());
     if temporary.exists() {
-        // Left by a crash.
+        // A crash left this file behind.
         discard(&temporary);
     }
     write_synced(&temporary, bytes).inspect_err(|_| discard(&temporary))?;
@@ -50,7 +50,7 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
     sync_directory(path.parent().unwrap_or(path))
 }
 
-/// The content of a file; `None` if it does not exist.
+/// Reads a file, or returns `None` if it does not exist.
 pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -59,7 +59,7 @@ pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, StorageErro
     }
 }
 
-/// Reads a note; `None` if it does not exist or is damaged.
+/// Reads a note, or returns `None` if it is missing or damaged.
 pub(crate) fn read_note<T: Decode<()>>(path: &Path) -> Result<Option<T>, StorageError> {
     let Some(bytes) = read_if_exists(path)? else { return Ok(None) };
     let note = codec::decode(&bytes).inspect_err(|error| {
@@ -84,7 +84,7 @@ pub(crate) fn create_directory(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Like [`create_directory`], with all missing parents.
+/// Creates a directory like [`create_directory`], along with all missing parents.
 pub(crate) fn create_directories(path: &Path) -> Result<(), StorageError> {
     let path = std::path::absolute(path).map_err(StorageError::io("access", path))?;
     let missing: Vec<&Path> = path.ancestors().take_while(|directory| !directory.exists()).collect();
@@ -103,7 +103,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), StorageError> {
     sync_directory(path.parent().unwrap_or(path))
 }
 
-/// Removes something unneeded. A failure costs only disk space, and the next start tries again.
+/// Removes an unneeded file or directory. A failure costs only disk space, and the next start tries again.
 pub(crate) fn discard(path: &Path) {
     if let Err(error) = remove(path) {
         tracing::warn!(%error, path = %path.display(), "cannot remove; the next start tries again");
@@ -111,7 +111,7 @@ pub(crate) fn discard(path: &Path) {
 }
 
 /// Checks that `bytes` bytes fit on the disk, and that enough is left for the log. Writes nothing: a check that filled
-/// the disk, even for a moment, would make the log's next write fail. Quotas of users are not seen.
+/// the disk, even for a moment, would make the log's next write fail. User quotas are not considered.
 pub(crate) fn check_free_space(directory: &Path, bytes: u64) -> Result<(), StorageError> {
     if file_system(directory)?.available_bytes < bytes.saturating_add(SPARE_BYTES) {
         return Err(StorageError::io("find enough free space in", directory)(Errno::ENOSPC.into()));
@@ -121,7 +121,7 @@ pub(crate) fn check_free_space(directory: &Path, bytes: u64) -> Result<(), Stora
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileSystem {
-    /// Used and available bytes together, as in the percentage of `df`.
+    /// The sum of used and available bytes, as in the percentage that `df` shows.
     pub(crate) size_bytes: u64,
     pub(crate) available_bytes: u64,
 }
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn the_check_for_free_space_writes_nothing() {
         let directory = TempDir::new().unwrap();
-        // To write this much would fill any disk.
+        // Writing this much would fill any disk.
         let error = check_free_space(directory.path(), 1 << 60).unwrap_err();
         assert!(error.is_io_error() && error.to_string().contains("No space left"), "{error}");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);

@@ -1,5 +1,5 @@
-//! The directories of the tables. Each installation of a snapshot creates a new one, and a pointer names the current
-//! one.
+//! The directories of the tables. Each installation of a snapshot creates a new directory, called a generation, and a
+//! pointer file names the current generation.
 //!
 //! ```text
 //!   DIR/tables/           generation 0: no snapshot was ever installed
@@ -47,13 +47,13 @@ pub(crate) struct Generation {
     // Dropped, and so closed, before `directory` removes the files.
     pub(crate) db: DB,
     pub(crate) names: Arc<[String]>,
-    /// Locked during a manual compaction.
+    /// The background compaction setting. The mutex is held during a manual compaction.
     pub(crate) background: Mutex<Background>,
     number: u64,
     directory: GenerationDir,
 }
 
-/// The directory of a generation. Removes it when dropped, if so marked.
+/// The directory of a generation, which is removed on drop if `delete_on_drop` is set.
 struct GenerationDir {
     path: PathBuf,
     delete_on_drop: AtomicBool,
@@ -81,7 +81,7 @@ impl Generation {
                 return Err(StorageError::UnknownTable { path, found });
             }
         }
-        // Compactions begin at once, and the log needs room to open, too.
+        // Compactions begin immediately, and opening the log needs free space too.
         let room_bytes = files::file_system(path.parent().unwrap_or(&path))?.available_bytes / 2;
         let background = FileSizes::of(&path).background_within(room_bytes);
         let db = DB::open_cf_descriptors(&options, &path, settings::table_families(names, memory_bytes, background))
@@ -95,8 +95,8 @@ impl Generation {
         })
     }
 
-    /// A missing table reads as empty. A snapshot of an earlier version may lack some, and so may a node that was killed
-    /// during its first start.
+    /// Opens the tables read-only. A missing table reads as empty: a snapshot from an earlier version may lack some
+    /// tables, and so may a node that was killed during its first start.
     pub(crate) fn open_to_read(path: &Path, names: &Arc<[String]>) -> Result<Generation, StorageError> {
         let mut present = list_tables(path)?;
         present.retain(|name| names.contains(name));
@@ -126,7 +126,7 @@ pub(crate) struct Generations {
 
 struct PointerState {
     live: LivePointer,
-    /// It was replaced, but not synced: no further switch is allowed.
+    /// Whether the pointer was replaced but not synced. No further switch is allowed then.
     uncertain: bool,
 }
 
@@ -170,8 +170,8 @@ impl Generations {
         }
     }
 
-    /// Makes a prepared generation the live one. After [`StorageError::PointerNotSynced`] either one may be live; after
-    /// any other error the old one is.
+    /// Makes a prepared generation live. After [`StorageError::PointerNotSynced`], either generation may be live; after
+    /// any other error, the old generation is live.
     pub(crate) fn switch(&self, next: &Generation, installed: LogId) -> Result<(), StorageError> {
         let mut pointer = self.pointer.lock().unwrap_or_else(PoisonError::into_inner);
         if pointer.uncertain {
@@ -215,7 +215,7 @@ pub(crate) fn list_tables(path: &Path) -> Result<Vec<String>, StorageError> {
     DB::list_cf(&settings::tables_open(MEMORY_BYTES_DEFAULT), path).map_err(StorageError::rocks("list the tables"))
 }
 
-/// Reads the pointer; generation 0 if there is none.
+/// Reads the pointer. A missing pointer means generation 0.
 pub(crate) fn read_pointer(root: &Path) -> Result<LivePointer, StorageError> {
     match files::read_if_exists(&root.join(POINTER))? {
         Some(bytes) => decode("the pointer to the tables", &bytes),
@@ -223,7 +223,8 @@ pub(crate) fn read_pointer(root: &Path) -> Result<LivePointer, StorageError> {
     }
 }
 
-/// The path of the live tables. They may be missing, and are then created, only if no snapshot was ever installed.
+/// Returns the path of the live tables. The tables may be missing, and are then created, only if no snapshot was ever
+/// installed.
 pub(crate) fn live_path(root: &Path, live: LivePointer) -> Result<PathBuf, StorageError> {
     let path = path_of(root, live.number);
     // If both the pointer and generation 0 are missing, another generation may hold the data: a blank generation 0 must

@@ -1,6 +1,6 @@
 //! The identity of a data directory: its node, first engine and cluster.
 //!
-//! It is stored in the log's database, so both change atomically and cannot be separated.
+//! The identity is stored in the log's database, so the two change atomically and cannot be separated.
 
 use std::fs::File;
 use std::io::Read;
@@ -15,8 +15,8 @@ use crate::record::decode;
 /// The data format that this build reads and writes. It covers everything in the directory, including the state
 /// machine's encoding.
 pub const FORMAT: u32 = 9;
-/// The set of all features that this build reads. A directory adds 100 times its set to the stored format, so older builds
-/// refuse it.
+/// The bit set of all features that this build can read. The stored format number is [`FORMAT`] plus 100 times the
+/// directory's feature set, so older builds refuse the directory.
 pub(crate) const KNOWN_FEATURES: u8 = 0b11;
 
 fn format_at(features: u8) -> u32 {
@@ -38,8 +38,8 @@ pub(crate) fn check_owner(ident: &StoreIdent, path: &Path, expected: StoreOwner)
     Ok(())
 }
 
-/// The format number stands outside of the encoded identity, so that a build which cannot read the identity can still
-/// name the format.
+/// Encodes the identity for storage. The format number is kept outside the encoded identity, so that a build that
+/// cannot read the identity can still report the format.
 pub(crate) fn to_stored(ident: &StoreIdent, features: u8) -> Result<(u32, Data), StorageError> {
     let bytes = codec::encode(ident);
     let bytes = bytes.map_err(|source| StorageError::NotEncodable { what: "the identity".into(), source })?;
@@ -50,7 +50,7 @@ pub(crate) fn from_stored(path: &Path, bytes: &[u8]) -> Result<StoreIdent, Stora
     Ok(with_features(path, bytes)?.0)
 }
 
-/// The stored identity, and the features that its directory requires.
+/// Decodes the stored identity and the features that its directory requires.
 pub(crate) fn with_features(path: &Path, bytes: &[u8]) -> Result<(StoreIdent, u8), StorageError> {
     let (found, ident): (u32, Data) = decode("the identity", bytes)?;
     let Some(features) = (0..=KNOWN_FEATURES).find(|features| format_at(*features) == found) else {
@@ -59,7 +59,7 @@ pub(crate) fn with_features(path: &Path, bytes: &[u8]) -> Result<(StoreIdent, u8
     Ok((decode("the identity", &ident.0)?, features))
 }
 
-/// A store id from the system's random source.
+/// Generates a store id from the system's random source.
 pub(crate) fn random_store_id() -> Result<StoreId, StorageError> {
     const SOURCE: &str = "/dev/urandom";
     let mut bytes = [0; 16];

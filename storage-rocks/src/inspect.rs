@@ -1,4 +1,4 @@
-//! Reads the data directory of a stopped node without changing it. Damage is listed, not fatal.
+//! Reads the data directory of a stopped node without changing it. Damage is reported instead of being fatal.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -24,70 +24,81 @@ use crate::record::IDENT_KEY;
 use crate::settings::{DEFAULT, ENTRIES};
 use crate::snapshots;
 
-/// The length limit of [`Inspection::damage`].
+/// The maximum length of [`Inspection::damage`].
 const DAMAGES_MAX: usize = 100;
 
 /// The content of a data directory.
 #[derive(Clone, Debug, Default)]
 pub struct Inspection {
-    /// `None` if the node was stopped before it had written its identity.
+    /// The store's identity, or `None` if it is unreadable or the node stopped before writing it.
     pub ident: Option<StoreIdent>,
+    /// The engine's encoded hard state, if any was written.
     pub hard_state: Option<Bytes>,
     /// The last trimmed entry.
     pub base: LogId,
     /// The last commit index that was written.
     pub commit: LogIndex,
+    /// The number of readable entries after `base`.
     pub entries: u64,
+    /// The ballots of the readable entries.
     pub ballots: BallotIndex,
+    /// The number of the last batch that recovery yields, or zero if there is none.
     pub last_batch: u64,
-    /// The number of torn batches that the next start cuts off.
+    /// The number of torn batches that the next start discards.
     pub torn_batches: u64,
+    /// The names of the tables that were found.
     pub tables: Vec<String>,
     /// The last applied index that is durable in the tables.
     pub applied: LogIndex,
-    /// The members as of that index, and the previous ones; `None` before the cluster was started.
+    /// The membership at the applied index, and the previous membership. It is `None` before the cluster is
+    /// bootstrapped.
     pub members: Option<AppliedMembership>,
     /// The membership entries of the log, committed or not.
     pub membership_entries: Vec<(LogIndex, Arc<Membership>)>,
     /// The last entry of the installed snapshot, if one was ever installed.
     pub installed: Option<LogId>,
-    /// The snapshots, the newest first.
+    /// The stored snapshots, newest first.
     pub snapshots: Vec<InspectedSnapshot>,
-    /// Descriptions of the damage found, at most a hundred.
+    /// Descriptions of the damage that was found, limited to the first 100.
     pub damage: Vec<String>,
 }
 
+/// A snapshot that [`inspect`] found in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InspectedSnapshot {
+    /// The snapshot's id, which is the hash of its manifest.
     pub id: SnapshotId,
-    /// The last entry that it covers.
+    /// The last entry that the snapshot covers.
     pub position: LogId,
-    /// The total length of its files.
+    /// The total length of the snapshot's files, in bytes.
     pub bytes: u64,
     /// Whether all files match the manifest. If not, [`Inspection::damage`] says why.
     pub sound: bool,
 }
 
 impl Inspection {
-    /// The ballot in the hard state.
+    /// Returns the ballot in the hard state.
+    ///
+    /// # Errors
+    /// Fails if the hard state cannot be decoded.
     pub fn promised(&self) -> Result<Ballot, EngineError> {
         decode_ballot(self.hard_state.as_deref())
     }
 
-    /// The latest era that the node has reached.
+    /// Returns the latest era that the node has reached.
     pub fn era(&self) -> Era {
         let promised = self.promised().map_or(Era(0), |ballot| ballot.era());
         self.members.as_ref().map_or(promised, |members| members.era.max(promised))
     }
 
-    /// The node itself, as in the latest membership of its log or tables that lists it.
+    /// Returns the node's own record from the latest membership, in its log or tables, that lists the node.
     pub fn own_member(&self) -> Option<&Member> {
         let node = self.ident.as_ref()?.owner.node;
         let in_log = self.membership_entries.iter().rev().map(|(_, membership)| membership);
         in_log.chain(self.members.iter().map(|applied| &applied.latest)).find_map(|all| all.members.get(&node))
     }
 
-    /// The ranges of consecutive entries with the same ballot.
+    /// Returns the ranges of consecutive entries with the same ballot.
     pub fn ballot_ranges(&self) -> impl Iterator<Item = BallotRange> + '_ {
         self.ballots.iter_from(LogIndex::ZERO)
     }
@@ -102,10 +113,10 @@ impl Inspection {
     }
 }
 
-/// Reads the data directory `path`. `tables` and `applied` are those of [`StoreOptions`](crate::StoreOptions).
+/// Reads the data directory `path`. `tables` and `applied` are as in [`StoreOptions`](crate::StoreOptions).
 ///
 /// # Errors
-/// If `path` is not a data directory or is in use. Damage is not an error, but part of the result.
+/// Fails if `path` is not a data directory or is in use. Damage is not an error, but part of the result.
 pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied<StorageError>) -> Result<Inspection, StorageError> {
     let lock = directory::lock_shared(path)?;
     let mut inspection = Inspection::default();
@@ -129,11 +140,11 @@ pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied<StorageError>)
     Ok(inspection)
 }
 
-/// As [`inspect`], but reads only whose directory it is, its era and its members: no snapshots, and no entries that the
-/// tables cover.
+/// Reads only the identity, the era and the members of a data directory. Unlike [`inspect`], it skips the snapshots and
+/// the entries that the tables cover.
 ///
 /// # Errors
-/// As [`inspect`].
+/// Fails like [`inspect`].
 pub fn inspect_members(
     path: &Path,
     tables: &[&str],
@@ -162,10 +173,10 @@ pub fn inspect_members(
     Ok(inspection)
 }
 
-/// The identity of the data directory `path`; `None` if it does not exist or is blank.
+/// Reads the identity of the data directory `path`. Returns `None` if the directory does not exist or is blank.
 ///
 /// # Errors
-/// If it is in use, has other files or another format, or its identity cannot be read.
+/// Fails if the directory is in use, has foreign files or another format, or if its identity cannot be read.
 pub fn read_ident(path: &Path) -> Result<Option<StoreIdent>, StorageError> {
     if !path.try_exists().map_err(StorageError::io("access", path))? {
         return Ok(None);
@@ -175,7 +186,7 @@ pub fn read_ident(path: &Path) -> Result<Option<StoreIdent>, StorageError> {
     let Some(log) = ReadOnlyLog::open(path)? else { return Ok(None) };
     let ident = preflight::get(&log.db, IDENT_KEY, |bytes| identity::from_stored(path, bytes))?;
     if ident.is_none() {
-        // The batch with the identity may be among lost ones.
+        // The batch with the identity may have been lost.
         log.check()?;
     }
     Ok(ident)

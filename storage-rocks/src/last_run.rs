@@ -1,4 +1,4 @@
-//! The note `last-run`: whether the store was closed, and which files it had. It reveals unsafe copies.
+//! The note `last-run`, which detects unsafe copies. It records whether the store was closed, and which files it had.
 //!
 //! ```text
 //!   start ──▶ running, inode 17 ──▶ stop ──▶ closed, inode 17       a copy of this lacks nothing
@@ -11,8 +11,8 @@
 //! copy would break these promises. The original itself may start after a crash.
 //!
 //! The files are recognised by the lock file, which is never replaced. The device number is left out, because it may
-//! change with a restart. A snapshot of the whole file system keeps the inodes. Only the peers can recognise it, by the
-//! [number of the start](consensus_api::identity::StoreStart), and only if the original has started again since.
+//! change with a restart. A snapshot of the whole file system keeps the inodes. Only the peers can recognise such a
+//! copy, by its [start number](consensus_api::identity::StoreStart), and only if the original has started again since.
 
 use std::fs::File;
 use std::io;
@@ -38,7 +38,7 @@ enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 struct FileId {
     inode: u64,
-    /// In nanoseconds since 1970; `None` if the file system does not tell.
+    /// The creation time in nanoseconds since 1970, or `None` if the file system does not report it.
     created_ns: Option<u128>,
 }
 
@@ -58,7 +58,7 @@ impl FileId {
 /// Checks that the data directory `root` may be started. `lock` is its open lock file.
 ///
 /// # Errors
-/// [`StorageError::UnsafeCopy`] or [`StorageError::OutdatedStore`].
+/// Returns [`StorageError::UnsafeCopy`] or [`StorageError::OutdatedStore`] if the directory must not be started.
 pub(crate) fn check(root: &Path, lock: &File) -> Result<(), StorageError> {
     let last: Option<(State, FileId)> = files::read_note(&root.join(directory::LAST_RUN))?;
     let path = root.to_owned();
@@ -75,7 +75,7 @@ fn lock_file_id(root: &Path, lock: &File) -> Result<FileId, StorageError> {
     FileId::of(lock).map_err(StorageError::io("read the properties of the lock file in", root))
 }
 
-/// The record of the present run.
+/// The record of the current run.
 pub(crate) struct LastRun {
     path: PathBuf,
     lock_file: FileId,
@@ -83,7 +83,7 @@ pub(crate) struct LastRun {
 }
 
 impl LastRun {
-    /// Records durably that the store runs.
+    /// Records durably that the store is running.
     pub(crate) fn begin(root: &Path, lock: &File) -> Result<LastRun, StorageError> {
         let lock_file = lock_file_id(root, lock)?;
         let run = LastRun { path: root.join(directory::LAST_RUN), lock_file, state: Mutex::new(State::Closed) };

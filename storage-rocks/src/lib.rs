@@ -8,7 +8,7 @@
 //! DIR/log.manifest   note: how many bytes of that database's MANIFEST were synced when it was opened
 //! DIR/last-run       note: whether the store was closed, and which files it had
 //! DIR/peer-starts    note: the latest starts of the peers' stores
-//! DIR/reserve        empty, with allocated blocks: room for a start on a full disk
+//! DIR/reserve        empty, with allocated blocks: space for a start on a full disk
 //! DIR/tables/        another RocksDB, without a write-ahead log: the node replays its own log instead
 //!                    (tables-000001/ and so on once a snapshot was installed)
 //! DIR/live           which of these directories is in use
@@ -17,10 +17,10 @@
 //!   damaged            files that a snapshot shares with the tables and that are damaged
 //! ```
 //!
-//! A note is not needed to start: a damaged one counts as missing. Damage to anything else in use is an error.
+//! A note is not needed to start, so a damaged note counts as missing. Damage to anything else in use is an error.
 //!
-//! [`RocksStore::open`] checks everything before it changes anything, except for a torn end of a RocksDB manifest, which
-//! it cuts off because RocksDB could not read the database otherwise.
+//! [`RocksStore::open`] checks everything before it changes anything. The exception is the torn end of a RocksDB
+//! manifest, which it truncates because RocksDB could not read the database otherwise.
 //!
 //! ```no_run
 //! use consensus_api::{AppliedState, EngineName, LogStore, NodeId, Store, StoreOwner};

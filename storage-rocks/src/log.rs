@@ -6,8 +6,8 @@
 //!   read ───▶ entries in order of key, each checked against the key under which it was found
 //! ```
 //!
-//! Reads start above the base. Entries at or below it may remain in files until compaction, or in a run of no-ops that ends
-//! above it.
+//! Reads start above the base. Entries at or below the base may remain in files until compaction, or in a run of no-ops
+//! that ends above the base.
 //!
 //! Such a run is one [record](consensus_api::record), and records never overlap. So a batch that replaces or removes a
 //! part of a run writes the rest of the run again.
@@ -32,12 +32,13 @@ use crate::record::{BASE_KEY, HARD_STATE_KEY, decode_record, decode_value, entry
 /// tombstones disappear with the next compaction.
 const SINGLE_DELETES_MAX: u64 = 1024;
 
-/// A [`LogStore`] on RocksDB. Opened by [`RocksStore::open`](crate::RocksStore::open).
+/// A [`LogStore`] on RocksDB, opened by [`RocksStore::open`](crate::RocksStore::open).
 pub struct RocksLog {
     database: Database,
     store: StoreId,
     base: Mutex<LogId>,
-    /// No entry has a higher index. Changed only while a batch is built, so by one thread at a time.
+    /// An upper bound on the entries' indexes. It changes only while a batch is built, so one thread at a time writes
+    /// it.
     highest: AtomicU64,
     delay_us: AtomicU64,
 }
@@ -60,7 +61,7 @@ impl RocksLog {
         &self.database
     }
 
-    /// What was written since the log was opened.
+    /// Returns counters of what was written since the log was opened.
     pub fn counts(&self) -> LogCounts {
         self.database.counter.read()
     }
@@ -98,7 +99,7 @@ impl RocksLog {
         Ok(highest)
     }
 
-    /// As [`put_entries`](Self::put_entries), for writes that may remove or replace stored entries.
+    /// Works like [`put_entries`](Self::put_entries), for writes that may remove or replace stored entries.
     fn replace_entries(&self, batch: &mut Batch<'_>, writes: &[Write]) -> Result<LogIndex, StorageError> {
         let removed_from = writes.iter().filter_map(|write| write.remove_from).min();
         let kept_through = removed_from.map_or(self.highest(), |from| from.previous().min(self.highest()));
@@ -125,7 +126,7 @@ impl RocksLog {
     }
 }
 
-/// The entries of these writes that none of the later ones replaces or removes.
+/// Returns the entries of these writes that no later write replaces or removes.
 fn remaining_entries(writes: &[Write]) -> BTreeMap<LogIndex, SharedEntry> {
     let mut entries = BTreeMap::new();
     for write in writes {
@@ -214,7 +215,7 @@ impl LogStore for RocksLog {
         if base.index <= old.index {
             return Ok(());
         }
-        // Always synced: the files are deleted next, and the old base must not come back without them.
+        // Always sync: the files are deleted next, and a crash must not restore the old base without them.
         self.database.commit(0, None, Durability::Synced, |batch| {
             batch.delete_entries(old.index.next(), base.index);
             self.highest.fetch_max(base.index.0, Ordering::AcqRel);
@@ -224,7 +225,7 @@ impl LogStore for RocksLog {
         self.database.counter.trim(base.index);
         let (from, to) = (entry_key(LogIndex::ZERO), entry_key(base.index));
         if let Err(error) = self.database.db.delete_file_in_range_cf(self.database.entries(), from, to) {
-            // Costs disk space only, until the next compaction.
+            // This only costs disk space, until the next compaction.
             tracing::warn!(%error, "cannot delete the files of trimmed entries");
         }
         Ok(())
@@ -291,7 +292,7 @@ impl LogReader<'_> {
         Ok(index)
     }
 
-    /// The record that contains this index.
+    /// Returns the record that contains this index.
     fn record_at(&self, index: LogIndex) -> Result<Option<Record>, StorageError> {
         let mut found = None;
         self.scan_records(index..=index, |record| {
@@ -321,7 +322,7 @@ impl LogReader<'_> {
         })
     }
 
-    /// As [`scan`](Self::scan), for the records that contain an entry of `range`.
+    /// Works like [`scan`](Self::scan), but visits the records that contain an entry of `range`.
     fn scan_records(
         &self,
         range: RangeInclusive<LogIndex>,

@@ -1,4 +1,4 @@
-//! Cuts off a torn last record of a RocksDB manifest, the log of changes to the set of live files.
+//! Truncates a torn last record of a RocksDB manifest, which is the log of changes to the set of live files.
 //!
 //! ```text
 //!   MANIFEST   record · record · record · ✗        torn by a crash: cut off
@@ -11,19 +11,19 @@
 //! but never older than the trimmed log, which is checked when the log is read.
 //!
 //! **The assumption**: a damaged *last* record was torn by the crash. It could also have been synced and damaged later;
-//! the two cannot be told apart. If it was synced, files may be missing. The log detects that by its [batch
-//! numbers](crate::recovery_check), the tables by comparing their applied index with the beginning of the log.
+//! the two cases cannot be told apart. If it was synced, files may be missing. The log detects that by its [batch
+//! numbers](crate::recovery_check), and the tables by comparing their applied index with the beginning of the log.
 //!
-//! That check of the log needs both column families to be flushed in one record. But when RocksDB opens the log, it
-//! records the replayed batches in two records: without the second one the batch marks would be in files and the
-//! entries in none. Both are synced before the new manifest is used, so they cannot be torn. The length of the manifest
-//! at that point is therefore [recorded](record_length), and nothing before it is ever cut off.
+//! The log's check needs both column families to be flushed in one record. But when RocksDB opens the log, it records
+//! the replayed batches in two records: without the second record, the batch marks would be in files but the entries
+//! would not. Both records are synced before the new manifest is used, so they cannot be torn. The manifest's length at
+//! that point is therefore [recorded](record_length), and the manifest is never truncated below it.
 //!
-//! Damage before intact records is not left to RocksDB either: it takes a header of zeros for padding and skips the
+//! Damage before intact records is not left to RocksDB either: it mistakes a header of zeros for padding and skips the
 //! rest of the block without an error.
 //!
-//! Format: RocksDB, `db/log_format.h`, the same as for its write-ahead log. Checksums are masked CRC-32C
-//! (`util/crc32c.h`).
+//! The format is defined in RocksDB's `db/log_format.h`, and is the same as for its write-ahead log. Checksums are
+//! masked CRC-32C (`util/crc32c.h`).
 
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
@@ -57,12 +57,12 @@ struct TornManifest {
     complete: usize,
 }
 
-/// Cuts off a torn last record of the manifest in `directory`. The database must be closed. With the note `record`, keeps
-/// at least the length that it names; if the note is missing or damaged, cuts off nothing.
+/// Truncates a torn last record of the manifest in `directory`. The database must be closed. If `record` names a note,
+/// keeps at least the length in that note; if the note is missing or damaged, truncates nothing.
 ///
 /// # Errors
-/// [`StorageError::DamagedManifest`] if an intact record follows the damaged one, or if the damage begins before the
-/// length that must be kept.
+/// Returns [`StorageError::DamagedManifest`] if an intact record follows the damaged record, or if the damage begins
+/// before the length that must be kept.
 pub(crate) fn cut_off(directory: &Path, record: Option<&Path>) -> Result<(), StorageError> {
     let Some(torn) = find_torn(directory, record)? else { return Ok(()) };
     let (path, bytes) = (torn.path, torn.bytes.len() - torn.complete);
@@ -74,17 +74,17 @@ pub(crate) fn cut_off(directory: &Path, record: Option<&Path>) -> Result<(), Sto
     cut.map_err(StorageError::io("cut off the torn end of", path))
 }
 
-/// The files of a closed database as they are after [`cut_off`], for reading.
+/// A read-only view of a closed database's files as they would be after [`cut_off`].
 pub(crate) struct RepairedFiles {
     pub(crate) path: PathBuf,
     _links: Option<TempDir>,
 }
 
-/// Returns `directory` itself if nothing is torn. Otherwise a temporary directory with links to its files and a shortened
-/// copy of the manifest.
+/// Returns `directory` itself if nothing is torn. Otherwise returns a temporary directory with links to the files and a
+/// truncated copy of the manifest.
 ///
 /// # Errors
-/// Those of [`cut_off`].
+/// Fails like [`cut_off`].
 pub(crate) fn view_repaired(directory: &Path, record: Option<&Path>) -> Result<RepairedFiles, StorageError> {
     let Some(torn) = find_torn(directory, record)? else {
         return Ok(RepairedFiles { path: directory.to_owned(), _links: None });
@@ -104,7 +104,8 @@ pub(crate) fn view_repaired(directory: &Path, record: Option<&Path>) -> Result<R
     Ok(RepairedFiles { path, _links: Some(links) })
 }
 
-/// Records the length of the manifest in `directory` durably in the file `record`. The database was just opened.
+/// Records the length of the manifest in `directory` durably in the file `record`. Call it right after opening the
+/// database.
 pub(crate) fn record_length(directory: &Path, record: &Path) -> Result<(), StorageError> {
     let Some(current) = files::read_if_exists(&directory.join("CURRENT"))? else { return Ok(()) };
     let name = String::from_utf8_lossy(&current).trim_end().to_owned();
@@ -136,7 +137,7 @@ fn find_torn(directory: &Path, record: Option<&Path>) -> Result<Option<TornManif
     Ok(is_torn.then_some(TornManifest { path, bytes, complete }))
 }
 
-/// The end of the last complete record, and the end of the last intact part of a record.
+/// Returns the end of the last complete record, and the end of the last intact part of a record.
 fn intact_bytes(file: &[u8]) -> (usize, usize) {
     let (mut complete, mut at) = (0, 0);
     while at < file.len() {
@@ -156,7 +157,7 @@ fn intact_bytes(file: &[u8]) -> (usize, usize) {
     (complete, at.min(file.len()))
 }
 
-/// The length of the record part at the start of `bytes`, if it is intact and at most `most`.
+/// Returns the length of the record part at the start of `bytes`, if it is intact and no longer than `most`.
 fn part_length(bytes: &[u8], most: usize) -> Option<usize> {
     let header = bytes.get(..HEADER_BYTES)?;
     let end = HEADER_BYTES + usize::from(u16::from_le_bytes([header[4], header[5]]));
@@ -166,8 +167,8 @@ fn part_length(bytes: &[u8], most: usize) -> Option<usize> {
     (stored == masked).then_some(end)
 }
 
-/// Whether an intact first part of a record follows the damage at the start of `bytes`. A last part alone does not
-/// count: if a torn record spans two blocks, the disk may have saved only the second one.
+/// Returns whether an intact first part of a record follows the damage at the start of `bytes`. A last part alone does
+/// not count: if a torn record spans two blocks, the disk may have saved only the second block.
 fn contains_record_start(bytes: &[u8]) -> bool {
     let begins = |at: usize| bytes.get(at + 6).is_some_and(|kind| FIRST_PARTS.contains(kind));
     (1..bytes.len()).any(|at| begins(at) && part_length(&bytes[at..], BLOCK_BYTES).is_some())
@@ -180,13 +181,13 @@ mod tests {
 
     use super::*;
 
-    /// A closed database after a few flushes, and its manifest.
+    /// Returns a closed database after a few flushes, and its manifest.
     fn database() -> (TempDir, PathBuf) {
         flushed(5, 1)
     }
 
-    /// A closed database after `times` flushes of keys of this length, and its manifest. A record contains the first
-    /// and the last key of its file.
+    /// Returns a closed database after `times` flushes of keys of this length, and its manifest. A record contains the
+    /// first and the last key of its file.
     fn flushed(times: u8, key_bytes: usize) -> (TempDir, PathBuf) {
         let directory = TempDir::new().unwrap();
         let db = DB::open_default(directory.path()).unwrap();

@@ -1,4 +1,4 @@
-//! Moves a data directory to a new cluster in place, when its cluster has lost its quorum for good.
+//! Moves a data directory to a new cluster in place, after its cluster has permanently lost its quorum.
 //!
 //! ```text
 //!   begin: one batch ──▶ the caller changes the tables ──▶ finish: snapshots removed, then one batch
@@ -16,14 +16,18 @@ use crate::record::{BASE_KEY, HARD_STATE_KEY, IDENT_KEY};
 use crate::snapshots;
 use crate::store::RocksStore;
 
-/// Whether the move to a new cluster has begun and not finished. To continue it, open the store as `ident.owner`.
+/// Returns whether a move to a new cluster has begun but not finished. To continue the move, open the store as
+/// `ident.owner`.
 pub fn is_between_clusters(ident: &StoreIdent) -> bool {
     ident.owner.node == NodeId::NONE
 }
 
 impl RocksStore {
-    /// Durably leaves the present cluster for `initial`. No node can open the store until
+    /// Durably leaves the current cluster for `initial`. No node can open the store until
     /// [`finish_new_cluster`](RocksStore::finish_new_cluster) has returned.
+    ///
+    /// # Errors
+    /// Fails if the identity cannot be written.
     pub fn begin_new_cluster(&self, initial: InitialCluster) -> Result<(), StorageError> {
         self.update_ident(|ident| {
             let owner = StoreOwner { node: NodeId::NONE, ..ident.owner };
@@ -31,15 +35,18 @@ impl RocksStore {
         })
     }
 
-    /// Removes the old cluster's snapshots, peers, entries and hard state, and gives the store to `node`. The tables must be
-    /// durable up to `applied`, where the new log begins.
+    /// Removes the old cluster's snapshots, peers, entries and hard state, and makes `node` the store's owner. The
+    /// tables must be durable up to `applied`, where the new log begins.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be removed or written, or if the write to the log fails.
     ///
     /// # Panics
-    /// Without [`begin_new_cluster`](RocksStore::begin_new_cluster).
+    /// Panics unless [`begin_new_cluster`](RocksStore::begin_new_cluster) was called first.
     pub fn finish_new_cluster(self, node: NodeId, applied: LogIndex) -> Result<(), StorageError> {
         let mut ident = self.ident();
         assert!(is_between_clusters(&ident), "the store still belongs to its old cluster");
-        // They contain the old members: no node may receive one.
+        // The snapshots contain the old members, so no node may receive them.
         let stored = self.snapshots();
         stored.cancel_receive();
         snapshots::list(stored.retained.directory()?)?.iter().try_for_each(|path| files::remove(path))?;

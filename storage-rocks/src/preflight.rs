@@ -1,6 +1,6 @@
 //! Checks the log's database before it is opened for writing.
 //!
-//! A normal open replays the write-ahead log into files and deletes it. With it would go the evidence that synced
+//! A normal open replays the write-ahead log into files and deletes it. That would destroy the evidence that synced
 //! batches are missing.
 
 use std::fs::{self, File};
@@ -27,7 +27,8 @@ pub(crate) struct ReadOnlyLog {
 }
 
 impl ReadOnlyLog {
-    /// Opens the log of the data directory `root`, without a torn last record of its manifest; `None` if it does not exist.
+    /// Opens the log of the data directory `root`, ignoring a torn last record of its manifest. Returns `None` if the
+    /// log does not exist.
     pub(crate) fn open(root: &Path) -> Result<Option<ReadOnlyLog>, StorageError> {
         let path = root.join(directory::LOG);
         if !exists(&path)? {
@@ -42,7 +43,7 @@ impl ReadOnlyLog {
         Ok(Some(ReadOnlyLog { db, files, path }))
     }
 
-    /// Checks that no synced batch is missing. Returns how many torn batches would be cut off.
+    /// Checks that no synced batch is missing. Returns how many torn batches would be discarded.
     pub(crate) fn check(&self) -> Result<u64, StorageError> {
         let recovered = last_mark(&self.db)?.number;
         let sequence = BatchSequence {
@@ -58,12 +59,12 @@ impl ReadOnlyLog {
         })
     }
 
-    /// The last batch that is in table files. To see only these, the database is opened with another directory for the
-    /// write-ahead log, in which there is none.
+    /// Returns the last batch that is in table files. To see only those files, it opens the database with a write-ahead
+    /// log directory that contains no log.
     fn flushed(&self) -> Result<u64, StorageError> {
         let path = &self.files.path;
         self.last_batch_with(path.parent().unwrap_or(path)).or_else(|_| {
-            // RocksDB may insist on some of the files. Any other error comes again.
+            // RocksDB may require some of the write-ahead log's files. Any other error will recur.
             let blank = blank_wal(path).map_err(StorageError::io("create files in", std::env::temp_dir()))?;
             self.last_batch_with(blank.path())
         })
@@ -78,7 +79,7 @@ impl ReadOnlyLog {
     }
 }
 
-/// Sparse files with the names and lengths of a database's write-ahead log. RocksDB skips their zeros.
+/// Creates sparse files with the names and lengths of a database's write-ahead log. RocksDB skips their zeros.
 fn blank_wal(database: &Path) -> io::Result<TempDir> {
     let blank = TempDir::new()?;
     for file in wal::files(database)? {
@@ -87,7 +88,7 @@ fn blank_wal(database: &Path) -> io::Result<TempDir> {
     Ok(blank)
 }
 
-/// The last batch of a database; number zero if there is none.
+/// Returns the mark of the database's last batch, which has number zero if there is no batch.
 pub(crate) fn last_mark(db: &DB) -> Result<BatchMark, StorageError> {
     Ok(get(db, BATCH_KEY, |bytes| decode("the mark of the last batch", bytes))?.unwrap_or_default())
 }
@@ -102,8 +103,8 @@ pub(crate) fn get<T>(
     value.map(|bytes| read(&bytes)).transpose()
 }
 
-/// Whether there is a database. Data files without the file `CURRENT` are an error: a new database must not replace
-/// them.
+/// Returns whether a database exists at `path`. Data files without the file `CURRENT` are an error, because a new
+/// database must not replace them.
 fn exists(path: &Path) -> Result<bool, StorageError> {
     if path.join("CURRENT").exists() {
         return Ok(true);

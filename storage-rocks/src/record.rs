@@ -26,14 +26,14 @@ pub(crate) const IDENT_KEY: &[u8] = b"stamp";
 pub(crate) const BASE_KEY: &[u8] = b"base";
 pub(crate) const HARD_STATE_KEY: &[u8] = b"hard";
 
-/// Part of every batch. Each one overwrites the last.
+/// The record that every batch begins with. Each mark overwrites the previous mark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct BatchMark {
-    /// The batch's number. Increases by one with each batch, across restarts.
+    /// The batch's number, which increases by one with each batch, even across restarts.
     pub(crate) number: u64,
-    /// The last batch that was known to be synced when this one was written.
+    /// The last batch that was known to be synced when this batch was written.
     pub(crate) synced: u64,
-    /// Everything up to here was known to be committed.
+    /// The commit index that was known when this batch was written.
     pub(crate) commit: LogIndex,
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn entry_key(index: LogIndex) -> [u8; 8] {
     index.0.to_be_bytes()
 }
 
-/// The smallest key above that of the entry.
+/// Returns the smallest key above the entry's key.
 pub(crate) fn key_after(index: LogIndex) -> Vec<u8> {
     [&entry_key(index)[..], &[0]].concat()
 }
@@ -56,7 +56,7 @@ pub(crate) fn decode_value<T: Decode<()>>(store: StoreId, what: &str, bytes: &[u
     Ok(value)
 }
 
-/// The index in a key of the entries.
+/// Returns the index that a key of the `entries` column family encodes.
 pub(crate) fn key_index(key: &[u8]) -> LogIndex {
     key.last_chunk().map_or(LogIndex::ZERO, |index| LogIndex(u64::from_be_bytes(*index)))
 }
@@ -74,7 +74,7 @@ pub(crate) fn decode_record(store: StoreId, key: &[u8], bytes: &[u8]) -> Result<
     Ok(record)
 }
 
-/// Decodes a value without a store's id.
+/// Decodes a value that is stored without a store id.
 pub(crate) fn decode<T: Decode<()>>(what: &str, bytes: &[u8]) -> Result<T, StorageError> {
     codec::decode(bytes).map_err(|source| StorageError::DamagedRecord { what: what.to_owned(), source })
 }

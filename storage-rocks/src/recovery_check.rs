@@ -1,5 +1,5 @@
-//! Checks that every synced batch of the log came back. Batches are numbered without gaps, and each one names the last
-//! that was synced before it.
+//! Checks that every synced batch of the log was recovered. Batches are numbered without gaps, and each batch names the
+//! last batch that was synced before it.
 //!
 //! ```text
 //!                 in files            in the write-ahead log
@@ -9,9 +9,9 @@
 //! ```
 //!
 //! **The assumption**: a damaged *last* batch was torn by the crash. It could also have been synced and damaged later;
-//! the two cannot be told apart. A batch is written only after the one before it is synced, so at most the last one can
-//! be torn, and no client received an answer that depends on it. A clean stop writes an empty last batch, so damage to
-//! any earlier one is detected.
+//! the two cases cannot be told apart. A batch is written only after the previous batch is synced, so only the last
+//! batch can be torn, and no client received a response that depends on it. A clean stop writes an empty last batch, so
+//! damage to any earlier batch is detected.
 //!
 //! Without the [`sync`](crate::StoreOptions::sync) option a power failure may remove any number of batches at the end.
 
@@ -24,7 +24,7 @@ pub(crate) struct BatchSequence {
     pub(crate) flushed: u64,
     /// The last batch that replay yields.
     pub(crate) recovered: u64,
-    /// The batches that are legible in the write-ahead log.
+    /// The batches whose marks are readable in the write-ahead log.
     pub(crate) wal: WalScan,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct MissingBatches {
 }
 
 impl BatchSequence {
-    /// Returns how many torn batches are cut off, or which synced batches are missing.
+    /// Returns how many torn batches are discarded, or which synced batches are missing.
     pub(crate) fn check(&self) -> Result<u64, MissingBatches> {
         let synced = self.wal.synced.max(self.flushed);
         if self.recovered < synced {
@@ -64,8 +64,8 @@ mod tests {
 
     const BATCHES: u64 = 5;
 
-    /// All combinations of legible, flushed and replayed batches among five. Each batch says that the one before it was
-    /// synced.
+    /// Returns all combinations of readable, flushed and replayed batches among five. Each batch says that the previous
+    /// batch was synced.
     fn every_sequence() -> impl Iterator<Item = BatchSequence> {
         (0..1_u64 << BATCHES).flat_map(|legible| {
             (0..=BATCHES).flat_map(move |flushed| {

@@ -1,8 +1,8 @@
-//! The reserve: disk space that a store sets aside, so that it can start and delete data on a full disk. CockroachDB calls
-//! it ballast.
+//! The reserve: disk space that a store sets aside, so that it can start and delete data on a full disk. CockroachDB
+//! calls it ballast.
 //!
-//! The file has length zero, and its blocks lie beyond its end. So nothing is written to allocate them, and a copy of the
-//! directory does not contain them.
+//! The file has length zero, and its blocks lie beyond its end. So nothing is written to allocate them, and a copy of
+//! the directory does not contain them.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,7 +13,8 @@ use crate::directory;
 use crate::error::StorageError;
 use crate::files::{self, FileSystem};
 
-/// Besides the write buffers: for the files that RocksDB preallocates, and the spare room that a snapshot requires.
+/// The size of the reserve beyond the store's memory. It covers the files that RocksDB preallocates, and the spare
+/// space that a snapshot requires.
 const FLAT_BYTES: u64 = 64 << 20;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
@@ -35,7 +36,7 @@ impl Reserve {
         Ok(reserve)
     }
 
-    /// At most a quarter of the disk.
+    /// Returns the intended size of the reserve, which is at most a quarter of the disk.
     pub(crate) fn target_bytes(&self, disk: FileSystem) -> u64 {
         (FLAT_BYTES + self.memory_bytes).min(disk.size_bytes / 4)
     }
@@ -48,7 +49,7 @@ impl Reserve {
         fs::metadata(&self.path).map_or(0, |file| file.blocks() * BLOCK_BYTES)
     }
 
-    /// Allocates what is missing, unless that leaves the running store too little.
+    /// Allocates the missing part of the reserve, unless that would leave the running store too little free space.
     pub(crate) fn allocate(&self, disk: FileSystem) -> Result<(), StorageError> {
         let (target, missing) = (self.target_bytes(disk), self.missing_bytes(disk));
         if missing == 0 || disk.available_bytes < missing + target / 2 {
@@ -62,7 +63,7 @@ impl Reserve {
         if self.allocated_bytes() == 0 {
             return Ok(());
         }
-        // Synced, because a journaling file system reuses the blocks only after its next commit.
+        // Sync, because a journaling file system reuses the blocks only after its next commit.
         files::write_synced(&self.path, &[])
     }
 }

@@ -5,11 +5,11 @@
 //!            a crash or an error here leaves no DIR                                                   atomic
 //! ```
 //!
-//! `DIR.restoring.lock` is locked meanwhile, so that two processes cannot restore to the same directory.
+//! `DIR.restoring.lock` is locked during the restore, so that two processes cannot restore to the same directory.
 //!
-//! The members and the ballots of the old cluster have no meaning in the new one: the members are removed, and the log
-//! begins at (index, ballot zero). So any engine can continue, whichever one took the snapshot. The identity records
-//! the snapshot's id, which becomes part of the new cluster's id.
+//! The members and the ballots of the old cluster have no meaning in the new cluster: the members are removed, and the
+//! log begins at (index, ballot zero). So any engine can continue, whichever engine took the snapshot. The identity
+//! records the snapshot's id, which becomes part of the new cluster's id.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -41,6 +41,7 @@ pub type ChangeTables = fn(Arc<RocksTables>) -> Result<(), Box<dyn Error + Send 
 /// Creates a data directory from a snapshot file.
 #[derive(Clone, Copy, Debug)]
 pub struct Restore<'a> {
+    /// The node and the engine that will own the new directory.
     pub owner: StoreOwner,
     /// The names of the tables, as for [`StoreOptions`].
     pub tables: &'a [&'a str],
@@ -51,17 +52,17 @@ pub struct Restore<'a> {
 }
 
 impl Restore<'_> {
-    /// Restores the snapshot file `input` to the data directory `target`. After an error or a crash `target` does not
-    /// exist, with one exception: if only the last step fails, which syncs its name, it is complete, and a power
-    /// failure may remove it.
+    /// Restores the snapshot file `input` to the data directory `target`. After an error or a crash, `target` does not
+    /// exist. The one exception is a failure of the last step, which syncs the directory's name: `target` is then
+    /// complete, but a power failure may remove it.
     ///
     /// # Errors
-    /// [`StorageError::TargetNotEmpty`] if `target` exists and is not empty; [`StorageError::TargetNotReplaceable`] if
-    /// it is a symbolic link or a mount point; [`StorageError::InUse`] if another process restores to it; those of
-    /// [`check_export`](crate::check_export) if the file is damaged.
+    /// Returns [`StorageError::TargetNotEmpty`] if `target` exists and is not empty,
+    /// [`StorageError::TargetNotReplaceable`] if it is a symbolic link or a mount point, and [`StorageError::InUse`] if
+    /// another process is restoring to it. Fails like [`check_export`](crate::check_export) if the file is damaged.
     ///
     /// # Panics
-    /// If `strip_cluster_state` leaves members or a ballot behind.
+    /// Panics if `strip_cluster_state` leaves members or a ballot behind.
     pub fn run(&self, input: impl Read, target: &Path) -> Result<SnapshotManifest, StorageError> {
         let target = std::path::absolute(target).map_err(StorageError::io("access", target))?;
         // Removes a trailing slash, which would follow a symbolic link.
@@ -115,7 +116,7 @@ impl Restore<'_> {
     }
 }
 
-/// The lock file next to the target. Removed on drop.
+/// The lock file next to the target, which is removed on drop.
 struct Lock {
     path: PathBuf,
     // Dropped, and so unlocked, after the file is removed.
@@ -136,11 +137,11 @@ impl Drop for Lock {
     }
 }
 
-/// Checks a snapshot file and calls `read` with its tables, which are unpacked to the system's temporary directory
-/// meanwhile. `applied` reads the applied index, which must be the one that the file names.
+/// Checks a snapshot file and calls `read` with its tables, which are unpacked to the system's temporary directory for
+/// the duration of the call. `applied` reads the applied index, which must match the file's manifest.
 ///
 /// # Errors
-/// Those of [`check_export`](crate::check_export), or an I/O error if the file cannot be unpacked.
+/// Fails like [`check_export`](crate::check_export), or with an I/O error if the file cannot be unpacked.
 pub fn read_export<R>(
     mut input: impl Read,
     tables: &[&str],
@@ -158,7 +159,7 @@ pub fn read_export<R>(
     Ok(read(&snapshot, &tables))
 }
 
-/// A rename can only replace an empty directory on the same file system.
+/// Rejects symbolic links and mount points: a rename can only replace an empty directory on the same file system.
 fn check_target_replaceable(target: &Path) -> Result<(), StorageError> {
     let reject = |what| Err(StorageError::TargetNotReplaceable { path: target.to_owned(), what });
     let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).map_err(StorageError::io("access", path));
@@ -184,7 +185,7 @@ fn check_target_empty(target: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// The path of a sibling of the target, on the same file system.
+/// Returns the path of a sibling of the target, on the same file system.
 fn sibling(target: &Path, suffix: &str) -> Result<PathBuf, StorageError> {
     let name = target.file_name().ok_or_else(|| StorageError::NotADirectory { path: target.to_owned() })?;
     let name: OsString = [name, suffix.as_ref()].into_iter().collect();

@@ -1,8 +1,8 @@
 //! The options of the two RocksDBs, and how they share the store's memory.
 //!
 //! ```text
-//!   log     write buffers 1/4 · blocks that were read 1/16
-//!   tables  write buffers 1/4 · blocks that were read 3/16
+//!   log     write buffers 1/4 · block cache 1/16
+//!   tables  write buffers 1/4 · block cache 3/16
 //!   log     1/4 for two more write buffers, while flushes lag
 //! ```
 
@@ -11,40 +11,42 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::compaction::Background;
 
-/// The column family of the log's entries. It is separate from the marks because every batch overwrites these: all
+/// The column family of the log's entries. It is separate from the marks because every batch overwrites the marks: all
 /// files would overlap, and each compaction would rewrite the whole log.
 pub(crate) const ENTRIES: &str = "entries";
 /// RocksDB's default column family. In the log it contains the marks.
 pub(crate) const DEFAULT: &str = "default";
 
-/// The default memory of a store, for write buffers and for blocks that were read.
+/// The default memory budget of a store for write buffers and block caches, in bytes.
 pub const MEMORY_BYTES_DEFAULT: usize = 32 << 20;
-/// Column families with small records never fill their buffer; those with large ones fill two, one of which is written.
+/// The number of write buffers that share a budget. Column families with small records never fill their buffer;
+/// families with large records fill two, one of which is being flushed.
 const BUFFERS: usize = 2;
 const MARKS_BUFFER_BYTES: usize = 1 << 20;
 const LOG_WAL_BYTES_MAX: u64 = 128 << 20;
 const FILE_BYTES: u64 = 64 << 20;
-/// Values from this size are stored in files of their own, which compaction does not rewrite. With values of 16 KiB, of
-/// which old ones were deleted, it wrote three times as much as was put.
+/// Values of at least this size are stored in separate value files, which compaction does not rewrite. Without them,
+/// compaction wrote three times as much as was put, in a workload that put 16 KiB values and deleted old values.
 const SEPARATE_VALUE_BYTES_MIN: u64 = 1 << 10;
-/// One such file must fit into the reserve, to be rewritten on a full disk.
+/// The size of a value file. One such file must fit into the reserve, so that it can be rewritten on a full disk.
 const VALUE_FILE_BYTES: u64 = 32 << 20;
 
-/// The databases that may be open at a time: the log, the tables, and the tables of a snapshot that is being installed.
+/// The maximum number of open databases: the log, the tables, and the tables of a snapshot that is being installed.
 const DATABASES_MAX: u64 = 3;
-/// The most files that one database keeps open.
+/// The maximum number of files that one database keeps open.
 const DATABASE_FILES_MAX: u64 = 512;
 
-/// Background writes are synced in steps of this size. Synced all at once, at the end of a file, they delay the log's
-/// next sync: the 99th percentile of puts was 50% higher.
+/// Background writes are synced in steps of this size. Syncing a whole file at its end delays the log's next sync: the
+/// 99th percentile of put latency was 50% higher.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
-/// How many files the store keeps open at most.
+/// Returns the maximum number of files that the store keeps open.
 pub fn open_files_max() -> u64 {
     DATABASES_MAX * database_files_max()
 }
 
-/// With a low limit for the process, three databases leave more than half of the files to others.
+/// Returns the open-file limit for one database. Even if the process has a low limit, three databases leave more than
+/// half of it for other uses.
 fn database_files_max() -> u64 {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     (limit / 8).min(DATABASE_FILES_MAX)
@@ -66,10 +68,11 @@ fn common() -> Options {
     options
 }
 
-/// For reading the log's database. `PointInTime` ends replay at the first damage and silently drops the rest;
-/// [`recovery_check`](crate::recovery_check) then detects missing batches before anything is changed. The stricter
-/// modes do not fit: `AbsoluteConsistency` rejects every torn tail, and `TolerateCorruptedTailRecords` rejects a torn
-/// tail of full length with wrong bytes, which a power failure leaves if blocks are written out of order.
+/// Returns the options for reading the log's database. `PointInTime` ends replay at the first damage and silently drops
+/// the rest; [`recovery_check`](crate::recovery_check) then detects missing batches before anything is changed. The
+/// stricter modes are unsuitable: `AbsoluteConsistency` rejects every torn tail, and `TolerateCorruptedTailRecords`
+/// rejects a torn tail of full length with wrong bytes, which a power failure leaves if blocks are written out of
+/// order.
 pub(crate) fn log_read_only() -> Options {
     let mut options = common();
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
@@ -79,7 +82,8 @@ pub(crate) fn log_read_only() -> Options {
     options
 }
 
-/// Options that affect recovery belong into [`log_read_only`]: the check must see the database as this open does.
+/// Returns the options for opening the log for writing. Options that affect recovery belong in [`log_read_only`],
+/// because the check must see the database exactly as this open does.
 pub(crate) fn log_open() -> Options {
     let mut options = log_read_only();
     options.create_if_missing(true);
@@ -95,7 +99,7 @@ pub(crate) fn log_families(memory_bytes: usize) -> [ColumnFamilyDescriptor; 2] {
     blocks.set_block_size(32 << 10);
     blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes / 16));
     let mut entries = family(memory_bytes / 4 / BUFFERS);
-    // Entries are soon trimmed: compression took more time than the longer files.
+    // Entries are trimmed soon, and compressing them took more time than writing the larger files.
     entries.set_compression_type(DBCompressionType::None);
     entries.set_block_based_table_factory(&blocks);
     [ColumnFamilyDescriptor::new(DEFAULT, marks), ColumnFamilyDescriptor::new(ENTRIES, entries)]

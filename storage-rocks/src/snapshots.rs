@@ -6,9 +6,9 @@
 //!      └────────── replaced ◀─ pointer switched ◀─ opened ◀─ next generation, of hard links ◀───────────────┘
 //! ```
 //!
-//! A checkpoint first flushes all column families together, so it contains all tables as of the same batch, whatever is
-//! written meanwhile. Damaged and incomplete snapshots are deleted. An installation can be undone until the pointer is
-//! switched.
+//! A checkpoint first flushes all column families together, so it contains all tables as of the same batch, regardless
+//! of concurrent writes. Damaged and incomplete snapshots are deleted. An installation can be undone until the pointer
+//! is switched.
 
 mod archive;
 mod background_io;
@@ -46,10 +46,10 @@ use incoming::Incoming;
 /// crash leaves of either.
 const TAKING: &str = "taking";
 const EXPORT_BYTES: usize = 1 << 20;
-/// The number of attempts to read the applied state between two batches.
+/// The maximum number of attempts to read the applied state between two batches.
 const READS_MAX: usize = 100;
 
-/// A [`SnapshotStore`] on RocksDB. Opened by [`RocksStore::open`](crate::RocksStore::open).
+/// A [`SnapshotStore`] on RocksDB, opened by [`RocksStore::open`](crate::RocksStore::open).
 pub struct RocksSnapshots {
     pub(crate) generations: Generations,
     pub(crate) retained: RetainedSnapshots,
@@ -61,10 +61,12 @@ pub struct RocksSnapshots {
 }
 
 impl RocksSnapshots {
-    /// Writes a snapshot to `out` as one file, and checks it meanwhile. It is kept until then.
+    /// Writes a snapshot to `out` as one file, verifying it along the way. Newer snapshots do not evict it during the
+    /// export.
     ///
     /// # Errors
-    /// [`StorageError::MissingSnapshot`] if it does not exist, [`StorageError::DamagedSnapshot`], or an I/O error.
+    /// Returns [`StorageError::MissingSnapshot`] if the snapshot does not exist, [`StorageError::DamagedSnapshot`] if
+    /// it is damaged, or an I/O error.
     pub fn export(&self, id: SnapshotId, out: &mut impl Write) -> Result<(), StorageError> {
         let missing = || StorageError::MissingSnapshot { id, have: 0 };
         let pin = self.retained.pin(id).ok_or_else(missing)?;
@@ -81,12 +83,12 @@ impl RocksSnapshots {
     /// Imports a snapshot from a file that [`export`](RocksSnapshots::export) wrote. It can then be installed.
     ///
     /// # Errors
-    /// Those of [`check_export`], or an I/O error. The received part is then deleted.
+    /// Fails like [`check_export`], or with an I/O error. The part that was received is then deleted.
     pub fn import(&self, mut input: impl Read) -> Result<SnapshotManifest, StorageError> {
         let snapshot = archive::read_header(&mut input)?;
         let present = self.receive(&snapshot)?;
         let read = archive::read_files(&snapshot, &mut input, &mut |offset, bytes| {
-            // What was received before is read again, to check the file.
+            // Bytes that were received earlier are read again, to verify the file.
             let skip = usize::try_from(present.saturating_sub(offset)).unwrap_or(usize::MAX).min(bytes.len());
             if skip < bytes.len() {
                 self.append(snapshot.id, offset + skip as u64, &bytes[skip..])?;
@@ -97,8 +99,8 @@ impl RocksSnapshots {
         Ok(snapshot)
     }
 
-    /// Deletes a damaged snapshot. First records which of its files the tables share. If that fails the snapshot stays,
-    /// because its checksums are the only evidence of the damage.
+    /// Deletes a damaged snapshot, after recording which of its damaged files the tables share. If recording fails, the
+    /// snapshot stays, because its checksums are the only evidence of the damage.
     fn discard_damaged(&self, snapshot: &SnapshotManifest) {
         let RocksSnapshots { retained, damaged, tables, .. } = self;
         let directory = retained.path_of(snapshot.id);
@@ -113,7 +115,7 @@ impl RocksSnapshots {
         self.retained.list().iter().for_each(|snapshot| self.retained.discard(snapshot.id));
     }
 
-    /// Deletes the snapshots that are not being exported, once none is being taken or installed.
+    /// Deletes the snapshots that are not being exported. First waits until no snapshot is being taken or installed.
     pub(crate) fn discard_unpinned(&self) {
         let _taking = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
         let _incoming = self.incoming();
@@ -128,10 +130,9 @@ impl RocksSnapshots {
         (self.applied)(tables).map_err(|source| StorageError::UnreadableAppliedState { what: what.to_owned(), source })
     }
 
-    /// This node's applied state. It may consist of several records, and a batch may be written between two reads, so
-    /// the read is repeated until nothing was written meanwhile. A RocksDB snapshot would be simpler, but when it is
-    /// released RocksDB begins to rewrite old files, which the tables would then no longer share with the last
-    /// snapshot.
+    /// Reads this node's applied state. The state may consist of several records, and a batch may be written between
+    /// two reads, so the read is repeated until no write intervenes. A RocksDB snapshot would be simpler, but releasing
+    /// it makes RocksDB rewrite old files, which the tables would then no longer share with the last snapshot.
     fn applied_state(&self) -> Result<AppliedState, StorageError> {
         let live = self.tables.live();
         for _ in 0..READS_MAX {
@@ -150,7 +151,7 @@ impl RocksSnapshots {
 
     /// Takes a snapshot of `live` in the directory `taking`.
     fn create_checkpoint(&self, taking: &Path, live: &Generation) -> Result<SnapshotManifest, StorageError> {
-        // Checked first, because a failed flush is fatal to the tables.
+        // Check the free space first, because a failed flush is fatal to the tables.
         files::check_free_space(taking.parent().unwrap_or(taking), live.unflushed_bytes()?)?;
         let checkpoint = Checkpoint::new(&live.db).map_err(StorageError::rocks("prepare a snapshot"))?;
         if let Err(source) = checkpoint.create_checkpoint(taking) {

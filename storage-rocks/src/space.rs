@@ -1,4 +1,4 @@
-//! How much room a store has on its disk, and how it gets room back. All of these calls wait for the disk.
+//! Measures and reclaims a store's disk space. All of these calls block on disk I/O.
 
 use std::sync::{MutexGuard, PoisonError};
 
@@ -13,19 +13,25 @@ use crate::record::key_after;
 use crate::reserve::Reserve;
 use crate::store::RocksStore;
 
+/// The disk space of a store, as [`RocksStore::check_space`] measures it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Used and available bytes together, without the blocks that only root may use.
+    /// The sum of used and available bytes, without the blocks that only root may use.
     pub size_bytes: u64,
+    /// The free bytes that an unprivileged process may use.
     pub available_bytes: u64,
-    /// The room for deletions and for flushes of the write buffers. The reserve has the same size.
+    /// The free space needed for deletions and for flushes of the write buffers. The reserve has the same size.
     pub margin_bytes: u64,
-    /// What must stay available: the margin, one compaction of each database, and what the reserve lacks.
+    /// The space that must stay available: the margin, one compaction of each database, and the unallocated part of the
+    /// reserve.
     pub required_bytes: u64,
 }
 
 impl RocksStore {
     /// Measures the disk, and limits background compaction to what fits. Call it about once per second.
+    ///
+    /// # Errors
+    /// Fails if the file system cannot be measured.
     pub fn check_space(&self) -> Result<DiskSpace, StorageError> {
         let reserve = self.reserve();
         let disk = files::file_system(&self.path)?;
@@ -45,20 +51,27 @@ impl RocksStore {
         })
     }
 
-    /// Sets disk space aside, if there is room and it has not happened yet. [`RocksStore::open`] releases it on a full
-    /// disk.
+    /// Allocates the reserve, if it is not allocated yet and there is enough free space. [`RocksStore::open`] releases
+    /// the reserve on a full disk.
     ///
     /// # Errors
-    /// I/O errors; also if the file system cannot allocate blocks without writing them.
+    /// Fails on an I/O error, or if the file system cannot allocate blocks without writing them.
     pub fn allocate_reserve(&self) -> Result<(), StorageError> {
         self.reserve().allocate(files::file_system(&self.path)?)
     }
 
+    /// Returns the reserve's disk space to the file system. Does nothing if no reserve is allocated.
+    ///
+    /// # Errors
+    /// Fails if the reserve file cannot be truncated and synced.
     pub fn release_reserve(&self) -> Result<(), StorageError> {
         self.reserve().release()
     }
 
     /// Frees the space of all trimmed entries. A trim alone deletes only some of their files.
+    ///
+    /// # Errors
+    /// Fails if RocksDB reports a background error.
     pub fn compact_log(&self) -> Result<(), StorageError> {
         let log = self.log();
         let database = log.database();
@@ -66,20 +79,27 @@ impl RocksStore {
         check_background(&database.db)
     }
 
-    /// Frees the space of deleted records, except of long values in files that contain others too. `live_bytes` is about the
-    /// size of all other records. Deletes the snapshots, which share the old files; take a new one afterwards.
+    /// Frees the space of deleted records, except for large values in files that also contain live values. `live_bytes`
+    /// is the approximate size of all live records. Deletes the snapshots, which share the old files; take a new
+    /// snapshot afterwards.
+    ///
+    /// # Errors
+    /// Fails if the disk cannot be measured or RocksDB reports an error.
     pub fn compact_tables(&self, live_bytes: u64) -> Result<(), StorageError> {
         self.snapshots().discard_unpinned();
         self.tables().live().compact(self.compaction_room_bytes()?, live_bytes)
     }
 
-    /// After [`RocksStore::compact_tables`]: frees the space of some more long values. Returns whether another call may
-    /// free more.
+    /// Frees the space of some deleted large values that [`RocksStore::compact_tables`] left behind. Returns whether
+    /// another call may free more.
+    ///
+    /// # Errors
+    /// Fails if the disk cannot be measured or RocksDB reports an error.
     pub fn rewrite_values(&self) -> Result<bool, StorageError> {
         self.tables().live().rewrite_values(self.compaction_room_bytes()?)
     }
 
-    /// The log is written meanwhile.
+    /// Returns the space that a manual compaction may use. A quarter of the free space is left for writes to the log.
     fn compaction_room_bytes(&self) -> Result<u64, StorageError> {
         Ok(files::file_system(&self.path)?.available_bytes / 4 * 3)
     }

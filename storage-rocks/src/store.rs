@@ -24,17 +24,18 @@ use crate::settings;
 use crate::snapshots::{DamagedFiles, RetainedSnapshots, RocksSnapshots, SNAPSHOTS};
 use crate::tables::RocksTables;
 
-/// Options of [`RocksStore::open`].
+/// The options for [`RocksStore::open`].
 #[derive(Clone, Copy, Debug)]
 pub struct StoreOptions<'a> {
-    /// Whether a write to the log waits until it is synced. If not, a power failure may lose acknowledged writes, votes
-    /// included.
+    /// Whether a write to the log waits until it is synced. If not, a power failure may lose acknowledged writes,
+    /// including votes.
     pub sync: bool,
-    /// The names of the tables; [`Table`](consensus_api::Table) counts them from zero.
+    /// The names of the tables. A [`Table`](consensus_api::Table) is an index into this list.
     pub tables: &'a [&'a str],
     /// Reads the applied index and the members from the tables.
     pub applied: ReadApplied<StorageError>,
-    /// The memory for write buffers and for blocks that were read; [`MEMORY_BYTES_DEFAULT`](crate::MEMORY_BYTES_DEFAULT).
+    /// The memory budget for write buffers and block caches, in bytes; see
+    /// [`MEMORY_BYTES_DEFAULT`](crate::MEMORY_BYTES_DEFAULT).
     pub memory_bytes: usize,
 }
 
@@ -51,13 +52,13 @@ pub struct RocksStore {
 }
 
 impl RocksStore {
-    /// Opens the data directory `path` for this node, engine and log, and counts the boot. Creates it if it does not
-    /// exist or is empty.
+    /// Opens the data directory `path` for `owner`, and increments its boot count. Creates the store if the directory
+    /// does not exist or is empty.
     ///
     /// # Errors
-    /// A [`StorageError`] that names the reason, for example: in use, written by another node or engine, damaged, an
-    /// unsafe copy. The directory is then unchanged, except that a torn last record of the log's RocksDB manifest is cut
-    /// off, that other users lose access, and that a full disk gets the reserve back.
+    /// Fails if, for example, the directory is in use, belongs to another node or engine, is damaged, or is an unsafe
+    /// copy. The directory is then unchanged, with three exceptions: a torn last record of a RocksDB manifest is
+    /// truncated, other users lose access, and the reserve is released if the disk is full.
     pub fn open(path: &Path, owner: StoreOwner, options: StoreOptions<'_>) -> Result<RocksStore, StorageError> {
         let lock = directory::lock(path)?;
         last_run::check(path, &lock)?;
@@ -103,32 +104,45 @@ impl RocksStore {
         })
     }
 
-    /// Records durably that a peer knows a later start of this store. So the directory is an old copy, and cannot be
+    /// Records durably that a peer knows a later start of this store. The directory is then an old copy, and cannot be
     /// opened again.
+    ///
+    /// # Errors
+    /// Fails if the record cannot be written.
     pub fn mark_outdated(&self) -> Result<(), StorageError> {
         self.log().database().last_run.as_ref().map_or(Ok(()), LastRun::mark_outdated)
     }
 
-    /// The starts of the peers' stores that [`save_peer_starts`](RocksStore::save_peer_starts) has recorded; none if the
-    /// record is missing or damaged.
+    /// Returns the starts of the peers' stores that [`save_peer_starts`](RocksStore::save_peer_starts) recorded. The
+    /// map is empty if the record is missing or damaged.
+    ///
+    /// # Errors
+    /// Fails if the file exists but cannot be read.
     pub fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, StorageError> {
         Ok(files::read_note(&self.path.join(directory::PEER_STARTS))?.unwrap_or_default())
     }
 
     /// Records the latest starts of the peers' stores durably.
+    ///
+    /// # Errors
+    /// Fails if the record cannot be written.
     pub fn save_peer_starts(&self, starts: &BTreeMap<NodeId, StoreStart>) -> Result<(), StorageError> {
         files::write_note(&self.path.join(directory::PEER_STARTS), starts)
     }
 
-    /// The features that a build needs to open this directory: bit 0 for that of feature level 1, and so on.
+    /// Returns the features that a build needs to open this directory. Bit 0 stands for the feature of level 1, and so
+    /// on.
     pub fn required_features(&self) -> u8 {
         self.ident.lock().unwrap_or_else(PoisonError::into_inner).1
     }
 
-    /// Adds to that set durably.
+    /// Durably adds `added` to the [required features](RocksStore::required_features).
+    ///
+    /// # Errors
+    /// Fails if the identity cannot be written.
     ///
     /// # Panics
-    /// If this build could not open the directory again.
+    /// Panics if `added` has a feature that this build does not know, because it could not open the directory again.
     pub fn require_features(&self, added: u8) -> Result<(), StorageError> {
         assert!(added <= identity::KNOWN_FEATURES, "the features {added:#b} are unknown");
         let (ident, features) = &mut *self.ident.lock().unwrap_or_else(PoisonError::into_inner);

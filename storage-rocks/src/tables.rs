@@ -5,11 +5,11 @@
 //!   get · scan · view: memory and files           get_persisted: files only
 //! ```
 //!
-//! There is no write-ahead log. After a crash the node applies the entries again whose effects were only in memory, so
-//! the log is trimmed no further than [`get_persisted`](Tables::get_persisted) allows. All column families are flushed
+//! There is no write-ahead log. After a crash, the node reapplies the entries whose effects were only in memory, so the
+//! log is trimmed no further than [`get_persisted`](Tables::get_persisted) allows. All column families are flushed
 //! together, so the files always contain the state after some batch.
 //!
-//! Installing a snapshot replaces the database atomically. Readers keep the old one until they are done.
+//! Installing a snapshot replaces the database atomically. Readers keep the old database until they are done.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,7 +28,7 @@ use crate::database::check_background;
 use crate::error::StorageError;
 use crate::generations::Generation;
 
-/// Ordered [`Tables`] on RocksDB. Opened by [`RocksStore::open`](crate::RocksStore::open).
+/// Ordered [`Tables`] on RocksDB, opened by [`RocksStore::open`](crate::RocksStore::open).
 pub struct RocksTables {
     live: RwLock<Arc<Generation>>,
     writes: AtomicU64,
@@ -43,7 +43,7 @@ impl RocksTables {
         self.live.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The number of batches written since the tables were opened.
+    /// Returns the number of batches written since the tables were opened.
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
@@ -65,7 +65,7 @@ impl Generation {
         Ok(blank)
     }
 
-    /// The size of the tables' data that are only in memory: an upper bound for what a flush writes.
+    /// Returns the size of the table data that is only in memory, which is an upper bound on what a flush writes.
     pub(crate) fn unflushed_bytes(&self) -> Result<u64, StorageError> {
         let sizes = self.families().into_iter().map(|family| {
             let size = self.db.property_int_value_cf(family, properties::CUR_SIZE_ALL_MEM_TABLES);
@@ -74,7 +74,8 @@ impl Generation {
         sizes.sum()
     }
 
-    /// `None` only after [`open_to_read`](Generation::open_to_read), which creates no tables.
+    /// Returns the table's column family. It can be missing only after [`open_to_read`](Generation::open_to_read),
+    /// which creates no tables.
     fn existing_family(&self, table: Table) -> Option<&ColumnFamily> {
         let Some(name) = self.names.get(usize::from(table.0)) else {
             unreachable!("{table:?} is none of {:?}", self.names)
@@ -145,8 +146,8 @@ impl Tables for RocksTables {
     }
 
     fn get_persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        // For this tier RocksDB skips memory as soon as anything was written without a write-ahead log, as is
-        // everything here. Before the first write memory is empty.
+        // With this tier, RocksDB skips the memtables once anything was written without a write-ahead log, which is
+        // true of every write here. Before the first write, the memtables are empty.
         let mut options = ReadOptions::default();
         options.set_read_tier(ReadTier::Persisted);
         let live = self.live();

@@ -1,6 +1,6 @@
 //! Finds the [`BatchMark`]s in RocksDB's write-ahead log.
 //!
-//! RocksDB's replay stops at the first damage and ignores what follows. If a legible batch 8 follows, it proves that
+//! RocksDB's replay stops at the first damage and ignores what follows. If a readable batch 8 follows, it proves that
 //! the missing batch 7 was synced.
 //!
 //! ```text
@@ -13,9 +13,9 @@
 //!             followed │ searched   after it a mark may begin at any byte
 //! ```
 //!
-//! Format: RocksDB, `db/log_format.h` and `db/write_batch.cc`. A mark has its own checksum. A client could store bytes
-//! that look like a mark. That matters only within a torn batch, and then the node refuses to start, which is safer
-//! than to overlook a synced batch.
+//! The format is defined in RocksDB's `db/log_format.h` and `db/write_batch.cc`. A mark has its own checksum. A client
+//! could store bytes that look like a mark. That matters only within a torn batch, and then the node refuses to start,
+//! which is safer than overlooking a synced batch.
 
 use std::fs;
 use std::io;
@@ -27,15 +27,15 @@ use crate::record::{BATCH_KEY, BatchMark};
 
 const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
-/// An upper bound for the mark and everything before it.
+/// An upper bound on the size of the mark and everything before it in a record.
 const HEAD_BYTES_MAX: usize = 256;
 const BATCH_HEADER_BYTES: usize = 12;
 const TAG_PUT: u8 = 1;
 
-/// The batches whose marks are legible in a write-ahead log.
+/// The batches whose marks are readable in a write-ahead log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WalScan {
-    /// Ascending and unique.
+    /// The batch numbers, ascending and unique.
     pub(crate) numbers: Vec<u64>,
     /// The last batch that one of the marks says was synced.
     pub(crate) synced: u64,
@@ -71,7 +71,8 @@ pub(crate) fn scan(directory: &Path, recovered: u64) -> io::Result<WalScan> {
     Ok(wal)
 }
 
-/// The write-ahead log's files, the oldest first. Sorted by number: as text, `1000000.log` comes before `999999.log`.
+/// Lists the write-ahead log's files, oldest first. They are sorted by number, because as text `1000000.log` comes
+/// before `999999.log`.
 pub(crate) fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files: Vec<(u64, PathBuf)> = Vec::new();
     for item in fs::read_dir(directory)? {
@@ -112,8 +113,8 @@ fn read_marks(file: &[u8], last: u64) -> Vec<(BatchMark, usize)> {
     marks
 }
 
-/// The bytes of a file from `from` on, without the header that begins each block, so that a mark across two blocks is
-/// contiguous.
+/// Returns the bytes of a file from offset `from`, without the header that begins each block, so that a mark that spans
+/// two blocks is contiguous.
 fn payload(file: &[u8], from: usize) -> Vec<u8> {
     let blocks = file.chunks(BLOCK_BYTES).enumerate();
     let parts = blocks.filter_map(|(number, block)| {
@@ -134,7 +135,7 @@ fn find_marks(bytes: &[u8], wal: &mut WalScan) {
     }
 }
 
-/// The mark, if `bytes` begin with the record that puts one.
+/// Returns the mark if `bytes` begins with a put of a mark.
 fn parse_mark(bytes: &[u8]) -> Option<BatchMark> {
     let (tag, rest) = bytes.split_first()?;
     let (key, rest) = split_sized(rest)?;
@@ -163,7 +164,7 @@ mod tests {
 
     use super::*;
 
-    /// A record as RocksDB writes one: a batch's header, its mark, then `filler` bytes.
+    /// Builds a record as RocksDB writes it: a batch's header, its mark, then `filler` bytes.
     fn record(number: u64, filler: usize) -> Vec<u8> {
         let mark = BatchMark { number, synced: number - 1, commit: LogIndex(1_000_000) };
         let value = codec::encode(&mark).unwrap();

@@ -118,8 +118,8 @@ fn read_file(file: &SnapshotFile, mut offset: u64, input: &mut impl Read, sink: 
 /// Checks an exported snapshot without importing it.
 ///
 /// # Errors
-/// [`StorageError::BadExport`] and [`StorageError::BadManifest`] if the file is invalid, [`StorageError::ExportIo`] if
-/// it cannot be read.
+/// Returns [`StorageError::BadExport`] or [`StorageError::BadManifest`] if the file is invalid, and
+/// [`StorageError::ExportIo`] if it cannot be read.
 pub fn check_export(mut input: impl Read) -> Result<SnapshotManifest, StorageError> {
     let snapshot = read_header(&mut input)?;
     read_files(&snapshot, &mut input, &mut |_, _| Ok(()))?;

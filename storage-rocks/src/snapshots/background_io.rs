@@ -1,5 +1,5 @@
-//! Checks and syncs snapshot files in the background: the next file is checked while one is sent, and received files
-//! are synced while more data arrive.
+//! Checks and syncs snapshot files in the background: the next file is checked while the current file is sent, and
+//! received files are synced while more data arrives.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ const CHECK_THREADS: usize = 2;
 pub(crate) struct NextFileCheck(Mutex<Option<(SnapshotId, usize, JoinHandle<Outcome>)>>);
 
 impl NextFileCheck {
-    /// Checks file number `at` of the snapshot in `directory`, and starts to check the next one in the background. If
+    /// Checks file number `at` of the snapshot in `directory`, and starts checking the next file in the background. If
     /// several nodes read at the same time, they may discard each other's background check and repeat it.
     pub(crate) fn check(&self, directory: &Path, snapshot: &SnapshotManifest, at: usize) -> Outcome {
         let started = self.lock().take();
@@ -48,7 +48,7 @@ impl NextFileCheck {
 pub(crate) struct BackgroundSyncs(VecDeque<JoinHandle<Outcome>>);
 
 impl BackgroundSyncs {
-    /// Starts to sync a file. Waits for an earlier one first if too many are in progress.
+    /// Starts syncing a file. If too many syncs are in progress, first waits for the oldest.
     pub(crate) fn start(&mut self, path: PathBuf) -> Outcome {
         if self.0.len() >= SYNCS_MAX
             && let Some(oldest) = self.0.pop_front()
@@ -64,7 +64,7 @@ impl BackgroundSyncs {
     }
 
     pub(crate) fn finish(&mut self) -> Outcome {
-        // Waits for all, even after an error: the directory may be deleted next.
+        // Wait for all syncs, even after an error: the directory may be deleted next.
         let outcomes: Vec<Outcome> = self.0.drain(..).map(join).collect();
         outcomes.into_iter().collect()
     }

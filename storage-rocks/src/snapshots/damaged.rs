@@ -1,4 +1,4 @@
-//! Remembers damaged snapshot files for as long as the tables have them too.
+//! Remembers damaged snapshot files for as long as the tables share them.
 //!
 //! ```text
 //!   tables/000012.sst ──hard link── ID/000012.sst ✗ damaged ──▶ recorded in snapshots/damaged ──▶ ID/ deleted
@@ -22,7 +22,7 @@ use crate::files;
 use crate::record::encode;
 
 pub(crate) const DAMAGED: &str = "damaged";
-/// The number of recorded files. A single one prevents the next snapshot.
+/// The maximum number of recorded files. A single damaged file is enough to prevent the next snapshot.
 const FILES_MAX: usize = 1024;
 
 pub(crate) struct DamagedFiles {
@@ -30,8 +30,9 @@ pub(crate) struct DamagedFiles {
     files: Mutex<Vec<DamagedFile>>,
 }
 
-/// A file, identified in any directory. RocksDB never reuses a file name in the same tables, and an inode number is not
-/// reused while the file exists. The device number is left out because it may change with a restart.
+/// Identifies a file across hard links in any directory. RocksDB never reuses a file name in the same tables, and an
+/// inode number is not reused while the file exists. The device number is left out because it may change with a
+/// restart.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 struct DamagedFile {
     name: String,
@@ -91,12 +92,12 @@ impl DamagedFiles {
         files.retain(|file| !next.contains(file));
         next.append(&mut files);
         next.truncate(FILES_MAX);
-        // Counts until the next restart even if it cannot be written.
+        // The list takes effect until the next restart even if it cannot be written.
         *files = next;
         self.save(&files)
     }
 
-    /// Removes the files that the tables in `live` do not have: their names and inodes may be reused.
+    /// Forgets the files that the tables in `live` no longer have, because their names and inodes may be reused.
     pub(crate) fn retain_files_of(&self, live: &Path) {
         let mut files = self.lock();
         let before = files.len();
@@ -106,7 +107,7 @@ impl DamagedFiles {
         }
     }
 
-    /// The first of these files in `path` that is recorded as damaged.
+    /// Returns the first of these files in `path` that is recorded as damaged.
     pub(crate) fn find(&self, path: &Path, files: &[SnapshotFile]) -> Option<String> {
         let damaged = self.lock();
         let is_damaged = |file: &&SnapshotFile| {
@@ -132,7 +133,7 @@ impl DamagedFiles {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<DamagedFile>> {
-        // Consistent even after a panic: the list changes in one step.
+        // The list is consistent even after a panic, because it changes in one step.
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

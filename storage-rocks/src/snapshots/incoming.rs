@@ -48,7 +48,7 @@ impl Incoming {
         &self.path
     }
 
-    /// Starts or resumes to receive a snapshot. Returns the offset to continue from.
+    /// Starts or resumes receiving a snapshot. Returns the offset to continue from.
     pub(crate) fn receive(&mut self, manifest: &SnapshotManifest) -> Result<u64, StorageError> {
         manifest::check(manifest)?;
         if let Some(partial) = self.partial.as_ref().filter(|partial| partial.manifest.id == manifest.id) {
@@ -62,7 +62,7 @@ impl Incoming {
                 0
             }
         };
-        // Checked first, because a full disk stops the node.
+        // Check the free space first, because a full disk stops the node.
         let missing = manifest.bytes() - offset;
         if missing > 0 {
             files::check_free_space(&self.path, missing).inspect_err(|_| files::discard(&self.path))?;
@@ -111,7 +111,7 @@ impl Incoming {
         }
     }
 
-    /// The manifest of the snapshot, if all its bytes were received.
+    /// Returns the manifest of the snapshot, if all its bytes were received.
     pub(crate) fn received(&self, id: SnapshotId) -> Result<&SnapshotManifest, StorageError> {
         let partial = self.partial.as_ref().filter(|partial| partial.manifest.id == id);
         match partial {

@@ -18,7 +18,7 @@ use crate::error::StorageError;
 use crate::files;
 use crate::record::{decode, encode};
 
-/// The file name of the manifest. No other file may have this name, or the one that it is first written to.
+/// The file name of the manifest. No other file may have this name or the manifest's temporary name.
 pub(crate) const MANIFEST_FILE: &str = "manifest";
 const NEXT_MANIFEST_FILE: &str = "manifest.new";
 const FORMAT: u32 = 2;
@@ -67,7 +67,7 @@ pub(crate) fn check(manifest: &SnapshotManifest) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Whether `name` is a valid file name that cannot be a path.
+/// Returns whether `name` is a valid file name that cannot be a path.
 fn is_valid_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     let taken = [MANIFEST_FILE, NEXT_MANIFEST_FILE].iter().any(|taken| name.eq_ignore_ascii_case(taken));
@@ -101,8 +101,8 @@ pub(crate) fn load(directory: &Path) -> Result<SnapshotManifest, StorageError> {
     Ok(manifest)
 }
 
-/// Syncs and lists the files of a checkpoint, sorted by name. If a file is a hard link to one of `known`, that checksum
-/// is reused. This saves time, and damage since then is not hidden by a new checksum.
+/// Syncs and lists the files of a checkpoint, sorted by name. If a file is a hard link to a file of `known`, its
+/// checksum is reused. This saves time, and keeps a new checksum from hiding damage that has occurred since.
 pub(crate) fn list_files(
     directory: &Path,
     known: Option<(&Path, &SnapshotManifest)>,

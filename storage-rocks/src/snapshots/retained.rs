@@ -1,5 +1,5 @@
-//! The stored snapshots, each in a directory named by its id. The newest two are kept, and older ones while they are
-//! [pinned](RetainedSnapshots::pin).
+//! The stored snapshots, each in a directory named by its id. The newest two are kept; older snapshots are kept while
+//! they are [pinned](RetainedSnapshots::pin).
 
 use std::fs::{self, File};
 use std::io;
@@ -20,10 +20,10 @@ use crate::files;
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 const KEPT_MAX: usize = 2;
 
-/// The stored snapshots, and the one that is being received.
+/// The stored snapshots, and the snapshot that is being received.
 pub(crate) struct RetainedSnapshots {
     path: PathBuf,
-    // The newest first.
+    // Sorted newest first.
     kept: Mutex<Vec<Arc<SnapshotManifest>>>,
     // One id per pin. Lock order: `kept`, then `pinned`.
     pinned: Mutex<Vec<SnapshotId>>,
@@ -31,7 +31,7 @@ pub(crate) struct RetainedSnapshots {
     next_check: NextFileCheck,
 }
 
-/// Keeps a snapshot from being deleted when newer ones are taken. A damaged one is deleted nevertheless.
+/// Keeps a snapshot from being deleted when newer snapshots are taken. A damaged snapshot is deleted anyway.
 pub(crate) struct SnapshotPin<'a> {
     retained: &'a RetainedSnapshots,
     pub(crate) snapshot: Arc<SnapshotManifest>,
@@ -50,8 +50,8 @@ impl Drop for SnapshotPin<'_> {
 }
 
 impl RetainedSnapshots {
-    /// Loads the snapshots in the data directory `root`, and deletes incomplete ones. One that cannot be read because
-    /// of an I/O error is left for the next start.
+    /// Loads the snapshots in the data directory `root`, and deletes incomplete snapshots. A snapshot that cannot be
+    /// read because of an I/O error is left for the next start.
     pub(crate) fn open(root: &Path) -> Result<RetainedSnapshots, StorageError> {
         let path = root.join(SNAPSHOTS);
         let mut kept = Vec::new();
@@ -80,7 +80,7 @@ impl RetainedSnapshots {
         Ok(retained)
     }
 
-    /// The snapshot directory. Creates it if necessary.
+    /// Returns the snapshot directory, creating it if necessary.
     pub(crate) fn directory(&self) -> Result<&Path, StorageError> {
         files::create_directory(&self.path)?;
         Ok(&self.path)
@@ -90,7 +90,7 @@ impl RetainedSnapshots {
         self.path.join(id.to_string())
     }
 
-    /// All snapshots, the newest first.
+    /// Returns all snapshots, newest first.
     pub(crate) fn list(&self) -> Vec<Arc<SnapshotManifest>> {
         self.lock().clone()
     }
@@ -132,12 +132,12 @@ impl RetainedSnapshots {
         files::discard(&self.path_of(id));
     }
 
-    /// Reads at most `bytes_max` bytes of a snapshot, whose files form one stream; `None` if it does not exist. Each
-    /// file is checked before its first byte is returned.
+    /// Reads at most `bytes_max` bytes of a snapshot, whose files form one stream. Returns `None` if the snapshot does
+    /// not exist. Each file is checked before its first byte is returned.
     pub(crate) fn read(&self, id: SnapshotId, offset: u64, bytes_max: usize) -> Result<Option<Bytes>, StorageError> {
         let Some(snapshot) = self.find(id) else { return Ok(None) };
         match read(&self.next_check, &self.path_of(id), &snapshot, offset, bytes_max) {
-            // Deleted meanwhile.
+            // The snapshot was deleted during the read.
             Err(_) if self.find(id).is_none() => Ok(None),
             outcome => outcome.map(Some),
         }
@@ -169,12 +169,12 @@ impl RetainedSnapshots {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<SnapshotManifest>>> {
-        // Consistent even after a panic: the list changes in one step.
+        // The list is consistent even after a panic, because it changes in one step.
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Whether the last component of the path is a snapshot id.
+/// Returns whether the last component of the path is a snapshot id.
 pub(crate) fn has_snapshot_name(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     name.is_some_and(|name| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
