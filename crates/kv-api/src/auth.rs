@@ -8,15 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::KeyRange;
 
-/// What a user may do with the keys of a prefix.
+/// A role defines what a user may do with the keys under a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum UserRole {
-    /// Get, scan, watch and compare.
+    /// Allows gets, scans, watches and comparisons.
     Read,
-    /// Put and delete. It does not include reading.
+    /// Allows puts and deletes, but not reads.
     Write,
-    /// Read, write, and grant roles within the prefix. On the empty prefix: administer the cluster.
+    /// Allows reading, writing, and granting roles within the prefix. On the empty prefix, it also allows administering
+    /// the cluster.
     Admin,
 }
 
@@ -30,21 +31,22 @@ impl fmt::Display for UserRole {
     }
 }
 
-/// A role on the keys with a prefix.
+/// A role granted on all keys with a given prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub struct Grant {
+    /// What the user may do with the keys.
     pub role: UserRole,
-    /// Empty for all keys.
+    /// The key prefix. An empty prefix matches all keys.
     pub prefix: Data,
 }
 
 impl Grant {
-    /// Whether this gives `role` on `key`, and so on all keys that begin with it.
+    /// Returns whether this grant gives `role` on `key`, and therefore on all keys that begin with `key`.
     pub fn covers(&self, role: UserRole, key: &[u8]) -> bool {
         (self.role == role || self.role == UserRole::Admin) && key.starts_with(&self.prefix)
     }
 
-    /// Whether this gives `role` on all keys from `start` up to, but without, `end`.
+    /// Returns whether this grant gives `role` on all keys from `start` (inclusive) to `end` (exclusive).
     pub fn covers_range(&self, role: UserRole, start: &[u8], end: Option<&[u8]>) -> bool {
         self.covers(role, start)
             && KeyRange::prefix(self.prefix.clone()).end.is_none_or(|limit| end.is_some_and(|end| end <= &*limit))

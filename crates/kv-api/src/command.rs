@@ -1,4 +1,4 @@
-//! Commands.
+//! The commands of the key-value store.
 //!
 //! [`Txn`] is the general form: it compares, then runs one of two lists of operations. The most frequent commands (put,
 //! append and delete, with or without a condition) have short forms, which add only a few bytes to the key and the
@@ -26,54 +26,71 @@ use serde::{Deserialize, Serialize};
 
 use crate::{SessionId, mvcc};
 
+/// A command that the state machine executes atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Command {
+    /// Sets the value of a key, creating the key if necessary.
     Put {
+        /// The key to write. It must not be empty.
         key: Data,
+        /// The new value.
         value: Data,
+        /// The condition that must hold for the write to happen.
         expect: Expect,
     },
     /// Appends to a key's value, or creates the key.
     Append {
+        /// The key to write. It must not be empty.
         key: Data,
+        /// The bytes to append.
         suffix: Data,
+        /// The condition that must hold for the write to happen.
         expect: Expect,
     },
     /// Deletes a key. Deleting a missing key changes nothing.
     Delete {
+        /// The key to delete. It must not be empty.
         key: Data,
+        /// The condition that must hold for the delete to happen.
         expect: Expect,
     },
+    /// Runs a transaction.
     Txn(Txn),
     /// Sets the value of an ephemeral key: the key is deleted when the request's session ends, unless an ordinary write
     /// has made it permanent.
     PutEphemeral {
+        /// The key to write. It must not be empty.
         key: Data,
+        /// The new value.
         value: Data,
+        /// The condition that must hold for the write to happen.
         expect: Expect,
     },
-    /// Opens a session, which ends after `ttl_ms` without a request, by the log's time. Each copy of the command opens
-    /// another session; one whose reply is lost expires.
+    /// Opens a session, which expires after `ttl_ms` of log time without a request. Each copy of the command opens
+    /// another session; if its reply is lost, that session expires unused.
     OpenSession {
+        /// The requested time to live, in milliseconds.
         ttl_ms: u64,
         /// The address of the client, without its port. The node that receives the command sets it.
         client: IpAddr,
-        /// The random half of the [`SessionId`]. The node sets it, too.
+        /// The random half of the [`SessionId`]. The node that receives the command sets it.
         nonce: u64,
     },
-    /// Renews an open session. It never opens one, so a late copy does no harm.
+    /// Renews an open session. It never opens a session, so a late copy does no harm.
     KeepAlive {
+        /// The session to renew.
         session: SessionId,
-        /// The new time to live; `None` keeps the present one.
+        /// The new time to live in milliseconds, or `None` to keep the current value.
         ttl_ms: Option<u64>,
-        /// As in [`SessionTag`](crate::SessionTag), so that an idle client can acknowledge replies.
+        /// Acknowledges replies as in [`SessionTag`](crate::SessionTag), so that an idle client can do so too.
         acked_below: u64,
     },
-    /// Ends a session and deletes its ephemeral keys. Ending a session that is not open changes nothing.
+    /// Closes a session and deletes its ephemeral keys. Closing a session that is not open changes nothing.
     CloseSession {
+        /// The session to close.
         session: SessionId,
     },
-    /// Only nodes propose it, for their clients of etcd's API.
+    /// Runs a multi-version command. Only nodes propose it, on behalf of clients of etcd's API.
     Mvcc(Box<mvcc::Command>),
 }
 
@@ -84,12 +101,12 @@ impl From<mvcc::Command> for Command {
 }
 
 impl Command {
-    /// Opens a session, as a client sends it.
+    /// Creates a [`Command::OpenSession`] as a client sends it, with placeholders for the address and the nonce.
     pub fn open_session(ttl_ms: u64) -> Command {
         Command::OpenSession { ttl_ms, client: IpAddr::V4(Ipv4Addr::UNSPECIFIED), nonce: 0 }
     }
 
-    /// Whether the command may create a key.
+    /// Returns whether the command may create a key.
     pub fn may_create_key(&self) -> bool {
         match self {
             Command::Put { .. } | Command::PutEphemeral { .. } | Command::Append { .. } => true,
@@ -101,7 +118,7 @@ impl Command {
         }
     }
 
-    /// Whether the command may write an ephemeral key.
+    /// Returns whether the command may write an ephemeral key.
     pub fn is_ephemeral(&self) -> bool {
         match self {
             Command::PutEphemeral { .. } => true,
@@ -111,18 +128,20 @@ impl Command {
     }
 }
 
-/// The condition of a short form.
+/// The condition on a put, an append or a delete outside a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Expect {
+    /// The command is unconditional.
     #[default]
     Any,
-    /// The key has this version; zero: it does not exist. Versions repeat after a delete and a new put.
+    /// The key must have this version, or not exist if it is zero. Versions repeat after a delete and a new put.
     Version(u64),
-    /// The key was last changed at this revision; zero: it does not exist. Revisions never repeat.
+    /// The key must have last changed at this revision, or not exist if it is zero. Revisions never repeat.
     ModRevision(u64),
 }
 
-/// Runs `then` if all comparisons hold, else `otherwise`: in order, atomically, at one revision.
+/// A transaction, which runs `then` if all comparisons hold and `otherwise` if not. The operations run in order,
+/// atomically and at one revision.
 ///
 /// ```
 /// use kv_api::{Compare, Operation, Txn};
@@ -134,13 +153,13 @@ pub enum Expect {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Txn {
-    /// All of these must hold. An empty list always holds.
+    /// The comparisons that must all hold. An empty list always holds.
     #[serde(default)]
     pub compare: Vec<Compare>,
-    /// No key may be written twice.
+    /// The operations to run if all comparisons hold. They must not write a key twice.
     #[serde(default)]
     pub then: Vec<Operation>,
-    /// No key may be written twice.
+    /// The operations to run if a comparison fails. They must not write a key twice.
     #[serde(default, rename = "else")]
     pub otherwise: Vec<Operation>,
 }
@@ -152,10 +171,12 @@ pub struct Txn {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Compare {
+    /// The key to examine. It must not be empty.
     pub key: Data,
+    /// The property to compare, and the constant.
     #[serde(flatten)]
     pub target: Target,
-    /// Without a default, so that a misspelt field is an error.
+    /// The relation to test. It has no default, so that a misspelt field is an error.
     pub relation: Relation,
 }
 
@@ -163,27 +184,35 @@ pub struct Compare {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
+    /// Compares the number of writes since the key was created.
     Version(u64),
+    /// Compares the revision at which the key was created.
     CreateRevision(u64),
+    /// Compares the revision at which the key last changed.
     ModRevision(u64),
-    /// In the order of the bytes. `None` is the value of a missing key, below all others.
+    /// Compares the value bytewise. `None` is the value of a missing key, and sorts below all other values.
     Value(Option<Data>),
 }
 
+/// The relation that a comparison tests between a key's property and a constant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub enum Relation {
+    /// The property equals the constant.
     #[serde(rename = "=", alias = "equal")]
     Equal,
+    /// The property differs from the constant.
     #[serde(rename = "!=", alias = "not_equal")]
     NotEqual,
+    /// The property is less than the constant.
     #[serde(rename = "<", alias = "less")]
     Less,
+    /// The property is greater than the constant.
     #[serde(rename = ">", alias = "greater")]
     Greater,
 }
 
 impl Relation {
-    /// Whether the relation holds between two values in this order.
+    /// Returns whether the relation holds between two values that compare as `ordering`.
     pub fn holds(self, ordering: Ordering) -> bool {
         match self {
             Relation::Equal => ordering.is_eq(),
@@ -198,38 +227,52 @@ impl Relation {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Operation {
+    /// Reads a key.
     Get {
+        /// The key to read. It must not be empty.
         key: Data,
     },
+    /// Sets the value of a key, creating the key if necessary.
     Put {
+        /// The key to write. It must not be empty.
         key: Data,
+        /// The new value.
         value: Data,
     },
     /// Appends to a key's value, or creates the key.
     Append {
+        /// The key to write. It must not be empty.
         key: Data,
+        /// The bytes to append.
         suffix: Data,
     },
-    /// See [`Command::PutEphemeral`].
+    /// Sets the value of an ephemeral key; see [`Command::PutEphemeral`].
     PutEphemeral {
+        /// The key to write. It must not be empty.
         key: Data,
+        /// The new value.
         value: Data,
     },
+    /// Deletes a key, if it exists.
     Delete {
+        /// The key to delete. It must not be empty.
         key: Data,
     },
-    /// Reads the keys from `start` up to, but without, `end`, at most `limit` of them.
+    /// Reads a range of keys in order.
     Scan {
+        /// The inclusive lower bound. If it is empty, the scan starts at the first key.
         #[serde(default)]
         start: Data,
+        /// The exclusive upper bound, or `None` for no bound.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         end: Option<Data>,
+        /// The maximum number of keys to return.
         limit: u32,
     },
 }
 
 impl Txn {
-    /// A transaction without comparisons and operations.
+    /// Creates a transaction without comparisons or operations.
     pub fn new() -> Txn {
         Txn::default()
     }
@@ -255,7 +298,7 @@ impl Txn {
         self
     }
 
-    /// Whether the transaction may write an ephemeral key.
+    /// Returns whether the transaction may write an ephemeral key.
     pub fn is_ephemeral(&self) -> bool {
         let mut operations = self.then.iter().chain(&self.otherwise);
         operations.any(|operation| matches!(operation, Operation::PutEphemeral { .. }))
@@ -272,7 +315,7 @@ bincode::impl_borrow_decode!(Txn);
 /// Decodes a list, and counts its size in memory against the decoder's limit. An empty operation takes two bytes
 /// encoded, so a small message could otherwise become a large list.
 pub(crate) fn claimed<T: Decode<C>, C, D: Decoder<Context = C>>(decoder: &mut D) -> Result<Vec<T>, DecodeError> {
-    /// About the size of an item. A constant, so that all builds reject the same bytes.
+    /// The approximate size of an item. It is a constant, so that all builds reject the same bytes.
     const ITEM_BYTES: usize = 96;
     let items = Vec::<T>::decode(decoder)?;
     decoder.claim_bytes_read(ITEM_BYTES * items.len())?;
@@ -280,40 +323,49 @@ pub(crate) fn claimed<T: Decode<C>, C, D: Decoder<Context = C>>(decoder: &mut D)
 }
 
 impl Compare {
+    /// Creates a comparison that holds if `key` does not exist.
     pub fn absent(key: impl Into<Data>) -> Compare {
         Compare::version(key, 0)
     }
 
+    /// Creates a comparison that holds if `key` has this version. A missing key has version zero.
     pub fn version(key: impl Into<Data>, version: u64) -> Compare {
         Compare { key: key.into(), target: Target::Version(version), relation: Relation::Equal }
     }
 
+    /// Creates a comparison that holds if `key` last changed at `revision`, which is zero for a missing key.
     pub fn mod_revision(key: impl Into<Data>, revision: u64) -> Compare {
         Compare { key: key.into(), target: Target::ModRevision(revision), relation: Relation::Equal }
     }
 
+    /// Creates a comparison that holds if `key` exists and has this value.
     pub fn value(key: impl Into<Data>, value: impl Into<Data>) -> Compare {
         Compare { key: key.into(), target: Target::Value(Some(value.into())), relation: Relation::Equal }
     }
 }
 
 impl Operation {
+    /// Creates an [`Operation::Get`].
     pub fn get(key: impl Into<Data>) -> Operation {
         Operation::Get { key: key.into() }
     }
 
+    /// Creates an [`Operation::Put`].
     pub fn put(key: impl Into<Data>, value: impl Into<Data>) -> Operation {
         Operation::Put { key: key.into(), value: value.into() }
     }
 
+    /// Creates an [`Operation::PutEphemeral`].
     pub fn put_ephemeral(key: impl Into<Data>, value: impl Into<Data>) -> Operation {
         Operation::PutEphemeral { key: key.into(), value: value.into() }
     }
 
+    /// Creates an [`Operation::Append`].
     pub fn append(key: impl Into<Data>, suffix: impl Into<Data>) -> Operation {
         Operation::Append { key: key.into(), suffix: suffix.into() }
     }
 
+    /// Creates an [`Operation::Delete`].
     pub fn delete(key: impl Into<Data>) -> Operation {
         Operation::Delete { key: key.into() }
     }
@@ -406,7 +458,7 @@ mod tests {
         let txn = |operations| Txn { then: vec![Operation::get(""); operations], ..Txn::new() };
         let read = |txns: Vec<Txn>| codec::decode::<Vec<Txn>>(&codec::encode(&txns).unwrap());
         assert!(read(vec![txn(1000); 10]).is_ok());
-        // Each takes 128 KiB encoded, and 6 MiB in memory.
+        // Each transaction takes 128 KiB encoded, and 6 MiB in memory.
         assert!(read(vec![txn(65_536); 20]).is_err());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A node's [`KvLimits`] reject a command before it is proposed. They must not affect a committed command, or nodes
 //! with different configurations would diverge. So the state machine checks [`KvLimits::APPLIED`], which are constants.
-//! Only the state machine can check an append at all, because only it knows the present value.
+//! Only the state machine can check the result of an append, because only it knows the current value.
 
 use std::fmt;
 
@@ -11,28 +11,30 @@ use consensus_api::Data;
 
 use crate::{Command, Operation, OperationResult, Reply, ScanItem, Target, Txn};
 
-/// The flat overhead of an item or an operation, so that many tiny ones are bounded too. About the size of an item in
-/// memory, and more than its encoded size.
+/// The fixed overhead charged for each item or operation, so that many tiny items are bounded too. It is about the size
+/// of an item in memory, and more than its encoded size.
 pub const ITEM_OVERHEAD_BYTES: usize = 128;
-/// The most bytes that the reads of one transaction may return: keys, values and [`ITEM_OVERHEAD_BYTES`] for each item.
-/// A constant, because it affects the result of commands.
+/// The maximum number of bytes that the reads of one transaction may return, counting keys, values and
+/// [`ITEM_OVERHEAD_BYTES`] for each item. It is a constant because it affects the result of commands.
 pub const TXN_RESULT_BYTES_MAX: usize = 4 << 20;
-/// The most bytes that the reads of one batch may return together, counted alike. A transaction over this limit is
-/// rejected as too large. A constant, small enough that the replies to a batch can always be encoded.
+/// The maximum number of bytes that all reads of one batch may return, counted as for [`TXN_RESULT_BYTES_MAX`]. A
+/// transaction that exceeds it is rejected as too large. It is a constant, and small enough that the replies to a batch
+/// can always be encoded.
 pub const BATCH_RESULT_BYTES_MAX: usize = 8 * TXN_RESULT_BYTES_MAX;
-/// The most bytes that one batch may write: each key written or deleted, with its whole new value, which for an append
-/// is more than was sent. Overwritten values count too, because the change log keeps them. A request over this limit is
-/// rejected. A constant, large enough for any single transaction.
+/// The maximum number of bytes that one batch may write. Each written or deleted key counts with its whole new value,
+/// which for an append is more than was sent. Overwritten values count too, because the change log keeps them. A
+/// request that exceeds the limit is rejected. It is a constant, and large enough for any single transaction.
 pub const BATCH_WRITTEN_BYTES_MAX: usize =
     KvLimits::APPLIED.txn_operations_max * (KvLimits::APPLIED.key_bytes_max + KvLimits::APPLIED.value_bytes_max);
 
 /// The limits on the commands that a node proposes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KvLimits {
+    /// The maximum length of a key, in bytes.
     pub key_bytes_max: usize,
-    /// Limits the result of an append too, up to [`KvLimits::APPLIED`].
+    /// The maximum length of a value, in bytes. The result of an append is limited by [`KvLimits::APPLIED`].
     pub value_bytes_max: usize,
-    /// The most comparisons of a transaction, and the most operations in each branch.
+    /// The maximum number of comparisons in a transaction, and of operations in each branch.
     pub txn_operations_max: usize,
 }
 
@@ -40,8 +42,8 @@ impl KvLimits {
     /// The limits for applied commands, equal on all nodes. Never change them within the life of a log.
     pub const APPLIED: KvLimits = KvLimits { key_bytes_max: 4096, value_bytes_max: 1 << 20, txn_operations_max: 128 };
 
-    /// These limits, capped at the applied ones: except for an append, no proposed command may be rejected for its size
-    /// later.
+    /// Returns these limits, capped at [`KvLimits::APPLIED`]. Except for an append, a proposed command must never be
+    /// rejected for its size later.
     pub(crate) fn within_applied(&self) -> KvLimits {
         let applied = KvLimits::APPLIED;
         KvLimits {
@@ -58,10 +60,12 @@ impl Default for KvLimits {
     }
 }
 
+/// The quantity that a size limit applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Quantity {
+    /// The length of a key, in bytes.
     KeyBytes,
-    /// A value, or the result of an append.
+    /// The length of a value or of the result of an append, in bytes.
     ValueBytes,
     /// The number of comparisons or operations of a transaction.
     Operations,
@@ -86,21 +90,35 @@ impl fmt::Display for Quantity {
     }
 }
 
-/// Why a command is invalid.
+/// The reason why a command is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
+    /// A key is empty.
     #[error("the key is empty; name a key of at least one byte")]
     EmptyKey,
+    /// A size exceeds its limit.
     #[error("the {what} has {found}, over the limit of {limit}; make it smaller or split the command")]
-    TooLarge { what: Quantity, found: u64, limit: u64 },
+    TooLarge {
+        /// The quantity that is too large.
+        what: Quantity,
+        /// The actual size, in the unit of `what`.
+        found: u64,
+        /// The maximum size, in the same unit.
+        limit: u64,
+    },
+    /// One branch of a transaction writes a key twice.
     #[error("the transaction writes the key \"{}\" twice in one branch; write it once", .key.escape_ascii())]
-    DuplicateKey { key: Vec<u8> },
+    DuplicateKey {
+        /// The key that is written twice.
+        key: Vec<u8>,
+    },
+    /// A client sent a [`Command::Mvcc`], which only nodes may propose.
     #[error("this interface takes no mvcc commands; use etcd's API (--etcd)")]
     Mvcc,
 }
 
 impl From<CommandError> for Reply {
-    /// The reply of the state machine, if such a command was committed.
+    /// Returns the reply that the state machine gives if such a command is committed.
     fn from(error: CommandError) -> Reply {
         match error {
             CommandError::TooLarge { what, found, limit } => Reply::TooLarge { what, found, limit },
@@ -110,8 +128,11 @@ impl From<CommandError> for Reply {
 }
 
 impl Command {
-    /// Checks the command against these limits, and against [`KvLimits::APPLIED`] where those are lower.
-    /// Rejects [`Command::Mvcc`], which no client may send; it has [its own check](crate::mvcc::Command::check).
+    /// Checks the command against these limits, or against [`KvLimits::APPLIED`] where that is lower.
+    ///
+    /// # Errors
+    /// Fails for an empty key, a size over a limit, or a key that one branch writes twice. Also rejects
+    /// [`Command::Mvcc`], which no client may send; it has [its own check](crate::mvcc::Command::check).
     pub fn check(&self, limits: &KvLimits) -> Result<(), CommandError> {
         let limits = limits.within_applied();
         match self {
@@ -126,7 +147,7 @@ impl Command {
         }
     }
 
-    /// The approximate encoded size.
+    /// Returns the approximate encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Command::Put { key, value, .. } | Command::PutEphemeral { key, value, .. } => key.len() + value.len(),
@@ -146,8 +167,8 @@ impl Command {
         }
     }
 
-    /// An upper bound on the bytes that the command's reads return, counted as for [`TXN_RESULT_BYTES_MAX`]. A batch
-    /// whose sum is within [`BATCH_RESULT_BYTES_MAX`] rejects no request for the results of others.
+    /// Returns an upper bound on the bytes that the command's reads return, counted as for [`TXN_RESULT_BYTES_MAX`]. If
+    /// a batch's sum is within [`BATCH_RESULT_BYTES_MAX`], no request is rejected because of other requests' results.
     pub fn result_bytes_max(&self) -> usize {
         let txn = match self {
             Command::Txn(txn) => txn,
@@ -163,9 +184,9 @@ impl Command {
         branch(&txn.then).max(branch(&txn.otherwise)).min(TXN_RESULT_BYTES_MAX)
     }
 
-    /// An upper bound on the bytes that the command writes, counted as for [`BATCH_WRITTEN_BYTES_MAX`]. The result of
-    /// an append counts as a value of maximum length. A batch whose sum is within [`BATCH_WRITTEN_BYTES_MAX`] rejects
-    /// no request for the writes of others.
+    /// Returns an upper bound on the bytes that the command writes, counted as for [`BATCH_WRITTEN_BYTES_MAX`]. The
+    /// result of an append counts as a value of maximum length. If a batch's sum is within [`BATCH_WRITTEN_BYTES_MAX`],
+    /// no request is rejected because of other requests' writes.
     pub fn written_bytes_max(&self) -> usize {
         match self {
             Command::Append { key, .. } => key.len() + KvLimits::APPLIED.value_bytes_max,
@@ -181,14 +202,14 @@ impl Command {
 }
 
 impl ScanItem {
-    /// What the item counts in a limit of bytes.
+    /// Returns the number of bytes that the item counts towards a limit, including [`ITEM_OVERHEAD_BYTES`].
     pub fn bytes(&self) -> usize {
         ITEM_OVERHEAD_BYTES + self.key.len() + self.item.value.len()
     }
 }
 
 impl Reply {
-    /// The bytes returned by reads, counted as for [`TXN_RESULT_BYTES_MAX`].
+    /// Returns the number of bytes that the reads returned, counted as for [`TXN_RESULT_BYTES_MAX`].
     pub fn result_bytes(&self) -> usize {
         let results = match self {
             Reply::Txn { results, .. } => results,
@@ -217,7 +238,7 @@ impl Operation {
         }
     }
 
-    /// The bytes of its keys and values.
+    /// Returns the total length of the operation's keys and values.
     fn bytes(&self) -> usize {
         match self {
             Operation::Get { key } | Operation::Delete { key } => key.len(),
@@ -237,7 +258,10 @@ impl Operation {
 }
 
 impl KvLimits {
-    /// Rejects an empty key and one that is too long.
+    /// Checks the length of a key.
+    ///
+    /// # Errors
+    /// Fails if the key is empty or longer than `key_bytes_max`.
     pub fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
         if key.is_empty() {
             return Err(CommandError::EmptyKey);
@@ -269,7 +293,7 @@ impl KvLimits {
                     self.check_write(key, value)?
                 }
                 Operation::Append { key, suffix } => self.check_write(key, suffix)?,
-                // The start may be empty, and no longer than any key.
+                // The bounds may be empty, but must not exceed the maximum key length.
                 Operation::Scan { start, end, .. } => {
                     Quantity::KeyBytes.check(start.len(), self.key_bytes_max)?;
                     Quantity::KeyBytes.check(end.as_ref().map_or(0, |end| end.len()), self.key_bytes_max)?;
@@ -286,7 +310,10 @@ impl KvLimits {
 }
 
 impl Quantity {
-    /// Fails if `found` is over `limit`.
+    /// Checks a size against its limit.
+    ///
+    /// # Errors
+    /// Returns [`CommandError::TooLarge`] if `found` exceeds `limit`.
     pub fn check(self, found: usize, limit: usize) -> Result<(), CommandError> {
         let (what, is_over) = (self, found > limit);
         if is_over { Err(CommandError::TooLarge { what, found: found as u64, limit: limit as u64 }) } else { Ok(()) }

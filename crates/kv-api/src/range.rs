@@ -1,32 +1,33 @@
 use bincode::{Decode, Encode};
 use consensus_api::Data;
 
-/// The keys from `start` up to, but without, `end`.
+/// A range of keys from `start` (inclusive) to `end` (exclusive).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct KeyRange {
-    /// If empty, the range starts at the first key.
+    /// The inclusive lower bound. If it is empty, the range starts at the first key.
     pub start: Data,
-    /// `None`: the range includes the last key.
+    /// The exclusive upper bound, or `None` for no bound.
     pub end: Option<Data>,
 }
 
 impl KeyRange {
+    /// Creates the range from `start` (inclusive) to `end` (exclusive).
     pub fn between(start: impl Into<Data>, end: impl Into<Data>) -> KeyRange {
         KeyRange { start: start.into(), end: Some(end.into()) }
     }
 
-    /// Only this key.
+    /// Creates the range that contains only `key`.
     pub fn key(key: impl Into<Data>) -> KeyRange {
         let start: Data = key.into();
         KeyRange { end: Some([&start[..], &[0]].concat().into()), start }
     }
 
-    /// The key, if the range has room for exactly one.
+    /// Returns the key if the range contains exactly one possible key.
     pub fn single_key(&self) -> Option<&Data> {
         (self.end.as_ref()?.strip_suffix(&[0])? == &*self.start).then_some(&self.start)
     }
 
-    /// The keys with this prefix.
+    /// Creates the range of all keys with this prefix.
     pub fn prefix(prefix: impl Into<Data>) -> KeyRange {
         let start: Data = prefix.into();
         // The lowest key above the prefix: increase the last byte that is not 0xff, and drop what follows it. No key is
@@ -39,22 +40,24 @@ impl KeyRange {
         KeyRange { start, end }
     }
 
-    /// The rest of the range after `key`, for the next page.
+    /// Returns the part of the range after `key`, for reading the next page.
     #[must_use]
     pub fn after(self, key: &[u8]) -> KeyRange {
         // The lowest key above `key` is `key` and a zero byte.
         KeyRange { start: [key, &[0]].concat().into(), end: self.end }
     }
 
+    /// Returns whether no key can lie in the range.
     pub fn is_empty(&self) -> bool {
         self.end.as_deref().is_some_and(|end| end <= &*self.start)
     }
 
+    /// Returns whether `key` lies in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= &*self.start && self.end.as_deref().is_none_or(|end| key < end)
     }
 
-    /// The size of both bounds.
+    /// Returns the total length of both bounds, in bytes.
     pub fn bytes(&self) -> usize {
         self.start.len() + self.end.as_ref().map_or(0, |end| end.len())
     }

@@ -6,11 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Quantity, SessionId, mvcc};
 
+/// The value of a key, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub struct Item {
+    /// The stored bytes.
     pub value: Data,
-    /// The number of writes since the key was created, from 1.
+    /// The number of writes since the key was created, starting at 1.
     pub version: u64,
+    /// The revision at which the key was created.
     pub create_revision: u64,
     /// The revision of the last change.
     pub mod_revision: u64,
@@ -19,10 +22,12 @@ pub struct Item {
     pub session: Option<SessionId>,
 }
 
-/// A key and its item; one object in JSON.
+/// A key and its item, which form a single object in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub struct ScanItem {
+    /// The key under which the item is stored.
     pub key: Data,
+    /// The key's value and metadata.
     #[serde(flatten)]
     pub item: Item,
 }
@@ -30,8 +35,9 @@ pub struct ScanItem {
 /// One page of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 pub struct ScanPage {
+    /// The items, in key order.
     pub items: Vec<ScanItem>,
-    /// Whether the range has more items: continue with [`crate::KeyRange::after`] the last one.
+    /// Whether the range has more items. To continue, pass the last key to [`crate::KeyRange::after`].
     pub more: bool,
     /// The store's revision at the time of the read.
     pub revision: u64,
@@ -40,8 +46,9 @@ pub struct ScanPage {
 /// A change of one key.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Change {
-    /// All changes of one transaction have the same revision.
+    /// The revision of the change. All changes of one transaction have the same revision.
     pub revision: u64,
+    /// The key that was written or deleted.
     pub key: Data,
     /// The new item, or `None` if the key was deleted.
     pub item: Option<Item>,
@@ -50,6 +57,7 @@ pub struct Change {
 /// The result of a put or an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
+    /// The key's version after the write.
     pub version: u64,
     /// The revision of the change, and so the key's `mod_revision`.
     pub revision: u64,
@@ -67,42 +75,89 @@ pub struct Deleted {
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnReply {
+    /// Whether all comparisons held, so that the `then` branch ran.
     pub succeeded: bool,
     /// The revision of the changes, or the store's revision if nothing changed.
     pub revision: u64,
-    /// One for each operation of the executed branch.
+    /// One result for each operation of the executed branch.
     pub results: Vec<OperationResult>,
 }
 
-/// The reply to a command, equal on all replicas.
+/// The reply to a command. It is the same on all replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Reply {
-    /// See [`Written`].
-    Written { version: u64, revision: u64 },
-    /// See [`Deleted`].
-    Deleted { deleted: bool, revision: u64 },
-    /// The condition did not hold, and nothing changed. Both numbers are zero if the key does not exist.
-    Mismatch { version: u64, mod_revision: u64 },
-    /// See [`TxnReply`].
-    Txn { succeeded: bool, revision: u64, results: Vec<OperationResult> },
+    /// A put or an append succeeded; see [`Written`].
+    Written {
+        /// The key's version after the write.
+        version: u64,
+        /// The revision of the change.
+        revision: u64,
+    },
+    /// A delete was executed; see [`Deleted`].
+    Deleted {
+        /// Whether the key existed.
+        deleted: bool,
+        /// The revision of the change, or the store's revision if nothing changed.
+        revision: u64,
+    },
+    /// The condition did not hold, and nothing changed.
+    Mismatch {
+        /// The key's current version, or zero if the key does not exist.
+        version: u64,
+        /// The revision of the key's last change, or zero if the key does not exist.
+        mod_revision: u64,
+    },
+    /// A transaction was executed; see [`TxnReply`].
+    Txn {
+        /// Whether all comparisons held, so that the `then` branch ran.
+        succeeded: bool,
+        /// The revision of the changes, or the store's revision if nothing changed.
+        revision: u64,
+        /// One result for each operation of the executed branch.
+        results: Vec<OperationResult>,
+    },
     /// The command, or the value that it would write, is over a limit. Nothing changed.
-    TooLarge { what: Quantity, found: u64, limit: u64 },
-    /// The bytes are no valid command. Nothing changed.
+    TooLarge {
+        /// The quantity that is too large.
+        what: Quantity,
+        /// The actual size, in the unit of `what`.
+        found: u64,
+        /// The maximum size, in the same unit.
+        limit: u64,
+    },
+    /// The bytes are not a valid command. Nothing changed.
     Malformed,
-    /// The session is open. It ends after `ttl_ms` without a request, by the log's time.
-    SessionOpened { session: SessionId, ttl_ms: u64 },
-    /// The session was renewed. A client that takes it over numbers its requests from `next_number` on: above all
-    /// numbers that were used before, also by requests that are still on their way.
-    KeptAlive { ttl_ms: u64, next_number: u64 },
-    /// The session has ended, and its ephemeral keys were deleted at this revision. Without such keys, this is the
-    /// store's revision.
-    SessionClosed { existed: bool, revision: u64 },
+    /// The session was opened.
+    SessionOpened {
+        /// The id of the new session.
+        session: SessionId,
+        /// The session expires after this many milliseconds of log time without a request.
+        ttl_ms: u64,
+    },
+    /// The session was renewed.
+    KeptAlive {
+        /// The session's time to live, in milliseconds.
+        ttl_ms: u64,
+        /// The first request number for a client that takes over the session. It is above all numbers used before,
+        /// including those of requests that are still in flight, unless a client skipped numbers.
+        next_number: u64,
+    },
+    /// The session is closed, and its ephemeral keys are deleted.
+    SessionClosed {
+        /// Whether the session was open.
+        existed: bool,
+        /// The revision at which the ephemeral keys were deleted, or the store's revision if there were none.
+        revision: u64,
+    },
     /// The request's session has expired, was closed or was never opened. The request was not applied now. Whether an
     /// earlier copy of it was applied is unknown.
     SessionExpired,
     /// A limit was reached, and nothing changed. The request can be retried under the same number.
-    SessionFull { limit: SessionLimit },
-    /// The client has acknowledged the reply to this number already. The request is not applied again.
+    SessionFull {
+        /// The limit that was reached.
+        limit: SessionLimit,
+    },
+    /// The client has already acknowledged the reply to this request number. The request is not applied again.
     Forgotten,
     /// An ephemeral write needs a session. Nothing changed.
     SessionNeeded,
@@ -113,25 +168,39 @@ pub enum Reply {
 /// A limit on sessions that a request has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum SessionLimit {
+    /// The cluster has the maximum number of open sessions.
     #[error(
         "{max} sessions are open, the most for a cluster; end unused ones ('kv-service session list' shows them), or wait \
          until they expire"
     )]
-    Sessions { max: u64 },
+    Sessions {
+        /// The maximum number of sessions in a cluster.
+        max: u64,
+    },
+    /// The client's address has the maximum number of open sessions.
     #[error(
         "{max} sessions of this client's address are open, the most for one address; end unused ones ('kv-service session \
          list' shows them), or wait until they expire"
     )]
-    SessionsOfClient { max: u64 },
+    SessionsOfClient {
+        /// The maximum number of sessions for one address.
+        max: u64,
+    },
+    /// The session has too many unacknowledged replies.
     #[error(
         "the session has too many unacknowledged replies; acknowledge them (over HTTP with Quorate-Acked-Below), then retry"
     )]
     Replies,
+    /// All sessions together have too many unacknowledged replies.
     #[error("all sessions together have too many unacknowledged replies; acknowledge replies, or retry later")]
     RepliesOfAll,
+    /// The session owns the maximum number of ephemeral keys.
     #[error("the session owns {max} ephemeral keys, the most for one session; delete some, or use another session")]
-    Keys { max: u64 },
-    /// On the sessions that end, or the replies that are repeated, by one entry of the log.
+    Keys {
+        /// The maximum number of ephemeral keys for one session.
+        max: u64,
+    },
+    /// One log entry would end too many sessions or repeat too many replies.
     #[error("too much work for one entry of the log; retry")]
     Entry,
 }
@@ -140,21 +209,35 @@ pub enum SessionLimit {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum OperationResult {
-    /// The item of a get, or `None` if the key does not exist.
+    /// The result of a get.
     #[serde(rename = "get")]
-    Got { item: Option<ScanItem> },
-    /// The new version of a key after a put or an append.
-    Written { version: u64 },
-    /// Whether the deleted key existed.
-    Deleted { deleted: bool },
-    /// The items of a scan, and whether the range has more.
+    Got {
+        /// The item, or `None` if the key does not exist.
+        item: Option<ScanItem>,
+    },
+    /// The result of a put or an append.
+    Written {
+        /// The key's version after the write.
+        version: u64,
+    },
+    /// The result of a delete.
+    Deleted {
+        /// Whether the key existed.
+        deleted: bool,
+    },
+    /// The result of a scan.
     #[serde(rename = "scan")]
-    Scanned { items: Vec<ScanItem>, more: bool },
+    Scanned {
+        /// The items, in key order.
+        items: Vec<ScanItem>,
+        /// Whether the range has more items.
+        more: bool,
+    },
 }
 
 impl Reply {
-    /// Whether the request was rejected only because a limit was reached. Its session does not remember it, so it can
-    /// be retried under the same number.
+    /// Returns whether the request was rejected only because a limit was reached. The session does not remember such a
+    /// request, so it can be retried under the same number.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Reply::SessionFull { .. } | Reply::TooLarge { what: Quantity::BatchBytes, .. })
     }

@@ -7,23 +7,26 @@ use std::str::FromStr;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// Issued by the cluster when it opens the session. In text and JSON, 32 hexadecimal digits.
+/// The id that the cluster issues when it opens a session. In text and JSON it has 32 hexadecimal digits.
 ///
-/// The upper half is the place in the log of the request that opened the session. So ids grow with time, and the id of a
-/// session that has ended never returns. If clients chose the ids, the cluster would have to remember all ended sessions:
-/// in a session that is opened again, a late copy of an old request would be applied a second time. The lower half is
-/// random, so that no client can guess the session of another, and a client of another cluster finds no session here.
+/// The upper half is the log position of the request that opened the session. So ids grow with time, and the id of an
+/// ended session is never reused. If clients chose the ids, the cluster would have to remember all ended sessions: in a
+/// reopened session, a late copy of an old request would be applied a second time. The lower half is random, so that a
+/// client cannot guess another client's session, and a client of another cluster finds no session here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct SessionId(pub u128);
 
+/// The error for text that is not a valid [`SessionId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{found}\" is not a session id; use 32 hexadecimal digits")]
 pub struct SessionIdError {
+    /// The text that could not be parsed.
     pub found: String,
 }
 
 impl SessionId {
+    /// Creates an id from the log position of the opening request (upper half) and a random nonce (lower half).
     pub fn new(opened_at: u64, nonce: u64) -> SessionId {
         SessionId(u128::from(opened_at) << 64 | u128::from(nonce))
     }
@@ -63,33 +66,35 @@ impl TryFrom<String> for SessionId {
 /// An open session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionInfo {
+    /// The session's id.
     pub session: SessionId,
-    /// The address that opened it, as the node saw it, without the port.
+    /// The address of the client that opened the session, as the node saw it, without the port.
     pub client: IpAddr,
-    /// The session ends after this time without a request.
+    /// The session expires after this many milliseconds without a request.
     pub ttl_ms: u64,
-    /// The time since its last request.
+    /// The time since the session's last request, in milliseconds.
     pub idle_ms: u64,
-    /// The number of its ephemeral keys.
+    /// The number of ephemeral keys that the session owns.
     pub keys: u64,
 }
 
 /// One page of the open sessions, in the order in which they were opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionPage {
+    /// The sessions on this page, oldest first.
     pub sessions: Vec<SessionInfo>,
-    /// Whether there are more after the last one.
+    /// Whether more sessions follow this page.
     pub more: bool,
 }
 
-/// Identifies a request within its session. A duplicate of an executed request gets the first reply, until the client
-/// acknowledges that.
+/// Identifies a request within its session. A duplicate of an executed request gets the original reply, until the
+/// client acknowledges that reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct SessionTag {
-    /// Must be open.
+    /// The session, which must be open.
     pub session: SessionId,
-    /// Starts at 1, and is never reused for another request of the session. Several numbers may be in flight, and may
-    /// arrive in any order.
+    /// The request's number. Numbers start at 1, and are never reused for another request of the session. Several
+    /// numbers may be in flight, and may arrive in any order.
     pub number: u64,
     /// The client has the replies to all numbers below this one, and never repeats those requests.
     pub acked_below: u64,

@@ -1,7 +1,7 @@
 //! Users and their roles, as a part of the replicated state.
 //!
-//! A node decides by its [`AuthState`] what a client may do. That state may be old, so the entry names its version, and is
-//! void if the state has another one when the entry is applied. etcd does the same with its auth revision.
+//! A node authorizes a client against its [`AuthState`]. That state may be stale, so the entry carries the state's
+//! version, and is void if the version differs when the entry is applied. etcd does the same with its auth revision.
 //!
 //! ```text
 //!   batch                       void while authentication is enabled
@@ -26,42 +26,57 @@ pub const AUTH_CHANGED_REPLY: &[u8] = b"auth changed";
 const BATCH_TAG: u8 = 0xa1;
 const CHANGE_TAG: u8 = 0xa2;
 
-/// All users. The node that proposes a change limits their number and size.
+/// The users, and whether authentication is enabled. The node that proposes a change limits the number and size of the
+/// users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct AuthState {
     /// The number of changes so far. At zero the tables have no record of this state.
     pub version: u32,
+    /// Whether authentication is enabled. If so, a batch without a version is void.
     pub is_enabled: bool,
+    /// The users, by name.
     pub users: BTreeMap<String, Arc<User>>,
 }
 
+/// A user's credentials and permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct User {
     /// The version that added the user. A later user with the same name has another id.
     pub id: u32,
+    /// The hash of the password, or `None` if the user has no password.
     pub password: Option<PasswordHash>,
     /// The SHA-256 of each token, by its label.
     pub tokens: BTreeMap<String, [u8; 32]>,
+    /// The permissions that the user has been granted.
     pub grants: Vec<Grant>,
 }
 
 /// The result of PBKDF2 with HMAC-SHA-256 (RFC 8018 §5.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct PasswordHash {
+    /// The iteration count (`c` in the RFC).
     pub iterations: std::num::NonZeroU32,
+    /// The salt (`S` in the RFC).
     pub salt: [u8; 16],
+    /// The derived key (`DK` in the RFC).
     pub hash: [u8; 32],
 }
 
+/// A change to the [`AuthState`]. Each change increments the version.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum AuthChange {
+    /// Enables or disables authentication.
     SetEnabled(bool),
     /// Adds or replaces a user.
     PutUser {
+        /// The name of the user to add or replace.
         name: String,
+        /// The complete new record of the user.
         user: User,
     },
+    /// Removes a user, if the user exists.
     RemoveUser {
+        /// The name of the user to remove.
         name: String,
     },
 }
@@ -75,12 +90,13 @@ pub(crate) enum EntryContent<'a> {
 }
 
 impl AuthState {
-    /// The entry for a batch that this state allows. While authentication is disabled, that is the batch itself.
+    /// Encodes the entry for a batch that this state allows. While authentication is disabled, the entry is the plain
+    /// batch.
     pub fn encode_batch(&self, batch: &Batch) -> Result<Bytes, CodecError> {
         if self.is_enabled { self.encode_tagged(BATCH_TAG, batch) } else { batch.encode() }
     }
 
-    /// The entry for a change of this state. Its reply is empty, or [`AUTH_CHANGED_REPLY`].
+    /// Encodes the entry for a change to this state. The entry's reply is empty, or [`AUTH_CHANGED_REPLY`].
     pub fn encode_change(&self, change: &AuthChange) -> Result<Bytes, CodecError> {
         self.encode_tagged(CHANGE_TAG, change)
     }
@@ -93,7 +109,7 @@ impl AuthState {
         Ok(out.into())
     }
 
-    /// The state after a change.
+    /// Returns the state after a change, with the next version.
     #[must_use]
     pub fn after(&self, change: AuthChange) -> AuthState {
         let mut next = AuthState { version: self.version + 1, ..self.clone() };
@@ -116,12 +132,12 @@ impl AuthState {
     }
 }
 
-/// The encoded batch of an entry, without its version. Other data stays as it is.
+/// Returns the encoded batch in an entry's data, without the tag and version. Returns any other data unchanged.
 pub fn batch_in(data: &[u8]) -> &[u8] {
     if let Some((BATCH_TAG, _, batch)) = split(data) { batch } else { data }
 }
 
-/// Tag, version and content, if the data has a tag.
+/// Splits the data into tag, version and content, if it has a tag.
 fn split(data: &[u8]) -> Option<(u8, u32, &[u8])> {
     let (&[tag @ (BATCH_TAG | CHANGE_TAG), version @ ..], content) = data.split_first_chunk::<5>()? else {
         return None;

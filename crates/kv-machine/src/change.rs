@@ -8,7 +8,7 @@
 //!   a deletion has only kind, revision and key
 //! ```
 //!
-//! A long value is in a table of its own, under the same number: a start reads all records of this table, and must not
+//! A long value is stored in a separate table, under the same number: recovery reads all change records, and must not
 //! take longer because the values are large. The tables check the integrity of the bytes.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
@@ -19,14 +19,14 @@ use twox_hash::XxHash3_64;
 use crate::error::KvError;
 use crate::schema::VALUES;
 
-/// A longer value is in the table `values`.
+/// The maximum size of an inline value. A longer value is stored in the table `values`.
 const INLINE_VALUE_BYTES_MAX: usize = 1024;
-/// What a change counts besides its key and value, in every limit of bytes.
+/// The overhead that every byte limit charges for a change, on top of its key and value.
 const CHANGE_BYTES: usize = 64;
 
-/// The most bytes of a record and its number besides key and value.
+/// The maximum size of a record and its number, without the key and the value.
 const RECORD_BYTES: usize = 64;
-/// What a record has in place of a long value: length and hash.
+/// The size of the length and hash that a record stores in place of a long value.
 const LONG_VALUE_BYTES: usize = 12;
 
 const DELETED: u8 = 2;
@@ -55,7 +55,7 @@ pub(crate) struct StoredItem<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum StoredValue<'a> {
     Inline(&'a [u8]),
-    /// In the table `values`.
+    /// The value is in the table `values`.
     Long {
         bytes: u32,
         hash: u64,
@@ -85,17 +85,17 @@ impl StoredValue<'_> {
     }
 }
 
-/// Whether a value of this length is in the table `values`.
+/// Returns whether a value of this length is stored in the table `values`.
 pub(crate) fn is_long(value_bytes: usize) -> bool {
     value_bytes > INLINE_VALUE_BYTES_MAX
 }
 
-/// What a change counts in limits of bytes.
+/// Returns the size that a change is charged against byte limits.
 pub(crate) fn change_bytes(key: &[u8], value_bytes: usize) -> usize {
     CHANGE_BYTES + key.len() + value_bytes
 }
 
-/// The hash of an item, for the sum in [`Progress`](crate::schema::Progress).
+/// Returns the hash of an item, for the sum in [`Progress`](crate::schema::Progress).
 pub(crate) fn item_hash(key: &[u8], item: &Item, value_hash: u64) -> u64 {
     let session = item.session.map_or(0, |session| session.0).to_le_bytes();
     let numbers = [XxHash3_64::oneshot(key), value_hash, item.version, item.create_revision, item.mod_revision];
@@ -105,21 +105,22 @@ pub(crate) fn item_hash(key: &[u8], item: &Item, value_hash: u64) -> u64 {
     XxHash3_64::oneshot(&parts)
 }
 
-/// The most bytes of a change's record and its number.
+/// Returns the maximum size of a change's record and its number.
 fn record_bytes_max(change: &Change) -> usize {
     let value_bytes = change.item.as_ref().map_or(0, |item| item.value.len());
     RECORD_BYTES + change.key.len() + if is_long(value_bytes) { LONG_VALUE_BYTES } else { value_bytes }
 }
 
-/// Adds changes to a batch. By default each has its own allocation: a store in memory keeps the record, and must not keep
-/// others with it.
+/// Adds changes to a batch. By default, each record has its own allocation: an in-memory store retains the record,
+/// which must not keep other records alive.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeWriter {
     buffer: BytesMut,
 }
 
 impl ChangeWriter {
-    /// A writer with one allocation for all these changes. Only for the table `changes`, whose records are removed in order.
+    /// Creates a writer with one allocation for all these changes. Use it only for the table `changes`, whose records
+    /// are removed in order.
     pub(crate) fn for_changes<'a>(changes: impl Iterator<Item = &'a Change>) -> ChangeWriter {
         ChangeWriter { buffer: BytesMut::with_capacity(changes.map(record_bytes_max).sum()) }
     }
@@ -179,7 +180,7 @@ pub(crate) fn length(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or_else(|_| unreachable!("a key or value of {bytes} bytes"))
 }
 
-/// The number in a key of `changes`, `items` or `values`.
+/// Parses the change number in a key of `changes`, `items` or `values`.
 pub(crate) fn number_in(key: &[u8]) -> Result<u64, KvError> {
     key.try_into().map(u64::from_be_bytes).map_err(|_| KvError::damaged("the changes", "a key is no number"))
 }

@@ -1,24 +1,24 @@
-//! The recent changes, of which none is missing, and what to do with a change that leaves them.
+//! A gap-free log of recent changes, and its eviction policy.
 //!
 //! ```text
 //!   table `changes`    ┃ 7  8  9  10 11 12 …       the change log: all changes, for watches
 //!                      ┃ ╲     ╲                    whole files before it are discarded
-//!   table `items`       1  4  6                     what has left it and was not replaced
+//!   table `items`       1  4  6                     changes that were evicted before being replaced
 //! ```
 //!
-//! Most changes are replaced before they leave, and then cost nothing more. One that is still the present item of its key
-//! moves to the table `items`. There it stays until a later change of the key has left the log too: nobody can read the
-//! state between the two any more.
+//! Most changes are replaced before they are evicted, and then cost nothing more. A change that is still the current
+//! item of its key moves to the table `items`. It stays there until a later change of the key has been evicted too:
+//! from then on, no read can see the state between the two changes.
 //!
-//! Reads of older revisions need the *previous* item of each change. So with mvcc commands, a change counts as replaced only
-//! once its successor has reached the older half of the log. The newer half then has all its previous items, and a key that
-//! is written often still moves none to the table `items`.
+//! Reads of older revisions need the *previous* item of each change. So with mvcc commands, a change counts as replaced
+//! only once its successor has reached the older half of the log. The newer half then has all its previous items, and a
+//! frequently written key still moves nothing to the table `items`.
 //!
-//! Items are removed many at a time. An LSM tree merges a file with all others whose keys it overlaps: if each file removed
-//! some old items, each would be merged with nearly the whole table.
+//! Items are removed in bulk. An LSM tree merges a file with all files whose keys it overlaps: if each file removed
+//! some old items, each file would be merged with nearly the whole table.
 //!
-//! The log is cut into segments, which leave as a whole, so that only each segment's position is kept in bytes. The log
-//! is local: each node keeps as many bytes as it is configured to.
+//! The log is divided into segments, which are evicted as a whole, so that only segments need a byte offset. The log is
+//! local: each node keeps as many bytes as it is configured to.
 
 use std::collections::VecDeque;
 
@@ -30,10 +30,11 @@ const SEGMENTS: u64 = 64;
 const SEGMENT_BYTES_MAX: u64 = 64 << 10;
 /// A segment of this size ends with a large revision.
 const LARGE_SEGMENT_BYTES: u64 = 2 * SEGMENT_BYTES_MAX;
-/// The most changes that leave the log or are removed with a small batch: the state machine waits for it.
+/// The maximum number of changes that a small batch moves to the table `items` or removes from it. The state machine
+/// waits for the batch.
 const MOVED_PER_BATCH_MAX: usize = 4096;
 
-/// The beginning of a segment. A revision is never cut.
+/// The beginning of a segment. A revision never spans two segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Segment {
     /// The number of its first change.
@@ -43,7 +44,7 @@ pub(crate) struct Segment {
     pub(crate) bytes_before: u64,
 }
 
-/// A change that a later one of the same key has replaced.
+/// A change that a later change of the same key has replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Replaced {
     pub(crate) number: u64,
@@ -51,17 +52,17 @@ pub(crate) struct Replaced {
     pub(crate) has_long_value: bool,
 }
 
-/// What has left the log since the tables were last written. All of it belongs into the next batch: after a power failure
-/// nobody would know of the rest.
+/// The changes evicted since the tables were last written. The next batch must include all of them: after a power
+/// failure, any remainder would be forgotten.
 #[derive(Debug, Default)]
 pub(crate) struct Left {
-    /// The numbers, in order, of the changes that belong into the table `items`.
+    /// The numbers of the changes that move to the table `items`, in order.
     pub(crate) kept: Vec<u64>,
-    /// The numbers of those that do not, and have a long value to be removed.
+    /// The numbers of the other evicted changes that have a long value to remove.
     pub(crate) long_values: Vec<u64>,
 }
 
-/// What the log knows of a change, in eight bytes, since it may have a million changes.
+/// The metadata of a change, packed into eight bytes because the log may hold a million changes.
 #[derive(Clone, Copy, Debug)]
 struct Logged(u64);
 
@@ -80,12 +81,12 @@ impl Logged {
         self.0 & flag != 0
     }
 
-    /// The number of the change that this one has replaced, or zero.
+    /// Returns the number of the change that this change replaced, or zero.
     fn previous(self) -> u64 {
         self.0 >> Logged::FLAGS
     }
 
-    /// That change, if this one keeps it in the tables.
+    /// Returns the replaced change, if this change keeps it in the tables.
     fn before(self) -> Option<Replaced> {
         let number = self.previous();
         let has_long_value = self.has(Logged::BEFORE_HAS_LONG_VALUE);
@@ -97,15 +98,15 @@ impl Logged {
 pub(crate) struct ChangeLog {
     bytes_max: u64,
     segments: VecDeque<Segment>,
-    /// One for each change of the log.
+    /// The metadata of each change in the log.
     logged: VecDeque<Logged>,
     /// The position of the next change.
     end: Segment,
     keeps_previous: bool,
-    /// From this number on, each change keeps its previous one. Never before the start.
+    /// From this number on, each change keeps its previous change. It is never before the start of the log.
     previous_from: u64,
     left: Left,
-    /// To be removed from the table `items`.
+    /// The changes to remove from the table `items`.
     obsolete: VecDeque<Replaced>,
     /// The size of the changes that have left the log since the last removal began.
     left_bytes: u64,
@@ -113,7 +114,7 @@ pub(crate) struct ChangeLog {
 }
 
 impl ChangeLog {
-    /// An empty log that begins at `start`.
+    /// Creates an empty log that begins at `start`.
     pub(crate) fn starting_at(start: Segment) -> ChangeLog {
         ChangeLog {
             bytes_max: CHANGE_LOG_BYTES_DEFAULT,
@@ -129,8 +130,8 @@ impl ChangeLog {
         }
     }
 
-    /// Adds what the change `number` in the table `items` makes obsolete: the one that it has replaced and, if it is a
-    /// deletion, itself.
+    /// Queues for removal what change `number` in the table `items` makes obsolete: the change that it replaced and, if
+    /// it is a deletion, itself.
     pub(crate) fn restore_item(&mut self, number: u64, replaced: Option<Replaced>, is_deletion: bool) {
         self.obsolete.extend(replaced);
         self.obsolete.extend(is_deletion.then_some(Replaced { number, has_long_value: false }));
@@ -144,12 +145,12 @@ impl ChangeLog {
         self.bytes_max
     }
 
-    /// The number of the next change.
+    /// Returns the number of the next change.
     pub(crate) fn next_number(&self) -> u64 {
         self.end.number
     }
 
-    /// Where the log begins.
+    /// Returns the position at which the log begins.
     pub(crate) fn start(&self) -> Segment {
         self.segments.front().copied().unwrap_or(self.end)
     }
@@ -184,18 +185,19 @@ impl ChangeLog {
         }
     }
 
-    /// From now on, the newer half of the log keeps its previous items.
+    /// Makes the newer half of the log keep its previous items from now on.
     pub(crate) fn keep_previous(&mut self) {
         self.keeps_previous = true;
     }
 
-    /// The first change from which on no previous item is missing.
+    /// Returns the change number from which no previous item is missing.
     pub(crate) fn previous_from(&self) -> u64 {
         self.previous_from
     }
 
-    /// Ends a start, which has linked each change to the last stored one of its key. Before `previous_from` the true one may
-    /// have been dropped. A reader sees that by the version of a put, but a deletion has none.
+    /// Finishes recovery, during which each change was linked to its key's last stored change. Before `previous_from`,
+    /// the true previous change may have been dropped. A reader detects that from the version of a put, but a deletion
+    /// has no version.
     pub(crate) fn restore_previous_from(&mut self, previous_from: Option<u64>) {
         self.release_previous(previous_from.unwrap_or(u64::MAX).min(self.end.number));
         for (_, logged) in (self.start().number..self.previous_from).zip(&mut self.logged) {
@@ -205,14 +207,15 @@ impl ChangeLog {
         }
     }
 
-    /// The number of the change that this one has replaced, if it is known. See [`ChangeLog::restore_previous_from`].
+    /// Returns the number of the change that change `number` replaced, if known. See
+    /// [`ChangeLog::restore_previous_from`].
     pub(crate) fn previous_of(&self, number: u64) -> Option<u64> {
         // The cast is exact: an offset in memory.
         let logged = self.logged.get(number.checked_sub(self.start().number)? as usize)?;
         (logged.previous() > 0 && !logged.has(Logged::BEFORE_IS_UNCERTAIN)).then_some(logged.previous())
     }
 
-    /// The changes before `end` no longer keep previous ones that are still in the log.
+    /// Makes the changes before `end` release their previous changes that are still in the log.
     fn release_previous(&mut self, end: u64) {
         let start = self.start().number;
         for number in self.previous_from..end {
@@ -226,9 +229,10 @@ impl ChangeLog {
         self.previous_from = self.previous_from.max(end);
     }
 
-    /// Removes the oldest changes if the log is too large, but none from number `keep_from` on, nor the last segment: a
-    /// watch that has read everything before a large slice of entries must be able to go on. A large revision stays until
-    /// half of the log follows it. Otherwise a range delete could leave with the next write, before any watch has read it.
+    /// Evicts the oldest changes if the log is too large. Never evicts the last segment or a change from `keep_from`
+    /// on: a watch that has read everything before a large slice of entries must be able to continue. A large revision
+    /// stays until half of the log follows it. Otherwise, the next write could evict a range delete before any watch
+    /// has read it.
     pub(crate) fn trim(&mut self, keep_from: u64) {
         if self.previous_from < keep_from {
             let middle = self.end.bytes_before.saturating_sub(self.bytes_max / 2);
@@ -239,15 +243,15 @@ impl ChangeLog {
         self.trim_to(self.bytes_max, self.bytes_max / 2, keep_from);
     }
 
-    /// One step towards a short log and a table `items` without replaced items. Returns whether it needs a batch; if so,
-    /// call it again after that.
+    /// Takes one step towards a short log and a table `items` without replaced items. Returns whether a batch must be
+    /// written; if so, write the batch and call this again.
     pub(crate) fn purge(&mut self) -> bool {
         let start = self.start();
         self.release_previous(self.end.number);
         self.trim_to(self.bytes_max / SEGMENTS, 0, self.end.number);
         let has_trimmed = self.start() != start;
         if !has_trimmed {
-            // Watches read only the log, and a start finds the replacing change there.
+            // Watches read only the log, and recovery finds the replacing change there.
             for logged in &mut self.logged {
                 self.obsolete.extend(logged.before());
                 logged.0 &= !Logged::KEEPS_BEFORE;
@@ -258,7 +262,7 @@ impl ChangeLog {
     }
 
     fn trim_to(&mut self, bytes_max: u64, after_large_bytes_min: u64, keep_from: u64) {
-        // Faster than new ones are added, or the log would stay too large.
+        // Evict changes faster than they are added, or the log would stay too large.
         let left_max = (MOVED_PER_BATCH_MAX as u64).max(2 * (self.end.number - keep_from));
         while let [Some(first), Some(second)] = [0, 1].map(|at| self.segments.get(at).copied())
             && second.number <= keep_from
@@ -279,8 +283,8 @@ impl ChangeLog {
     }
 
     fn leave(&mut self, number: u64, logged: Logged) {
-        // First, because a deletion must not be removed before the item that it has deleted: after a power failure in between
-        // the item would be back.
+        // Queue the previous item first. If a deletion were removed before the item that it deleted, a power failure in
+        // between would bring the item back.
         self.obsolete.extend(logged.before());
         if !logged.has(Logged::IS_REPLACED) {
             self.left.kept.push(number);
@@ -294,7 +298,7 @@ impl ChangeLog {
         std::mem::take(&mut self.left)
     }
 
-    /// What to remove from the table `items` now, in a batch that adds so many changes.
+    /// Returns the changes to remove from the table `items` now, in a batch that already has `added` changes.
     pub(crate) fn take_obsolete(&mut self, added: usize) -> Vec<Replaced> {
         if !self.is_removing && self.left_bytes > self.bytes_max / 2 {
             (self.is_removing, self.left_bytes) = (true, 0);
@@ -302,26 +306,26 @@ impl ChangeLog {
         if !self.is_removing {
             return Vec::new();
         }
-        // Faster than new ones are added, or they would never end.
+        // Remove items faster than they are added, or the removal would never finish.
         let count = self.obsolete.len().min(MOVED_PER_BATCH_MAX.max(2 * added));
         let taken = self.obsolete.drain(..count).collect();
         self.is_removing = !self.obsolete.is_empty();
         taken
     }
 
-    /// The size of all changes ever.
+    /// Returns the size of all changes ever made.
     pub(crate) fn end_bytes(&self) -> u64 {
         self.end.bytes_before
     }
 
-    /// The revision of the first segment that begins at this number or later.
+    /// Returns the revision of the first segment that begins at this number or later.
     pub(crate) fn revision_from(&self, number: u64) -> Option<u64> {
         let at = self.segments.partition_point(|segment| segment.number < number);
         self.segments.get(at).map(|segment| segment.revision)
     }
 
-    /// The segment that contains the first change at this revision or a later one. `None` if changes from there on are
-    /// missing.
+    /// Returns the segment that contains the first change at or after this revision, or `None` if some of those changes
+    /// were evicted.
     pub(crate) fn segment_of(&self, revision: u64) -> Option<Segment> {
         let after = self.segments.partition_point(|segment| segment.revision <= revision);
         self.segments.get(after.checked_sub(1)?).copied()
@@ -390,7 +394,7 @@ mod tests {
         let mut log = of_changes(1_000_000);
         let mut removed = Vec::new();
         for number in 1..=60_000_u64 {
-            // It has left the log, which has 10,000 changes.
+            // The replaced change was already evicted, since the log holds 10,000 changes.
             log.push(
                 number,
                 100,

@@ -1,7 +1,7 @@
 //! Reads the recent changes in order of their revisions, for watches.
 //!
 //! ```text
-//!   change log   segment │ segment │ segment │ … present revision
+//!   change log   segment │ segment │ segment │ … current revision
 //!   request               from ───────► tables ──────► memory        a page ends between any two changes
 //! ```
 //!
@@ -22,7 +22,8 @@ use crate::scan::ScanLimits;
 use crate::schema::CHANGES;
 use crate::store::{Removed, Store};
 
-/// The most changes that are read from memory at a time: the state machine waits meanwhile.
+/// The maximum number of changes read from memory at a time, rounded up to a whole revision. The state machine waits
+/// meanwhile.
 const RECENT_CHANGES_MAX: usize = 4096;
 
 /// A position in the changes of a range: before the first change that was not read.
@@ -30,12 +31,12 @@ const RECENT_CHANGES_MAX: usize = 4096;
 pub struct ChangePosition {
     /// The first revision that was not completely read. Zero is the same as 1.
     pub revision: u64,
-    /// How many of its changes in the range were read.
+    /// The number of changes in the range that were already read at that revision.
     pub changes_read: u64,
 }
 
 impl From<u64> for ChangePosition {
-    /// The position before all changes of a revision.
+    /// Returns the position before all changes of a revision.
     fn from(revision: u64) -> ChangePosition {
         ChangePosition { revision, changes_read: 0 }
     }
@@ -44,11 +45,12 @@ impl From<u64> for ChangePosition {
 /// The result of [`KvReader::changes`](crate::KvReader::changes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changes {
-    /// All changes in the range between the requested position and `next`. In order of revisions and, within one
-    /// revision, in the order in which they were made.
+    /// All changes in the range between the requested position and `next`.
     Page {
+        /// The changes, ordered by revision and, within a revision, in the order in which they were made.
         changes: Vec<Change>,
-        /// Before the first revision to come, if there are no more changes.
+        /// The position at which the next page starts. If there are no more changes, it is the start of the next
+        /// revision.
         next: ChangePosition,
         /// Whether the next page can be read at once.
         more: bool,
@@ -56,11 +58,16 @@ pub enum Changes {
         /// range. The node removes old changes by this measure. Zero if nothing was read.
         log_bytes: u64,
     },
-    /// The next change alone is larger than the limit of bytes. Read it with a limit of `bytes`.
-    TooLarge { bytes: usize },
-    /// The requested revision was removed. `first_revision` is the oldest that is left, or one more than the present
-    /// revision if there is none.
-    Compacted { first_revision: u64 },
+    /// The next change alone exceeds the byte limit. Read it with a limit of `bytes`.
+    TooLarge {
+        /// The size of the change, including the flat overhead of an item.
+        bytes: usize,
+    },
+    /// The requested revision was evicted from the change log.
+    Compacted {
+        /// The oldest remaining revision, or the current revision plus one if none remains.
+        first_revision: u64,
+    },
 }
 
 /// Reads the changes in the range from a position on.
@@ -94,8 +101,8 @@ pub(crate) fn read<T: Tables>(
         {
             return Ok(Err(removed));
         }
-        // Changes may have left the memory while the tables were read. They are in the tables by now, and memory has whole
-        // revisions, so the next page goes on there.
+        // Changes may have been evicted from memory while the tables were read. They are in the tables by now, and
+        // memory holds whole revisions, so the next page continues in the tables.
         let ends_here = page.is_finished || (segment.number < recent_from && page.reached.is_some());
         let read = if ends_here { Ok(()) } else { read_recent(store, &mut page, segment.number.max(recent_from)) };
         Ok(read.map(|()| page.finish(present)))
@@ -133,7 +140,7 @@ fn read_tables<T: Tables>(
         removed = matches!(step, Step::Removed);
         Ok(if matches!(step, Step::Continue) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
-    // No change of the log is missing, so this one was removed from it since.
+    // The change log has no gaps, so a missing change was evicted during the read.
     let is_complete = expected == numbers.end || page.is_finished;
     Ok(if removed || !is_complete { Err(Removed) } else { Ok(()) })
 }
@@ -169,7 +176,7 @@ struct PageBuilder<'a> {
     range: &'a KeyRange,
     from: ChangePosition,
     limits: ScanLimits,
-    /// Before the next change in the range, once that is offered.
+    /// The position before the next change in the range, once that change is offered.
     next: ChangePosition,
     changes: Vec<Change>,
     bytes: usize,
@@ -239,14 +246,14 @@ impl<'a> PageBuilder<'a> {
         Ok(Step::Continue)
     }
 
-    /// The state was at revision `present` when the read began.
+    /// Builds the result. `present` is the revision at which the read began.
     fn finish(self, present: u64) -> Changes {
         let PageBuilder { changes, next, log_bytes, full, gap, reached, .. } = self;
         match (full, reached) {
             (Some(bytes), _) if changes.is_empty() => Changes::TooLarge { bytes },
             (Some(_), _) => Changes::Page { changes, next, more: true, log_bytes },
             (None, None) => Changes::Compacted { first_revision: gap.unwrap_or(present + 1) },
-            // After a gap, the next page tells that the revisions are not here.
+            // After a gap, the next page reports the missing revisions as compacted.
             (None, Some(reached)) => {
                 Changes::Page { changes, next: (reached + 1).into(), more: reached < present, log_bytes }
             }

@@ -8,15 +8,20 @@ use sha2::{Digest, Sha256};
 use crate::error::KvError;
 use crate::schema::{LOCAL_PREFIX, META, OLD_ITEMS, SESSIONS};
 
-/// Equal on all replicas at equal indexes. SHA-256 over each table's number and, in order, its keys and values, each
-/// preceded by its length. Without the lengths `("a", "bc")` and `("ab", "c")` would have the same digest. The items are
-/// covered by their hash in the progress record, which a start compares with all of them, except the bytes of long values.
+/// Computes a digest that is equal on all replicas at the same index.
+///
+/// The digest is a SHA-256 over each table's number and, in order, its keys and values, each preceded by its length.
+/// Without the lengths, `("a", "bc")` and `("ab", "c")` would have the same digest. The items are covered by their hash
+/// in the progress record. Recovery checks that hash against all items, except for the bytes of long values.
+///
+/// # Errors
+/// If the tables cannot be read.
 pub fn digest_of(tables: &(impl TableRead + ?Sized)) -> Result<[u8; 32], KvError> {
     let digest = of_unless(tables, &|| false).map_err(KvError::tables)?;
     Ok(digest.unwrap_or_else(|| unreachable!("it was not cancelled")))
 }
 
-/// As [`digest_of`]. Returns `None` as soon as `is_cancelled` returns true.
+/// Like [`digest_of`], but returns `None` as soon as `is_cancelled` returns true.
 pub(crate) fn of_unless<R: TableRead + ?Sized>(
     tables: &R,
     is_cancelled: &dyn Fn() -> bool,

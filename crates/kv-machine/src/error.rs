@@ -2,18 +2,27 @@ use std::error::Error;
 
 use consensus_api::codec::CodecError;
 
-/// An error that stops the replica. An invalid command is no error; the reply reports it.
+/// A failure of the state machine, which usually stops the replica. An invalid command is not an error; its reply
+/// reports the problem.
 #[derive(Debug, thiserror::Error)]
 pub enum KvError {
+    /// A record or a reply could not be encoded.
     #[error("the state cannot be encoded: {0}")]
     Codec(#[from] CodecError),
+    /// The storage failed to read or write the tables.
     #[error("the state machine's tables failed: {0}; see the storage error, then restart the node")]
     Tables(#[source] Box<dyn Error + Send + Sync>),
     #[error(
         "the record of {what} is damaged: {reason}; stop the node, delete the folder \"tables\" in its data directory and start it: the log brings them back"
     )]
-    Damaged { what: String, reason: String },
-    /// The read can be repeated.
+    /// A stored record is missing, cannot be decoded, or contradicts other records.
+    Damaged {
+        /// The record that is damaged.
+        what: String,
+        /// What is wrong with the record.
+        reason: String,
+    },
+    /// A snapshot or many writes replaced the state during a read. The read can be retried.
     #[error("a snapshot or many writes have replaced the state during the read; retry, or ask another node")]
     BeingReplaced,
     /// The machine has other members, or has applied entries already.

@@ -1,4 +1,4 @@
-//! The rules: what each command changes, and its reply.
+//! Executes commands: defines what each command changes, and its reply.
 //!
 //! The overlay stages the changes of one command, then keeps or discards all of them. A command that changes something
 //! increases the revision by one. Before the first command of an entry, expired sessions end.
@@ -19,9 +19,10 @@ use crate::scan::{ScanLimits, charge_bytes};
 use crate::sessions::{RequestDedup, SESSION_KEYS_MAX, Sessions};
 use crate::store::Store;
 
-/// The most records (sessions, leases, their keys and replies) that end at one entry, by expiry or on request, except that the
-/// last session ends as a whole. The other expired sessions end at the next entries, and execute no requests until
-/// then. This bounds the changes of a single entry. A constant, because it affects the result of commands.
+/// The maximum number of records (sessions, leases, their keys and replies) that one entry removes, by expiry or on
+/// request, except that the last session is removed as a whole. The remaining expired sessions are removed by the next
+/// entries, and execute no requests until then. This bounds the changes of a single entry. It is a constant because it
+/// affects the result of commands.
 const ENDS_PER_ENTRY_MAX: usize = 4096;
 
 /// Executes the commands of an entry, one after the other.
@@ -29,18 +30,18 @@ pub(crate) struct Executor<'a, T> {
     overlay: Overlay<'a, T>,
     sessions: &'a mut Sessions,
     revision: u64,
-    /// The log time of the present entry.
+    /// The log time of the current entry.
     now: LogTime,
-    /// The place in the log of the next request: all requests have different places, which grow along the log.
+    /// The place of the next request in the log. Places are unique, and increase along the log.
     next_place: u64,
-    /// The session of the present command.
+    /// The session of the current command.
     session: Option<SessionId>,
-    /// The records ended at the present entry; see [`ENDS_PER_ENTRY_MAX`].
+    /// The number of records that the current entry has removed; see [`ENDS_PER_ENTRY_MAX`].
     ended_records: usize,
-    /// The bytes returned by the reads of the present batch.
+    /// The bytes returned by the reads of the current batch.
     result_bytes: usize,
-    /// The bytes staged by the present batch. Those of rejected requests count too: this bounds the work of a batch
-    /// whose requests all fail at their last operation.
+    /// The bytes staged by the current batch. Rejected requests count too, which bounds the work of a batch whose
+    /// requests all fail at their last operation.
     written_bytes: usize,
     /// Whether the entry has an mvcc command, executed or not. An older build cannot decode such an entry.
     has_mvcc: bool,
@@ -110,12 +111,12 @@ impl<'a, T: Tables> Executor<'a, T> {
         self.ended_records > 0
     }
 
-    /// Whether the entry may end another session or lease, whatever its size.
+    /// Returns whether the entry may end another session or lease, of any size.
     fn may_end_session(&self) -> bool {
         self.ended_records < ENDS_PER_ENTRY_MAX
     }
 
-    /// The revision after the commands so far.
+    /// Returns the revision after the commands executed so far.
     pub(crate) fn revision(&self) -> u64 {
         self.revision
     }
@@ -124,7 +125,7 @@ impl<'a, T: Tables> Executor<'a, T> {
         self.has_mvcc
     }
 
-    /// The size of their changes.
+    /// Returns the size of the changes that the commands have made so far.
     pub(crate) fn changed_bytes(&self) -> usize {
         self.overlay.kept_bytes()
     }
@@ -185,15 +186,15 @@ impl<'a, T: Tables> Executor<'a, T> {
             RequestDedup::Execute => self.execute(command, Some(tag.session))?,
             RequestDedup::Answer(reply) => return Ok(self.repeat_reply(reply)),
         };
-        // Not executed: the client may retry under the same number.
+        // A retryable reply means that nothing was executed, so the client may retry under the same number.
         if !reply.is_retryable() {
             self.sessions.record(tag, &reply);
         }
         Ok(reply)
     }
 
-    /// Returns an earlier reply. If the batch's replies are too large already, the reply cannot be repeated. Batches
-    /// packed by the service never get there.
+    /// Returns an earlier reply, or rejects the request if the batch's replies would become too large. Batches packed
+    /// by the service never reach that limit.
     fn repeat_reply(&mut self, reply: Reply) -> Reply {
         let bytes = reply.result_bytes();
         if self.result_bytes + bytes > BATCH_RESULT_BYTES_MAX {
@@ -269,12 +270,12 @@ impl<'a, T: Tables> Executor<'a, T> {
         }
     }
 
-    /// The revision, staged changes included.
+    /// Returns the revision, including staged changes.
     fn revision_so_far(&self) -> u64 {
         self.revision + u64::from(self.overlay.has_staged())
     }
 
-    /// The item of `key`, if it matches the expectation.
+    /// Returns the item of `key`, or rejects the command if the item does not match the expectation.
     fn expected(&self, key: &[u8], expect: Expect) -> Result<Option<ItemMeta>, ExecuteError> {
         let item = self.overlay.meta(key);
         let (version, mod_revision) = item.map_or((0, 0), |item| (item.version, item.mod_revision));
@@ -293,7 +294,7 @@ impl<'a, T: Tables> Executor<'a, T> {
         Ok(())
     }
 
-    /// Stages a write. `before` is the present item of its key.
+    /// Stages a write. `before` is the current item of its key.
     fn stage_write(&mut self, operation: Operation, before: Option<ItemMeta>) -> Result<OperationResult, ExecuteError> {
         let (key, start, value, session) = match operation {
             Operation::Put { key, value } => (key, None, value, None),
@@ -314,7 +315,7 @@ impl<'a, T: Tables> Executor<'a, T> {
         };
         let value_bytes = start.as_ref().map_or(0, |start| start.len()) + value.len();
         Quantity::ValueBytes.check(value_bytes, KvLimits::APPLIED.value_bytes_max)?;
-        // Before the copy below, which is the work to bound.
+        // Charge before the copy below, which is the work that the limit bounds.
         self.charge(key.len() + value_bytes)?;
         let value = match start {
             Some(start) if !start.is_empty() => Data::from([&start[..], &value].concat()),

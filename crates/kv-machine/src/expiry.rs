@@ -1,8 +1,8 @@
-//! Expiry of sessions. It depends only on the time in the log, so that every replica ends the same sessions at the same
-//! entry.
+//! Tracks when sessions expire. Expiry depends only on the log time, so every replica expires the same sessions at the
+//! same entry.
 //!
 //! ```text
-//!   last request ──► deadline = request + ttl ──► log time beyond it: ended
+//!   last request ──► deadline = request + ttl ──► log time beyond it: expired
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,9 +13,10 @@ use kv_api::SessionId;
 
 /// How often the log time advances within the shortest time to live.
 ///
-/// While the leader is paused or missing, no client can renew its session. Afterwards the log time continues at most two
-/// ticks later ([`engine_core::log_ticker`]), which is a quarter of the time to live. Clients renew a session three times
-/// within it, so a session that was alive still has 1 - 1/3 - 1/4 = 5/12 of it, and its client is heard in time.
+/// While the leader is paused or missing, no client can renew its session. Afterwards, the log time resumes at most two
+/// ticks later ([`engine_core::log_ticker`]), which is a quarter of the time to live. Clients renew a session three
+/// times per time to live, so a live session still has 1 - 1/3 - 1/4 = 5/12 of its time left, and its client can renew
+/// it in time.
 const TICKS_PER_TTL: u64 = 8;
 const TICK_INTERVAL_MAX_MS: u64 = 1_000;
 
@@ -43,19 +44,19 @@ impl Deadlines {
         }
     }
 
-    /// The session with the earliest deadline, if that is before `now`.
+    /// Returns the session with the earliest deadline, if that deadline is before `now`.
     pub(crate) fn first_before(&self, now: LogTime) -> Option<SessionId> {
         self.order.first().filter(|(deadline, _)| *deadline < now).map(|(_, session)| *session)
     }
 
-    /// How often the log needs a tick. `None` without open sessions.
+    /// Returns how often the log needs a tick, or `None` if there are no deadlines.
     pub(crate) fn tick_interval(&self) -> Option<Duration> {
         let (shortest_ms, _) = self.ttls.first_key_value()?;
         Some(Duration::from_millis((shortest_ms / TICKS_PER_TTL).min(TICK_INTERVAL_MAX_MS)))
     }
 }
 
-/// The last moment at which the session is open.
+/// Returns the last moment at which the session is open.
 pub(crate) fn deadline(last_active: LogTime, ttl_ms: u64) -> LogTime {
     LogTime { millis: last_active.millis.saturating_add(ttl_ms) }
 }

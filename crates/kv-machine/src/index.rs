@@ -1,7 +1,8 @@
-//! All keys, each with a value of fixed size: hash tables find one key, an ordered set of the same keys serves ranges.
+//! The in-memory index, which maps each key to a fixed-size value. Hash tables serve point lookups, and an ordered set
+//! of the same keys serves ranges.
 //!
-//! An ordered map alone would do, but a look-up touches some twenty places in it, and with many keys none of them is in
-//! the processor's cache. Every put looks up its key on every node.
+//! An ordered map alone would work, but a lookup touches about twenty memory locations, and with many keys none of them
+//! is in the CPU cache. Every put looks up its key on every node.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -11,8 +12,8 @@ use twox_hash::XxHash3_64;
 
 use crate::index_key::IndexKey;
 
-/// A table that grows moves all its items while entries wait. Split up like this, one of ten million keys stops for
-/// milliseconds, and not for a second.
+/// The number of hash tables. A table that grows moves all its items while entries wait. With this many tables, an
+/// index of ten million keys pauses for milliseconds instead of a second.
 const TABLES: usize = 256;
 
 #[derive(Debug)]
@@ -26,7 +27,7 @@ pub(crate) struct Index<V> {
 }
 
 impl<V> Index<V> {
-    /// An empty index with room for so many keys. It serves no ranges until [`Index::sort`].
+    /// Creates an empty index with capacity for `keys` keys. It serves no ranges until [`Index::sort`] is called.
     pub(crate) fn unsorted(keys: usize) -> Index<V> {
         Index {
             tables: (0..TABLES).map(|_| HashMap::with_capacity(keys / TABLES)).collect(),
@@ -36,11 +37,12 @@ impl<V> Index<V> {
         }
     }
 
-    /// Sorts the keys, and keeps them in order from now on. At a start this is faster than inserting each in its place.
+    /// Sorts the keys, and keeps them sorted from now on. During recovery, this is faster than inserting each key in
+    /// order.
     pub(crate) fn sort(&mut self) {
         let mut keys = Vec::with_capacity(self.len);
         keys.extend(self.tables.iter().flat_map(HashMap::keys).cloned());
-        // The set would sort them with a second array.
+        // Sort in place: the set would allocate a second array to sort the keys.
         keys.sort_unstable();
         self.keys = Some(keys.into_iter().collect());
     }
@@ -49,9 +51,9 @@ impl<V> Index<V> {
         self.len
     }
 
-    /// About how much memory the index takes.
+    /// Returns the approximate memory use of the index.
     pub(crate) fn memory_bytes(&self) -> usize {
-        // The table has 8 places for 5 keys on average, the set 3 for 2.
+        // On average, a hash table has 8 slots per 5 keys, and the set has 3 slots per 2 keys.
         let per_key = (size_of::<(IndexKey, V)>() + 1) * 8 / 5 + size_of::<IndexKey>() * 3 / 2;
         self.key_bytes + per_key * self.len()
     }
@@ -85,7 +87,7 @@ impl<V> Index<V> {
         Some(removed)
     }
 
-    /// The keys of a range, in order.
+    /// Iterates over the keys of a range, in order.
     pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a V)> {
         // `BTreeSet::range` panics if the bounds cross.
         let end = range.end.as_deref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(&range.start)));
@@ -97,13 +99,14 @@ impl<V> Index<V> {
         })
     }
 
-    /// All keys, in no order.
+    /// Iterates over all keys, in arbitrary order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &V)> {
         self.tables.iter().flatten().map(|(key, value)| (key.as_bytes(), value))
     }
 }
 
-/// The tables hash with a secret, this function without one: bad luck in it makes one table grow more than others.
+/// Selects the hash table for a key. Unlike the tables' own hash, this hash has no secret, but collisions only make one
+/// table larger than the others.
 fn table(key: &[u8]) -> usize {
     // The cast is exact: the remainder is small.
     (XxHash3_64::oneshot(key) % TABLES as u64) as usize
@@ -118,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    /// Few different keys, of lengths around the longest that is stored in place, and around zero.
+    /// Generates few distinct keys, with lengths near zero and near the maximum inline length.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         (prop_oneof![Just(0), Just(21)], proptest::collection::vec(0_u8..3, 0..4))
             .prop_map(|(prefix, rest)| [vec![1; prefix], rest].concat())

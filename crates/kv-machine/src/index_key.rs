@@ -1,17 +1,18 @@
-//! A key of the index. A short one is stored in place, so that comparing it follows no pointer: with many keys, each pointer
-//! is a cache miss.
+//! A key of the index. A short key is stored inline, so that comparing it follows no pointer: with many keys, each
+//! pointer is a cache miss.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// As many as fit beside the length and the variant into the 24 bytes that a long key needs.
+/// The maximum length of an inline key. With its length and the variant tag, it fills the 24 bytes that a long key
+/// needs.
 const SHORT_BYTES_MAX: usize = 22;
 /// The reference counts of a long key, and the allocator's overhead.
 const ALLOCATION_BYTES: usize = 32;
 
-/// Compares and hashes as its bytes do. Equal bytes have only one representation.
+/// A key that compares and hashes like its bytes. Equal bytes have only one representation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IndexKey {
     Short { length: u8, bytes: [u8; SHORT_BYTES_MAX] },
@@ -27,7 +28,7 @@ impl IndexKey {
         IndexKey::Short { length: key.len() as u8, bytes }
     }
 
-    /// About how much memory [`IndexKey::new`] allocates. Clones share it.
+    /// Returns approximately how much memory [`IndexKey::new`] allocates. Clones share that memory.
     pub(crate) fn heap_bytes(key: &[u8]) -> usize {
         if key.len() <= SHORT_BYTES_MAX { 0 } else { ALLOCATION_BYTES + key.len() }
     }
@@ -57,7 +58,7 @@ impl Hash for IndexKey {
 impl Ord for IndexKey {
     #[inline]
     fn cmp(&self, other: &IndexKey) -> Ordering {
-        // One comparison of numbers decides for most short keys. Their padding of zeros sorts first, as an end does.
+        // One integer comparison decides for most short keys. Zero padding sorts first, like the end of a key.
         if let (IndexKey::Short { bytes: own, .. }, IndexKey::Short { bytes: others, .. }) = (self, other) {
             let prefix = |bytes: &[u8; SHORT_BYTES_MAX]| bytes.first_chunk().copied().map(u128::from_be_bytes);
             let order = prefix(own).cmp(&prefix(others));

@@ -1,12 +1,12 @@
 //! The leases of etcd's API: replicated state that owns keys, like sessions.
 //!
 //! ```text
-//!   deadline = max(last renewal, first Expire of the present leader) + time to live
+//!   deadline = max(last renewal, first Expire of the current leader) + time to live
 //! ```
 //!
-//! Unlike a session, a lease does not end when the log time passes its deadline, but at the leader's next
-//! [`Expire`](kv_api::mvcc::LeaseCommand::Expire). It must get its full time after a change of leader, which the entries
-//! do not show: Paxos replicas may hold the same entry under different ballots.
+//! Unlike a session, a lease does not expire when the log time passes its deadline, but at the leader's next
+//! [`Expire`](kv_api::mvcc::LeaseCommand::Expire). A lease must get its full time to live after a change of leader,
+//! which the entries do not show: Paxos replicas may hold the same entry under different ballots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -20,13 +20,14 @@ use kv_api::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, LeaseInfo, Rejecti
 
 use crate::expiry::{Deadlines, deadline};
 
-/// The most leases at once. Like the other limits a constant, because it affects the result of commands.
+/// The maximum number of leases. Like the other limits, it is a constant because it affects the result of commands.
 pub const LEASES_MAX: usize = 1 << 18;
-/// A lease with this many keys takes no more, since one entry deletes them all. The last transaction may exceed it.
+/// The number of keys at which a lease accepts no more, since one entry deletes them all. The last transaction may
+/// exceed this limit.
 pub const LEASE_KEYS_MAX: usize = 1 << 17;
-/// The same for the size of its keys, without their values.
+/// Like [`LEASE_KEYS_MAX`], but limits the total size in bytes of a lease's keys, without their values.
 pub const LEASE_KEY_BYTES_MAX: usize = 64 << 20;
-/// A lease may end one tick late. etcd looks for expired leases as often.
+/// The maximum tick interval; a lease may expire one tick late. etcd checks for expired leases at the same interval.
 const TICK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// The stored state of a lease.
@@ -41,13 +42,13 @@ impl LeaseRecord {
         self.ttl_s * 1000
     }
 
-    /// When its time to live began.
+    /// Returns when the lease's time to live began.
     fn start(self, leader: LeaderRecord) -> LogTime {
         self.renewed_at.max(leader.since)
     }
 }
 
-/// The leader that ends leases. As one record for all, it spares each new leader a write for each lease.
+/// The leader that expires leases. One record covers all leases, so a new leader need not rewrite each lease.
 #[derive(Clone, Copy, Debug, Default, Encode, Decode)]
 pub(crate) struct LeaderRecord {
     pub(crate) ballot: Ballot,
@@ -57,18 +58,18 @@ pub(crate) struct LeaderRecord {
 /// Tells a leader whether to propose [`Expire`](kv_api::mvcc::LeaseCommand::Expire).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseExpiry {
-    /// The ballot in the last such command.
+    /// The ballot in the last `Expire` command.
     pub leader: Ballot,
     /// The applied log time.
     pub now: LogTime,
-    /// Whether the deadline of a lease is before it.
+    /// Whether the deadline of any lease is before `now`.
     pub is_due: bool,
 }
 
 #[derive(Debug)]
 struct Lease {
     record: LeaseRecord,
-    /// Not stored: the items name their lease.
+    /// The lease's keys. They are not stored, because each item names its lease.
     keys: BTreeSet<Bytes>,
     key_bytes: usize,
 }
@@ -90,7 +91,7 @@ impl Leases {
         assert!(before.is_none(), "{id:?} was granted twice");
     }
 
-    /// Returns the time to live, brought within its limits.
+    /// Grants a lease, and returns its time to live in seconds, clamped to the limits.
     pub(crate) fn grant(&mut self, id: LeaseId, ttl_s: u64, now: LogTime) -> Result<u64, Rejection> {
         // Zero stands for no lease.
         if id.0 == 0 {
@@ -108,7 +109,7 @@ impl Leases {
         Ok(ttl_s)
     }
 
-    /// Restarts the time to live, also after the deadline, and returns it.
+    /// Restarts the time to live, even after the deadline, and returns it in seconds.
     pub(crate) fn renew(&mut self, id: LeaseId, now: LogTime) -> Result<u64, Rejection> {
         let record = &mut self.granted.get_mut(&id).ok_or(Rejection::LeaseNotFound)?.record;
         self.deadlines.remove(id.as_owner(), record.start(self.leader), record.ttl_ms());
@@ -130,7 +131,7 @@ impl Leases {
         self.leader
     }
 
-    /// Gives all leases their full time.
+    /// Records a new leader, which gives all leases their full time to live again.
     pub(crate) fn set_leader(&mut self, leader: LeaderRecord) {
         (self.leader, self.deadlines) = (leader, Deadlines::default());
         for (id, lease) in &self.granted {
@@ -138,7 +139,7 @@ impl Leases {
         }
     }
 
-    /// Checks that the lease exists, and takes another key.
+    /// Checks that the lease exists and has capacity for another key.
     pub(crate) fn check_attach(&self, id: LeaseId) -> Result<(), Rejection> {
         let lease = self.granted.get(&id).ok_or(Rejection::LeaseNotFound)?;
         if lease.keys.len() >= LEASE_KEYS_MAX || lease.key_bytes >= LEASE_KEY_BYTES_MAX {
@@ -147,7 +148,7 @@ impl Leases {
         Ok(())
     }
 
-    /// Returns false if the lease does not exist, or has the key.
+    /// Attaches a key. Returns false if the lease does not exist or already has the key.
     pub(crate) fn add_key(&mut self, id: LeaseId, key: &Bytes) -> bool {
         let Some(lease) = self.granted.get_mut(&id) else { return false };
         let is_new = lease.keys.insert(key.clone());
@@ -165,7 +166,7 @@ impl Leases {
         }
     }
 
-    /// Whether the lease has a key with none of these prefixes. Looks at one key for each prefix.
+    /// Returns whether the lease has a key that starts with none of these prefixes. Examines one key per prefix.
     pub(crate) fn has_key_outside(&self, id: LeaseId, prefixes: &[Data]) -> bool {
         let Some(lease) = self.granted.get(&id) else { return false };
         let mut next = lease.keys.first();
@@ -189,7 +190,7 @@ impl Leases {
         self.ids().next()
     }
 
-    /// `now` may be before the last renewal.
+    /// Describes the lease, if it exists. `now` may be before the last renewal.
     pub(crate) fn info(&self, id: LeaseId, with_keys: bool, now: LogTime) -> Option<LeaseInfo> {
         let Lease { record, keys, .. } = self.granted.get(&id)?;
         let remaining_ms = deadline(record.start(self.leader), record.ttl_ms()).millis.saturating_sub(now.millis);
@@ -197,7 +198,7 @@ impl Leases {
         Some(LeaseInfo { granted_s: record.ttl_s, remaining_ms: remaining_ms.min(record.ttl_ms()), keys })
     }
 
-    /// The lease with the earliest deadline, if that is before `now`.
+    /// Returns the lease with the earliest deadline, if that deadline is before `now`.
     pub(crate) fn first_due(&self, now: LogTime) -> Option<LeaseId> {
         self.deadlines.first_before(now).and_then(LeaseId::of_owner)
     }

@@ -27,13 +27,13 @@
 //!                         replies                       Tables (RocksDB, or memory)
 //! ```
 //!
-//! The tables hold the items in the order of their changes, not of their keys: what was just written is appended, and is at
-//! once the data and the history for watches. An index in memory finds the present item of each key. The log makes the
-//! commands durable, so the tables may lag; they always hold the state at some index, after a power failure and in a
-//! snapshot too, and the machine continues from there.
+//! The tables store items in the order of their changes, not of their keys. A write is appended, and serves both as the
+//! data and as the history for watches. An in-memory index finds the current item of each key. The log makes commands
+//! durable, so the tables may lag. They always hold the state as of some index, even after a power failure or in a
+//! snapshot, and the machine continues from that index.
 //!
-//! Sessions make writes exactly-once (Raft thesis §6.3). A watch reads the recent changes ([`KvReader::changes`]), and can
-//! resume after a restart or an installed snapshot.
+//! Sessions make writes exactly-once (Raft thesis §6.3). A watch reads the recent changes ([`KvReader::changes`]), and
+//! can resume after a restart or an installed snapshot.
 //!
 //! The result of a command depends only on the state, the command and constants, never on a node's configuration or
 //! clock: all replicas must give the same reply to any bytes.

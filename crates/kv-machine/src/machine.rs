@@ -2,15 +2,15 @@
 //!
 //! ```text
 //!   entries ──▶ state in memory ──▶ replies
-//!                    │ after some hundred kilobytes, before a snapshot, a digest and the end
+//!                    │ after some hundred kilobytes, and before a snapshot, a digest or shutdown
 //!                    ▼
 //!   batch = { changes, sessions, progress (index, log time, revision), members, position }
 //! ```
 //!
-//! The log has made a command durable before it is applied, and keeps it until the tables are durable too. So after a
-//! crash the node applies again what the tables lack. The batch is atomic: if the index were written apart from the items, a
-//! crash in between would apply the same append twice, or never. If the sessions were, a retry could be taken for a
-//! duplicate of a write that was never applied.
+//! A command is durable in the log before it is applied, and stays there until the tables are durable too. After a
+//! crash, the node reapplies the entries that the tables lack. The batch is atomic: if the index were written
+//! separately from the items, a crash in between would apply an append twice, or never. If the sessions were written
+//! separately, a retry could be mistaken for a duplicate of a write that was never applied.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -38,21 +38,22 @@ use crate::sessions::Sessions;
 use crate::store::{Store, read_progress};
 use crate::{digest, position, quick, records, session_store, table_changes};
 
-/// Changes and replies beyond this size end a slice of entries: a short command may write or return megabytes, and
-/// thousands may wait.
+/// `apply` returns early once its changes and replies exceed this size: a short command may write or return megabytes,
+/// and thousands of commands may be waiting.
 const SLICE_BYTES_MAX: usize = 16 << 20;
-/// How many bytes of changes may wait until they are written to the tables, by default. Writing them takes about a
-/// millisecond, in which no entry is applied.
+/// The default size of the changes that may accumulate before they are written to the tables. Writing them takes about
+/// a millisecond, during which no entry is applied.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
-/// What an entry counts there besides its changes, so that a log without changes makes progress too.
+/// The size charged for each entry on top of its changes, so that entries without changes also lead to a write.
 const ENTRY_BYTES: usize = 16;
-/// A number before all changes. An LSM tree merges only files whose keys overlap, and new changes never do: without
-/// replaced ones, each flush would leave one more small file for good. A deletion of this key now and then makes them
-/// overlap: after so many bytes of changes, or so many snapshots, each of which flushes the tables.
+/// A key that sorts before all changes. An LSM tree merges only files whose keys overlap, and new changes never
+/// overlap: unless some are replaced, each flush would leave another small file forever. Deleting this key periodically
+/// makes the files overlap. That happens after `MERGE_INTERVAL_BYTES` of changes, or after `MERGE_INTERVAL_FLUSHES`
+/// snapshots, each of which flushes the tables.
 const BEFORE_ALL: [u8; 8] = 0_u64.to_be_bytes();
 const MERGE_INTERVAL_BYTES: u64 = 256 << 20;
 const MERGE_INTERVAL_FLUSHES: u32 = 8;
-/// How many bytes of recent changes stay in memory, by default. Reads find them without the tables.
+/// The default size of the recent changes that stay in memory, where reads find them without the tables.
 const RECENT_BYTES_MAX: usize = 8 << 20;
 
 /// The key-value state machine. It is the only writer of its tables; [`KvReader`]s read its state at the same time.
@@ -66,7 +67,7 @@ pub struct KvMachine<T> {
     recent_bytes_max: usize,
     /// The size of all changes when [`BEFORE_ALL`] was last deleted.
     merged_at_bytes: u64,
-    /// The same when the last files of old changes were discarded.
+    /// The size of all changes when files of old changes were last discarded.
     discarded_at_bytes: u64,
     /// How often the tables were written for a snapshot since the last merge.
     flushes: u32,
@@ -89,13 +90,16 @@ impl<T> fmt::Debug for KvMachine<T> {
 }
 
 fn lock(sessions: &Mutex<Sessions>) -> MutexGuard<'_, Sessions> {
-    // A panic while they are changed stops the replica.
+    // Poisoning can be ignored: a panic during an update of the sessions stops the replica.
     sessions.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<T: Tables> KvMachine<T> {
-    /// Opens the machine on its tables. Blank tables are a machine without members that has applied nothing. Reads all
-    /// items.
+    /// Opens the machine on its tables, and reads all items to build the index. Blank tables yield a machine that has
+    /// no members and has applied nothing.
+    ///
+    /// # Errors
+    /// If the tables cannot be read or are damaged.
     pub fn open(tables: Arc<T>) -> Result<KvMachine<T>, KvError> {
         let applied = applied_state(&*tables)?;
         let store = Store::open(tables)?;
@@ -132,14 +136,14 @@ impl<T: Tables> KvMachine<T> {
         self.recent_bytes_max = bytes_max;
     }
 
-    /// Sets how many bytes of changes may wait until they are written to the tables. With zero, each entry is written at
-    /// once.
+    /// Sets how many bytes of changes may accumulate before they are written to the tables. With zero, each entry is
+    /// written immediately.
     pub fn limit_unwritten_changes(&mut self, bytes_max: usize) {
         self.unwritten_bytes_max = bytes_max;
     }
 
-    /// Sets a function that gets each new revision, once its changes can be read, and the revision of tables that
-    /// replace the present ones. It must not block, since it runs within [`StateMachine::apply`].
+    /// Sets a callback that receives each new revision once its changes are readable, and the revision after the tables
+    /// are replaced. The callback must not block, since it runs within [`StateMachine::apply`].
     pub fn on_new_revision(&mut self, callback: Box<dyn Fn(u64) + Send>) {
         self.on_new_revision = callback;
     }
@@ -163,10 +167,12 @@ impl<T: Tables> KvMachine<T> {
         self.store.tables.flush().map_err(KvError::tables)
     }
 
+    /// Returns a handle that reads the state while the machine applies entries.
     pub fn reader(&self) -> KvReader<T> {
         KvReader { store: self.store.clone(), sessions: self.sessions.clone() }
     }
 
+    /// Returns the current revision, which counts the writes that changed a key.
     pub fn revision(&self) -> u64 {
         self.store.read().revision
     }
@@ -178,26 +184,26 @@ impl<T: Tables> KvMachine<T> {
         self.applied.hash = !self.applied.hash;
     }
 
-    /// Marks the hash and the tables at the first mvcc command, as for users.
+    /// Marks the hash and the tables at the first mvcc command, so that older builds stop, as in `set_auth`.
     fn start_mvcc(&mut self) -> Result<(), KvError> {
         self.store.write().use_mvcc();
         self.applied.hash = !self.applied.hash;
         self.flush()
     }
 
-    /// Deletes [`BEFORE_ALL`] where it is time. The changes have so many bytes.
+    /// Deletes [`BEFORE_ALL`] in the tables where a merge is due. `bytes` is the size of all changes so far.
     fn merge_files(&mut self, bytes: u64, batch: &mut TableBatch) {
         for table in [CHANGES, ITEMS, VALUES] {
             if batch.changes.iter().any(|(changed, ..)| *changed == table) {
                 self.unmerged.insert(table);
             }
         }
-        // Files of many changes are discarded before there are many of them.
+        // Large files of the table `changes` need no merge: they are discarded before they pile up.
         let has_small_files = self.flushes >= MERGE_INTERVAL_FLUSHES;
         if has_small_files || bytes - self.merged_at_bytes >= MERGE_INTERVAL_BYTES {
             (self.merged_at_bytes, self.flushes) = (bytes, 0);
             for table in [ITEMS, VALUES].into_iter().chain(has_small_files.then_some(CHANGES)) {
-                // In a table without new files, this alone would be one.
+                // In a table without new files, the deletion alone would create a file.
                 if self.unmerged.remove(&table) {
                     batch.delete(table, Bytes::from_static(&BEFORE_ALL));
                 }
@@ -245,8 +251,8 @@ impl<T: Tables> KvMachine<T> {
         self.discard_left(bytes)
     }
 
-    /// Now and then discards the files of changes that have left the log, as far as the tables would not need them after a
-    /// power failure either.
+    /// Periodically discards the files of changes that were evicted from the change log, unless recovery from a power
+    /// failure would still need them.
     fn discard_left(&mut self, bytes: u64) -> Result<(), KvError> {
         if bytes - self.discarded_at_bytes <= self.store.read().change_log.bytes_max() / 4 {
             return Ok(());
@@ -271,10 +277,10 @@ impl<T: Tables> KvMachine<T> {
         table_changes::delete_before(&*self.store.tables, log_start)
     }
 
-    /// Removes what belongs to one cluster: members, the last entry's ballot, and the sessions, which end as if they had
-    /// expired. Continues `revisions_skipped` higher.
+    /// Removes the cluster-specific state: the members, the last entry's ballot, and the sessions, which end as if they
+    /// had expired. Advances the revision by `revisions_skipped`.
     pub(crate) fn strip_cluster_state(&mut self, revisions_skipped: u64) -> Result<(), KvError> {
-        // Before the sessions end, because that uses revisions too.
+        // Skip revisions first, because ending the sessions uses revisions too.
         self.store.write().revision += revisions_skipped;
         let (store, sessions) = (self.store.clone(), self.sessions.clone());
         while Executor::new(&store, &mut lock(&sessions)).end_sessions(self.applied.log_time) {
@@ -361,7 +367,8 @@ impl<T: Tables> StateMachine for KvMachine<T> {
         Ok(replies)
     }
 
-    /// While sessions have expired, each no-op ends some of them. After that, only the last no-op has anything to do.
+    /// Applies no-ops one by one while there are expired sessions, since each no-op ends some. Of the remaining no-ops,
+    /// only the last has work to do.
     fn apply_noops(&mut self, mut run: Record) -> Result<(), KvError> {
         let (now, last) = (self.applied.log_time.max(run.first().log_time), run.last_index());
         while run.is_run() {
@@ -377,7 +384,7 @@ impl<T: Tables> StateMachine for KvMachine<T> {
         self.apply(&[run.into_first()]).map(drop)
     }
 
-    /// A few small puts and deletes, unless they could make a write to the tables due.
+    /// Returns true for a few small puts and deletes, unless they could trigger a write to the tables.
     fn is_quick(&self, entries: &[SharedEntry]) -> bool {
         // A reader may be listing all leases.
         let Ok(sessions) = self.sessions.try_lock() else { return false };
@@ -430,7 +437,10 @@ impl<T: Tables> StateMachine for KvMachine<T> {
     }
 }
 
-/// The applied state of these tables, which a snapshot of them covers.
+/// Reads the applied state of the tables, which is the state that a snapshot of them covers.
+///
+/// # Errors
+/// If the tables cannot be read or are damaged.
 pub fn applied_state(tables: &(impl TableRead + ?Sized)) -> Result<AppliedState, KvError> {
     let Progress { index, log_time, hash, items_hash, .. } = crate::old_format::read_progress(tables)?;
     let position = position::read(tables)?;
@@ -442,7 +452,7 @@ pub fn applied_state(tables: &(impl TableRead + ?Sized)) -> Result<AppliedState,
     Ok(AppliedState { position, log_time, hash, state_hash: items_hash, membership })
 }
 
-/// [`applied_state`] as a [`ReadApplied`](consensus_api::ReadApplied) function, for snapshot stores.
+/// Wraps [`applied_state`] as a [`ReadApplied`](consensus_api::ReadApplied) function, for snapshot stores.
 pub fn read_applied<E>(
     tables: &dyn TableRead<Error = E>,
 ) -> Result<AppliedState, Box<dyn std::error::Error + Send + Sync>>

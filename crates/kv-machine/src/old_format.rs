@@ -9,11 +9,11 @@
 //!   sessions  heads with other fields, and records of ephemeral keys
 //! ```
 //!
-//! Backups of builds between that version and the present one have no table `items`. What belongs there is in `changes`, and
-//! the start of the change log has another key.
+//! Backups of builds between that version and the current format have no table `items`. Its records are in `changes`,
+//! and the start of the change log has a different key.
 //!
-//! A new cluster needs only the permanent items, since all sessions end when a backup is restored. Each becomes a change
-//! in the table `items`, in order of the revisions.
+//! A new cluster needs only the permanent items, since all sessions end when a backup is restored. Each item becomes a
+//! change in the table `items`, in order of the revisions.
 
 use std::ops::ControlFlow;
 
@@ -33,8 +33,8 @@ const EPHEMERAL: u8 = 2;
 const OLD_LOG_START_KEY: &[u8] = b"local/history";
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The progress record in any format. The old ones lack the number of changes, keys and the hash of the items, the first
-/// one also the hash of the entries.
+/// Reads the progress record in any format. The old formats lack the number of changes, the number of keys and the hash
+/// of the items. The oldest also lacks the hash of the entries.
 pub(crate) fn read_progress(tables: &(impl TableRead + ?Sized)) -> Result<Progress, KvError> {
     Ok(match old_progress(tables)? {
         Some(progress) => progress,
@@ -42,7 +42,7 @@ pub(crate) fn read_progress(tables: &(impl TableRead + ?Sized)) -> Result<Progre
     })
 }
 
-/// `None` if the tables are not of version 0.1.
+/// Reads an old progress record. Returns `None` if the tables are not of version 0.1.
 fn old_progress(tables: &(impl TableRead + ?Sized)) -> Result<Option<Progress>, KvError> {
     type First = (LogIndex, LogTime, u64);
     type Second = (LogIndex, LogTime, u64, u64);
@@ -59,7 +59,10 @@ fn old_progress(tables: &(impl TableRead + ?Sized)) -> Result<Option<Progress>, 
     }))
 }
 
-/// The number of keys in tables of any version.
+/// Returns the number of keys in tables of any version.
+///
+/// # Errors
+/// If the tables cannot be read or are damaged.
 pub fn count_keys(tables: &(impl TableRead + ?Sized)) -> Result<u64, KvError> {
     if old_progress(tables)?.is_none() {
         return Ok(read_progress(tables)?.keys);
@@ -72,8 +75,8 @@ pub fn count_keys(tables: &(impl TableRead + ?Sized)) -> Result<u64, KvError> {
     Ok(keys)
 }
 
-/// Converts tables of earlier builds to the present format, those of version 0.1 without their sessions. Leaves others as they are. Call this only
-/// with tables that nobody else uses, and that are thrown away after an error.
+/// Converts tables of earlier builds to the current format; tables of version 0.1 lose their sessions. Current tables
+/// stay unchanged. The caller must have exclusive access to the tables, and must discard them after an error.
 pub(crate) fn convert(tables: &impl Tables) -> Result<(), KvError> {
     let Some(progress) = old_progress(tables)? else { return move_items(tables) };
     for table in [CHANGES, SESSIONS] {

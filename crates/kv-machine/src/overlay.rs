@@ -1,5 +1,5 @@
-//! The present state with the changes of one command on top, which are kept if it succeeds and discarded if it is
-//! rejected.
+//! The current state with the changes of one command on top. The changes are kept if the command succeeds, and
+//! discarded if it is rejected.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,11 @@ use crate::sessions::Sessions;
 use crate::state::{Present, State};
 use crate::store::Store;
 
-/// The most changes of a revision for which the engine's thread may wait. Each takes about a microsecond.
+/// The maximum number of changes in a revision for which the engine's thread may wait. Each change takes about a
+/// microsecond.
 pub(crate) const SHORT_WRITE_CHANGES_MAX: usize = 256;
 
-/// What most commands need to know of the present item; its value may be on the disk.
+/// The metadata of an item, which is all that most commands need. The value may be on disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ItemMeta {
     pub(crate) version: u64,
@@ -41,7 +42,7 @@ impl From<&Present> for ItemMeta {
     }
 }
 
-/// A change by the present command.
+/// A change made by the current command.
 struct Staged {
     key: Bytes,
     /// The session that owned the key before.
@@ -59,8 +60,9 @@ impl Staged {
 
 pub(crate) struct Overlay<'a, T> {
     store: &'a Store<T>,
-    /// A list is faster than a map here: nearly every command stages one key, and no transaction more than its few
-    /// operations. The end of a session stages more, but reads none of them. An mvcc command reads through `index`.
+    /// The staged changes. A list is faster than a map here: nearly every command stages one key, and a transaction
+    /// stages only its few operations. Ending a session stages more keys, but reads none of them. An mvcc command reads
+    /// through `index`.
     staged: Vec<Staged>,
     /// The position of each key's last change among the first `indexed` of `staged`.
     index: BTreeMap<Bytes, usize>,
@@ -78,8 +80,8 @@ impl<'a, T: Tables> Overlay<'a, T> {
         self.store
     }
 
-    /// Prepares [`Overlay::is_staged`] and [`Overlay::staged_in`]. So a command pays for the index only if it reads after
-    /// it has written.
+    /// Builds the index for [`Overlay::is_staged`] and [`Overlay::staged_in`]. A command pays for the index only if it
+    /// reads after it has written.
     pub(crate) fn index_staged(&mut self) {
         self.index.extend((self.indexed..self.staged.len()).map(|at| (self.staged[at].key.clone(), at)));
         self.indexed = self.staged.len();
@@ -89,7 +91,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
         self.index.contains_key(key)
     }
 
-    /// The last staged change of each key in the range.
+    /// Returns the last staged change of each key in the range.
     pub(crate) fn staged_in(&self, range: &KeyRange) -> impl Iterator<Item = (&Bytes, Option<&Item>)> {
         assert_eq!(self.indexed, self.staged.len(), "the staged changes are not indexed");
         let in_range = self.index.range::<Bytes, _>(&range.start.0..).take_while(|(key, _)| range.contains(key));
@@ -106,7 +108,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
         self.staged.iter().find(|staged| *staged.key == *key)
     }
 
-    /// The item without its value.
+    /// Returns the key's item without its value.
     pub(crate) fn meta(&self, key: &[u8]) -> Option<ItemMeta> {
         match self.staged(key) {
             Some(staged) => staged.item.as_ref().map(ItemMeta::from),
@@ -127,12 +129,12 @@ impl<'a, T: Tables> Overlay<'a, T> {
         self.staged.push(Staged { key, before, item, value_hash });
     }
 
-    /// Whether the command has changed anything.
+    /// Returns whether the command has changed anything.
     pub(crate) fn has_staged(&self) -> bool {
         !self.staged.is_empty()
     }
 
-    /// By how many keys the command changes what the session owns.
+    /// Returns the net change in the number of keys that the session owns.
     pub(crate) fn staged_keys(&self, session: SessionId) -> i64 {
         let of = |owner: Option<SessionId>| i64::from(owner == Some(session));
         self.staged.iter().map(|staged| of(staged.after()) - of(staged.before)).sum()
@@ -179,7 +181,7 @@ impl<'a, T: Tables> Overlay<'a, T> {
         self.clear_index();
     }
 
-    /// The first items of the range, staged changes included.
+    /// Returns the first items of the range, including staged changes.
     pub(crate) fn scan(&self, range: &KeyRange, limits: ScanLimits) -> Result<Page, KvError> {
         let in_range = self.staged.iter().filter(|staged| range.contains(&staged.key));
         let mut changed: Vec<_> = in_range.map(|staged| (&staged.key, staged.item.as_ref())).collect();

@@ -1,4 +1,5 @@
-//! The record of the last applied entry. It also keeps builds without users away from tables that have some.
+//! The record of the last applied entry. It also stops builds that do not support users from opening tables that have
+//! users.
 //!
 //! Such a build would ignore the users, and serve all keys to any client. But it reads this record from all tables,
 //! snapshots and backups, and refuses an unknown version of the encoding. The same holds for mvcc commands.
@@ -11,9 +12,9 @@ use crate::records;
 use crate::schema::{META, POSITION_KEY};
 use crate::state::State;
 
-/// Precedes the record from the first change of the users on, where an older build expects [`codec::VERSION`].
+/// The prefix of the record once the users have changed. An older build expects [`codec::VERSION`] there.
 const HAS_USERS: u8 = 101;
-/// Takes its place from the first mvcc command on.
+/// The prefix that replaces [`HAS_USERS`] from the first mvcc command on.
 const USES_MVCC: u8 = 102;
 
 pub(crate) fn encode(position: &LogId, state: &State) -> Result<Bytes, KvError> {

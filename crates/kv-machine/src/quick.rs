@@ -1,7 +1,7 @@
 //! Recognizes entries that take only microseconds to apply: a few small puts and deletes.
 //!
-//! Any other entry may take long however small it is. An append or a transaction may read a value from the disk, a session
-//! that ends deletes its keys, and the reply to a duplicate may have megabytes.
+//! Any other entry may take long, however small it is. An append or a transaction may read a value from the disk, an
+//! expiring session deletes its keys, and the reply to a duplicate may be megabytes long.
 
 use consensus_api::{LogTime, Payload, SharedEntry};
 use kv_api::{Batch, Command, Request, mvcc};
@@ -10,13 +10,13 @@ use crate::auth::batch_in;
 use crate::change::change_bytes;
 use crate::sessions::Sessions;
 
-/// Beyond this size, decoding the entries twice costs about as much as waking another thread.
+/// The maximum size of quick entries. Beyond it, decoding them twice costs about as much as waking another thread.
 const ENTRIES_BYTES_MAX: usize = 4 << 10;
-/// More than the encoded reply to a put or a delete, with the overhead of its entry.
+/// An upper bound for the encoded reply to a put or a delete, including the overhead of its entry.
 const REPLY_BYTES_MAX: usize = 128;
 
-/// If the entries are quick, returns an upper bound for the size of their changes and replies. `now` is the log time before
-/// them.
+/// If the entries are quick, returns an upper bound for the size of their changes and replies. `now` is the log time
+/// before the entries.
 pub(crate) fn output_bytes_max(
     entries: &[SharedEntry],
     sessions: &Sessions,
@@ -44,7 +44,7 @@ fn is_quick(request: &Request, sessions: &Sessions, uses_mvcc: bool) -> bool {
     !is_duplicate
         && match &request.command {
             Command::Put { .. } | Command::PutEphemeral { .. } | Command::Delete { .. } => true,
-            // The first one flushes the tables.
+            // The first mvcc command flushes the tables.
             Command::Mvcc(command) => uses_mvcc && is_plain_write(command),
             _ => false,
         }

@@ -16,11 +16,11 @@ use crate::scan::ScanLimits;
 use crate::sessions::Sessions;
 use crate::store::Store;
 
-/// Reads the state of a machine while it applies entries. Cheap to clone. Each read sees the state at one moment. Call
-/// [`consensus_api::ReplicatedLog::read_barrier`] first for a linearizable read.
+/// A handle that reads the state of a machine while it applies entries. It is cheap to clone. Each read sees the state
+/// at one moment. Call [`consensus_api::ReplicatedLog::read_barrier`] first for a linearizable read.
 ///
-/// Reads of items, changes, sessions and leases wait while a large revision is applied, unless they say otherwise. The
-/// revision, sizes, members, client URLs and users do not, so the engine's thread may read them.
+/// Reads of items, changes, sessions and leases block while a large revision is applied, unless documented otherwise.
+/// Reads of the revision, sizes, members, client URLs and users do not block, so the engine's thread may use them.
 ///
 /// After [`KvError::BeingReplaced`] the read can be repeated; after any other error the replica must stop.
 #[derive(Debug)]
@@ -36,6 +36,10 @@ impl<T> Clone for KvReader<T> {
 }
 
 impl<T: Tables> KvReader<T> {
+    /// Returns the current item of the key, if it exists. May wait for the disk.
+    ///
+    /// # Errors
+    /// If the tables fail or are damaged, or are replaced during the read.
     pub fn get(&self, key: &[u8]) -> Result<Option<Item>, KvError> {
         self.store.get(key)
     }
@@ -43,20 +47,20 @@ impl<T: Tables> KvReader<T> {
     /// Like [`get`](KvReader::get), but never waits for a disk or a large revision.
     ///
     /// # Errors
-    /// If it would have to, returns an upper bound for the size of the value in bytes.
+    /// If the read would have to wait, returns an upper bound for the size of the value in bytes.
     pub fn get_recent(&self, key: &[u8]) -> Result<Option<Item>, usize> {
         self.store.get_recent(key)
     }
 
-    /// The first items of the range, all as of the page's revision.
+    /// Returns the first items of the range, all as of the page's revision.
     pub fn scan(&self, range: &KeyRange, limits: ScanLimits) -> Result<ScanPage, KvError> {
         let (page, revision) = self.store.scan(range, limits, &[])?;
         Ok(ScanPage { items: page.items, more: page.more, revision })
     }
 
-    /// The changes in the range from a revision or position on, in order. To get each change exactly once, start each
-    /// page at the `next` position of the previous one. A page beyond the present revision is empty;
-    /// [`KvMachine::on_new_revision`](crate::KvMachine::on_new_revision) reports when there is more.
+    /// Returns the changes in the range, in order, starting at a revision or position. To get each change exactly once,
+    /// start each page at the `next` position of the previous page. A page beyond the current revision is empty;
+    /// [`KvMachine::on_new_revision`](crate::KvMachine::on_new_revision) reports when there are more changes.
     pub fn changes(
         &self,
         range: &KeyRange,
@@ -66,57 +70,59 @@ impl<T: Tables> KvReader<T> {
         changes::read(&self.store, range, from.into(), limits)
     }
 
+    /// Returns the number of keys at the current revision.
     pub fn key_count(&self) -> usize {
         self.store.summary(|summary| summary.key_count)
     }
 
-    /// The number of open sessions, or `None` while the state machine uses them. Never waits.
+    /// Returns the number of open sessions, or `None` while the sessions are locked. Never waits.
     pub fn try_session_count(&self) -> Option<usize> {
         self.sessions.try_lock().ok().map(|sessions| sessions.open.len())
     }
 
-    /// The present revision. A later `get` sees at least the state at that revision.
+    /// Returns the current revision. A later `get` sees at least the state at that revision.
     pub fn revision(&self) -> u64 {
         self.store.summary(|summary| summary.revision)
     }
 
-    /// About how much memory the index of all keys takes.
+    /// Returns the approximate memory use of the key index, in bytes.
     pub fn index_bytes(&self) -> usize {
         self.store.summary(|summary| summary.index_bytes)
     }
 
-    /// The size of all keys and values, plus 64 bytes for each key. Equal on all replicas at the same revision.
+    /// Returns the size of all keys and values, plus 64 bytes for each key. It is equal on all replicas at the same
+    /// revision.
     pub fn items_bytes(&self) -> u64 {
         self.store.summary(|summary| summary.items_bytes)
     }
 
-    /// For a full disk: before its next snapshot the machine cuts the change log to a 64th of its limit, and deletes all
-    /// older records that are not present items. The replicated state does not change.
+    /// Asks the machine to free disk space. Before its next snapshot, it trims the change log to 1/64 of its limit, and
+    /// deletes all older records that are not current items. The replicated state does not change.
     pub fn request_purge(&self) {
         self.store.wants_purge.store(true, Ordering::Relaxed);
     }
 
-    /// The members as of the last applied entry. `None` before the cluster was founded.
+    /// Returns the members as of the last applied entry, or `None` before the cluster is bootstrapped.
     pub fn membership(&self) -> Option<AppliedMembership> {
         self.store.summary(|summary| summary.membership.as_deref().cloned())
     }
 
-    /// Whether the session has the reply to this request, which another copy of it would get.
+    /// Returns whether the session holds the reply to this request, which a duplicate of the request would get.
     pub fn has_reply(&self, tag: SessionTag) -> bool {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner).has_reply(&tag)
     }
 
-    /// The same, or `None` while the state machine uses the sessions. Never waits.
+    /// Like [`has_reply`](KvReader::has_reply), but returns `None` while the sessions are locked. Never waits.
     pub fn try_has_reply(&self, tag: SessionTag) -> Option<bool> {
         Some(self.sessions.try_lock().ok()?.has_reply(&tag))
     }
 
-    /// The users as of the last applied entry.
+    /// Returns the users as of the last applied entry.
     pub fn auth(&self) -> Arc<AuthState> {
         self.store.summary(|summary| Arc::clone(&summary.auth))
     }
 
-    /// The open sessions in the order in which they were opened: the first `limit` of those after `after`.
+    /// Returns up to `limit` open sessions that follow `after`, in the order in which they were opened.
     pub fn open_sessions(&self, after: Option<SessionId>, limit: usize) -> SessionPage {
         let now = self.store.read().log_time;
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner).page(after, limit, now)

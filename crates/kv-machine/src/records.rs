@@ -9,7 +9,7 @@ use consensus_api::{Table, TableRead, codec};
 use crate::error::KvError;
 use crate::schema::META;
 
-/// The record with this key in the meta table.
+/// Reads and decodes the record with this key from the meta table.
 pub(crate) fn read<R: Decode<()>>(tables: &(impl TableRead + ?Sized), key: &[u8]) -> Result<Option<R>, KvError> {
     decode(key, tables.get(META, key).map_err(KvError::tables)?)
 }

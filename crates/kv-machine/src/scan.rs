@@ -7,11 +7,13 @@ use kv_api::{ITEM_OVERHEAD_BYTES, ScanItem};
 
 use crate::store::Located;
 
-/// The limits of a page. A scan returns the first item whatever its size; otherwise it could not get past it.
+/// The limits of a page. A scan returns the first item whatever its size; otherwise it could never advance past that
+/// item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanLimits {
+    /// The maximum number of items; 1,000 by default.
     pub items_max: usize,
-    /// Counts keys, values and a flat overhead for each item.
+    /// The maximum size of the keys and values, plus a flat overhead for each item; 4 MiB by default.
     pub bytes_max: usize,
 }
 
@@ -21,7 +23,7 @@ impl Default for ScanLimits {
     }
 }
 
-/// What an item counts in a limit of bytes.
+/// Returns the size that an item is charged against byte limits.
 pub(crate) fn charge_bytes(key: &[u8], value_bytes: usize) -> usize {
     ITEM_OVERHEAD_BYTES + key.len() + value_bytes
 }

@@ -7,30 +7,34 @@
 //!   meta      "progress"          →  see `Progress`
 //!             "members"           →  membership
 //!             "auth"              →  users and roles, once there have been any
-//!             "mvcc"            →  last compaction and client URLs, from the first mvcc command on
+//!             "mvcc"              →  last compaction and client URLs, from the first mvcc command on
 //!             "local/position"    →  index and ballot of the last applied entry
-//!             "local/log-start"   →  the first change from which on none is missing (see `change_log`)
-//!             "local/previous"  →  with "mvcc": the first change from which on no previous item is missing
+//!             "local/log-start"   →  the first change of the gap-free log (see `change_log`)
+//!             "local/previous"    →  with "mvcc": the change from which all previous items are kept
 //!   sessions  kind, session, …    →  session state for exactly-once writes, and leases (see `session_store`)
 //!   data      key                 →  item, in backups of version 0.1 only (see `old_format`)
 //! ```
 //!
 //! Keys of `meta` that begin with `local/` differ between replicas, and the digest skips them: two Paxos replicas may
-//! hold the same value under different ballots. It skips changes and items too, since each node keeps as many old changes as it
-//! is configured to; the progress record contains a hash of the present items instead.
+//! hold the same value under different ballots. The digest also skips changes and items, since each node keeps as many
+//! old changes as it is configured to. The progress record contains a hash of the current items instead.
 
 use bincode::{Decode, Encode};
 use consensus_api::{LogIndex, LogTime, Table};
 
 /// The names of the tables, by number. Open a store with these.
 pub const TABLES: [&str; 6] = ["data", "meta", "sessions", "changes", "values", "items"];
-/// Empty, except in a backup of version 0.1.
+/// The items of version 0.1. This table is empty, except in a backup of that version.
 pub const OLD_ITEMS: Table = Table(0);
+/// The metadata: one record for each of the `_KEY` constants in this module.
 pub const META: Table = Table(1);
-/// Part of the replicated state, and so of the digest.
+/// The sessions and leases. They are part of the replicated state, and so of the digest.
 pub const SESSIONS: Table = Table(2);
+/// The change log, keyed by change number (big endian).
 pub const CHANGES: Table = Table(3);
+/// The values longer than 1,024 bytes, keyed by the number of the change that wrote them.
 pub const VALUES: Table = Table(4);
+/// The changes that are still needed after their eviction from the change log, keyed by change number.
 pub const ITEMS: Table = Table(5);
 
 /// Holds a [`Progress`].
@@ -45,24 +49,26 @@ pub const POSITION_KEY: &[u8] = b"local/position";
 pub const HISTORY_KEY: &[u8] = b"local/log-start";
 /// Holds the last compaction and the client URLs.
 pub const MVCC_KEY: &[u8] = b"mvcc";
-/// Holds the number of the first change from which on the tables have all previous items.
+/// Holds the change number from which the tables have the previous item of every change.
 pub const PREVIOUS_KEY: &[u8] = b"local/previous";
 /// The prefix of local metadata.
 pub const LOCAL_PREFIX: &[u8] = b"local/";
 
-/// Equal on all replicas that have applied the same entries.
+/// The record of how far the tables have advanced. It is equal on all replicas that have applied the same entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Progress {
+    /// The index of the last entry that the tables include.
     pub index: LogIndex,
     /// The highest log time so far.
     pub log_time: LogTime,
-    /// [`consensus_api::AppliedState::hash`].
+    /// The value of [`consensus_api::AppliedState::hash`] at `index`.
     pub hash: u64,
+    /// The revision at `index`.
     pub revision: u64,
     /// The number of changes so far.
     pub changes: u64,
     /// The number of keys.
     pub keys: u64,
-    /// The sum of the items' hashes, modulo 2⁶⁴. As a sum it can follow each change without reading the other items.
+    /// The sum of the items' hashes, modulo 2⁶⁴. A sum can be updated for each change without reading the other items.
     pub items_hash: u64,
 }

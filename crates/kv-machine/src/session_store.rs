@@ -3,13 +3,13 @@
 //! ```text
 //!   1 ‖ session            →  head: client, time to live, acknowledged number, last activity
 //!   2 ‖ session ‖ page     →  the replies to 64 consecutive request numbers
-//!   3                      →  the leader that ends leases, and since when
+//!   3                      →  the leader that expires leases, and since when
 //!   4 ‖ lease as an owner  →  time to live, last renewal
 //! ```
 //!
-//! Ids and pages are big endian, so that the records of a session are adjacent. A modified page is written as a whole, and
-//! deleted when it is empty. So the table depends only on the log, not on when it was written. The items name the sessions
-//! that own them.
+//! Ids and pages are big endian, so that the records of a session are adjacent. A modified page is written as a whole,
+//! and deleted when it is empty. So the table depends only on the log, not on when it was written. Each ephemeral item
+//! names the session that owns it.
 
 use bincode::Decode;
 use bytes::Bytes;
@@ -75,7 +75,7 @@ fn load_record(sessions: &mut Sessions, kind: u8, key: &[u8], value: &[u8]) -> R
     Ok(())
 }
 
-/// The session that a record belongs to.
+/// Parses the session id in a record's key.
 fn id_in(key: &[u8]) -> Result<SessionId, KvError> {
     let id = key.get(1..ID_END).and_then(|id| <[u8; 16]>::try_from(id).ok()).map(u128::from_be_bytes);
     id.map(SessionId).ok_or_else(|| damaged(key, "the key is too short"))

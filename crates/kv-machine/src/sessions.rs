@@ -13,7 +13,8 @@
 //! a request is rejected *before* it is executed, judged by the largest reply that it may have. There are two
 //! exceptions, so that no client is locked out for good:
 //!
-//! - In a full session, the first unacknowledged number is executed: the client can acknowledge nothing before it has that reply.
+//! - In a full session, the first unacknowledged number is executed: the client can acknowledge nothing before it has
+//!   that reply.
 //! - When all sessions together are full, a session may still use its share.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,28 +31,32 @@ use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, 
 use crate::expiry::{Deadlines, deadline};
 use crate::leases::Leases;
 
-/// The most sessions open at once. Like all limits here a constant, because it affects the result of commands.
+/// The maximum number of open sessions. Like all limits here, it is a constant because it affects the result of
+/// commands.
 pub const SESSIONS_MAX: usize = 65_536;
-/// The most sessions open at once for one client address, so that a client that never ends its sessions only locks out
-/// itself.
+/// The maximum number of open sessions per client address, so that a client that never closes its sessions locks out
+/// only itself.
 pub const SESSIONS_PER_CLIENT_MAX: usize = SESSIONS_MAX / 4;
-/// The most replies that a session keeps, and so the most requests in flight. The reply to the first unacknowledged
-/// number may be one more.
+/// The maximum number of replies that a session keeps, and so of its requests in flight. The reply to the first
+/// unacknowledged number may exceed this limit by one.
 pub const SESSION_REPLIES_MAX: usize = 4_096;
-/// The most bytes of replies that a session keeps. Each reply counts with a flat overhead and the bytes that it has
-/// read. The reply to the first unacknowledged number may come on top.
+/// The maximum size in bytes of the replies that a session keeps. Each reply is charged a flat overhead plus the bytes
+/// that it has read. The reply to the first unacknowledged number may exceed this limit.
 pub const SESSION_REPLY_BYTES_MAX: usize = 8 << 20;
-/// The most bytes of replies that all sessions keep together, besides the share of each.
+/// The maximum size in bytes of the replies that all sessions keep together, not counting each session's guaranteed
+/// share.
 pub const SESSIONS_REPLY_BYTES_MAX: usize = 128 << 20;
 /// The bytes of replies that a session may always keep, so that a few clients that acknowledge nothing only lock out
 /// themselves. The reply to the first unacknowledged number may use as much again. So the bound for all sessions is
 /// [`SESSIONS_REPLY_BYTES_MAX`] and two shares for each of [`SESSIONS_MAX`] sessions.
 pub const SESSION_REPLY_BYTES_SHARE: usize = 64 << 10;
-/// The most ephemeral keys of a session. They are deleted together when it ends.
+/// The maximum number of ephemeral keys of a session. They are deleted together when the session ends.
 pub const SESSION_KEYS_MAX: usize = 4_096;
+/// The minimum time to live of a session, in milliseconds. A shorter time is raised to this value.
 pub const SESSION_TTL_MS_MIN: u64 = 1_000;
+/// The maximum time to live of a session, in milliseconds. A longer time is lowered to this value.
 pub const SESSION_TTL_MS_MAX: u64 = 24 * 3_600_000;
-/// The time to live if a request has none.
+/// The time to live, in milliseconds, of a session that is opened with a time to live of zero.
 pub const SESSION_TTL_MS_DEFAULT: u64 = 60_000;
 
 /// The number of consecutive replies under one key of the table.
@@ -75,10 +80,10 @@ pub(crate) struct Head {
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) head: Head,
-    /// By request number. Acknowledged replies are removed.
+    /// The replies, by request number. Acknowledged replies are removed.
     pub(crate) replies: BTreeMap<u64, Reply>,
     reply_bytes: usize,
-    /// Its ephemeral keys. Not stored: the items name their session.
+    /// The session's ephemeral keys. They are not stored, because each item names its session.
     keys: BTreeSet<Bytes>,
 }
 
@@ -104,7 +109,7 @@ pub(crate) struct Sessions {
     clients: BTreeMap<IpAddr, usize>,
     reply_bytes: usize,
     pub(crate) modified: ModifiedRecords,
-    /// The other owners of keys. Requests of sessions never find them.
+    /// The leases, which also own keys. A session request can never address a lease.
     pub(crate) leases: Leases,
 }
 
@@ -127,7 +132,7 @@ impl Sessions {
         session.replies.insert(number, reply).is_none()
     }
 
-    /// How often the log needs a tick for sessions and leases to expire in time.
+    /// Returns how often the log needs a tick for sessions and leases to expire on time.
     pub(crate) fn tick_interval(&self) -> Option<Duration> {
         self.deadlines.tick_interval().into_iter().chain(self.leases.tick_interval()).min()
     }
@@ -167,14 +172,14 @@ impl Sessions {
         self.acknowledge(id, acked_below);
         let Some(session) = self.open.get(&id) else { return Reply::SessionExpired };
         let executed = session.replies.last_key_value().map_or(0, |(number, _)| *number);
-        // Each client of the session has numbered its requests from 1, or from its own place in the log, and each of its
-        // executed requests has taken a later place. So this place is above all of their numbers, also of those in
-        // flight, which the session does not know. A client that skips numbers may have used higher ones.
+        // Each client of the session numbers its requests from 1, or from its own place in the log, and each of its
+        // executed requests took a later place. So this place is above all of their numbers, including the numbers in
+        // flight, which the session does not know. A client that skips numbers may have used higher numbers.
         let next_number = place.max(executed.saturating_add(1)).max(session.head.acked_below);
         Reply::KeptAlive { ttl_ms: session.head.ttl_ms, next_number }
     }
 
-    /// Restarts the time to live, or sets another one. Returns false if the session is not open.
+    /// Restarts the time to live, and changes it if `ttl_ms` is set. Returns false if the session is not open.
     fn renew(&mut self, id: SessionId, ttl_ms: Option<u64>, now: LogTime) -> bool {
         let Some(session) = self.open.get_mut(&id).filter(|session| !is_expired(&session.head, now)) else {
             return false;
@@ -268,7 +273,7 @@ impl Sessions {
         self.open.get(&id).map_or(0, |session| session.keys.len())
     }
 
-    /// The ephemeral keys of the session, in order.
+    /// Returns the ephemeral keys of the session, in order.
     pub(crate) fn keys_of(&self, id: SessionId) -> Vec<Bytes> {
         self.open.get(&id).map_or_else(Vec::new, |session| session.keys.iter().cloned().collect())
     }
@@ -289,7 +294,7 @@ impl Sessions {
         }
     }
 
-    /// The open sessions in the order in which they were opened: the first `limit` of those after `after`.
+    /// Returns up to `limit` open sessions that follow `after`, in the order in which they were opened.
     pub(crate) fn page(&self, after: Option<SessionId>, limit: usize, now: LogTime) -> SessionPage {
         let after = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut open = self.open.range((after, Bound::Unbounded)).map(|(id, session)| {
@@ -300,7 +305,7 @@ impl Sessions {
         SessionPage { sessions: open.by_ref().take(limit).collect(), more: open.next().is_some() }
     }
 
-    /// The open session that expired first, if one has expired at `now`.
+    /// Returns the open session that expired first, if any has expired at `now`.
     pub(crate) fn first_expired(&self, now: LogTime) -> Option<SessionId> {
         self.deadlines.first_before(now)
     }
@@ -326,18 +331,19 @@ fn clamped(ttl_ms: u64) -> u64 {
     ttl_ms.clamp(SESSION_TTL_MS_MIN, SESSION_TTL_MS_MAX)
 }
 
-/// Whether the session has expired. It may still be in the table, because many sessions end over several entries.
+/// Returns whether the session has expired. It may still be in the table, because ending many sessions takes several
+/// entries.
 fn is_expired(head: &Head, now: LogTime) -> bool {
     deadline(head.last_active, head.ttl_ms) < now
 }
 
-/// What a reply counts in the limits.
+/// Returns the size that a reply is charged against the limits.
 fn reply_bytes(reply: &Reply) -> usize {
     let results = if let Reply::Txn { results, .. } = reply { results.len() } else { 0 };
     REPLY_BYTES + RESULT_BYTES * results + reply.result_bytes()
 }
 
-/// The most that the reply to a command may count.
+/// Returns the maximum size that the reply to a command can be charged.
 fn reply_bytes_max(command: &Command) -> usize {
     let results = if let Command::Txn(txn) = command { txn.then.len().max(txn.otherwise.len()) } else { 0 };
     REPLY_BYTES + RESULT_BYTES * results + command.result_bytes_max()

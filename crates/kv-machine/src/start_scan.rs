@@ -1,6 +1,7 @@
-//! Reads all stored changes at a start, for the index of the keys.
+//! Reads all stored changes during recovery, to build the key index.
 //!
-//! Reading and hashing them takes about as long as inserting them into the index, so with many keys two threads share the work.
+//! Reading and hashing the changes takes about as long as inserting them into the index, so with many keys, two threads
+//! share the work.
 
 use std::ops::ControlFlow;
 use std::sync::mpsc::sync_channel;
@@ -14,7 +15,7 @@ use crate::records;
 use crate::schema::{CHANGES, ITEMS};
 use crate::state::Present;
 
-/// The changes that are passed to the second thread together. Fewer keys need none.
+/// The number of changes sent to the second thread at a time. With fewer keys, no second thread is started.
 const BATCH_CHANGES: usize = 4096;
 const QUEUED_BATCHES_MAX: usize = 4;
 
@@ -28,7 +29,8 @@ pub(crate) struct ScannedChange {
     pub(crate) present: Option<Present>,
 }
 
-/// Visits the table `items` and then the change log, which begins at number `log_start`, in order. `keys` is an estimate.
+/// Visits the table `items` and then the change log, which begins at number `log_start`, in order. `keys` is an
+/// estimate of the number of keys.
 #[allow(clippy::disallowed_methods, reason = "nothing is applied until the index is complete")]
 pub(crate) fn for_each_change(
     tables: &impl TableRead,
@@ -42,7 +44,7 @@ pub(crate) fn for_each_change(
     std::thread::scope(|scope| {
         let (sender, batches) = sync_channel::<Vec<ScannedChange>>(QUEUED_BATCHES_MAX);
         scope.spawn(move || batches.into_iter().flatten().for_each(visit));
-        // Sending fails only if the thread has panicked, which the scope passes on.
+        // Sending fails only if the thread has panicked, and the scope propagates that panic.
         let mut batch = Vec::new();
         scan(tables, log_start, |change| {
             batch.push(change);

@@ -1,9 +1,9 @@
-//! The state in memory: where the present item of each key is, and the newest changes themselves.
+//! The in-memory state: the location of each key's current item, and the newest changes.
 //!
 //! ```text
-//!   items     key → number of its last change, version, revisions      every key, so no look-up reads the tables in vain
+//!   items     key → number of its last change, version, revisions      every key, so a miss never reads the tables
 //!   recent    [ … │ … ]                                                the newest changes, with their values
-//!                 └ written from here on: not in the tables yet
+//!                 └ changes from here on are not in the tables yet
 //! ```
 
 use std::collections::VecDeque;
@@ -22,13 +22,13 @@ use crate::records;
 use crate::schema::{AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES};
 use crate::start_scan::{self, ScannedChange};
 
-/// The memory of a recent change beyond [`change_bytes`], whose own overhead covers the allocator's. For small values this
-/// is most of it.
+/// The memory that a recent change uses beyond [`change_bytes`], which already covers the allocator's overhead. For
+/// small values, this is most of the memory.
 const RECENT_CHANGE_BYTES: usize = size_of::<Change>();
 /// The list of recent changes never shrinks below this.
 const RECENT_CAPACITY_MIN: usize = 1 << 15;
 
-/// The present item of a key, without its value.
+/// The current item of a key, without its value.
 #[derive(Clone, Debug)]
 pub(crate) struct Present {
     /// The number of the change that wrote it.
@@ -38,7 +38,7 @@ pub(crate) struct Present {
     pub(crate) mod_revision: u64,
     /// See [`item_hash`].
     pub(crate) hash: u64,
-    /// In a box, because few keys are ephemeral.
+    /// The owner is boxed, because few keys are ephemeral.
     session: Option<Box<SessionId>>,
     value_bytes: u32,
 }
@@ -64,7 +64,7 @@ impl Present {
         self.value_bytes as usize
     }
 
-    /// The item, with the value that was read for it.
+    /// Builds the item from the value that was read for it.
     pub(crate) fn with_value(&self, value: consensus_api::Data) -> Item {
         let Present { version, create_revision, mod_revision, .. } = *self;
         Item { value, version, create_revision, mod_revision, session: self.session() }
@@ -85,14 +85,14 @@ pub(crate) struct State {
     pub(crate) mvcc: Option<MvccState>,
     items: Index<Present>,
     items_hash: u64,
-    /// The size of the present items, by [`change_bytes`].
+    /// The size of the current items, as measured by [`change_bytes`].
     pub(crate) items_bytes: u64,
     /// All changes from [`State::recent_from`] on.
     recent: VecDeque<Change>,
     recent_bytes: usize,
     /// The progress record in the tables.
     written: Progress,
-    /// Items of earlier changes are in the table `items`, those of later ones in `changes`.
+    /// The items of changes before this number are in the table `items`; the others are in `changes`.
     items_end: u64,
     pub(crate) change_log: ChangeLog,
 }
@@ -137,7 +137,7 @@ impl State {
         Ok(state)
     }
 
-    /// The number of keys in the tables, and the hash of their items.
+    /// Returns the number of keys in the tables, and the hash of their items.
     pub(crate) fn summarize(tables: &impl TableRead) -> Result<(u64, u64), KvError> {
         let state = State::read_changes(tables, &Progress::default())?;
         Ok((state.items.len() as u64, state.items_hash))
@@ -155,7 +155,7 @@ impl State {
         }
     }
 
-    /// The state of mvcc commands, which exists from now on.
+    /// Returns the mvcc state, and creates it on first use.
     pub(crate) fn use_mvcc(&mut self) -> &mut MvccState {
         self.change_log.keep_previous();
         self.mvcc.get_or_insert_default()
@@ -165,12 +165,12 @@ impl State {
         self.mvcc.as_ref()?.compacted
     }
 
-    /// The revision of the first change ever.
+    /// Returns the revision of the first change ever made.
     pub(crate) fn first_revision(&self) -> u64 {
         1 + u64::from(self.mvcc.as_ref().is_some_and(|mvcc| mvcc.skips_first_revision))
     }
 
-    /// Also drops the client URLs of former members.
+    /// Sets the members, and drops the client URLs of former members.
     pub(crate) fn set_membership(&mut self, membership: Option<AppliedMembership>) {
         if let Some(mvcc) = &mut self.mvcc {
             mvcc.client_urls
@@ -212,7 +212,7 @@ impl State {
         Some(before.replaced())
     }
 
-    /// The table that has the value of an item which is not recent.
+    /// Returns the table that holds the value of an item that is not recent.
     pub(crate) fn table_of(&self, present: &Present) -> Table {
         match present {
             present if is_long(present.value_bytes()) => VALUES,
@@ -225,7 +225,7 @@ impl State {
         self.items.get(key)
     }
 
-    /// The present items of a range, in order.
+    /// Iterates over the current items of a range, in order.
     pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a Present)> {
         self.items.range(range)
     }
@@ -234,7 +234,7 @@ impl State {
         self.items.iter().filter_map(|(key, present)| Some((key, present.session()?)))
     }
 
-    /// The item, if its change is among the recent ones. Otherwise it is in the tables.
+    /// Returns the item if its change is recent. Otherwise, the item is in the tables.
     pub(crate) fn recent_item(&self, present: &Present) -> Option<&Item> {
         self.recent_change(present.number)?.item.as_ref()
     }
@@ -244,23 +244,23 @@ impl State {
         self.recent.get(number.checked_sub(self.recent_from())? as usize)
     }
 
-    /// Number and revision of the first recent change from this revision on, or else of the next change.
+    /// Returns the number and revision of the first recent change at or after `revision`, or else of the next change.
     pub(crate) fn seek_recent(&self, revision: u64) -> (u64, u64) {
         let at = self.recent.partition_point(|change| change.revision < revision);
         (self.recent_from() + at as u64, self.recent.get(at).map_or(self.revision + 1, |change| change.revision))
     }
 
-    /// The number of the first recent change.
+    /// Returns the number of the first recent change.
     pub(crate) fn recent_from(&self) -> u64 {
         self.change_log.next_number() - self.recent.len() as u64
     }
 
-    /// The progress record that was last written to the tables.
+    /// Returns the progress record that was last written to the tables.
     pub(crate) fn written_progress(&self) -> Progress {
         self.written
     }
 
-    /// About how much memory the index of the keys takes.
+    /// Returns the approximate memory use of the key index.
     pub(crate) fn index_bytes(&self) -> usize {
         self.items.memory_bytes()
     }
@@ -269,7 +269,7 @@ impl State {
         self.items.len()
     }
 
-    /// The changes that are not in the tables.
+    /// Iterates over the changes that are not in the tables yet.
     pub(crate) fn unwritten(&self) -> impl Iterator<Item = (u64, &Change)> {
         // The cast is exact: an offset in memory.
         let first_number = self.written.changes + 1;
@@ -277,7 +277,8 @@ impl State {
         (first_number..).zip(self.recent.range(first..))
     }
 
-    /// All changes are in the tables now. Returns the oldest ones beyond `recent_bytes_max`, to be dropped without a lock.
+    /// Records that all changes are in the tables. Evicts the oldest changes beyond `recent_bytes_max` from memory, and
+    /// returns them so that the caller can drop them outside the lock.
     pub(crate) fn written(&mut self, progress: Progress, recent_bytes_max: usize) -> Vec<Change> {
         self.written = progress;
         self.items_end = self.change_log.start().number;
@@ -292,14 +293,14 @@ impl State {
             self.recent_bytes -= RECENT_CHANGE_BYTES + change_bytes(&change.key, value_bytes);
             forgotten.extend(self.recent.pop_front());
         }
-        // After a large range delete.
+        // Release the spare capacity that a large range delete leaves behind.
         if self.recent.capacity() / 4 > self.recent.len().max(RECENT_CAPACITY_MIN) {
             self.recent.shrink_to(RECENT_CAPACITY_MIN);
         }
         forgotten
     }
 
-    /// What the progress record has beyond the applied entries.
+    /// Returns the number of changes, the number of keys and the hash of the items, for the progress record.
     pub(crate) fn counts(&self) -> (u64, u64, u64) {
         (self.change_log.next_number() - 1, self.items.len() as u64, self.items_hash)
     }

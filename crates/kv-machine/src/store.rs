@@ -1,11 +1,11 @@
-//! The state in memory together with the tables: what the state machine writes, and readers read.
+//! Combines the in-memory state with the tables. The state machine writes the store, and readers read it.
 //!
-//! A reader looks up an item in memory, releases the lock, and then reads the value from the tables if it is not recent. So
-//! no lock is held while a disk is read. Meanwhile the item may be replaced and its record removed; then the reader looks
-//! it up again.
+//! A reader looks up an item in memory, releases the lock, and then reads the value from the tables if it is not
+//! recent. So no lock is held during a disk read. If the item is replaced and its record removed meanwhile, the reader
+//! looks it up again.
 //!
-//! The engine's thread reads too, and must not wait long. So a reader holds the lock for a bounded number of items, and a
-//! writer that may take long uses [`Store::write_long`].
+//! The engine's thread reads too, and must not wait long. So a reader holds the lock for a bounded number of items, and
+//! a writer that may take long uses [`Store::write_long`].
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -26,13 +26,14 @@ use crate::summary::Summary;
 pub(crate) struct Store<T> {
     pub(crate) tables: Arc<T>,
     state: RwLock<State>,
-    /// Set during a long write. None begins while a reader holds this lock.
+    /// The summary from before the long write in progress, if any. No long write can begin while a reader holds this
+    /// lock.
     before_long_write: RwLock<Option<Summary<'static>>>,
     /// See [`KvReader::request_purge`](crate::KvReader::request_purge).
     pub(crate) wants_purge: AtomicBool,
 }
 
-/// An item, or where it is.
+/// An item, or the location of its value in the tables.
 pub(crate) enum Located {
     Here(Item),
     InTable(Table, Present),
@@ -47,7 +48,7 @@ impl Located {
     }
 }
 
-/// A record that was removed since its item was looked up. Look it up again.
+/// Signals that a record was removed after its item was looked up. The caller must look it up again.
 pub(crate) struct Removed;
 
 impl<T: Tables> Store<T> {
@@ -61,17 +62,17 @@ impl<T: Tables> Store<T> {
         })
     }
 
-    /// Continues with tables that have replaced the present ones.
+    /// Rebuilds the state after the tables have been replaced.
     pub(crate) fn reload(&self) -> Result<(), KvError> {
         let mut state = State::load(&*self.tables, &read_progress(&*self.tables)?)?;
         state.change_log.limit(self.read().change_log.bytes_max());
         let old = std::mem::replace(&mut *self.write(), state);
-        // Without the lock: this may take long.
+        // Drop the old state outside the lock, because it may take long.
         drop(old);
         Ok(())
     }
 
-    // A panic while the state is changed stops the replica.
+    // Poisoning can be ignored: a panic during an update of the state stops the replica.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, State> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -80,25 +81,25 @@ impl<T: Tables> Store<T> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A write for which [`Store::summary`] and [`Store::try_read`] do not wait. Needs a single writer.
+    /// Runs a write that does not block [`Store::summary`] or [`Store::try_read`]. There must be only one writer.
     pub(crate) fn write_long<R>(&self, write: impl FnOnce(&mut State) -> R) -> R {
         let set = |summary| *self.before_long_write.write().unwrap_or_else(PoisonError::into_inner) = summary;
         let before = Summary::copy_of(&self.read());
         set(Some(before));
         let mut state = self.write();
         let result = write(&mut state);
-        // Under the state's lock, or a reader could see the new items and then the old revision.
+        // Clear the summary under the state's lock, or a reader could see the new items and then the old revision.
         set(None);
         result
     }
 
-    /// `None` during a long write.
+    /// Locks the state for reading, or returns `None` during a long write.
     pub(crate) fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
         let before = self.before_long_write.read().unwrap_or_else(PoisonError::into_inner);
         before.is_none().then(|| self.read())
     }
 
-    /// Reads the small facts of the state: during a long write, those from before it.
+    /// Reads the revision, the sizes and the users. During a long write, reads their values from before the write.
     pub(crate) fn summary<R>(&self, read: impl FnOnce(&Summary<'_>) -> R) -> R {
         let before = self.before_long_write.read().unwrap_or_else(PoisonError::into_inner);
         match &*before {
@@ -125,7 +126,8 @@ impl<T: Tables> Store<T> {
         state.recent_item(present).cloned().map(Some).ok_or(present.value_bytes())
     }
 
-    /// The first items of the range, all as of one revision. `changed` replaces items of the range, in order of the keys.
+    /// Returns the first items of the range, all as of one revision. `changed` overrides items of the range, and must
+    /// be sorted by key.
     pub(crate) fn scan(
         &self,
         range: &KeyRange,
@@ -158,7 +160,8 @@ impl<T: Tables> Store<T> {
         };
         let get = |table| self.tables.get(table, &present.number.to_be_bytes()).map_err(KvError::tables);
         let stored = match get(table)? {
-            // It has left the change log since, or in a snapshot that replaces these tables.
+            // The change may have been evicted from the change log meanwhile, here or in a snapshot that replaces these
+            // tables.
             None if table == CHANGES => get(ITEMS)?,
             stored => stored,
         };
@@ -168,7 +171,8 @@ impl<T: Tables> Store<T> {
         }
     }
 
-    /// The item with the value in its record: the value itself if it is long, else the change that wrote it.
+    /// Builds the item from its record. The record is the value itself if the value is long, and otherwise the change
+    /// that wrote it.
     fn item_in(&self, key: &[u8], present: &Present, stored: Bytes) -> Result<Result<Item, Removed>, KvError> {
         let number = present.number;
         if is_long(present.value_bytes()) {
@@ -190,8 +194,8 @@ impl<T: Tables> Store<T> {
         self.tables.get(VALUES, &number.to_be_bytes()).map_err(KvError::tables)
     }
 
-    /// Repeats a read whose records were removed meanwhile. That needs as many changes as the change log holds, so it
-    /// hardly happens once. If it happens often, the records are missing for another reason.
+    /// Retries a read whose records were removed concurrently. That takes as many changes as the change log holds, so
+    /// even one retry is rare. Repeated failures mean that the records are missing for another reason.
     pub(crate) fn repeat_if_removed<R>(
         &self,
         mut read: impl FnMut() -> Result<Result<R, Removed>, KvError>,
@@ -202,7 +206,8 @@ impl<T: Tables> Store<T> {
                 return Ok(found);
             }
         }
-        // Before the last attempt: a snapshot may replace the tables, and then the state, at any moment.
+        // Note the progress before the last attempt: a snapshot may replace the tables, and then the state, at any
+        // moment.
         let written = self.read().written_progress();
         if let Ok(found) = read()? {
             return Ok(found);

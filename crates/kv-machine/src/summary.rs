@@ -1,4 +1,4 @@
-//! The small facts of the state, which readers get even during a [long write](crate::store::Store::write_long).
+//! The revision, sizes, users and members, which stay readable during a [long write](crate::store::Store::write_long).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(crate) struct Summary<'a> {
 }
 
 impl Summary<'_> {
-    // Most callers use one field, and then compute no other.
+    // Most callers use one field; inlining lets the compiler skip the others.
     #[inline]
     pub(crate) fn of(state: &State) -> Summary<'_> {
         Summary {

@@ -12,7 +12,8 @@ use crate::records;
 use crate::schema::{CHANGES, ITEMS, VALUES};
 use crate::store::Store;
 
-/// Adds the changes that are not in the tables yet, moves the items that have left the change log, and removes obsolete ones.
+/// Adds the unwritten changes to the batch, moves the items that were evicted from the change log, and removes obsolete
+/// items.
 pub(crate) fn add<T: Tables>(store: &Store<T>, batch: &mut TableBatch) -> Result<(), KvError> {
     let Left { kept, long_values } = store.write().change_log.take_left();
     let written = store.read().written_progress().changes;
@@ -61,8 +62,8 @@ fn move_items(tables: &impl Tables, numbers: &[u64], batch: &mut TableBatch) -> 
     }
 }
 
-/// Deletes the changes before the log's start, which must be in the tables. Usually whole files of them are discarded
-/// later.
+/// Deletes the changes before `log_start`, which must already be recorded in the tables. Without a purge, these changes
+/// are discarded later, as whole files.
 pub(crate) fn delete_before(tables: &impl Tables, log_start: u64) -> Result<(), KvError> {
     const BATCH_CHANGES_MAX: usize = 4096;
     let mut next = 0;

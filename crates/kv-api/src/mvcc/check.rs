@@ -1,23 +1,29 @@
-//! The rules that a command must follow whatever the state is.
+//! The rules that a command must follow regardless of the store's state.
 
 use std::collections::BTreeSet;
 
 use super::{Command, DeleteRange, Op, Range, Rejection, Target, Txn};
 use crate::{KeyRange, KvLimits, Quantity};
 
-/// The most operations and comparisons in all branches of a transaction together, nested ones included.
+/// The maximum total number of operations and comparisons in a transaction, across all branches and nesting levels.
 pub const TXN_PARTS_MAX: usize = 8192;
 const URL_BYTES_MAX: usize = 1024;
 
 impl Rejection {
-    /// Fails if `found` is over `limit`.
+    /// Checks a size against its limit.
+    ///
+    /// # Errors
+    /// Returns [`Rejection::TooLarge`] if `found` exceeds `limit`.
     pub fn check_size(what: Quantity, found: usize, limit: usize) -> Result<(), Rejection> {
         if found > limit { Err(Rejection::TooLarge { what, found: found as u64, limit: limit as u64 }) } else { Ok(()) }
     }
 }
 
 impl Command {
-    /// See [`Op::check`].
+    /// Checks the rules that do not depend on the store's state.
+    ///
+    /// # Errors
+    /// Fails like [`Op::check`], or if a published URL is longer than 1024 bytes.
     pub fn check(&self, limits: &KvLimits) -> Result<(), Rejection> {
         match self {
             Command::Op(op) => op.check(limits),
@@ -28,8 +34,11 @@ impl Command {
 }
 
 impl Op {
-    /// Rejects empty keys, keys that may be written twice, and sizes over these limits or [`KvLimits::APPLIED`]. The limit of
-    /// operations counts along each path of nested transactions.
+    /// Checks the rules that do not depend on the store's state. The limit on operations applies to their sum along
+    /// each path of nested transactions.
+    ///
+    /// # Errors
+    /// Rejects empty keys, keys that may be written twice, and sizes over these limits or [`KvLimits::APPLIED`].
     pub fn check(&self, limits: &KvLimits) -> Result<(), Rejection> {
         self.check_sizes(&limits.within_applied(), 0)?;
         let Op::Txn(txn) = self else { return Ok(()) };
@@ -91,7 +100,7 @@ struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Only one branch is executed, so the two may overlap.
+    /// Collects the writes of both branches. Only one branch is executed, so the two may overlap.
     fn of_txn(txn: &'a Txn) -> Result<Writes<'a>, Rejection> {
         let (mut then, otherwise) = (Writes::of_branch(&txn.then)?, Writes::of_branch(&txn.otherwise)?);
         then.puts.extend(otherwise.puts);
@@ -99,8 +108,8 @@ impl<'a> Writes<'a> {
         Ok(then)
     }
 
-    /// As in etcd, a nested transaction may delete a key that an earlier one beside it has put. No put ever follows
-    /// another change of its key.
+    /// Collects the writes of a branch. As in etcd, a nested transaction may delete a key that an earlier sibling has
+    /// put. A put must never follow another change of its key.
     fn of_branch(branch: &'a [Op]) -> Result<Writes<'a>, Rejection> {
         let (mut all, mut direct, mut nested) = (Writes::default(), Writes::default(), Vec::new());
         for op in branch {

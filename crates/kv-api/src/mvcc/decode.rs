@@ -10,11 +10,12 @@ use super::{Reply, Txn};
 use crate::KvLimits;
 use crate::command::claimed;
 
-/// As deep as [`Op::check`](super::Op::check) allows: each transaction but the innermost counts one operation.
+/// The maximum depth that [`Op::check`](super::Op::check) allows: each transaction but the innermost counts as one
+/// operation.
 const DEPTH_MAX: usize = KvLimits::APPLIED.txn_operations_max + 1;
 
 thread_local! {
-    /// The codec has no context that could carry it through the derived decoders.
+    /// The current nesting depth. The codec has no context that could carry it through the derived decoders.
     static DEPTH: Cell<usize> = const { Cell::new(0) };
 }
 

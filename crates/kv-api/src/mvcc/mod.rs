@@ -1,5 +1,5 @@
-//! The multi-version view of the store, with the rules of etcd's v3 API: ranges at older revisions, nested transactions,
-//! compaction and leases. Keys and revisions are those of the other commands.
+//! The multi-version view of the store, with the rules of etcd's v3 API: ranges at older revisions, nested
+//! transactions, compaction and leases. It shares its keys and revisions with the other commands.
 
 mod check;
 mod decode;
@@ -19,18 +19,23 @@ pub use op::{Compare, DeleteRange, Op, Put, Range, SortBy, Target, Txn};
 pub use reply::{Outcome, Rejection, Reply};
 pub use size::{KEY_WORK_BYTES, VALUE_WORK_BYTES};
 
+/// A command with the semantics of etcd's v3 API.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Command {
-    /// All its changes have one revision.
+    /// Executes an operation. All its changes get the same revision.
     Op(Op),
-    /// Rejects reads and watches before this revision from now on.
+    /// Compacts the history: from now on, reads and watches before `revision` are rejected.
     Compact {
+        /// The oldest revision that stays readable.
         revision: i64,
     },
+    /// Grants, renews or ends leases.
     Lease(LeaseCommand),
-    /// Records where a member serves etcd's API; `None` if it no longer does.
+    /// Records where a member serves etcd's API.
     Publish {
+        /// The member that the URL belongs to.
         node: NodeId,
+        /// The URL, of at most 1024 bytes, or `None` if the member no longer serves the API.
         client_url: Option<String>,
     },
 }

@@ -4,62 +4,102 @@ use bincode::{Decode, Encode};
 
 use crate::{Quantity, ScanItem};
 
+/// The reply to a successful command or read.
 #[derive(Clone, Debug, PartialEq, Eq, Encode)]
 pub struct Reply {
-    /// The store's revision afterwards. Within a transaction, it is the old one until the first change.
+    /// The store's revision after the operation. Within a transaction, it is the old revision until the first change.
     pub revision: u64,
+    /// The result of the operation.
     pub outcome: Outcome,
 }
 
+/// The result of a command or a read, by kind of operation.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
-    /// `count` is that of all keys in the range, before filters and limit.
+    /// The result of a range read.
     Range {
+        /// The items, after filtering, sorting and limiting.
         items: Vec<ScanItem>,
+        /// Whether the limit left out further items.
         more: bool,
+        /// The number of keys in the range, before the filters and the limit apply.
         count: u64,
     },
+    /// The result of a put.
     Put {
+        /// The replaced item, if it existed and was requested.
         previous: Option<ScanItem>,
     },
+    /// The result of a range delete.
     DeleteRange {
+        /// The number of deleted keys.
         deleted: u64,
+        /// The deleted items, if they were requested.
         previous: Vec<ScanItem>,
     },
-    /// One reply for each operation of the executed branch.
+    /// The result of a transaction.
     Txn {
+        /// Whether all comparisons held, so that the `then` branch ran.
         succeeded: bool,
+        /// One reply for each operation of the executed branch.
         replies: Vec<Reply>,
     },
     /// The lease was granted or renewed.
     Lease {
+        /// The lease's time to live, in seconds.
         ttl_s: u64,
     },
     /// Any other command was executed.
     Done,
 }
 
-/// Why a command or a read has no reply. Nothing changed.
+/// The reason why a command or a read was rejected. Nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Rejection {
+    /// A key, or the start of a range, is empty.
     #[error("the key is empty; name a key of at least one byte")]
     EmptyKey,
+    /// The transaction may write a key twice.
     #[error("the transaction may write a key twice; write it once")]
     DuplicateKey,
+    /// A size exceeds its limit.
     #[error("the {what} has {found}, over the limit of {limit}; make it smaller or split the request")]
-    TooLarge { what: Quantity, found: u64, limit: u64 },
+    TooLarge {
+        /// The quantity that is too large.
+        what: Quantity,
+        /// The actual size, in the unit of `what`.
+        found: u64,
+        /// The maximum size, in the same unit.
+        limit: u64,
+    },
+    /// A put keeps the value or the lease of a key that does not exist.
     #[error("the key has no value or lease to keep; create it first")]
     KeyNotFound,
+    /// The requested revision has been compacted.
     #[error("the revision is compacted; use {first_revision} or a later one")]
-    Compacted { first_revision: u64 },
+    Compacted {
+        /// The oldest revision that is still available.
+        first_revision: u64,
+    },
+    /// The store has not reached the requested revision yet.
     #[error("the store has not reached the revision; use an earlier one")]
     FutureRevision,
+    /// The lease has ended or never existed.
     #[error("the lease has ended or never existed; grant a new one")]
     LeaseNotFound,
+    /// A lease with this id already exists.
     #[error("the lease exists; choose another id")]
     LeaseExists,
+    /// The cluster has the maximum number of leases.
     #[error("the cluster has {max} leases, which is its limit; revoke some, or let keys share a lease")]
-    TooManyLeases { max: u64 },
+    TooManyLeases {
+        /// The maximum number of leases.
+        max: u64,
+    },
+    /// No more keys can be attached to the lease.
     #[error("the lease has {keys} keys and no room for more; use another lease")]
-    LeaseFull { keys: u64 },
+    LeaseFull {
+        /// The number of keys that the lease has.
+        keys: u64,
+    },
 }

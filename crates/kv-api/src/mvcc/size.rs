@@ -1,14 +1,15 @@
-//! What commands and replies count in the limits of batches and sessions.
+//! The sizes that commands and replies count towards the limits of batches and sessions.
 //!
-//! A short range may visit millions of keys. So all *work* counts as written bytes: each key that an operation visits, each
-//! value that it reads, and each item that it puts.
+//! A small range request may visit millions of keys. So all *work* counts as written bytes: each key that an operation
+//! visits, each value that it reads, and each item that it puts.
 
 use super::{Command, Compare, LeaseCommand, Op, Outcome, Reply, SortBy, Target, Txn};
 use crate::{BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, KeyRange, KvLimits, ScanItem, TXN_RESULT_BYTES_MAX};
 
-/// The work of visiting or deleting a key, besides its length. One command can delete 500,000 keys of 77 bytes.
+/// The cost charged for visiting or deleting a key, in addition to its length. One command can delete 500,000 keys of
+/// 77 bytes.
 pub const KEY_WORK_BYTES: usize = 192;
-/// The work of reading a value, besides its length. It may be on the disk.
+/// The cost charged for reading a value, in addition to its length, because the value may be on disk.
 pub const VALUE_WORK_BYTES: usize = 1024;
 
 const VALUE_BYTES_MAX: usize = KvLimits::APPLIED.value_bytes_max;
@@ -30,7 +31,7 @@ impl Command {
         if let Command::Op(op) = self { op.work_bytes_max().min(BATCH_WRITTEN_BYTES_MAX) } else { 0 }
     }
 
-    /// A lease needs space as a key does.
+    /// Returns whether the command may create a key or a lease. A lease takes space just as a key does.
     pub(crate) fn may_create_key(&self) -> bool {
         match self {
             Command::Op(op) => op.any(&|op| matches!(op, Op::Put(_))),
@@ -40,7 +41,7 @@ impl Command {
 }
 
 impl Op {
-    /// The approximate encoded size.
+    /// Returns the approximate encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Op::Range(range) => range.keys.bytes(),
@@ -103,7 +104,7 @@ fn items_bytes_max(keys: &KeyRange, limit: Option<u64>, value_bytes: usize) -> u
 }
 
 impl Reply {
-    /// The size of the items, plus [`ITEM_OVERHEAD_BYTES`] for each reply within a transaction.
+    /// Returns the size of the items in bytes, plus [`ITEM_OVERHEAD_BYTES`] for each reply within a transaction.
     pub fn result_bytes(&self) -> usize {
         match &self.outcome {
             Outcome::Range { items, .. } | Outcome::DeleteRange { previous: items, .. } => {

@@ -1,4 +1,4 @@
-//! The commands on leases. They share with sessions the bound on what ends at one entry.
+//! Executes lease commands. Leases and sessions share the limit on the records that one entry removes.
 
 use consensus_api::{Ballot, LogTime, Tables};
 use kv_api::mvcc::{LeaseCommand, LeaseId, Outcome, Rejection};
@@ -7,7 +7,7 @@ use kv_api::{BATCH_WRITTEN_BYTES_MAX, CommandError, Quantity};
 use super::Executor;
 use crate::leases::LeaderRecord;
 
-/// What a full batch answers, so the proposer retries in another one.
+/// The error that a full batch returns, so that the proposer retries in another batch.
 const ENTRY_FULL: CommandError = CommandError::TooLarge {
     what: Quantity::BatchBytes,
     found: BATCH_WRITTEN_BYTES_MAX as u64 + 1,
@@ -18,7 +18,7 @@ impl<T: Tables> Executor<'_, T> {
     /// Executes the command, and keeps its changes.
     ///
     /// # Errors
-    /// If this entry may end nothing more.
+    /// If this entry has reached its limit of removed records.
     pub(crate) fn execute_lease(&mut self, command: LeaseCommand) -> Result<Result<Outcome, Rejection>, CommandError> {
         let (is_full, leases) = (!self.may_end_session(), &mut self.sessions.leases);
         let granted = |ttl_s| Outcome::Lease { ttl_s };
@@ -40,11 +40,11 @@ impl<T: Tables> Executor<'_, T> {
 
     fn expire_leases(&mut self, ballot: Ballot, due_before: LogTime) {
         let leases = &mut self.sessions.leases;
-        // A lower ballot counts too: they begin anew in a restored cluster.
+        // A lower ballot counts too, because ballots restart in a restored cluster.
         if leases.leader().ballot != ballot {
             leases.set_leader(LeaderRecord { ballot, since: self.now });
             leases.is_leader_modified = true;
-            // That was about as much work as ending them.
+            // Resetting the deadlines is about as much work as ending the leases.
             self.ended_records += leases.ids().len();
         }
         while self.may_end_session()

@@ -42,8 +42,9 @@ impl<T: Tables> Executor<'_, T> {
         Ok(Reply { revision: self.revision, outcome })
     }
 
-    /// The operation has its own limits first, so one that fits into no batch is rejected for good. None begins in a
-    /// batch that is over its limit. So the work of an entry is at most twice that limit.
+    /// Stages an operation. Its own limits are checked first, so an operation that fits into no batch is rejected
+    /// permanently. No operation starts in a batch that is over its limit, so the work of an entry is at most twice
+    /// that limit.
     fn stage_op(&mut self, op: Op) -> Result<Reply, ExecuteError> {
         self.charge(0)?;
         let check_lease = |lease| self.sessions.leases.check_attach(lease);
@@ -56,7 +57,7 @@ impl<T: Tables> Executor<'_, T> {
         Ok(reply)
     }
 
-    /// Only sets a mark: each node trims its change log by size.
+    /// Records the compaction, but removes nothing: each node trims its change log by size.
     fn compact(&mut self, revision: i64) -> Result<Outcome, Rejection> {
         let mut state = self.overlay.store().write();
         let compacted = &mut state.use_mvcc().compacted;

@@ -18,9 +18,10 @@ use crate::scan::charge_bytes;
 use crate::store::Store;
 
 const READ_RESULT_BYTES_MAX: usize = 64 << 20;
-/// Enough to count some twenty million keys.
+/// The work budget of a read, which is enough to count about twenty million keys.
 const READ_WORK_BYTES_MAX: usize = 32 * BATCH_WRITTEN_BYTES_MAX;
-/// The work of passing a change on the way to an older revision. A read can pass the longest change log four times.
+/// The cost charged for each change that a historical read scans. The budget of a read covers four scans of the longest
+/// change log.
 const CHANGE_WORK_BYTES: usize = 1024;
 
 /// Decides whether a lease can get another key.
@@ -48,7 +49,7 @@ pub(crate) struct Evaluator<'a, 's, T> {
     compacted: u64,
     is_command: bool,
     result: Budget,
-    /// Does not depend on where a value is, so it is equal on all replicas.
+    /// The work budget. Costs do not depend on where a value is stored, so they are equal on all replicas.
     work: Budget,
 }
 
@@ -80,8 +81,8 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
         self.work.bytes.get()
     }
 
-    /// The operation must have passed [`Op::check`]. Its keys and values move into the changes: the first clone of `Bytes`
-    /// allocates.
+    /// Evaluates an operation, which must have passed [`Op::check`]. Its keys and values are moved into the changes,
+    /// because the first clone of `Bytes` allocates.
     pub(crate) fn evaluate(&mut self, op: Op) -> Result<Reply, OpError> {
         let outcome = match op {
             Op::Range(range) => self.range(&range),
@@ -106,7 +107,7 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
         Ok(Outcome::Txn { succeeded, replies })
     }
 
-    /// Ignores the staged changes.
+    /// Returns whether the comparison holds, ignoring the staged changes.
     fn holds(&self, compare: &Compare) -> Result<bool, OpError> {
         let mut holds = None;
         let passed = self.view.for_each(self.store, &compare.keys, &mut |key, item| {
@@ -159,7 +160,7 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
     }
 
     fn put(&mut self, put: Put) -> Result<Outcome, OpError> {
-        // By `Op::check`, the key has no staged change.
+        // `Op::check` guarantees that the key has no staged change.
         let present = self.store.read().get(&put.key).cloned();
         let before = present.as_ref().map(ItemMeta::from);
         if before.is_none() && (put.value.is_none() || put.keeps_lease) {
@@ -227,7 +228,7 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
     }
 }
 
-/// False for a comparison of values.
+/// Evaluates a numeric comparison. Returns false for a comparison of values.
 fn holds_for_number(compare: &Compare, item: ItemMeta) -> bool {
     let (found, expected): (i128, i64) = match compare.target {
         Target::Version(version) => (item.version.into(), version),

@@ -1,4 +1,4 @@
-//! Pages of events for watches. Unlike those of [`changes`](crate::changes), they have whole revisions.
+//! Reads pages of events for watches. Unlike the pages of [`changes`](crate::changes), they contain whole revisions.
 
 use consensus_api::Tables;
 use kv_api::mvcc::{Event, EventPage, EventQuery, Rejection};
@@ -8,12 +8,12 @@ use super::OpError;
 use super::history::{History, Record};
 use crate::scan::charge_bytes;
 
-/// A page ends with the revision in which it has passed so many changes, in its range or not.
+/// A page ends with the revision in which it has scanned this many changes, inside or outside its range.
 const PAGE_CHANGES: usize = 4096;
-/// The most bytes of events of one revision. The previous items of a range delete may be the whole store.
+/// The maximum size of the events of one revision. The previous items of a range delete may be the whole store.
 const REVISION_BYTES_MAX: usize = 256 << 20;
 
-/// Reads a page. Revisions before `compacted` are rejected, and its own events have no previous items.
+/// Reads a page. Revisions before `compacted` are rejected, and the events at `compacted` have no previous items.
 pub(super) fn read<T: Tables>(
     history: &History<'_, T>,
     query: &EventQuery,
@@ -39,7 +39,7 @@ pub(super) fn read<T: Tables>(
         }
         for (next, record) in history.next_chunk(&mut numbers, &query.keys)? {
             if next != revision {
-                // After a gap, the next page tells that the revisions are not here.
+                // After a gap, the next page reports the missing revisions as compacted.
                 if next > revision + 1 || passed >= PAGE_CHANGES {
                     break 'page;
                 }

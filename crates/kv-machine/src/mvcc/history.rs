@@ -17,7 +17,7 @@ use crate::schema::{CHANGES, ITEMS};
 use crate::state::{Present, State};
 use crate::store::Store;
 
-/// The most changes that are read at a time. The state machine waits while they are read from memory.
+/// The maximum number of changes read at a time. The state machine waits while they are read from memory.
 const CHUNK_CHANGES: u64 = 512;
 
 /// A change with its number.
@@ -51,10 +51,11 @@ impl Record {
     }
 }
 
-/// In its [`Rejection::Compacted`], `first_revision` is one whose changes can be read.
+/// Reads the change log. When it returns [`Rejection::Compacted`], the changes of `first_revision` are readable.
 pub(super) struct History<'a, T> {
     pub(super) store: &'a Store<T>,
-    /// If not, records that are only in the tables count as [`OpError::Removed`], and so do all during a long write.
+    /// Whether reads may block. If false, a record that is only in the tables counts as [`OpError::Removed`], and so
+    /// does every record during a long write.
     pub(super) may_block: bool,
 }
 
@@ -67,8 +68,8 @@ impl<T: Tables> History<'_, T> {
         if self.may_block { Ok(&self.store.tables) } else { Err(OpError::Removed) }
     }
 
-    /// The number of the first change of a revision, which must not be in the future. The revisions that a restored
-    /// cluster has skipped count as compacted.
+    /// Returns the number of the first change of a revision, which must not be in the future. The revisions that a
+    /// restored cluster has skipped count as compacted.
     pub(super) fn seek(&self, revision: u64) -> Result<u64, OpError> {
         let state = self.state()?;
         let Some(segment) = state.change_log.segment_of(revision) else { return Err(compacted_before(&state, 0)) };
@@ -88,7 +89,8 @@ impl<T: Tables> History<'_, T> {
         if first_revision == revision { Ok(number) } else { Err(Rejection::Compacted { first_revision }.into()) }
     }
 
-    /// Removes the first few of `numbers`. Returns the revision of each, with the change if its key is among `keys`.
+    /// Reads a chunk from the front of `numbers`, and advances `numbers` past it. Returns the revision of each change,
+    /// and the change itself if its key is in `keys`.
     pub(super) fn next_chunk(
         &self,
         numbers: &mut Range<u64>,
@@ -114,7 +116,7 @@ impl<T: Tables> History<'_, T> {
         Ok(chunk)
     }
 
-    /// Visits these changes until `visit` breaks. Fails if one is missing.
+    /// Visits these changes until `visit` breaks. Fails if a change is missing.
     fn scan_table(
         &self,
         mut numbers: Range<u64>,
@@ -138,7 +140,7 @@ impl<T: Tables> History<'_, T> {
         if let Some(change) = self.state()?.recent_change(number) {
             return Ok(Record::of_recent(number, change));
         }
-        // In the order in which a record moves.
+        // Check the tables in the order in which a record moves between them.
         for table in [CHANGES, ITEMS] {
             if let Some(stored) = self.tables()?.get(table, &number.to_be_bytes()).map_err(KvError::tables)? {
                 return Ok(Record::of_stored(number, StoredChange::parse(number, &stored)?));
@@ -147,7 +149,7 @@ impl<T: Tables> History<'_, T> {
         Err(OpError::Removed)
     }
 
-    /// The item that the key had at the revision before this change.
+    /// Returns the item that the key had at the revision before this change.
     pub(super) fn previous(&self, change: &Record) -> Result<Option<Item>, OpError> {
         self.read_previous(change).or_else(|error| {
             let state = self.state()?;
@@ -170,7 +172,8 @@ impl<T: Tables> History<'_, T> {
             return self.read_previous(&previous);
         }
         let item = previous.item.filter(|_| previous.key == change.key).ok_or(OpError::Removed)?;
-        // A start links a put to the last stored change of its key, although one in between may have been dropped.
+        // Recovery links a put to the last stored change of its key, although a change in between may have been
+        // dropped.
         let before = item.meta();
         if let Some(after) = change.item.as_ref().map(LazyItem::meta)
             && (after.create_revision, after.version) != (before.create_revision, before.version + 1)

@@ -1,13 +1,13 @@
 //! The rules of etcd's v3 API for keys, and reads of older revisions.
 //!
 //! ```text
-//!   command ─┐                                ┌─► index of the present items
+//!   command ─┐                                ┌─► index of the current items
 //!            ├─► Evaluator ─► View (revision) ┤
 //!   read ────┘                                └─► History: the change log, and the item that each change has replaced
 //!   watch ─────► events ──────────────────────────┘
 //! ```
 //!
-//! A command sees only the present state, because each node keeps its own amount of history.
+//! A command sees only the current state, because each node keeps its own amount of history.
 
 mod evaluator;
 mod events;
@@ -35,7 +35,7 @@ pub(crate) struct MvccState {
     pub(crate) compacted: Option<u64>,
     /// Whether revision 1 is the blank store, as in etcd, and so has no change.
     pub(crate) skips_first_revision: bool,
-    /// Only of members.
+    /// The etcd client URL of each current member.
     pub(crate) client_urls: BTreeMap<NodeId, String>,
 }
 

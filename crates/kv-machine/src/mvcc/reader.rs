@@ -1,4 +1,4 @@
-//! Reads outside of the log. History that this node no longer has counts as compacted.
+//! Serves reads that do not go through the log. History that this node no longer has counts as compacted.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::reader::KvReader;
 use crate::store::Removed;
 
 impl<T: Tables> KvReader<T> {
-    /// Checks and executes an operation, all of it at one revision, with up to 64 MiB of results. A blank store has revision
-    /// 1 here. May wait for the disk: a range at an older revision passes all changes since.
+    /// Validates and executes an operation at a single revision, with up to 64 MiB of results. A blank store has
+    /// revision 1 here. May wait for the disk: a range at an older revision scans all later changes.
     ///
     /// # Panics
     /// If the operation [may write](Op::may_write).
@@ -29,8 +29,8 @@ impl<T: Tables> KvReader<T> {
         })
     }
 
-    /// Like [`read`](KvReader::read) for one key at the present revision, but never waits for a disk or a large revision.
-    /// `None` if it would have to, and for any other operation.
+    /// Like [`read`](KvReader::read) for one key at the current revision, but never waits for a disk or a large
+    /// revision. Returns `None` if it would have to wait, and for any other operation.
     pub fn read_recent(&self, op: &Op) -> Option<Reply> {
         let Op::Range(range @ Range { revision: 0, limit: None | Some(1..), .. }) = op else { return None };
         let key = range.keys.single_key()?;
@@ -47,20 +47,21 @@ impl<T: Tables> KvReader<T> {
         Some(Reply { revision: state.revision.max(1), outcome })
     }
 
-    /// The next page of events. May wait for the disk. Rejects a compacted revision, and one with over 256 MiB of events.
+    /// Returns the next page of events. May wait for the disk. Rejects a revision that is compacted or has over 256 MiB
+    /// of events.
     pub fn events(&self, query: &EventQuery) -> Result<Result<EventPage, Rejection>, KvError> {
         let history = History { store: &self.store, may_block: true };
         self.repeat_if_removed(|| events::read(&history, query, self.compacted().unwrap_or(0)))
     }
 
-    /// Like [`events`](KvReader::events), but ignores [`compacted`](KvReader::compacted). For a watch that is up to date:
-    /// a node may apply changes together with their compaction.
+    /// Like [`events`](KvReader::events), but ignores [`compacted`](KvReader::compacted). Use it for a watch that is up
+    /// to date: a node may apply changes together with their compaction.
     pub fn live_events(&self, query: &EventQuery) -> Result<Result<EventPage, Rejection>, KvError> {
         self.repeat_if_removed(|| events::read(&History { store: &self.store, may_block: true }, query, 0))
     }
 
-    /// Like [`events`](KvReader::events), but never waits for a disk. `None` if it would have to, if a revision has thousands
-    /// of changes, or if a compaction affects the page.
+    /// Like [`events`](KvReader::events), but never waits for a disk. Returns `None` if it would have to wait, if a
+    /// revision has thousands of changes, or if a compaction affects the page.
     pub fn events_recent(&self, query: &EventQuery) -> Option<EventPage> {
         if self.store.try_read()?.compacted() >= Some(query.from_revision) {
             return None;
@@ -68,8 +69,8 @@ impl<T: Tables> KvReader<T> {
         events::read(&History { store: &self.store, may_block: false }, query, 0).ok()
     }
 
-    /// The sum of the hashes of all items at a revision, equal on all replicas. Zero is the present revision; an older one
-    /// visits all keys.
+    /// Returns the sum of the hashes of all items at a revision, which is equal on all replicas. Zero means the current
+    /// revision. For an older revision, this visits all keys.
     pub fn hash_at(&self, revision: i64) -> Result<Result<u64, Rejection>, KvError> {
         self.repeat_if_removed(|| {
             let state = self.store.read();
@@ -88,17 +89,17 @@ impl<T: Tables> KvReader<T> {
         })
     }
 
-    /// The revision of the last compaction.
+    /// Returns the revision of the last compaction, if any.
     pub fn compacted(&self) -> Option<u64> {
         self.store.summary(|summary| summary.mvcc.as_ref()?.compacted)
     }
 
-    /// Where the members serve etcd's API.
+    /// Returns the etcd client URL of each current member that has published one.
     pub fn client_urls(&self) -> BTreeMap<NodeId, String> {
         self.store.summary(|summary| summary.mvcc.as_ref().map(|mvcc| mvcc.client_urls.clone())).unwrap_or_default()
     }
 
-    /// Whether an mvcc command was ever applied. From then on, builds without these commands refuse the tables.
+    /// Returns whether an mvcc command was ever applied. From then on, builds without these commands refuse the tables.
     pub fn uses_mvcc(&self) -> bool {
         self.store.summary(|summary| summary.mvcc.is_some())
     }

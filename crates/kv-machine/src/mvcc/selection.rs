@@ -1,4 +1,4 @@
-//! Filters, sorts and limits the items of a range. They may come in any order, and in any number.
+//! Filters, sorts and limits the items of a range. Any number of items may arrive, in any order.
 
 use std::cmp::Ordering;
 
@@ -9,19 +9,19 @@ use crate::index_key::IndexKey;
 use crate::overlay::ItemMeta;
 use crate::scan::charge_bytes;
 
-/// So many items beyond twice the limit wait for the next sort.
+/// The number of items beyond twice the limit that may accumulate before the next sort.
 const SPARE_ITEMS: usize = 64;
 
 type Candidate = (IndexKey, LazyItem);
 
-/// Whether the range returns this item, unless its limit is reached.
+/// Returns whether the item passes the range's filters. The limit is not considered.
 pub(super) fn passes_filters(range: &Range, item: ItemMeta) -> bool {
     !range.count_only
         && range.mod_revisions.contains(&item.mod_revision)
         && range.create_revisions.contains(&item.create_revision)
 }
 
-/// The first items in the order of a range. It holds about twice as many as can be returned.
+/// Collects the first items in a range's sort order. It holds up to about twice as many items as can be returned.
 pub(super) struct Selection<'a> {
     range: &'a Range,
     items_max: usize,
@@ -38,7 +38,7 @@ impl<'a> Selection<'a> {
         Selection { range, items_max, bytes_max, items: Vec::new(), bytes: 0, more: false }
     }
 
-    /// To be sorted by its value, the item must be loaded.
+    /// Adds an item. If the range sorts by value, the item must be loaded.
     pub(super) fn push(&mut self, key: &[u8], item: LazyItem) {
         self.bytes += charge_bytes(key, item.value_bytes());
         self.items.push((IndexKey::new(key), item));
@@ -47,7 +47,8 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Keeps the first item that exceeds the limit of bytes, so that `bytes` tells if the result is too large.
+    /// Sorts the items and applies the limits. Keeps the first item that exceeds the byte limit, so that `bytes` shows
+    /// whether the result is too large.
     pub(super) fn sort_and_truncate(&mut self) {
         self.items.sort_by(|one, other| order(self.range, one, other));
         let mut kept = 0;

@@ -1,8 +1,8 @@
-//! The items at one revision, read while the state machine goes on.
+//! Reads the items at one revision while the state machine keeps applying entries.
 //!
-//! The index has the items that have not changed since that revision. Each of the others was replaced by a later change,
-//! so a pass over the rest of the change log finds them. This serves older revisions, and lets a large range release the
-//! lock between chunks of keys.
+//! The index holds the items that have not changed since that revision. Every other item was replaced by a later
+//! change, so a scan of the rest of the change log finds it. This serves older revisions, and lets a large range
+//! release the lock between chunks of keys.
 
 use bytes::Bytes;
 use consensus_api::{Data, Tables};
@@ -19,7 +19,7 @@ use crate::overlay::ItemMeta;
 use crate::state::{Present, State};
 use crate::store::{Store, locate};
 
-/// The most keys that are read at a time: the state machine waits meanwhile.
+/// The maximum number of keys read at a time. The state machine waits meanwhile.
 const CHUNK_KEYS: usize = 1024;
 
 /// An item whose value is read only if it is needed.
@@ -73,15 +73,15 @@ pub(super) type Visit<'a> = &'a mut dyn FnMut(&[u8], LazyItem) -> Result<(), OpE
 /// The state after a number of changes.
 #[derive(Clone, Copy)]
 pub(super) struct View {
-    /// At least 1.
+    /// The revision of the view, which is at least 1.
     pub(super) revision: u64,
-    /// The number of the first change after it.
+    /// The number of the first change after that revision.
     next_number: u64,
-    /// Whether a client has named the revision.
+    /// Whether a client requested the revision explicitly.
     is_requested: bool,
 }
 
-/// When the keys before `end` were read from the index.
+/// Records the next change number at the moment when the keys before `end` were read from the index.
 struct Chunk {
     /// `None` for the last chunk.
     end: Option<Data>,
@@ -93,13 +93,13 @@ impl View {
         View { revision: state.revision.max(1), next_number: state.change_log.next_number(), is_requested: false }
     }
 
-    /// The view at this revision or an earlier one.
+    /// Returns the view at `revision`, which must not be later than this view's revision.
     pub(super) fn rewind<T: Tables>(self, store: &Store<T>, revision: u64) -> Result<View, OpError> {
         let history = History { store, may_block: true };
         let after =
             |revision| if revision >= self.revision { Ok(self.next_number) } else { history.seek(revision + 1) };
         let next_number = match after(revision) {
-            // The last revision of a backup. The restored cluster has skipped the next ones.
+            // This is the last revision of a backup; the restored cluster skipped the following revisions.
             Err(OpError::Rejected(Rejection::Compacted { first_revision })) if history.seek(revision).is_ok() => {
                 after(first_revision - 1)
             }
@@ -108,8 +108,8 @@ impl View {
         Ok(View { revision, next_number, is_requested: true })
     }
 
-    /// Visits each item of the range once, without a lock. They come in order if the state is still at this revision.
-    /// Returns how many changes it has passed, which is zero in that case.
+    /// Visits each item of the range once, without holding a lock during the visit. Returns the number of changes
+    /// scanned. If the state is still at this revision, that number is zero and the items arrive in order.
     pub(super) fn for_each<T: Tables>(
         self,
         store: &Store<T>,
@@ -129,7 +129,7 @@ impl View {
             None => self.visit_unchanged(store, keys.clone(), visit)?,
         };
         self.visit_replaced(store, keys, &chunks, visit).map_err(|error| match error {
-            // Half of the change log was replaced during a read of the present state. The client can repeat it.
+            // Half of the change log was replaced during a read of the current state. The client can retry.
             OpError::Rejected(Rejection::Compacted { .. }) if !self.is_requested => KvError::BeingReplaced.into(),
             error => error,
         })

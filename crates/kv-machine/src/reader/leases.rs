@@ -9,27 +9,27 @@ use super::KvReader;
 use crate::leases::{LeaseExpiry, Leases};
 
 impl<T: Tables> KvReader<T> {
-    /// The remaining time is as of the last applied entry.
+    /// Returns the lease, if it exists. Its remaining time is as of the last applied entry.
     pub fn lease(&self, id: LeaseId, with_keys: bool) -> Option<LeaseInfo> {
         self.read_leases(|leases, now| leases.info(id, with_keys, now))
     }
 
-    /// All leases, in order.
+    /// Returns the ids of all leases, in ascending order.
     pub fn leases(&self) -> Vec<LeaseId> {
         self.read_leases(|leases, _| leases.ids().collect())
     }
 
-    /// Whether the lease has a key with none of these prefixes.
+    /// Returns whether the lease has a key that starts with none of these prefixes.
     pub fn lease_has_key_outside(&self, id: LeaseId, prefixes: &[Data]) -> bool {
         self.read_leases(|leases, _| leases.has_key_outside(id, prefixes))
     }
 
-    /// `None` without leases.
+    /// Returns what the leader needs to decide whether to expire leases, or `None` if there are no leases.
     pub fn lease_expiry(&self) -> Option<LeaseExpiry> {
         self.read_leases(Leases::expiry)
     }
 
-    /// False only if there are no leases. Never waits.
+    /// Returns false only if there are no leases. Never waits.
     pub fn may_have_leases(&self) -> bool {
         !self.sessions.try_lock().is_ok_and(|sessions| sessions.leases.first().is_none())
     }

@@ -1,4 +1,4 @@
-//! Reads that never wait: what they find, and that they return while another thread holds a lock.
+//! Tests the non-blocking reads: their results, and that they return while another thread holds a lock.
 
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -63,7 +63,7 @@ fn a_reader_does_not_queue_behind_a_large_revision() {
     const KEYS: usize = SHORT_WRITE_CHANGES_MAX + 1;
     let kv = machine_with(KEYS).reader();
     let (store, reader) = (kv.store.clone(), kv.clone());
-    // The revision cannot end while this is held.
+    // The revision cannot finish while this guard is held.
     let state = kv.store.read();
     let applier = thread::spawn(move || {
         let mut overlay = Overlay::new(&store);
