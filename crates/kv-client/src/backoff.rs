@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// The delay doubles with each attempt, from `min` up to `max`.
+/// A retry delay that doubles with each attempt, from `min` up to `max`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     pub(crate) min: Duration,
@@ -11,17 +11,17 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// The delay after this many attempts. `random` picks a point in its upper half, so that clients that failed
-    /// together do not return together.
+    /// Returns the delay after `attempts` attempts. `random` picks a value between half and all of the nominal delay,
+    /// so that clients that failed together do not retry together.
     pub(crate) fn delay(&self, attempts: u32, random: u64) -> Duration {
         let longest = self.min.saturating_mul(1 << attempts.min(16)).min(self.max);
         let half = longest / 2;
-        // The cast is exact: no delay has more microseconds than fit.
+        // The cast is exact: every delay in microseconds fits in a `u64`.
         half + Duration::from_micros(random % (half.as_micros() as u64 + 1))
     }
 }
 
-/// A random number from the keys that the standard library draws from the operating system.
+/// Returns a random number, derived from the hash keys that the standard library gets from the operating system.
 pub(crate) fn random() -> u64 {
     RandomState::new().hash_one(0_u8)
 }

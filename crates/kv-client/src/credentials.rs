@@ -24,24 +24,32 @@ impl From<String> for Secret {
     }
 }
 
-/// Proves who a client is. With credentials, the name in the client's certificate does not count.
+/// A password or token that identifies a client. It takes precedence over the name in the client's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Credentials {
-    Password { user: String, password: Secret },
+    /// A user name and password, sent over HTTP with the `Basic` scheme.
+    Password {
+        /// The name of the user.
+        user: String,
+        /// The password, in plain text.
+        password: Secret,
+    },
+    /// A token, sent over HTTP with the `Bearer` scheme.
     Token(Secret),
 }
 
 impl Credentials {
+    /// Creates credentials from a user name and a password.
     pub fn password(user: impl Into<String>, password: impl Into<String>) -> Credentials {
         Credentials::Password { user: user.into(), password: Secret(password.into()) }
     }
 
-    /// A token from `kv-service user token`. White space around it is ignored.
+    /// Creates credentials from a token that `kv-service user token` printed. Surrounding white space is ignored.
     pub fn token(token: impl AsRef<str>) -> Credentials {
         Credentials::Token(Secret(token.as_ref().trim().to_owned()))
     }
 
-    /// The value of the header `Authorization` (RFC 7617, RFC 6750 §2.1).
+    /// Returns the value of the `Authorization` header (RFC 7617, RFC 6750 §2.1).
     pub fn to_header(&self) -> String {
         match self {
             Credentials::Password { user, password } => {
@@ -51,7 +59,7 @@ impl Credentials {
         }
     }
 
-    /// Parses that value; `None` if it is invalid or has another scheme.
+    /// Parses the value of an `Authorization` header. Returns `None` if it is invalid or uses another scheme.
     pub fn from_header(value: &str) -> Option<Credentials> {
         let (scheme, rest) = value.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {

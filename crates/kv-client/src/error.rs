@@ -1,39 +1,77 @@
 use crate::protocol::{ErrorCode, ErrorReply};
 
-/// Why a request over HTTP failed.
+/// The error of a request over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpError {
-    /// The list of endpoints is empty, or one of them is not `host:port`.
+    /// The list of endpoints is empty, or an endpoint is not `host:port`.
     #[error("\"{endpoint}\" is not an endpoint: {reason}; use host:port, such as 127.0.0.1:8001")]
-    Endpoint { endpoint: String, reason: String },
+    Endpoint {
+        /// The rejected text. It is empty if the list was empty.
+        endpoint: String,
+        /// Why the endpoint was rejected.
+        reason: String,
+    },
+    /// The key is empty, so nothing was sent.
     #[error("the key is empty; use a key of at least one byte")]
     EmptyKey,
     /// No connection could be made, so nothing was sent.
     #[error("no endpoint could be reached ({tried}); check the addresses and that the nodes are running")]
-    Unreachable { tried: String },
-    /// A read got no answer in time. It is safe to repeat.
+    Unreachable {
+        /// The failures of the last round of attempts, separated by semicolons.
+        tried: String,
+    },
+    /// A read got no response in time. It is safe to repeat.
     #[error("no answer within {waited_ms} ms; retry, or use a longer timeout")]
-    Timeout { waited_ms: u64 },
-    /// A write may have been sent and got no definite answer: it may have been applied, or may still be. The client
+    Timeout {
+        /// The request's timeout, in milliseconds.
+        waited_ms: u64,
+    },
+    /// A write may have been sent and got no definite response: it may have been applied, or may still be. The client
     /// repeats such a write only within a session, where the cluster applies it once.
     #[error("the write may or may not have been applied ({reason}); read the state before you retry")]
-    Unknown { reason: String },
-    /// The cluster answered with an error. The request was not applied. (A write's 504 is [`HttpError::Unknown`].)
+    Unknown {
+        /// Why the outcome is unknown.
+        reason: String,
+    },
+    /// The cluster responded with an error, and the request was not applied. A 504 for a write becomes
+    /// [`HttpError::Unknown`] instead.
     #[error("{message} ({status})")]
-    Api { status: u16, code: ErrorCode, message: String, leader: Option<u64> },
+    Api {
+        /// The HTTP status code.
+        status: u16,
+        /// The cause, or [`ErrorCode::Other`] if the body is not an [`ErrorReply`].
+        code: ErrorCode,
+        /// The node's message, or the first 200 bytes of a body that is not an [`ErrorReply`].
+        message: String,
+        /// The id of the leader, if the node reported it.
+        leader: Option<u64>,
+    },
     /// A watch starts at a revision whose changes the node no longer has.
     #[error("changes before revision {first_revision} are no longer available; read the keys, then watch from there")]
-    Compacted { first_revision: u64 },
-    /// A download began and broke off. It is safe to repeat.
+    Compacted {
+        /// The first revision that a watch can start from.
+        first_revision: u64,
+    },
+    /// A download was interrupted. It is safe to repeat.
     #[error("the download from {endpoint} broke off ({reason}); start it again")]
-    Interrupted { endpoint: String, reason: String },
+    Interrupted {
+        /// The node that served the download.
+        endpoint: String,
+        /// What interrupted the download.
+        reason: String,
+    },
     /// The endpoint does not speak this protocol. If the request was a write, it was probably applied.
     #[error("{endpoint} sent an invalid answer ({reason}); check that it is a node of the same version")]
-    InvalidReply { endpoint: String, reason: String },
+    InvalidReply {
+        /// The endpoint that sent the response.
+        endpoint: String,
+        /// Why the response could not be parsed.
+        reason: String,
+    },
 }
 
 impl HttpError {
-    /// The error code, if the cluster answered.
+    /// Returns the error code if the cluster responded with an error.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             HttpError::Api { code, .. } => Some(*code),
@@ -42,7 +80,8 @@ impl HttpError {
         }
     }
 
-    /// Reads an error answer. A body that is not an [`ErrorReply`], for example a proxy's, is quoted.
+    /// Parses an error response. A body that is not an [`ErrorReply`], for example from a proxy, is quoted in the
+    /// message.
     pub(crate) fn from_answer(status: u16, body: &[u8]) -> HttpError {
         const QUOTED_BYTES_MAX: usize = 200;
         match serde_json::from_slice::<ErrorReply>(body) {
@@ -58,8 +97,8 @@ impl HttpError {
     }
 }
 
-/// The first part of an error text of the form "what failed; what to do". An error that quotes another one gives its
-/// own advice.
+/// Returns the first part of an error message of the form "what failed; what to do". An error that quotes another error
+/// gives its own advice.
 pub(crate) fn without_advice(text: &str) -> &str {
     text.split_once("; ").map_or(text, |(cause, _)| cause)
 }

@@ -57,8 +57,8 @@
 //!
 //! # Watches
 //!
-//! A watch delivers every change once and in order. It resumes at another node if its node fails or is cut off. To resume
-//! it after a restart of your program, store [`Watch::position`] and pass it to [`Client::resume_watch`].
+//! A watch delivers every change once and in order. It resumes at another node if its node fails or is partitioned. To
+//! resume it after a restart of your program, store [`Watch::position`] and pass it to [`Client::resume_watch`].
 //!
 //! ```no_run
 //! # use kv_client::{Client, ClientError};

@@ -22,53 +22,57 @@ pub use status::{
     StatusReply, TransferReply,
 };
 
-/// Answer header: the key's version.
+/// The response header that holds the key's version.
 pub const VERSION_HEADER: &str = "quorate-version";
-/// Answer header: the store's revision when the read was served. (The key's own `mod_revision` is the `ETag`.)
+/// The response header that holds the store's revision at the time of the read. The key's `mod_revision` is the `ETag`.
 pub const REVISION_HEADER: &str = "quorate-revision";
-/// Answer header: the last log index that a downloaded snapshot covers.
+/// The response header that holds the last log index that a downloaded snapshot covers.
 pub const SNAPSHOT_INDEX_HEADER: &str = "quorate-snapshot-index";
-/// Request parameter: the snapshot to download.
+/// The query parameter that names the snapshot to download.
 pub const SNAPSHOT_ID_PARAMETER: &str = "id";
-/// Request parameter: the version that the key must have; zero: the key must not exist.
+/// The query parameter for the version that the key must have. Zero means that the key must not exist.
 pub const EXPECT_VERSION_PARAMETER: &str = "expect_version";
-/// Request parameter: the [`Consistency`] of a read.
+/// The query parameter for the [`Consistency`] of a read.
 pub const CONSISTENCY_PARAMETER: &str = "consistency";
 
-/// Request parameter: with `1`, a node that does not lead answers 307 with the leader's location instead of forwarding.
+/// The query parameter that, if `1`, makes a non-leader respond with 307 and the leader's location instead of
+/// forwarding the request.
 pub const REDIRECT_PARAMETER: &str = "redirect";
-/// Request parameter of a put: with `1`, the key is deleted when the request's session ends.
+/// The query parameter of a put that, if `1`, ties the key to the request's session: the key is deleted when the
+/// session ends.
 pub const EPHEMERAL_PARAMETER: &str = "ephemeral";
-/// Request parameter of scans and watches: the prefix of the keys.
+/// The query parameter for the key prefix of a scan or a watch.
 pub const PREFIX_PARAMETER: &str = "prefix";
-/// Request parameter of a scan: the first key.
+/// The query parameter for the start of a scan's range, inclusive.
 pub const START_PARAMETER: &str = "start";
-/// Request parameter of a scan: the end of the range, exclusive.
+/// The query parameter for the end of a scan's range, exclusive.
 pub const END_PARAMETER: &str = "end";
-/// Request parameter of a scan or a list: the page size.
+/// The query parameter for the page size of a scan or a list.
 pub const LIMIT_PARAMETER: &str = "limit";
-/// Request parameter of the list of sessions: the last session of the page before.
+/// The query parameter that continues the list of sessions. Its value is the last session of the previous page.
 pub const AFTER_PARAMETER: &str = "after";
-/// Request parameter of a watch: the first revision to deliver.
+/// The query parameter for the first revision that a watch delivers.
 pub const FROM_REVISION_PARAMETER: &str = "from_revision";
-/// Request parameter of a membership change: its timeout in milliseconds. The default is the node's request timeout.
+/// The query parameter for the timeout of a membership change, in milliseconds. The default is the node's request
+/// timeout.
 pub const TIMEOUT_PARAMETER: &str = "timeout_ms";
 
-/// Request header: the session of a write, 32 hexadecimal digits. Requires [`REQUEST_HEADER`].
+/// The request header that names a write's session, as 32 hexadecimal digits. It requires [`REQUEST_HEADER`].
 pub const SESSION_HEADER: &str = "quorate-session";
-/// Request header: the number of a write in its session, from 1. A number is never used for another write.
+/// The request header that numbers a write within its session, from 1. A number is never reused for another write.
 pub const REQUEST_HEADER: &str = "quorate-request";
-/// Request header: the client has the answers to all numbers below this one. The default is the request's own number,
-/// which is right for a client that sends one request at a time.
+/// The request header that acknowledges the replies to all request numbers below its value. The default is the
+/// request's own number, which is right for a client that sends one request at a time.
 pub const ACKED_BELOW_HEADER: &str = "quorate-acked-below";
-/// Request header: how long the client waits for the answer, in milliseconds. The node answers within this time, so that
-/// the client learns the outcome, and does not give up first.
+/// The request header that says how long the client waits, in milliseconds. The node responds within this time, so that
+/// the client learns the outcome before it gives up.
 pub const TIMEOUT_HEADER: &str = "quorate-timeout-ms";
-/// Answer header: the session that an ephemeral key belongs to.
+/// The response header that names the session that owns an ephemeral key.
 pub const EPHEMERAL_HEADER: &str = "quorate-ephemeral";
-/// Request and answer header: the request's id in the logs. The node creates one if the client sends none.
+/// The request and response header that holds the request's id in the logs. The node creates an id if the client sends
+/// none.
 pub const REQUEST_ID_HEADER: &str = "x-request-id";
-/// Request header of a resumed watch: the `id` of the last event that the client received.
+/// The request header that resumes a watch. Its value is the `id` of the last event that the client received.
 pub const LAST_EVENT_ID_HEADER: &str = "last-event-id";
 
 /// The consistency of a read.
@@ -78,14 +82,15 @@ pub enum Consistency {
     /// The read sees every write that was acknowledged to any client before the read began.
     #[default]
     Linearizable,
-    /// The same guarantee, by the leader's lease instead of a round of messages. Requires that clocks drift within
-    /// their bound, which a paused virtual machine violates.
+    /// The read is linearizable, but relies on the leader's lease instead of a round of messages. This requires that
+    /// clock drift stays within its bound, which a paused virtual machine violates.
     Lease,
     /// The read sees what this node has applied.
     Stale,
 }
 
 impl Consistency {
+    /// Returns the name that JSON and [`CONSISTENCY_PARAMETER`] use.
     pub fn as_str(self) -> &'static str {
         match self {
             Consistency::Linearizable => "linearizable",
@@ -95,46 +100,58 @@ impl Consistency {
     }
 }
 
-/// The body of `POST /v1/sessions` and `POST /v1/sessions/{id}/keep-alive`. Optional, like its field.
+/// The body of `POST /v1/sessions` and `POST /v1/sessions/{id}/keep-alive`. The body and its field are optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SessionRequest {
-    /// How long the session lives without a request from its client, in milliseconds. A keep-alive without it changes
-    /// nothing.
+    /// How long the session lives without a request from its client, in milliseconds. A keep-alive that omits this
+    /// field keeps the current TTL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
 }
 
-/// The answer to the requests that open a session or keep it alive.
+/// The response to a request that opens a session or keeps it alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionReply {
+    /// The id of the opened or renewed session.
     pub session: SessionId,
-    /// The requested time, clamped to the allowed range.
+    /// The session's TTL in milliseconds: the requested value, clamped to the allowed range.
     pub ttl_ms: u64,
-    /// A number for the session's next write that was never used, so that another process can continue the session.
+    /// An unused request number for the next write, so that another process can continue the session.
     pub next_request: u64,
 }
 
-/// The answer to `DELETE /v1/sessions/{id}`.
+/// The response to `DELETE /v1/sessions/{id}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionEndReply {
     /// Whether the session was open.
     pub ended: bool,
-    /// The revision at which its ephemeral keys were deleted, or the store's revision if it had none.
+    /// The revision at which the session's ephemeral keys were deleted, or the store's revision if it had none.
     pub revision: u64,
 }
 
-/// An event of `GET /v1/watch`: its name on the `event` line, its data as JSON on the `data` line.
+/// An event of `GET /v1/watch`. Its name is on the `event` line, and its data is JSON on the `data` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchEvent {
-    /// Named `put` or `delete`.
+    /// A key has changed. The event is named `put` or `delete`.
     Change(Change),
-    /// Everything up to this revision has been sent. The first event of a watch, and sent again after a quiet period.
-    Progress { revision: u64 },
-    /// The watch fell behind and ends. The node has all changes only from this revision on.
-    Compacted { first_revision: u64 },
-    /// The node ends the watch, for example because it is cut off from the leader. Resume at another node.
-    Ended { error: ErrorCode, message: String },
+    /// Reports the watch's progress. This is the first event of a watch, and is sent again after a quiet period.
+    Progress {
+        /// All changes up to and including this revision have been sent.
+        revision: u64,
+    },
+    /// The watch fell behind the node's history and ends.
+    Compacted {
+        /// The first revision from which the node still has all changes.
+        first_revision: u64,
+    },
+    /// The node ends the watch, for example because it is partitioned from the leader. Resume at another node.
+    Ended {
+        /// Why the watch ended.
+        error: ErrorCode,
+        /// The reason in human-readable form.
+        message: String,
+    },
 }
 
 /// An [`Item`] with its key. Its `mod_revision` is `revision`.
@@ -172,7 +189,7 @@ struct EndedData {
 }
 
 impl WatchEvent {
-    /// The text of the `event` line.
+    /// Returns the text of the `event` line.
     pub fn name(&self) -> &'static str {
         match self {
             WatchEvent::Change(Change { item: Some(_), .. }) => "put",
@@ -183,7 +200,10 @@ impl WatchEvent {
         }
     }
 
-    /// The text of the `data` line. These types always serialize.
+    /// Returns the JSON text of the `data` line.
+    ///
+    /// # Errors
+    /// Does not fail in practice, because these types always serialize.
     pub fn data(&self) -> Result<String, serde_json::Error> {
         match self.clone() {
             WatchEvent::Change(Change { revision, key, item: Some(item) }) => {
@@ -202,7 +222,7 @@ impl WatchEvent {
     /// Parses the two lines of an event. Returns `None` for a name that this build does not know; skip such an event.
     ///
     /// # Errors
-    /// If the data does not fit the name.
+    /// Fails if `data` is not valid JSON for an event of this name.
     pub fn parse(name: &str, data: &str) -> Result<Option<WatchEvent>, serde_json::Error> {
         Ok(Some(match name {
             "put" => {
@@ -227,7 +247,7 @@ impl WatchEvent {
     }
 }
 
-/// Why a request failed. In JSON the name in snake case, such as `version_mismatch`.
+/// The reason why a request failed. JSON uses the name in snake case, such as `version_mismatch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorCode {
@@ -245,44 +265,46 @@ pub enum ErrorCode {
     LearnerLags,
     /// 409: the node id belongs to another data directory, or has voted with one. Nothing changed.
     IdInUse,
-    /// 409: no quorum of the new voters answers, so the cluster could not commit. Not applied, or only in part; start
-    /// the missing voters.
+    /// 409: no quorum of the new voters responds, so the cluster could not commit. The change was not applied, or only
+    /// in part; start the missing voters.
     NoLiveMajority,
     /// 409: the session has ended or never existed. This copy was not applied; an earlier copy may have been.
     SessionExpired,
-    /// 409: the client has acknowledged the answer to this request. It was not applied again.
+    /// 409: the client has already acknowledged the reply to this request. The request was not applied again.
     RequestForgotten,
-    /// 410: the node no longer has all changes from this revision on. The answer names the first revision that it has.
+    /// 410: the node no longer has all changes from this revision on. The response names the first available revision.
     Compacted,
-    /// 410: the position of the watch is one of another cluster, for example of the one whose backup this cluster was
+    /// 410: the watch position belongs to another cluster, for example the cluster whose backup this cluster was
     /// restored from.
     OtherCluster,
     /// 412: the condition does not hold.
     VersionMismatch,
-    /// 412: the members are not at the expected version. Not applied, or only in part; check the members.
+    /// 412: the membership is not at the expected version. The change was not applied, or only in part; check the
+    /// members.
     MembersChanged,
     /// 413: a size limit is exceeded.
     TooLarge,
-    /// 429: a limit of the node is reached. Not applied (a membership change: perhaps in part); retry after
-    /// `Retry-After` seconds.
+    /// 429: the node has reached a limit. The request was not applied, though a membership change may be applied in
+    /// part. Retry after `Retry-After` seconds.
     TooBusy,
     /// 500: the node's store is broken.
     Internal,
     /// 501: the engine does not support this.
     Unsupported,
-    /// 503: no leader. Not applied (a membership change: perhaps in part).
+    /// 503: there is no leader. The request was not applied, though a membership change may be applied in part.
     NoLeader,
-    /// 503: no quorum in time. Not applied (a membership change: perhaps in part).
+    /// 503: no quorum responded in time. The request was not applied, though a membership change may be applied in
+    /// part.
     NoQuorum,
-    /// 503: the node is stopping. Not applied.
+    /// 503: the node is stopping. The request was not applied.
     Stopping,
     /// 503: no node took over leadership in time. As far as the node knows, the old leader still leads.
     TransferFailed,
     /// 504: the write may have been applied, or may still be.
     UnknownOutcome,
-    /// 409: a member is not ready for a switch of engines, or for the first user. Nothing changed.
+    /// 409: a member is not ready for an engine switch, or for the creation of the first user. Nothing changed.
     MemberNotReady,
-    /// 507: the quota is reached, or the disk is full. This copy was not applied. Reads and deletes go on.
+    /// 507: the quota is reached, or the disk is full. This copy was not applied. Reads and deletes still work.
     NoSpace,
     /// 401: credentials are missing or wrong. Nothing changed.
     Unauthenticated,
@@ -325,13 +347,13 @@ impl ErrorCode {
         ErrorCode::AuthConflict,
     ];
 
-    /// Whether the same request may succeed later. Except after [`ErrorCode::UnknownOutcome`], this copy was not
-    /// applied.
+    /// Returns whether the same request may succeed later. After every such code except [`ErrorCode::UnknownOutcome`],
+    /// this copy of the request was not applied.
     pub fn is_transient(self) -> bool {
         self.is_node_failure() || matches!(self, ErrorCode::TooBusy)
     }
 
-    /// Whether another node may succeed now.
+    /// Returns whether the request may succeed at another node right away.
     pub fn is_node_failure(self) -> bool {
         matches!(
             self,
@@ -343,7 +365,7 @@ impl ErrorCode {
         )
     }
 
-    /// The HTTP status of the code.
+    /// Returns the HTTP status code for this error.
     pub fn status(self) -> u16 {
         match self {
             ErrorCode::NotLeader => 307,
@@ -372,15 +394,17 @@ impl ErrorCode {
     }
 }
 
-/// The body of every error answer.
+/// The body of every error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErrorReply {
+    /// The machine-readable cause.
     pub error: ErrorCode,
     /// What failed, and what to do.
     pub message: String,
+    /// The id of the leader, if the node reports it.
     #[serde(default)]
     pub leader: Option<u64>,
-    /// With [`ErrorCode::Compacted`]: the first revision that a watch can start from.
+    /// The first revision that a watch can start from. It is set only with [`ErrorCode::Compacted`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_revision: Option<u64>,
 }

@@ -5,8 +5,8 @@
 //!   answered   ✓ ✓ ✓ · ✓ · ✓ · next      acked_below = 4, the lowest unanswered number
 //! ```
 //!
-//! A number counts as answered once its caller has given up. The cluster may then forget the reply, and it rejects a
-//! copy that arrives late.
+//! A number also counts as answered once its caller has given up. The cluster may then discard the reply, and it
+//! rejects a copy that arrives late.
 
 use std::collections::BTreeSet;
 
@@ -28,12 +28,12 @@ impl SessionNumbers {
         number
     }
 
-    /// The reply to this number is no longer needed.
+    /// Records that the reply to `number` is no longer needed.
     pub(crate) fn answered(&mut self, number: u64) {
         self.unanswered.remove(&number);
     }
 
-    /// Replies to numbers below this one are no longer needed.
+    /// Returns the lowest number whose reply may still be needed.
     pub(crate) fn acked_below(&self) -> u64 {
         self.unanswered.first().copied().unwrap_or(self.next)
     }

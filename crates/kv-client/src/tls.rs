@@ -7,9 +7,9 @@
 //! ```
 //!
 //! A certificate names its holder in one DNS name, such as `node-3.orders.quorate` or `client-ada.orders.quorate`. The
-//! client does not know which node it will reach at an address. So it accepts the name in the node's certificate if
-//! that is a node of the cluster in its own certificate; without one, any node that the CA has signed. All other
-//! checks are rustls's. Session resumption and early data are disabled, because early data can be replayed.
+//! client does not know which node it will reach at an address, so it accepts any node of the cluster that its own
+//! certificate names. A client without a certificate accepts any node that the CA has signed. rustls does all other
+//! checks. Session resumption and early data are disabled, because early data can be replayed.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -39,37 +39,56 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// `ca.pem`, `client.pem` and `client.key` in this directory.
+    /// Returns the paths of `ca.pem`, `client.pem` and `client.key` in `dir`.
     pub fn in_dir(dir: impl AsRef<Path>) -> TlsFiles {
         let dir = dir.as_ref();
         TlsFiles { ca: dir.join("ca.pem"), cert: dir.join("client.pem"), key: dir.join("client.key") }
     }
 
-    /// The files that this user's development nodes create on their first start: in `$XDG_STATE_HOME/quorate`, or else
-    /// in `~/.local/state/quorate`.
+    /// Returns the paths of the files that this user's development nodes create on their first start. They are in
+    /// `$XDG_STATE_HOME/quorate`, or else in `~/.local/state/quorate`.
     ///
     /// # Errors
     /// [`TlsError::NoStateDirectory`] if neither directory is known.
     pub fn development() -> Result<TlsFiles, TlsError> {
-        // The XDG base directory specification: a relative path is to be ignored.
+        // The XDG base directory specification says to ignore a relative path.
         let absolute = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
         Ok(TlsFiles::in_dir(state.ok_or(TlsError::NoStateDirectory)?.join("quorate")))
     }
 }
 
-/// Why the certificates cannot be used.
+/// The reason why the certificates cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
+    /// A file cannot be read.
     #[error(
         "cannot read {}: {reason}; start a development node, which creates it, or run 'kv-service cert client'",
         .path.display()
     )]
-    File { path: PathBuf, reason: String },
+    File {
+        /// The path of the file.
+        path: PathBuf,
+        /// The operating system's error message.
+        reason: String,
+    },
+    /// A file does not contain the expected certificate or key.
     #[error("{} contains no valid {expected}: {reason}; create a new one with 'kv-service cert client'", .path.display())]
-    Content { path: PathBuf, expected: &'static str, reason: String },
+    Content {
+        /// The path of the file.
+        path: PathBuf,
+        /// What the file should contain, such as "private key".
+        expected: &'static str,
+        /// What is wrong with the contents.
+        reason: String,
+    },
+    /// The files were parsed, but rustls cannot build a configuration from them.
     #[error("the certificates cannot be used: {reason}; create new ones with 'kv-service cert client'")]
-    Unusable { reason: String },
+    Unusable {
+        /// The error message of rustls.
+        reason: String,
+    },
+    /// Neither `XDG_STATE_HOME` nor `HOME` is set to an absolute path.
     #[error("no directory for development certificates; set HOME or XDG_STATE_HOME, or name the files")]
     NoStateDirectory,
 }
@@ -77,10 +96,10 @@ pub enum TlsError {
 /// A client's certificates. It is cheap to clone.
 #[derive(Clone)]
 pub struct ClientTls {
-    /// `None` if the certificates do not come from files.
+    /// The files to reload, or `None` if the certificates do not come from files.
     files: Option<TlsFiles>,
     has_certificate: bool,
-    /// From the last files that were usable.
+    /// The configuration built from the last usable files.
     config: Arc<Mutex<ClientConfig>>,
 }
 
@@ -92,28 +111,28 @@ impl fmt::Debug for ClientTls {
 }
 
 impl ClientTls {
-    /// Reads the files, now and again for each connection. While they are unusable later, for example half written, the
-    /// last usable ones stay in use.
+    /// Loads the files, and reloads them for each new connection. If a reload fails, for example because a file is half
+    /// written, the last usable certificates stay in use.
     ///
     /// # Errors
-    /// If they are unusable now.
+    /// Fails if the files cannot be read or used now.
     pub fn load(files: TlsFiles) -> Result<ClientTls, TlsError> {
         let has_certificate = [&files.cert, &files.key].iter().any(|path| path.try_exists().unwrap_or(true));
         let config = Arc::new(Mutex::new(read_config(&files, has_certificate)?));
         Ok(ClientTls { files: Some(files), has_certificate, config })
     }
 
-    /// Takes the contents of the three [`TlsFiles`].
+    /// Creates a configuration from the PEM contents of the three [`TlsFiles`].
     ///
     /// # Errors
-    /// If they are unusable.
+    /// [`TlsError::Content`] or [`TlsError::Unusable`] if the contents cannot be used.
     pub fn from_pem(ca: &[u8], cert: &[u8], key: &[u8]) -> Result<ClientTls, TlsError> {
         let files = TlsFiles::in_dir("");
         let config = config(&files.ca, ca, Some(Identity::parse(&files, cert, key)?))?;
         Ok(ClientTls { files: None, has_certificate: true, config: Arc::new(Mutex::new(config)) })
     }
 
-    /// The configuration for a new connection with this ALPN protocol.
+    /// Reloads the files and returns the configuration for a new connection with this ALPN protocol.
     pub(crate) async fn config(&self, alpn: &[u8]) -> ClientConfig {
         let last = || self.config.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(files) = self.files.clone() {
@@ -121,7 +140,7 @@ impl ClientTls {
             match tokio::task::spawn_blocking(move || read_config(&files, has_certificate)).await {
                 Ok(Ok(config)) => *last() = config,
                 Ok(Err(error)) => tracing::debug!(%error, "certificates not reloaded"),
-                // The runtime stops.
+                // The runtime is shutting down.
                 Err(_) => {}
             }
         }
@@ -159,7 +178,7 @@ fn config(ca_path: &Path, ca: &[u8], identity: Option<Identity>) -> Result<Clien
     for certificate in certificates(ca_path, ca)? {
         roots.add(certificate).map_err(|error| invalid(ca_path, "CA certificate", &error))?;
     }
-    // Not the process-wide default, which another crate may have chosen.
+    // Do not use the process-wide default provider, which another crate may have chosen.
     let provider: Arc<CryptoProvider> = Arc::new(rustls::crypto::ring::default_provider());
     let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()
@@ -184,7 +203,7 @@ fn config(ca_path: &Path, ca: &[u8], identity: Option<Identity>) -> Result<Clien
 #[derive(Debug)]
 struct ClusterVerifier {
     inner: Arc<WebPkiServerVerifier>,
-    /// `None`: any cluster of the CA.
+    /// The cluster that the node must belong to. `None` accepts any cluster of the CA.
     cluster: Option<String>,
 }
 
@@ -234,7 +253,8 @@ impl ServerCertVerifier for ClusterVerifier {
     }
 }
 
-/// Holder and cluster from the only name of our form in a certificate.
+/// Returns the holder and the cluster from a certificate, which must have exactly one name of the form
+/// `<holder>.<cluster>.quorate`.
 fn name_of(certificate: &CertificateDer<'_>) -> Result<(String, String), String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).map_err(|error| error.to_string())?;
     let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
@@ -249,7 +269,7 @@ fn name_of(certificate: &CertificateDer<'_>) -> Result<(String, String), String>
     }
 }
 
-/// All certificates of a PEM file, at least one.
+/// Parses all certificates of a PEM file. Fails if there are none.
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
         Ok(found) if found.is_empty() => Err(invalid(path, "certificate", &"the file has no PEM certificate")),

@@ -1,13 +1,13 @@
-//! Where a watch continues, so that it resumes at any node without losing or repeating a change.
+//! The position of a watch, from which it resumes at any node without losing or repeating a change.
 //!
 //! ```text
 //!   node 1 ── 5, 6, 7a │ lost          7 changed the keys a and b
 //!   node 2 ──────────── 7b, 8 ──▶      resumes after the first change of 7
 //! ```
 //!
-//! Every node sends the changes of a revision in the same order, so a revision and a count are enough. But revisions
-//! say nothing of their history: a cluster that was restored from a backup reaches the same numbers with other changes.
-//! So a position also names the cluster.
+//! Every node sends the changes of a revision in the same order, so a revision and a count identify a position within
+//! one cluster. But a cluster that was restored from a backup reaches the same revisions with different changes, so a
+//! position also names the cluster.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,35 +21,35 @@ use consensus_api::ClusterId;
 /// | --- | --- |
 /// | `7@3f2a9c01` | everything up to revision 7, in the cluster whose id begins with `3f2a9c01` |
 /// | `7.0@3f2a9c01` | the first change of revision 7, but not the others |
-/// | `7` | everything up to revision 7, in the cluster that is asked |
+/// | `7` | everything up to revision 7, in whichever cluster receives the request |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct WatchPosition {
-    /// The first 32 bits of the cluster's id. `None` for a revision that a person has chosen.
+    /// The first 32 bits of the cluster's id, or `None` if the position was made from a plain revision.
     pub cluster: Option<u32>,
     /// The first revision that is not completely delivered.
     pub revision: u64,
-    /// How many of its changes, in the watched range, were delivered.
+    /// The number of changes of `revision`, within the watched range, that were delivered.
     pub delivered: u64,
 }
 
 impl WatchPosition {
-    /// Before the changes of this revision, in the cluster that is asked.
+    /// Creates the position just before the changes of `revision`, valid in any cluster. Revision 0 is treated as 1.
     pub fn before(revision: u64) -> WatchPosition {
         WatchPosition { cluster: None, revision: revision.max(1), delivered: 0 }
     }
 
-    /// The same position in this cluster.
+    /// Returns the same position, bound to `cluster`.
     #[must_use]
     pub fn in_cluster(self, cluster: ClusterId) -> WatchPosition {
         WatchPosition { cluster: Some(short(cluster)), ..self }
     }
 
-    /// Whether the position names another cluster than this one.
+    /// Returns whether the position is bound to a cluster other than `cluster`.
     pub fn is_of_other_cluster(&self, cluster: ClusterId) -> bool {
         self.cluster.is_some_and(|named| named != short(cluster))
     }
 
-    /// Records that the next change, of this revision, was delivered.
+    /// Records the delivery of the next change, which belongs to `revision`.
     pub fn advance(&mut self, revision: u64) {
         if revision != self.revision {
             (self.revision, self.delivered) = (revision, 0);
@@ -80,6 +80,7 @@ impl fmt::Display for WatchPosition {
     }
 }
 
+/// The error for text that is not a [`WatchPosition`]. It quotes at most 64 characters of the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("\"{}\" is not a position of a watch; use the id of a watch event, such as 7@3f2a9c01", .0.escape_debug())]
 pub struct WatchPositionError(String);
@@ -112,7 +113,7 @@ fn parse(text: &str) -> Option<WatchPosition> {
     })
 }
 
-/// A number without a sign.
+/// Parses a decimal number, and rejects a leading sign.
 fn number(digits: &str) -> Option<u64> {
     digits.bytes().all(|digit| digit.is_ascii_digit()).then(|| digits.parse().ok())?
 }

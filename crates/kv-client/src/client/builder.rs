@@ -16,7 +16,7 @@ use crate::tls::{ClientTls, TlsFiles};
 
 /// The default request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The default and the largest window, in requests.
+/// The default and the maximum window size, in requests.
 const WINDOW: usize = 1024;
 const WINDOW_MAX: usize = 65_536;
 /// The default session TTL and its limits.
@@ -64,8 +64,8 @@ impl ClientBuilder {
         }
     }
 
-    /// Addresses where nodes listen for peers, each `host:port`. One is enough; with several the client can connect
-    /// while a node is down. The client finds the leader from there.
+    /// Sets the peer addresses of the nodes, each `host:port`. One address is enough to find the leader; with several,
+    /// the client can connect while a node is down.
     #[must_use]
     pub fn endpoints<S: Into<String>>(mut self, endpoints: impl IntoIterator<Item = S>) -> ClientBuilder {
         self.endpoints = endpoints.into_iter().map(Into::into).collect();
@@ -86,30 +86,30 @@ impl ClientBuilder {
         self
     }
 
-    /// Acts as the user of this password or token, and not as the name in the certificate.
+    /// Authenticates with this password or token instead of the name in the certificate.
     #[must_use]
     pub fn credentials(mut self, credentials: impl Into<Option<Credentials>>) -> ClientBuilder {
         self.credentials = credentials.into();
         self
     }
 
-    /// The time limit for a request, including retries and the wait for a place in the window. The default is 10 s.
+    /// Sets the time limit for a request, including retries and the wait for a slot in the window. The default is 10 s.
     #[must_use]
     pub fn request_timeout(mut self, timeout: Duration) -> ClientBuilder {
         self.request_timeout = timeout;
         self
     }
 
-    /// The most requests in flight; further ones wait. The default is 1,024. A session also limits writes: at most
-    /// 4,096, counted from the oldest unanswered one.
+    /// Sets the maximum number of requests in flight, from 1 to 65,536; further requests wait. The default is 1,024.
+    /// The session also limits writes to 4,096, counted from the oldest unanswered write.
     #[must_use]
     pub fn window(mut self, requests: usize) -> ClientBuilder {
         self.window = requests;
         self
     }
 
-    /// How long the client's session and its ephemeral keys outlive the last contact with the client: 1 s to 24 h, 60 s
-    /// by default. The client renews the session three times in this period.
+    /// Sets how long the client's session and its ephemeral keys outlive the last contact with the client. The range is
+    /// 1 s to 24 h, and the default is 60 s. The client renews the session three times in this period.
     #[must_use]
     pub fn session_ttl(mut self, ttl: Duration) -> ClientBuilder {
         self.session_ttl = ttl;
@@ -122,7 +122,7 @@ impl ClientBuilder {
     /// * [`ClientError::Settings`], [`ClientError::Tls`]: the settings or certificates are invalid.
     /// * [`ClientError::Incompatible`]: the nodes run another version.
     /// * [`ClientError::Denied`]: the credentials are missing or wrong.
-    /// * [`ClientError::Unreachable`]: no node answered within the request timeout.
+    /// * [`ClientError::Unreachable`]: no node responded within the request timeout.
     pub async fn connect(self) -> Result<Client, ClientError> {
         self.check()?;
         let files = self.tls.clone().map_or_else(TlsFiles::development, Ok)?;

@@ -1,13 +1,14 @@
-//! Time that the machine was suspended. Sessions expire during that time, but an [`Instant`](std::time::Instant) stands
-//! still. A hypervisor that pauses the machine can stop both clocks; the client then learns of an expiry only from a node.
+//! Measures how long the machine was suspended. Sessions keep aging during a suspend, but
+//! [`Instant`](std::time::Instant) does not advance. A hypervisor that pauses the machine can stop both clocks; the
+//! client then learns of an expiry only from a node.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The total time suspended since boot: `CLOCK_BOOTTIME` minus `CLOCK_MONOTONIC`, which an `Instant` reads.
+/// Returns the total time suspended since boot: `CLOCK_BOOTTIME` minus `CLOCK_MONOTONIC`, the clock behind `Instant`.
 pub(super) fn suspended() -> Duration {
-    // Read in this order, a delay between the two readings only makes the result smaller.
+    // With the clocks read in this order, a delay between the readings can only make the result smaller.
     let booted = reading(ClockId::Boottime);
     booted.saturating_sub(reading(ClockId::Monotonic))
 }

@@ -1,15 +1,15 @@
-//! The task that owns the client's state. It passes requests to the tracker, frames to the links and answers to the
+//! The task that owns the client's state. It passes requests to the tracker, frames to the links and responses to the
 //! callers, and keeps a link to the leader.
 //!
 //! ```text
 //!   callers ── requests ──▶ ┌────────┐ ── frames ──▶ active link ═══▶ the leader, or another node that forwards
-//!           ◀─ answers ──── │ driver │ ◀── events ── draining links    (still have unanswered requests)
+//!           ◀─ responses ── │ driver │ ◀── events ── draining links    (still have unanswered requests)
 //!                           └────────┘ ── dials ──▶ one node at a time
 //! ```
 //!
-//! When the leader changes, the client connects to the new one and then switches; until then the old node forwards. A
-//! node is unhealthy if it reports that it has no leader or no quorum, or if it leaves requests unanswered and is
-//! silent. The client then switches to the next endpoint.
+//! When the leader changes, the client connects to the new leader and then switches; until then the old node forwards
+//! requests. A node is unhealthy if it reports that it has no leader or no quorum, or if it leaves requests unanswered
+//! and is silent. The client then switches to the next endpoint.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -39,19 +39,19 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long a node is used before the client may leave it as unhealthy. The delay grows with each unhealthy node in a
 /// row, so that the client does not cycle through nodes that all fail.
 const SWITCH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(4) };
-/// The most endpoints: those given, and members learned later.
+/// The maximum number of endpoints, including member addresses that the client learns later.
 const ENDPOINTS_MAX: usize = 32;
-/// The most links that are drained at a time.
+/// The maximum number of links that drain at a time.
 const DRAINING_MAX: usize = 4;
-/// The most requests taken from the callers at once.
+/// The maximum number of requests taken from the callers in one batch.
 const SUBMISSIONS_MAX: usize = 1024;
 /// Capacity of the channel of link events.
 const EVENTS_MAX: usize = 64;
 
-/// A caller that waits for an answer.
+/// A caller that waits for a response.
 pub(super) struct Caller {
     pub(super) answer: oneshot::Sender<Outcome>,
-    /// Its place in the window; `None` for the client's internal requests.
+    /// The caller's slot in the window, or `None` for the client's internal requests.
     pub(super) _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -68,13 +68,13 @@ pub(super) struct Submission {
     pub(super) caller: Caller,
 }
 
-/// The driver's state for the other parts of the client.
+/// The part of the driver's state that the rest of the client can observe.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DriverStatus {
     pub(super) connection: Option<quinn::Connection>,
     /// The open session.
     pub(super) session: Option<SessionId>,
-    /// Why the last attempt to connect failed. Reset by the next success.
+    /// Why the last attempt to connect failed. The next success clears it.
     pub(super) failure: Option<ClientError>,
     /// How many attempts have failed since the last success.
     pub(super) failures: u32,
@@ -93,7 +93,7 @@ pub(super) struct Driver {
     endpoint_index: usize,
     tracker: RequestTracker<Caller>,
     active: Option<Link>,
-    /// Each with the time when it last received something or began to drain.
+    /// The links that still have unanswered requests, each with the time when it last received data or began to drain.
     draining: Vec<(Link, Instant)>,
     attempt: Option<Attempt>,
     next_link: LinkId,
@@ -103,7 +103,7 @@ pub(super) struct Driver {
     dial_due: Instant,
     leader_due: Instant,
     failures: u32,
-    /// How many unhealthy nodes the client has left since a node last answered well.
+    /// The number of unhealthy nodes that the client has left since it last received responses without a node failure.
     unhealthy_count: u32,
     /// The total time that the machine was suspended, as last read.
     suspended: Duration,
@@ -206,7 +206,7 @@ impl Driver {
         self.suspended = self.suspended.max(suspended);
     }
 
-    /// The latest time for the next iteration if nothing else happens.
+    /// Returns the time of the next iteration if no event arrives first.
     fn next_wakeup(&self, now: Instant) -> Instant {
         const LONGEST: Duration = Duration::from_secs(1);
         let dial = match &self.active {
@@ -219,7 +219,7 @@ impl Driver {
         turns.into_iter().flatten().min().unwrap_or(now).max(now)
     }
 
-    /// Sends as much as the active link accepts. Returns whether more waits for the link's writer.
+    /// Sends as much as the active link accepts. Returns whether more requests are waiting for the link's writer.
     fn send(&mut self, now: Instant) -> bool {
         let Some(link) = &self.active else { return false };
         while self.tracker.is_ready() {
@@ -273,7 +273,7 @@ impl Driver {
                     self.unhealthy_count = 0;
                 }
                 if let Some(active) = self.active.as_mut().filter(|_| is_active) {
-                    // A good answer makes the node healthy again.
+                    // Responses without a node failure make the node healthy again.
                     active.unhealthy = failing.then_some(active.unhealthy.unwrap_or(Unhealthy::Refusing));
                 }
             }
@@ -326,7 +326,7 @@ impl Driver {
         if self.endpoints.get(self.endpoint_index % self.endpoints.len()) == Some(&link.address) {
             self.endpoint_index += 1;
         }
-        // A link that is lost right after connecting may be bad luck once. After that, wait.
+        // Redial at once the first time that a link is lost right after connecting. If it happens again, back off.
         let is_at_once = now < self.dial_due;
         if !is_at_once || self.unhealthy_count == 0 {
             self.dial_due = now;
@@ -335,7 +335,7 @@ impl Driver {
         self.status.send_modify(|status| status.connection = None);
     }
 
-    /// Starts to dial if there is a reason to.
+    /// Dials a node if there is no active link, or if the active node is unhealthy or not the leader.
     fn dial(&mut self, now: Instant) {
         if self.attempt.is_some() {
             return;
@@ -349,7 +349,7 @@ impl Driver {
         let leader = self.leader.address.clone();
         let (address, is_leader) = match &self.active {
             None if now < self.dial_due => return,
-            // The leader is tried once. If that fails, the endpoints follow.
+            // Try the leader once. If that fails, go through the endpoints.
             None => match leader.filter(|_| self.failures == 0) {
                 Some(address) => (address, true),
                 None => (self.next_endpoint(None), false),
@@ -369,7 +369,7 @@ impl Driver {
         self.attempt = Some(Attempt { address, is_leader, task });
     }
 
-    /// The next endpoint in turn, different from `other_than` if possible.
+    /// Returns the next endpoint in round-robin order, skipping `other_than` if possible.
     fn next_endpoint(&mut self, other_than: Option<&str>) -> String {
         for _ in 0..self.endpoints.len() {
             let endpoint = &self.endpoints[self.endpoint_index % self.endpoints.len()];
@@ -436,7 +436,8 @@ impl Driver {
         });
     }
 
-    /// Another link takes over. An unresponsive link is dropped and its requests are sent again; others are drained.
+    /// Retires a link that another link has replaced. An unresponsive link is dropped and its requests are sent again;
+    /// any other link is drained.
     fn drain(&mut self, link: Link) {
         if link.unhealthy == Some(Unhealthy::Unresponsive) {
             self.tracker.on_link_lost(link.id, "the node did not answer");
@@ -463,7 +464,7 @@ async fn finished_attempt(attempt: &mut Option<Attempt>) -> (String, bool, Resul
 /// Waits until the writer accepts a frame; waits forever if there is no writer.
 async fn writer_ready(writer: Option<mpsc::Sender<Bytes>>) {
     match writer {
-        // A lost link is reported by its event.
+        // If the link is lost, `LinkEvent::Lost` wakes the driver instead.
         Some(writer) => match writer.reserve().await {
             Ok(_) => {}
             Err(_) => std::future::pending().await,

@@ -1,7 +1,7 @@
-//! A connection to one node, with a task that writes frames and one that reads them.
+//! A connection to one node, with a writer task and a reader task.
 //!
-//! The writer holds at most one frame in advance. Requests that arrive while it writes gather in the driver and share
-//! the next frame.
+//! The writer holds at most one frame in advance. Requests that arrive during a write accumulate in the driver and
+//! share the next frame.
 
 use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream};
@@ -12,7 +12,7 @@ use super::request_tracker::LinkId;
 use crate::quic::Dialed;
 use crate::wire::{ClientAnswer, FrameError, FrameReader, Leader, ServerMessage, Welcome, close};
 
-/// The most chunks of the stream to read at once.
+/// The maximum number of stream chunks to read at once.
 const CHUNKS_MAX: usize = 64;
 
 /// An event of a link.
@@ -28,7 +28,7 @@ pub(super) enum LinkEvent {
 /// Why the client should use another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unhealthy {
-    /// The node answers that it cannot serve requests.
+    /// The node responds that it cannot serve requests.
     Refusing,
     /// The node leaves requests unanswered and is silent.
     Unresponsive,
@@ -68,17 +68,17 @@ impl Link {
         self.writer.try_reserve().ok()
     }
 
-    /// For waiting until the writer accepts a frame.
+    /// Returns a handle with which to wait until the writer accepts a frame.
     pub(super) fn writer(&self) -> mpsc::Sender<Bytes> {
         self.writer.clone()
     }
 
-    /// The most unanswered requests that the node accepts.
+    /// Returns the maximum number of unanswered requests that the node accepts.
     pub(super) fn window(&self) -> usize {
         self.welcome.window as usize
     }
 
-    /// Whether this node is the leader.
+    /// Returns whether this link's node is `leader`.
     pub(super) fn leads(&self, leader: &Leader) -> bool {
         leader.node == Some(self.welcome.node)
     }
@@ -95,7 +95,7 @@ impl Drop for Link {
 
 async fn write(mut stream: SendStream, mut frames: mpsc::Receiver<Bytes>) {
     while let Some(frame) = frames.recv().await {
-        // The reader finds out why and reports it.
+        // On an error just stop: the reader task finds the cause and reports it.
         if stream.write_chunk(frame).await.is_err() {
             return;
         }

@@ -50,9 +50,9 @@ struct Inner {
 
 /// A client of a cluster. It is cheap to clone; clones share the connection, the window and the session.
 ///
-/// The cluster applies each write exactly once. The client retries a request until it has an answer or the request
-/// timeout expires. Concurrent requests have no order: await one before the next if the order matters. Dropping a
-/// request's future does not undo a write that was sent.
+/// The cluster applies each write exactly once. The client retries a request until it has a response or the request
+/// timeout expires. Concurrent requests have no order: await each request before sending the next if the order matters.
+/// Dropping a request's future does not undo a write that was sent.
 ///
 /// The connection closes when the last clone and its watches are dropped. The session then expires after its TTL;
 /// [`Client::close`] ends it at once.
@@ -68,6 +68,7 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
+    /// Returns a builder with the default settings. Set its endpoints before you connect.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::new()
     }
@@ -90,7 +91,10 @@ impl Client {
         self.put_if(key, value, Expect::Any).await
     }
 
-    /// Sets a key's value if the condition holds; otherwise [`ClientError::VersionMismatch`].
+    /// Sets a key's value if the condition holds.
+    ///
+    /// # Errors
+    /// [`ClientError::VersionMismatch`] if the condition does not hold.
     pub async fn put_if(
         &self,
         key: impl Into<Data>,
@@ -110,8 +114,8 @@ impl Client {
         self.put_if(key, value, Expect::Version(version)).await
     }
 
-    /// Sets an ephemeral key: it is deleted when the client's session ends. That is when the client closes, or after
-    /// the session's TTL without contact.
+    /// Sets an ephemeral key, which is deleted when the client's session ends. The session ends when the client is
+    /// closed, or expires after its TTL without contact.
     pub async fn put_ephemeral(
         &self,
         key: impl Into<Data>,
@@ -126,6 +130,10 @@ impl Client {
         self.append_if(key, suffix, Expect::Any).await
     }
 
+    /// Appends to a key's value if the condition holds.
+    ///
+    /// # Errors
+    /// [`ClientError::VersionMismatch`] if the condition does not hold.
     pub async fn append_if(
         &self,
         key: impl Into<Data>,
@@ -135,10 +143,15 @@ impl Client {
         self.write(Command::Append { key: key.into(), suffix: suffix.into(), expect }).await
     }
 
+    /// Deletes a key. The result says whether the key existed.
     pub async fn delete(&self, key: impl Into<Data>) -> Result<Deleted, ClientError> {
         self.delete_if(key, Expect::Any).await
     }
 
+    /// Deletes a key if the condition holds.
+    ///
+    /// # Errors
+    /// [`ClientError::VersionMismatch`] if the condition does not hold.
     pub async fn delete_if(&self, key: impl Into<Data>, expect: Expect) -> Result<Deleted, ClientError> {
         match self.command(Command::Delete { key: key.into(), expect }).await? {
             Reply::Deleted { deleted, revision } => Ok(Deleted { deleted, revision }),
@@ -146,7 +159,7 @@ impl Client {
         }
     }
 
-    /// Compare-and-swap: sets a key's value if it is `old`. Returns whether it was.
+    /// Sets a key's value to `new` if its current value is `old` (compare-and-swap). Returns whether the value was set.
     pub async fn cas(
         &self,
         key: impl Into<Data>,
@@ -158,6 +171,8 @@ impl Client {
         Ok(self.txn(txn).await?.succeeded)
     }
 
+    /// Runs a transaction atomically. Comparisons that do not hold are not an error: the reply's `succeeded` is then
+    /// false.
     pub async fn txn(&self, txn: Txn) -> Result<TxnReply, ClientError> {
         match self.command(Command::Txn(txn)).await? {
             Reply::Txn { succeeded, revision, results } => Ok(TxnReply { succeeded, revision, results }),
@@ -165,9 +180,9 @@ impl Client {
         }
     }
 
-    /// The keys of a range, in order, as a [`Stream`](futures_core::Stream) that reads a page at a time.
+    /// Returns the keys of a range, in order, as a [`Stream`](futures_core::Stream) that reads a page at a time.
     ///
-    /// Each page is linearizable and of one revision; the pages may differ in their revisions.
+    /// Each page is a linearizable read at a single revision, but different pages may have different revisions.
     pub fn scan(&self, range: KeyRange) -> Scan {
         Scan::new(self.clone(), range)
     }
@@ -182,26 +197,27 @@ impl Client {
         self.watch_range(KeyRange::prefix(prefix), from_revision).await
     }
 
-    /// Like [`Client::watch`], for any range.
+    /// Watches an arbitrary key range; see [`Client::watch`].
     pub async fn watch_range(&self, range: KeyRange, from_revision: Option<u64>) -> Result<Watch, ClientError> {
         Watch::begin(self.clone(), range, from_revision.map(WatchPosition::before)).await
     }
 
-    /// The open session. The first write opens one. If it ends and has had ephemeral keys, the next write fails with
-    /// [`ClientError::SessionExpired`], and the one after it opens another.
+    /// Returns the id of the open session, if any. The first write opens a session. If a session ends after it has had
+    /// ephemeral keys, the next write fails with [`ClientError::SessionExpired`], and the write after that opens a new
+    /// session.
     pub fn session_id(&self) -> Option<SessionId> {
         self.inner.status.borrow().session
     }
 
-    /// Waits until the client learns that this session has ended, or is closed. A disconnected client may learn it
-    /// late.
+    /// Waits until the client learns that `session` has ended, or until the client is closed. A disconnected client may
+    /// learn of the end late.
     pub async fn session_ended(&self, session: SessionId) {
         let mut status = self.inner.status.clone();
         // A stopped driver has no session.
         let _ = status.wait_for(|status| status.session != Some(session)).await;
     }
 
-    /// Ends the session, which deletes its ephemeral keys, and fails the open requests of all clones.
+    /// Ends the session, which deletes its ephemeral keys, and fails the pending requests of all clones.
     ///
     /// # Errors
     /// [`ClientError::NoAnswer`] if the cluster did not confirm it in time. The session then expires by itself.
@@ -230,7 +246,7 @@ impl Client {
         }
     }
 
-    /// Sends a write. A reply that nothing was written becomes an error.
+    /// Sends a write, and converts a mismatch or an exceeded size limit into an error.
     async fn command(&self, command: Command) -> Result<Reply, ClientError> {
         match self.send(RequestKind::Write(command)).await? {
             Answer::Reply(Reply::Mismatch { version, mod_revision }) => {
@@ -245,7 +261,7 @@ impl Client {
     }
 
     async fn send(&self, kind: RequestKind) -> Result<Answer, ClientError> {
-        // Leaves room for the rest of the frame.
+        // Leave space for the rest of the frame.
         const LIMIT: usize = FRAME_BYTES_MAX - (64 << 10);
         let found = kind.bytes();
         if found > LIMIT {
@@ -279,7 +295,7 @@ impl Client {
     }
 }
 
-/// The answer does not fit the request, so the write's outcome is unknown.
+/// Returns the error for a response that does not match its write. The write's outcome is then unknown.
 fn unexpected_write_answer(answer: &impl std::fmt::Debug) -> ClientError {
     ClientError::Unknown { reason: format!("the node's answer does not fit the request: {answer:?}") }
 }

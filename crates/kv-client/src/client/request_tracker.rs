@@ -1,23 +1,23 @@
-//! The unanswered requests and the outcome to report for each. There is no I/O and no clock here: time is an argument,
-//! and frames to send are return values.
+//! Tracks unanswered requests and decides which outcome to report for each. This module does no I/O and reads no clock:
+//! time is an argument, and frames to send are return values.
 //!
 //! ```text
 //!              ┌──────── after a delay: rejected, or outcome unknown ─────────┐
 //!              ▼                                                              │
-//!   submit ─▶ ready ─▶ (a write waits for a number) ─▶ in flight ─▶ answer ───┴─▶ done
+//!   submit ─▶ ready ─▶ (a write waits for a number) ─▶ in flight ─▶ response ─┴─▶ done
 //!              ▲                                          │
 //!              └── at once, same number: link lost ───────┘     deadline ─▶ done: Unknown or NotApplied
 //! ```
 //!
 //! **Safety**: if any copy of a write was sent and not definitely rejected, the write must not be reported as
-//! [`ClientError::NotApplied`]. A copy counts as sent once it is passed to a link. A rejection holds only for its own
-//! copy. A copy without a definite end sets [`Pending::unknown_reason`], which only the state machine's reply to the
-//! write's number resolves. A write keeps the session and number that it was first sent with. With new ones it could be
-//! applied twice.
+//! [`ClientError::NotApplied`]. A copy counts as sent once it is passed to a link. A rejection applies only to the copy
+//! that was rejected. A copy without a definite outcome sets [`Pending::unknown_reason`], which only the state
+//! machine's reply to the write's number resolves. A write keeps the session and number that it was first sent with,
+//! because with a new session or number it could be applied twice.
 //!
 //! **A lost session is reported.** If a session with ephemeral keys has ended, writes fail with
-//! [`ClientError::SessionExpired`] until one caller has got it; then the client continues in a new session. Without keys
-//! nothing is lost, so the new session begins in silence.
+//! [`ClientError::SessionExpired`] until one caller has received that error; then the client continues in a new
+//! session. A session without ephemeral keys loses nothing, so it is replaced silently.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The target size of a frame. A single request may be larger.
 const FRAME_BYTES_TARGET: usize = 256 << 10;
 
-/// Identifies a connection. Never reused.
+/// Identifies a connection. Ids are never reused.
 pub(super) type LinkId = u64;
 
 #[derive(Clone, Debug)]
@@ -50,16 +50,16 @@ pub(super) enum RequestKind {
     Write(Command),
     /// Changes nothing.
     Read(Request),
-    /// Opens a session, or renews the open one. No caller waits for it.
+    /// Opens a session, or renews the open session. No caller waits for it.
     Open,
     /// Closes a session.
     Close(SessionId),
-    /// Stops the driver, which handles it itself.
+    /// Stops the driver. The driver handles this request without the tracker.
     Stop,
 }
 
 impl RequestKind {
-    /// The approximate size in a frame.
+    /// Returns the approximate size in a frame, in bytes.
     pub(super) fn bytes(&self) -> usize {
         const FLAT: usize = 64;
         match self {
@@ -70,7 +70,7 @@ impl RequestKind {
     }
 }
 
-/// A caller that waits for an answer.
+/// A caller that waits for a response.
 pub(super) trait Waiter {
     fn is_cancelled(&self) -> bool;
 }
@@ -86,10 +86,10 @@ struct Pending<W> {
     deadline: Option<Instant>,
     /// The session and number, assigned when the request is first sent.
     number: Option<(SessionId, u64)>,
-    /// The link that a copy was sent on, until its answer arrives.
+    /// The link that a copy is in flight on, until its response arrives.
     link: Option<LinkId>,
     attempts: u32,
-    /// Set if a copy may have been applied: why its outcome is unknown.
+    /// Why the outcome is unknown. It is set if a copy may have been applied.
     unknown_reason: Option<String>,
     /// Why the last copy was rejected.
     rejection: Option<String>,
@@ -109,7 +109,7 @@ pub(super) struct RequestTracker<W> {
     session_ttl: Duration,
     /// The last session that has ended with ephemeral keys. Later sessions have higher ids.
     last_loss: Option<SessionId>,
-    /// No caller knows yet that these keys are gone.
+    /// Whether a session has lost its ephemeral keys and no caller has been told yet.
     has_unreported_loss: bool,
     random: SeededRandom,
     /// Outcomes that were not taken yet.
@@ -135,12 +135,12 @@ impl<W: Waiter> RequestTracker<W> {
         }
     }
 
-    /// The open session.
+    /// Returns the id of the open session.
     pub(super) fn open_session(&self) -> Option<SessionId> {
         self.session.id()
     }
 
-    /// The outcomes since the last call.
+    /// Returns the outcomes since the last call.
     pub(super) fn take_outcomes(&mut self) -> Vec<(W, Outcome)> {
         std::mem::take(&mut self.done)
     }
@@ -170,13 +170,14 @@ impl<W: Waiter> RequestTracker<W> {
         self.ready.push_back(id);
     }
 
-    /// The latest time for the next call of [`RequestTracker::tick`].
+    /// Returns the time by which [`RequestTracker::tick`] must be called next.
     pub(super) fn next_wakeup(&self) -> Option<Instant> {
         let first = |set: &BTreeSet<(Instant, u64)>| set.first().map(|(at, _)| *at);
         [first(&self.retries), first(&self.deadlines), self.session.next_wakeup()].into_iter().flatten().min()
     }
 
-    /// Fails requests whose deadline has passed, and makes retries ready whose delay is over.
+    /// Fails requests whose deadline has passed, queues retries whose delay has elapsed, and renews or replaces the
+    /// session when due.
     pub(super) fn tick(&mut self, now: Instant) {
         while let Some((at, id)) = self.deadlines.first().copied()
             && at <= now
@@ -193,7 +194,8 @@ impl<W: Waiter> RequestTracker<W> {
         self.purge_queues();
         self.session.schedule_ack(now);
         if self.session.may_have_expired(now) {
-            // If the session still lives, for example after an outage, its keys would stay until it expires.
+            // Close the session: if it is still alive, for example after an outage, its keys would stay until it
+            // expires.
             if let Some(id) = self.session.id().filter(|_| self.session.has_keys) {
                 self.submit(RequestKind::Close(id), None, None);
             }
@@ -218,29 +220,29 @@ impl<W: Waiter> RequestTracker<W> {
         }
     }
 
-    /// The length of the queues, including ids of failed requests.
+    /// Returns the total length of the queues, including ids of failed requests.
     #[cfg(test)]
     pub(super) fn queued(&self) -> usize {
         self.ready.len() + self.unnumbered.len()
     }
 
-    /// Whether a request could be sent now.
+    /// Returns whether a request could be sent now.
     pub(super) fn is_ready(&self) -> bool {
         !self.ready.is_empty() || (!self.unnumbered.is_empty() && self.session.can_allocate())
     }
 
-    /// The next request to send. Writes that waited for a number come first.
+    /// Takes the next request to send. Writes that waited for a number come first.
     fn pop_ready(&mut self) -> Option<u64> {
         let unnumbered = if self.session.can_allocate() { self.unnumbered.pop_front() } else { None };
         unnumbered.or_else(|| self.ready.pop_front())
     }
 
-    /// The number of unanswered requests on a link.
+    /// Returns the number of unanswered requests on a link.
     pub(super) fn in_flight(&self, link: LinkId) -> usize {
         self.in_flight.get(&link).copied().unwrap_or(0)
     }
 
-    /// The next frame for a link, within the frame's limits and the node's window.
+    /// Builds the next frame for a link, within the frame limits and the node's window.
     pub(super) fn next_frame(&mut self, link: LinkId, window: usize, now: Instant) -> Requests {
         let room = window.saturating_sub(self.in_flight(link)).min(FRAME_REQUESTS_MAX);
         let mut frame = Vec::new();
@@ -276,7 +278,7 @@ impl<W: Waiter> RequestTracker<W> {
         if !frame.is_empty() {
             *self.in_flight.entry(link).or_default() += frame.len();
         }
-        // Shorter than the time left, so that a rejection still arrives in time.
+        // Give the node less than the time left, so that a rejection still arrives in time.
         let timeout_ms = u32::try_from((timeout * 3 / 4).as_millis()).unwrap_or(u32::MAX);
         Requests { timeout_ms, requests: frame }
     }
@@ -314,7 +316,7 @@ impl<W: Waiter> RequestTracker<W> {
         Some(request)
     }
 
-    /// Handles an answer. One for a request that is not in flight on this link is ignored.
+    /// Handles a response. It is ignored if its request is not in flight on this link.
     pub(super) fn on_answer(&mut self, link: LinkId, id: u64, answer: Answer, now: Instant) {
         let Some(pending) = self.pending.get_mut(&id).filter(|pending| pending.link == Some(link)) else { return };
         pending.link = None;
@@ -335,7 +337,7 @@ impl<W: Waiter> RequestTracker<W> {
                 };
                 self.on_failure(id, Failure { code: ErrorCode::TooBusy, message }, now);
             }
-            // Otherwise two clients could believe that they hold the same lock.
+            // Do not report success: two clients could then believe that they hold the same lock.
             Answer::Reply(Reply::Written { .. } | Reply::Txn { .. }) if self.has_lost_its_keys(id) => {
                 let reason = "its session has ended since, and the ephemeral keys with it".to_owned();
                 self.complete(id, Err(ClientError::Unknown { reason }));
@@ -373,7 +375,7 @@ impl<W: Waiter> RequestTracker<W> {
         }
     }
 
-    /// Whether the write makes ephemeral keys in a session that the client has given up, and closes.
+    /// Returns whether the write creates ephemeral keys in a session that the client has abandoned and is closing.
     fn has_lost_its_keys(&self, id: u64) -> bool {
         self.pending.get(&id).is_some_and(|pending| {
             let is_ephemeral = matches!(&pending.kind, RequestKind::Write(command) if command.is_ephemeral());
@@ -381,7 +383,7 @@ impl<W: Waiter> RequestTracker<W> {
         })
     }
 
-    /// The write's session has ended, so this copy of the write was not applied.
+    /// Handles the reply that the write's session has ended, which means that this copy of the write was not applied.
     fn on_session_expired(&mut self, id: u64) {
         let of = self.pending.get(&id).and_then(|pending| pending.number).map(|(session, _)| session);
         if of.is_some() && of == self.session.id() {
@@ -393,7 +395,8 @@ impl<W: Waiter> RequestTracker<W> {
                 let reason = format!("{reason}, and then the session ended");
                 self.complete(id, Err(ClientError::Unknown { reason }));
             }
-            // No copy was applied, and no key was lost with the session. So the write is like one that was never sent.
+            // No copy was applied, and no key was lost with the session, so treat the write as if it had never been
+            // sent.
             None if of > self.last_loss => {
                 pending.number = None;
                 self.ready.push_back(id);
@@ -402,7 +405,7 @@ impl<W: Waiter> RequestTracker<W> {
         }
     }
 
-    /// Handles the answer to opening or renewing the session.
+    /// Handles the response to a request that opens or renews the session.
     fn on_open_answer(&mut self, id: u64, answer: Answer, now: Instant) {
         match answer {
             Answer::Reply(Reply::SessionOpened { session, ttl_ms }) => {
@@ -436,7 +439,7 @@ impl<W: Waiter> RequestTracker<W> {
                     return;
                 }
                 let message = match answer {
-                    // With its advice, because another try would not help.
+                    // Keep the message's advice, because a retry would not help.
                     Answer::Reply(Reply::SessionFull { limit }) => limit.to_string(),
                     Answer::Failed(failure) => without_advice(&failure.message).to_owned(),
                     answer => format!("unexpected answer {answer:?}"),
@@ -449,10 +452,10 @@ impl<W: Waiter> RequestTracker<W> {
         }
     }
 
-    /// The session has ended, or must be taken for ended. Later writes use a new one.
+    /// Replaces a session that has ended, or must be assumed to have ended. Later writes use the new session.
     fn replace_session(&mut self) {
         let ended = std::mem::replace(&mut self.session, Session::new());
-        // The answer to an old opening would be taken for the new session's.
+        // Discard pending opens and renewals: their responses would be mistaken for those of the new session.
         let stale: Vec<u64> = self
             .pending
             .iter()
@@ -465,7 +468,7 @@ impl<W: Waiter> RequestTracker<W> {
         self.requeue_unnumbered();
         if ended.has_keys {
             (self.last_loss, self.has_unreported_loss) = (ended.id(), true);
-            // These callers count on the keys as well, for example on a lock.
+            // Fail the unsent writes too: their callers may also rely on the lost keys, for example on a lock.
             let is_unsent =
                 |pending: &Pending<W>| matches!(pending.kind, RequestKind::Write(_)) && pending.number.is_none();
             let mut unsent: Vec<u64> = self.pending.iter().filter(|(_, p)| is_unsent(p)).map(|(id, _)| *id).collect();
@@ -495,7 +498,7 @@ impl<W: Waiter> RequestTracker<W> {
         self.retries.insert((at, id));
     }
 
-    /// A link is lost. Its unanswered requests may have arrived; they are ready to be sent again at once.
+    /// Handles a lost link. Its unanswered requests may have arrived; they are queued to be sent again at once.
     pub(super) fn on_link_lost(&mut self, link: LinkId, reason: &str) {
         let is_on_link = |pending: &Pending<W>| pending.link == Some(link);
         let mut ids: Vec<u64> = self.pending.iter().filter(|(_, p)| is_on_link(p)).map(|(id, _)| *id).collect();

@@ -18,7 +18,7 @@ const PAGE_ITEMS: u32 = 1000;
 /// The items of a page, and the rest of the range.
 type Page = Result<(Vec<ScanItem>, Option<KeyRange>), ClientError>;
 
-/// The keys of a range, in order; see [`Client::scan`]. The stream ends after an error.
+/// A stream of the keys of a range, in order; see [`Client::scan`]. The stream ends after an error.
 pub struct Scan {
     client: Client,
     /// The part of the range that was not requested yet.
@@ -32,6 +32,7 @@ impl Scan {
         Scan { client, rest: Some(range), reading: None, items: VecDeque::new() }
     }
 
+    /// Returns the next item, or `None` at the end of the range or after an error. Pages hold up to 1,000 items.
     pub async fn next(&mut self) -> Option<Result<ScanItem, ClientError>> {
         std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }

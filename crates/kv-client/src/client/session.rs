@@ -12,28 +12,28 @@ pub(super) const ACK_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// No write has needed it yet.
+    /// No write has needed a session yet.
     Unopened,
     Opening,
-    /// Open, as far as the client knows.
+    /// The session is open, as far as the client knows.
     Open(SessionId),
 }
 
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) phase: Phase,
-    /// Whether it may own ephemeral keys: a write of one was sent.
+    /// Whether the session may own ephemeral keys, because an ephemeral write was sent.
     pub(super) has_keys: bool,
     numbers: SessionNumbers,
     /// When to renew the session; `None` during a renewal.
     renewal_due: Option<Instant>,
-    /// When to acknowledge replies by a renewal, because no write does.
+    /// When to send a renewal that acknowledges replies, if no write acknowledges them first.
     ack_due: Option<Instant>,
     /// The `acked_below` of the last opening or renewal.
     sent_acked_below: u64,
     /// When the last opening or renewal was sent, by a clock that includes suspended time.
     open_sent_at: Option<Instant>,
-    /// When the cluster may end the session, by the same clock.
+    /// The earliest time at which the session may expire, by the same clock.
     expires_at: Option<Instant>,
     /// How long the machine was suspended since the session was created. An `Instant` does not include it.
     suspended: Duration,
@@ -54,13 +54,13 @@ impl Session {
         }
     }
 
-    /// The id of the open session.
+    /// Returns the id of the session if it is open.
     pub(super) fn id(&self) -> Option<SessionId> {
         if let Phase::Open(id) = self.phase { Some(id) } else { None }
     }
 
-    /// Whether a new number can be used: the session is open, and the cluster has room for its reply in whatever order
-    /// the numbers arrive. Otherwise a full session could reject the lowest number.
+    /// Returns whether a new number can be used: the session is open, and the cluster has capacity for the reply in
+    /// whatever order the numbers arrive. Otherwise a full session could reject the lowest number.
     pub(super) fn can_allocate(&self) -> bool {
         self.id().is_some() && self.numbers.next < self.numbers.acked_below() + SESSION_NUMBERS_MAX
     }
@@ -70,12 +70,12 @@ impl Session {
         self.numbers.allocate()
     }
 
-    /// The reply to this number is no longer needed.
+    /// Records that the reply to `number` is no longer needed.
     pub(super) fn answered(&mut self, number: u64) {
         self.numbers.answered(number);
     }
 
-    /// The tag for a request with this number in session `of`, which may be an earlier one.
+    /// Returns the tag for request `number` of session `of`, which may be an earlier session.
     pub(super) fn tag(&self, of: SessionId, number: u64) -> SessionTag {
         let acked_below = if self.id() == Some(of) { self.numbers.acked_below().min(number) } else { 1 };
         SessionTag { session: of, number, acked_below }
@@ -88,7 +88,7 @@ impl Session {
         self.sent_acked_below
     }
 
-    /// The session is open. It lives for at least `ttl` from when the opening or renewal was sent.
+    /// Records that the session was opened or renewed. It lives for at least `ttl` from when that request was sent.
     pub(super) fn on_opened(&mut self, id: SessionId, now: Instant, ttl: Duration) {
         let open_sent_at = self.open_sent_at.unwrap_or(now + self.suspended);
         let took = (now + self.suspended).saturating_duration_since(open_sent_at);
@@ -104,7 +104,7 @@ impl Session {
         }
     }
 
-    /// The latest time to check the session again.
+    /// Returns the time by which the session must be checked again.
     pub(super) fn next_wakeup(&self) -> Option<Instant> {
         let end = self.expires_at.and_then(|end| end.checked_sub(self.suspended));
         [self.next_renewal(), end].into_iter().flatten().min()
@@ -115,7 +115,7 @@ impl Session {
         Some(self.ack_due.map_or(renewal, |idle| idle.min(renewal)))
     }
 
-    /// Whether a renewal is due. If so, it counts as started.
+    /// Returns whether a renewal is due, and if so marks it as started.
     pub(super) fn start_renewal(&mut self, now: Instant) -> bool {
         let is_due = self.next_renewal().is_some_and(|due| due <= now);
         if is_due {
@@ -124,8 +124,8 @@ impl Session {
         is_due
     }
 
-    /// Whether the cluster may have ended the session. Then the client must not count on its ephemeral keys any more:
-    /// another client may hold the lock that they stand for.
+    /// Returns whether the session may have expired. If so, the client must no longer rely on its ephemeral keys:
+    /// another client may hold the lock that they represent.
     pub(super) fn may_have_expired(&self, now: Instant) -> bool {
         self.expires_at.is_some_and(|end| end <= now + self.suspended)
     }

@@ -46,7 +46,7 @@ impl Harness {
         Harness { tracker: RequestTracker::new(TTL, 7), now: Instant::now(), cancelled: Arc::default(), sessions: 0 }
     }
 
-    /// With an open session.
+    /// Creates a harness with an open session.
     fn open() -> Harness {
         let mut harness = Harness::new();
         harness.write(0);
@@ -57,7 +57,7 @@ impl Harness {
         harness
     }
 
-    /// With an open session that owns an ephemeral key.
+    /// Creates a harness with an open session that owns an ephemeral key.
     fn with_ephemeral_key() -> Harness {
         let mut harness = Harness::open();
         harness.submit(0, Command::PutEphemeral { key: "lock".into(), value: "mine".into(), expect: Expect::Any });
@@ -113,7 +113,7 @@ impl Harness {
         self.tracker.take_outcomes().into_iter().map(|(caller, outcome)| (caller.name, outcome)).collect()
     }
 
-    /// The outcome of the only request.
+    /// Returns the outcome of the only request.
     fn outcome(&mut self) -> Outcome {
         let mut outcomes = self.outcomes();
         assert_eq!(outcomes.len(), 1, "{outcomes:?}");
@@ -202,7 +202,7 @@ fn an_answer_is_ignored_if_its_request_is_not_in_flight_on_that_link() {
     assert_eq!(harness.outcome(), Ok(written()));
 }
 
-/// What happens to one write before its deadline, and the outcome that may be reported then.
+/// Checks which outcome is reported for each sequence of events that a write can see before its deadline.
 #[test]
 fn a_timed_out_write_is_not_applied_only_if_no_copy_can_have_been_applied() {
     type Scenario = fn(&mut Harness);

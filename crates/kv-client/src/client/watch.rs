@@ -25,22 +25,24 @@ use crate::protocol::ErrorCode;
 use crate::watch_position::WatchPosition;
 use crate::wire::{Failure, FrameReader, WatchEvent, WatchRequest, append_frame};
 
-/// The most undelivered changes before the client stops reading the stream.
+/// The maximum number of undelivered changes. At this limit the client stops reading the stream.
 const UNREAD_MAX: usize = 256;
 
 /// A change with the position after it. An error is the last item.
 type WatchItem = Result<(Change, WatchPosition), ClientError>;
 
-/// The changes of a range, each once and in order of revisions; see [`Client::watch`]. It resumes by itself, at another
-/// node if necessary. A slow reader slows down only its own watch.
+/// A stream that delivers each change of a range once, in revision order; see [`Client::watch`]. It resumes
+/// automatically, at another node if necessary. A slow reader slows down only its own watch.
 ///
-/// It ends after an error or when the client is closed. The errors are [`ClientError::Compacted`] if the watch fell too
-/// far behind, [`ClientError::Incompatible`] if the nodes now belong to another cluster,
-/// [`ClientError::Denied`] if the user may no longer read the range, and
-/// [`ClientError::TooManyWatches`] if no node had room for it within the request timeout.
+/// The stream ends when the client is closed, or after an error such as:
+///
+/// * [`ClientError::Compacted`]: the watch fell too far behind.
+/// * [`ClientError::Incompatible`]: the nodes now belong to another cluster.
+/// * [`ClientError::Denied`]: the user may no longer read the range.
+/// * [`ClientError::TooManyWatches`]: no node had capacity for the watch within the request timeout.
 pub struct Watch {
     changes: mpsc::Receiver<WatchItem>,
-    /// After the last change that the caller has.
+    /// The position after the last change that was returned to the caller.
     position: WatchPosition,
     /// The position of the task, which may have read further.
     read_through: watch::Receiver<WatchPosition>,
@@ -48,11 +50,12 @@ pub struct Watch {
 }
 
 impl Client {
-    /// Continues a watch after [`Watch::position`], also one of an earlier run of the program.
+    /// Resumes a watch from a [`Watch::position`], which may come from an earlier run of the program.
     ///
     /// # Errors
-    /// As [`Client::watch`], and [`ClientError::Incompatible`] if the position is one of another cluster, for example of
-    /// the one whose backup this cluster was restored from. Read the keys, then start a new watch.
+    /// Fails like [`Client::watch`], or with [`ClientError::Incompatible`] if the position belongs to another cluster,
+    /// for example the cluster whose backup this cluster was restored from. In that case, read the keys and start a new
+    /// watch.
     pub async fn resume_watch(&self, range: KeyRange, position: WatchPosition) -> Result<Watch, ClientError> {
         Watch::begin(self.clone(), range, Some(position)).await
     }
@@ -92,15 +95,16 @@ impl Watch {
         Ok(watch)
     }
 
-    /// The next change; `None` after an error.
+    /// Waits for the next change. Returns `None` after an error, or once the client is closed.
     pub async fn next(&mut self) -> Option<Result<Change, ClientError>> {
         std::future::poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
     }
 
-    /// Where [`Client::resume_watch`] continues after the changes that were returned. It grows even if the range does not
-    /// change, so store it now and then: nodes keep only recent changes.
+    /// Returns the position after the changes returned so far, for [`Client::resume_watch`]. The position advances even
+    /// if the range does not change. Store it periodically, because nodes keep only recent changes.
     pub fn position(&self) -> WatchPosition {
-        // Read this before looking at the channel: the task updates it only after it has passed on all changes before it.
+        // Read this before checking the channel: the task publishes a position only after it has queued all earlier
+        // changes.
         let read_through = *self.read_through.borrow();
         let order = |position: &WatchPosition| (position.revision, position.delivered);
         let is_ahead = order(&read_through) > order(&self.position);
@@ -138,11 +142,11 @@ impl Drop for Watch {
 enum StreamEnd {
     /// The watch can resume.
     Interrupted(String),
-    /// The node is cut off from the leader, so the watch must resume at another.
+    /// The node is partitioned from the leader, so the watch must resume at another node.
     CutOff(String),
     /// The node has too many watches. Retry for a while.
     Full(String),
-    /// The watch cannot go on.
+    /// The watch cannot continue.
     Failed(ClientError),
     /// The watch was dropped.
     Cancelled,
@@ -159,9 +163,9 @@ struct WatchTask {
     started: Option<oneshot::Sender<Result<WatchPosition, ClientError>>>,
     changes: mpsc::Sender<WatchItem>,
     read_through: watch::Sender<WatchPosition>,
-    /// Since when nodes report too many watches.
+    /// The time since which nodes have reported too many watches.
     full_since: Option<Instant>,
-    /// How long to wait for a node with room, or for a node of this cluster.
+    /// How long to wait for a node with capacity for the watch, or for a node of this cluster.
     start_timeout: Duration,
 }
 
@@ -187,7 +191,7 @@ impl WatchTask {
                 StreamEnd::Failed(error) => Some(error),
                 StreamEnd::Full(message) => {
                     let since = *self.full_since.get_or_insert_with(Instant::now);
-                    // Fail now if the time would be over after the delay.
+                    // Fail now if the timeout would expire during the delay.
                     (since.elapsed() + pause >= self.start_timeout).then_some(ClientError::TooManyWatches { message })
                 }
                 StreamEnd::Interrupted(reason) => {
@@ -210,8 +214,9 @@ impl WatchTask {
         }
     }
 
-    /// Waits for a connection; `None` if the client was closed. Fails if there is none for some time and the last node
-    /// belongs to another cluster: that one may have been restored from a backup of this one, and this one is gone.
+    /// Waits for a connection. Returns `None` if the client was closed. Fails if there is no connection for
+    /// `start_timeout` and the last node denied access or was incompatible. For example, the node's cluster may have
+    /// been restored from a backup of the original cluster, which is gone.
     async fn connection(&mut self) -> Option<Result<Connection, ClientError>> {
         loop {
             let connected = self.connections.wait_for(|status| status.connection.is_some());
@@ -225,11 +230,11 @@ impl WatchTask {
         }
     }
 
-    /// Reads a key, which makes the client leave a node that rejects requests. A watch alone would not make it do so.
-    /// Returns once a node has answered, or the request has failed.
+    /// Reads a key, which makes the client leave a node that rejects requests; a watch alone would not. Returns once a
+    /// node has responded, or the request has failed.
     async fn find_working_node(&self) {
         tokio::select! {
-            // Only the attempt matters. If it fails, the next one follows after the next attempt to watch.
+            // The result does not matter. If the read fails, it is repeated after the next attempt to watch.
             _ = self.client.get("watch") => {}
             () = self.changes.closed() => {}
         }
@@ -247,7 +252,7 @@ impl WatchTask {
         let mut stream = match timeout(self.start_timeout, self.open(connection)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(reason)) => return StreamEnd::Interrupted(reason),
-            // A node that did not respond at all would have lost its connection earlier.
+            // The stream limit must be the cause: an unresponsive node would have lost its connection by now.
             Err(_) => {
                 let message =
                     "this connection has the most watches that the node allows; drop some, or use another client";

@@ -9,11 +9,11 @@ use crate::credentials::Credentials;
 use crate::error::HttpError;
 use crate::protocol::{AuthChangeReply, AuthReply, AuthRequest, UsersReply};
 
-/// Its bodies may contain a password or a token.
+/// The path for authentication requests, whose bodies may contain a password or a token.
 pub(super) const AUTH_PATH: &str = "/v1/auth";
 
 impl HttpClient {
-    /// Sends these credentials with every request, also to the leader that a node names. Without HTTPS, an endpoint must
+    /// Sends these credentials with every request, including redirects to the leader. Without HTTPS, an endpoint must
     /// be on loopback or begin with `http://`.
     #[must_use]
     pub fn with_credentials(mut self, credentials: impl Into<Option<Credentials>>) -> HttpClient {
@@ -21,12 +21,12 @@ impl HttpClient {
         self
     }
 
-    /// Whether authentication is enabled, and what this client may do.
+    /// Returns whether authentication is enabled, and which roles this client has.
     pub async fn auth(&self, timeout: Duration) -> Result<AuthReply, HttpError> {
         self.call(Method::GET, AUTH_PATH, None::<&()>, timeout).await
     }
 
-    /// All users. Only for admins.
+    /// Lists all users. Only admins may call this.
     pub async fn users(&self, timeout: Duration) -> Result<UsersReply, HttpError> {
         self.call(Method::GET, "/v1/users", None::<&()>, timeout).await
     }

@@ -1,5 +1,6 @@
-//! One method for each request. Any node accepts any request and forwards it if necessary. So the client stays with one
-//! node while that answers, and tries others only if that cannot apply a write twice (see `endpoints`).
+//! The HTTP client, with one method for each request. Any node accepts any request and forwards it if necessary. The
+//! client therefore stays with one node while it responds, and tries other nodes only if a retry cannot apply a write
+//! twice (see `endpoints`).
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -22,21 +23,23 @@ use crate::protocol::{
 };
 use crate::tls::ClientTls;
 
-/// Encode everything except the unreserved characters of RFC 3986 §2.3.
+/// The bytes to percent-encode: all except the unreserved characters of RFC 3986 §2.3.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 pub(crate) const TXN_PATH: &str = "/v1/txn";
-/// Follows the path of a key for an append.
+/// The suffix that turns a key's path into the path for an append.
 pub(crate) const APPEND: &str = "/append";
 
+/// The options of a write. The default is an unconditional, non-ephemeral write with a timeout of 10 s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteOptions {
+    /// The condition that the key must meet for the write to be applied.
     pub expect: Expect,
-    /// Deletes the key when the session ends. Only for puts in a session.
+    /// Whether the key is deleted when the session ends. This applies only to puts in a session.
     pub ephemeral: bool,
-    /// After this time without an answer the outcome is unknown.
+    /// How long to wait for a response. If none arrives in this time, the outcome is unknown.
     pub timeout: Duration,
 }
 
@@ -46,10 +49,12 @@ impl Default for WriteOptions {
     }
 }
 
+/// The options of a read. The default is a linearizable read with a timeout of 10 s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadOptions {
+    /// The guarantee that the read must give.
     pub consistency: Consistency,
-    /// The time limit over all endpoints.
+    /// The total time limit for the attempts at all endpoints.
     pub timeout: Duration,
 }
 
@@ -59,20 +64,26 @@ impl Default for ReadOptions {
     }
 }
 
-/// The keys to scan: those with the prefix and within the range. Missing fields do not restrict the scan.
+/// The keys to scan. A key must both have the prefix and lie within the range. Fields that are `None` do not restrict
+/// the scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanRequest {
+    /// The prefix that the keys must have.
     pub prefix: Option<Bytes>,
+    /// The start of the range, inclusive.
     pub start: Option<Bytes>,
+    /// The end of the range, exclusive.
     pub end: Option<Bytes>,
-    /// The page size. The node has a limit as well.
+    /// The maximum number of items to return. The node limits the page size as well.
     pub limit: Option<u32>,
 }
 
+/// The result of [`HttpClient::get`]: a key's value and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
+    /// The stored bytes.
     pub value: Bytes,
-    /// How often the key was written since it was created.
+    /// The number of times that the key was written since it was created.
     pub version: u64,
     /// The revision of the key's last change.
     pub mod_revision: u64,
@@ -82,22 +93,26 @@ pub struct Value {
 
 /// A client of a cluster, over HTTP. It is cheap to clone; clones share their connections.
 ///
-/// A read fails with any [`HttpError`] but [`HttpError::Unknown`], a write with any but [`HttpError::Timeout`].
+/// A read never fails with [`HttpError::Unknown`], and a write of keys never fails with [`HttpError::Timeout`].
 #[derive(Clone, Debug)]
 pub struct HttpClient {
     pub(crate) endpoints: Endpoints,
 }
 
 impl HttpClient {
-    /// A client for these nodes, each `host:port` of its HTTP address. It connects on the first request.
+    /// Creates a client for the nodes with these HTTP addresses, each `host:port`. The client connects on the first
+    /// request.
     ///
     /// # Errors
-    /// [`HttpError::Endpoint`] if there is no endpoint, or one is not `host:port`.
+    /// [`HttpError::Endpoint`] if the list is empty, or an endpoint is not `host:port`.
     pub fn new<S: AsRef<str>>(endpoints: impl IntoIterator<Item = S>) -> Result<HttpClient, HttpError> {
         Ok(HttpClient { endpoints: Endpoints::new(endpoints, None)? })
     }
 
-    /// Like [`HttpClient::new`], over HTTPS. Only endpoints that begin with `http://` get plain HTTP.
+    /// Creates a client that uses HTTPS, except for endpoints that begin with `http://`.
+    ///
+    /// # Errors
+    /// Fails like [`HttpClient::new`].
     pub fn with_tls<S: AsRef<str>>(
         endpoints: impl IntoIterator<Item = S>,
         tls: ClientTls,
@@ -105,7 +120,7 @@ impl HttpClient {
         Ok(HttpClient { endpoints: Endpoints::new(endpoints, Some(tls))? })
     }
 
-    /// Reads a key; `None` if it does not exist.
+    /// Reads a key. Returns `None` if it does not exist.
     pub async fn get(&self, key: &[u8], options: ReadOptions) -> Result<Option<Value>, HttpError> {
         let mut path_and_query = key_path(key)?;
         push_parameter(&mut path_and_query, CONSISTENCY_PARAMETER, options.consistency.as_str().as_bytes());
@@ -129,6 +144,10 @@ impl HttpClient {
         self.write(Method::POST, key_path(key)? + APPEND, suffix, options, None).await
     }
 
+    /// Deletes a key. The result says whether the key existed.
+    ///
+    /// # Errors
+    /// Fails like [`HttpClient::put`].
     pub async fn delete(&self, key: &[u8], options: WriteOptions) -> Result<Deleted, HttpError> {
         self.write(Method::DELETE, key_path(key)?, Bytes::new(), options, None).await
     }
@@ -155,12 +174,12 @@ impl HttpClient {
         self.json(Retry::Unsafe, Method::POST, TXN_PATH.into(), Some(txn), timeout, None).await
     }
 
-    /// The status of the first node that answers.
+    /// Returns the status of the first node that responds.
     pub async fn status(&self, timeout: Duration) -> Result<StatusReply, HttpError> {
         self.call(Method::GET, "/v1/status", None::<&()>, timeout).await
     }
 
-    /// Sends any other request with a JSON answer. Every method except GET counts as a write.
+    /// Sends an arbitrary request and parses its JSON response. Every method except GET counts as a write.
     pub async fn call<B: Serialize, R: DeserializeOwned>(
         &self,
         method: Method,
@@ -258,7 +277,7 @@ fn value_of(answer: Answer) -> Result<Value, HttpError> {
     Ok(Value { value: answer.body, version, mod_revision, revision })
 }
 
-/// A number in a header, with or without quotes.
+/// Parses a header as a number, with or without quotes.
 fn number_in(headers: &HeaderMap, name: &str) -> Option<u64> {
     headers.get(name)?.to_str().ok()?.trim_matches('"').parse().ok()
 }

@@ -1,6 +1,6 @@
 //! The address of a node's HTTP server, and connections to it with or without TLS.
 //!
-//! hyper resolves a name for each connection and tries all its addresses, IPv6 and IPv4 side by side (Happy Eyeballs).
+//! hyper resolves the name for each connection and tries all its addresses, IPv6 and IPv4 in parallel (Happy Eyeballs).
 
 use std::error::Error;
 use std::task::{Context, Poll};
@@ -21,7 +21,7 @@ use tower_service::Service;
 use crate::error::HttpError;
 use crate::tls::ClientTls;
 
-/// The time limit for TCP, which the addresses of one family share.
+/// The time limit for a TCP connect. All addresses of one family share it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time limit for name lookup, TCP and TLS together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,13 +29,13 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
     is_https: bool,
-    /// Whether the user has asked for plain HTTP by `http://`.
+    /// Whether the user explicitly asked for plain HTTP by writing `http://`.
     is_plain_on_purpose: bool,
     authority: Authority,
 }
 
 impl Endpoint {
-    /// Parses `host:port`. Without `http://` or `https://` before it, a client that has certificates uses HTTPS.
+    /// Parses `host:port`. Without an `http://` or `https://` prefix, a client that has certificates uses HTTPS.
     pub(super) fn parse(text: &str, has_tls: bool) -> Result<Endpoint, HttpError> {
         let invalid = |reason: &str| HttpError::Endpoint { endpoint: text.to_owned(), reason: reason.to_owned() };
         let (is_https, bare) = match text.trim().split_once("://") {
@@ -52,13 +52,14 @@ impl Endpoint {
         }
     }
 
-    /// The target of a redirect from here. It never leads from HTTPS to plain HTTP.
+    /// Returns the target of a redirect from this endpoint. A redirect never downgrades HTTPS to plain HTTP.
     pub(super) fn redirect(&self, location: Uri) -> Option<Endpoint> {
         let is_https = self.is_https || location.scheme() == Some(&Scheme::HTTPS);
         Some(Endpoint { is_https, authority: location.into_parts().authority?, ..*self })
     }
 
-    /// Whether a password or token may go there. Forgotten certificates must not send it over a network in the clear.
+    /// Returns whether a password or token may be sent to this endpoint. A user who forgets to configure certificates
+    /// must not send secrets over a network in the clear.
     pub(super) fn may_get_secrets(&self) -> bool {
         let host = self.authority.host().trim_matches(['[', ']']);
         let is_loopback = host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
@@ -117,8 +118,8 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// Describes the error if the node has read no request, mostly because one side has rejected the other's certificate. In
-/// TLS 1.3 a client learns of its rejection only after it has connected.
+/// Describes the error if the node cannot have read the request, usually because one side rejected the other's
+/// certificate. In TLS 1.3 a client learns that it was rejected only after it has connected.
 pub(super) fn not_sent(error: &legacy::Error) -> Option<&'static str> {
     let tls = tls_error(error);
     if error.is_connect() && matches!(tls, Some(rustls::Error::InvalidMessage(_))) {

@@ -7,22 +7,22 @@
 //!   307, another node leads       follow it once, then as below                          not applied
 //!   503, 429                      next node         next node         next node           not applied **
 //!   503, transfer failed          final             final             final               the leader decided it
-//!   connection lost, no answer    next node         Unknown           next node *         may be applied
+//!   connection lost, no response  next node         Unknown           next node *         may be applied
 //!   504                           next node         Unknown           next node *         may be applied
-//!   any other answer              final             final             final
+//!   any other response            final             final             final
 //!
 //!   * From then on, only a success or a version mismatch is final, because the state machine gives the same reply to
-//!     every
-//!     copy. Any other answer, such as a limit of another node, says nothing about the first copy: the outcome is
-//!     Unknown.
-//!   ** A node waits some time for a leader before it answers so.
+//!     every copy. Any other response, such as a limit of another node, says nothing about the first copy: the
+//!     outcome is Unknown.
+//!   ** A node waits some time for a leader before it sends this response.
 //! ```
 //!
-//! After all nodes have failed, the next round follows after a delay, until the timeout. The client gives up earlier if
-//! for a second every node was unreachable or without a quorum, or if the time left is too short for another answer.
+//! After all nodes have failed, the client waits and starts another round, until the timeout. It gives up earlier if
+//! every node has been unreachable or without a quorum for a second, or if too little time is left for another
+//! response.
 //!
-//! Each request says how long the client waits for this node ([`TIMEOUT_HEADER`]). The node answers a little earlier, so
-//! the client learns whether a write was applied.
+//! Each request says how long the client waits for this node ([`TIMEOUT_HEADER`]). The node responds a little earlier,
+//! so the client learns whether a write was applied.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -49,17 +49,17 @@ use crate::tls::ClientTls;
 
 /// The delay before all endpoints are tried again.
 pub(crate) const ROUND_BACKOFF: Backoff = Backoff { min: Duration::from_millis(20), max: Duration::from_secs(1) };
-/// The largest answer body.
+/// The maximum size of a response body.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// The shortest time to wait for one endpoint while others could be tried.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Replaces timeouts beyond the range of the clock.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The most idle connections to one node.
+/// The maximum number of idle connections to one node.
 const IDLE_CONNECTIONS_MAX: usize = 256;
 
-/// Whether a request may be sent again after its answer was lost.
+/// Whether a request may be sent again after its response was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
     /// The request is idempotent.
@@ -88,7 +88,7 @@ impl Call {
     }
 }
 
-/// A successful answer.
+/// A successful response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) endpoint: String,
@@ -106,7 +106,7 @@ pub(crate) enum NoAnswer {
 pub(crate) struct Endpoints {
     client: Client<Connector, Full<Bytes>>,
     endpoints: Arc<[Endpoint]>,
-    /// The endpoint that answered last. It is tried first.
+    /// The index of the endpoint that responded last. It is tried first.
     preferred: Arc<AtomicUsize>,
     pub(super) credentials: Option<Credentials>,
 }
@@ -131,12 +131,13 @@ impl Endpoints {
         Ok(Endpoints { client, endpoints: endpoints.into(), preferred: Arc::default(), credentials: None })
     }
 
-    /// Tries endpoints until one answers or the time is over.
+    /// Tries endpoints until one responds or the timeout expires.
     pub(crate) async fn send(&self, call: &Call) -> Result<Answer, HttpError> {
         self.send_with(call, read_body).await
     }
 
-    /// Tries each endpoint once. For slow requests, whose long timeout should not be spent on repeating a rejection.
+    /// Tries each endpoint once. This suits slow requests, whose long timeout should not be spent on repeating a
+    /// rejected request.
     pub(crate) async fn send_once(&self, call: &Call) -> Result<Answer, HttpError> {
         let deadline = Instant::now().checked_add(call.timeout).unwrap_or_else(|| Instant::now() + TIMEOUT_MAX);
         let mut failures = Failures::default();
@@ -146,12 +147,12 @@ impl Endpoints {
         }
     }
 
-    /// Like `send`, for a streamed answer.
+    /// Works like `send`, but returns the response body as a stream.
     pub(crate) async fn open(&self, call: &Call) -> Result<(String, Incoming), HttpError> {
         self.send_with(call, async |endpoint, _, body| Ok((endpoint, body))).await
     }
 
-    /// Streams an answer from the endpoint that answered last, and from no other.
+    /// Streams a response from the endpoint that responded last, without trying other endpoints.
     pub(crate) async fn open_at_preferred(&self, call: &Call) -> Result<(String, Incoming), HttpError> {
         let at = self.preferred.load(Ordering::Relaxed) % self.endpoints.len();
         let same = Endpoints {
@@ -163,7 +164,7 @@ impl Endpoints {
         same.open(call).await
     }
 
-    /// Tries endpoints until `take` has accepted an answer.
+    /// Tries endpoints until `take` has accepted a response.
     async fn send_with<R>(
         &self,
         call: &Call,
@@ -237,15 +238,15 @@ impl Endpoints {
         None
     }
 
-    /// The deadline for one endpoint. If the request can be sent elsewhere, a node that hangs uses only part of the
-    /// time.
+    /// Returns the deadline for one endpoint. If the request can be retried elsewhere, a hung node gets only part of
+    /// the timeout.
     fn attempt_deadline(&self, call: &Call, now: Instant, deadline: Instant) -> Instant {
         let is_only_chance = call.retry == Retry::Unsafe || self.endpoints.len() == 1;
         if is_only_chance { deadline } else { deadline.min(now + (call.timeout / 3).max(ATTEMPT_TIMEOUT_MIN)) }
     }
 
-    /// Sends the request to one endpoint, and follows a redirect to the leader. The outer error means that there was no
-    /// answer, the inner one that the answer is an error.
+    /// Sends the request to one endpoint, and follows a redirect to the leader. The outer error means that no response
+    /// arrived; the inner error is an error response.
     async fn try_endpoint<R>(
         &self,
         endpoint: &Endpoint,
@@ -280,7 +281,7 @@ impl Endpoints {
                 .headers_mut()
                 .insert(AUTHORIZATION, HeaderValue::try_from(credentials.to_header()).map_err(invalid)?);
         }
-        // The connection pool repeats a request only if a kept connection was closed before any byte was sent.
+        // The connection pool repeats a request only if a pooled connection was closed before any byte was sent.
         self.client.request(request).await.map_err(|error| {
             if let Some(reason) = not_sent(&error) {
                 return NoAnswer::NotSent(reason.to_owned());
@@ -291,7 +292,7 @@ impl Endpoints {
     }
 }
 
-/// The leader's address in a redirect.
+/// Returns the leader's endpoint if the response is a redirect.
 fn leader_in(response: &Response<Incoming>, from: &Endpoint) -> Option<Endpoint> {
     let location = response.headers().get(LOCATION).filter(|_| response.status() == StatusCode::TEMPORARY_REDIRECT)?;
     from.redirect(location.to_str().ok()?.parse().ok()?)
@@ -304,7 +305,8 @@ async fn read_body(endpoint: String, headers: HeaderMap, body: Incoming) -> Resu
     Ok(Answer { endpoint, headers, body })
 }
 
-/// A request that the node should answer within nine tenths of the time until `until`. The rest is for the network.
+/// Builds a request that asks the node to respond within 90% of the time left before `until`. The rest allows for
+/// network delay.
 fn request(endpoint: &Endpoint, call: &Call, until: Instant) -> Result<Request<Full<Bytes>>, hyper::http::Error> {
     let uri = endpoint.uri(&call.path_and_query)?;
     let timeout = until.saturating_duration_since(Instant::now()) / 10 * 9;
@@ -313,7 +315,7 @@ fn request(endpoint: &Endpoint, call: &Call, until: Instant) -> Result<Request<F
     request.body(Full::new(call.body.clone()))
 }
 
-/// The innermost error, such as "connection refused".
+/// Returns the message of the innermost error, such as "connection refused".
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {

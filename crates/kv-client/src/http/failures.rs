@@ -1,4 +1,4 @@
-//! What has gone wrong with a request so far, and whether another attempt may help. See the table in
+//! Tracks the failed attempts of a request, and decides whether another attempt may help. See the table in
 //! [`endpoints`](super::endpoints).
 
 use std::time::Duration;
@@ -11,28 +11,29 @@ use crate::protocol::ErrorCode::{NoLeader, TransferFailed, VersionMismatch};
 
 /// How long to retry while no endpoint accepts a connection or reaches a quorum: the time that a node needs to restart.
 const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time that a request needs at a node that has waited for a leader before.
+/// The estimated time that a retry needs after a node has responded that it has no leader.
 const WITHOUT_WAITING: Duration = Duration::from_millis(400);
 
-/// What went wrong so far.
+/// The failures of a request so far.
 #[derive(Default)]
 pub(super) struct Failures {
     /// The errors of the last round, with their endpoints.
     pub(super) tried: Vec<String>,
-    /// The last answer of a node that could not serve the request.
+    /// The last error response from a node that could not serve the request.
     pub(super) rejection: Option<HttpError>,
-    /// Set if a write may have been applied: why.
+    /// Why the outcome is unknown. It is set if a write may have been applied.
     pub(super) unknown_reason: Option<String>,
-    /// An endpoint did not answer in time.
+    /// Whether an endpoint failed to respond in time.
     pub(super) timed_out: bool,
-    /// Since when no endpoint accepts connections or reaches a quorum.
+    /// The time since which no endpoint has accepted a connection or reached a quorum.
     pub(super) unavailable_since: Option<Instant>,
-    /// How long another attempt may take, judging by the last answer.
+    /// The expected duration of another attempt, estimated from the last response.
     took: Duration,
 }
 
 impl Failures {
-    /// The most informative error: an unknown outcome, then a node's answer, then unreachable endpoints.
+    /// Returns the most informative error: an unknown outcome, else a node's rejection, else a timeout, else the
+    /// unreachable endpoints.
     pub(super) fn into_error(self, call: &Call) -> HttpError {
         if let Some(reason) = self.unknown_reason {
             return HttpError::Unknown { reason };
@@ -44,32 +45,32 @@ impl Failures {
         }
     }
 
-    /// Records how long a node took to reject the request. Without a leader it waits for one, though never longer than the
-    /// client, so the next answer comes in time even if less is left.
+    /// Records how long a node took to reject the request. A node without a leader waits for an election, but never
+    /// longer than the client's timeout, so its next response arrives in time even if less time is left.
     pub(super) fn record_time(&mut self, error: &HttpError, took: Duration) {
         self.took = if error.code() == Some(NoLeader) { took.min(WITHOUT_WAITING) } else { took };
     }
 
-    /// Whether another round after this delay can still succeed.
+    /// Returns whether another round can still succeed after `delay`.
     pub(super) fn can_retry(&self, delay: Duration, deadline: Instant) -> bool {
         let next = Instant::now() + delay;
-        // With a margin: a write that is cut off in flight has an unknown outcome.
+        // Add a margin: a write that times out in flight has an unknown outcome.
         let in_time = next + self.took + self.took / 4 < deadline;
         let available = self.unavailable_since.is_none_or(|since| next - since < UNAVAILABLE_TIMEOUT);
         in_time && available
     }
 }
 
-/// Handles an error answer. Returns the final error, or `None` to try the next endpoint.
+/// Handles an error response. Returns the final error, or `None` to try the next endpoint.
 pub(super) fn on_error_answer(error: HttpError, retry: Retry, failures: &mut Failures) -> Option<HttpError> {
     let status = if let HttpError::Api { status, .. } = error { Some(status) } else { None };
     match (status, retry) {
-        // The transfer was tried. Another one would block writes again, so the caller decides.
+        // The transfer was attempted. Another attempt would block writes again, so the caller decides.
         _ if error.code() == Some(TransferFailed) => return Some(error),
         (Some(307 | 503 | 429), _) | (Some(504), Retry::Safe) => failures.rejection = Some(error),
         (Some(504), _) => return on_lost_answer(without_advice(&error.to_string()).to_owned(), retry, failures),
         _ if error.code() == Some(VersionMismatch) => return Some(error),
-        // This answer says nothing about an earlier copy, which may have been applied.
+        // This response says nothing about an earlier copy, which may have been applied.
         _ => {
             return Some(match failures.unknown_reason.take() {
                 Some(earlier) => {
@@ -83,7 +84,7 @@ pub(super) fn on_error_answer(error: HttpError, retry: Retry, failures: &mut Fai
     None
 }
 
-/// Handles a lost answer. Returns the final error, or `None` to try the next endpoint.
+/// Handles a lost response. Returns the final error, or `None` to try the next endpoint.
 pub(super) fn on_lost_answer(reason: String, retry: Retry, failures: &mut Failures) -> Option<HttpError> {
     match retry {
         Retry::Safe => failures.tried.push(reason),
@@ -94,6 +95,6 @@ pub(super) fn on_lost_answer(reason: String, retry: Retry, failures: &mut Failur
 }
 
 pub(super) fn millis(duration: Duration) -> u64 {
-    // Rounded, because a deadline is a few microseconds closer than the timeout.
+    // Round to the nearest millisecond, because the time to a deadline is a few microseconds less than the timeout.
     u64::try_from((duration + Duration::from_micros(500)).as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,6 +1,6 @@
 //! Membership and leadership.
 //!
-//! Changes of members are idempotent, so they are sent again if an answer is lost, and a caller may repeat them.
+//! Membership changes are idempotent, so they are sent again if a response is lost, and a caller may repeat them.
 
 use std::time::Duration;
 
@@ -18,14 +18,15 @@ const TO_PARAMETER: &str = "to";
 /// The result of removing a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// The member was removed. These members are left.
+    /// The member was removed. The response lists the remaining members.
     Done(MembersReply),
     /// There was no such member.
     NoMember,
 }
 
 impl HttpClient {
-    /// The members and their progress. The leader answers if it can be reached, otherwise the first node that does.
+    /// Returns the members and their progress. The client asks the leader, and falls back to any node if the leader
+    /// cannot be reached.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -44,7 +45,7 @@ impl HttpClient {
     pub async fn members(&self, timeout: Duration) -> Result<MembersReply, HttpError> {
         let mut to_leader = MEMBERS_PATH.to_owned();
         push_parameter(&mut to_leader, REDIRECT_PARAMETER, b"1");
-        // Half of the time, so that some is left if the leader cannot be reached.
+        // Use half of the timeout, so that time is left for the fallback if the leader cannot be reached.
         let answer = self.endpoints.send_once(&Call::idempotent(Method::GET, to_leader, timeout / 2)).await;
         match answer {
             Ok(answer) => json_of(&answer),
@@ -82,7 +83,7 @@ impl HttpClient {
     /// # Errors
     /// * [`ErrorCode::LearnerLags`], [`ErrorCode::ChangePending`]: retry later.
     /// * [`ErrorCode::MembersChanged`]: read the members, then decide again.
-    /// * [`ErrorCode::NoLiveMajority`]: start the voters that do not answer, or remove them instead.
+    /// * [`ErrorCode::NoLiveMajority`]: start the voters that do not respond, or remove them instead.
     /// * [`ErrorCode::IdInUse`]: remove the member with that id if there is one, and use an id that was never used.
     ///
     /// After an error or a timeout the change may have been applied in part or in full. Read the members, or repeat the
@@ -91,7 +92,7 @@ impl HttpClient {
         self.json(Retry::Safe, Method::POST, MEMBERS_PATH.to_owned(), Some(request), timeout, None).await
     }
 
-    /// Removes a member. If it is the leader, it transfers leadership first.
+    /// Removes a member. If the member is the leader, it transfers leadership first.
     pub async fn remove_member(&self, id: u64, timeout: Duration) -> Result<Removal, HttpError> {
         let removed =
             self.endpoints.send(&Call::idempotent(Method::DELETE, format!("{MEMBERS_PATH}/{id}"), timeout)).await;

@@ -7,7 +7,7 @@ use kv_api::{KeyRange, ScanItem, ScanPage};
 use super::client::{HttpClient, ReadOptions, ScanRequest};
 use crate::error::HttpError;
 
-/// A running scan. Each page is of one revision; the pages may differ in theirs.
+/// A running scan. Each page is read at a single revision, but different pages may have different revisions.
 #[derive(Debug)]
 pub struct Scan {
     client: HttpClient,
@@ -26,10 +26,10 @@ impl HttpClient {
 }
 
 impl Scan {
-    /// The next item; `None` at the end.
+    /// Returns the next item, or `None` at the end of the scan.
     ///
     /// # Errors
-    /// As [`HttpClient::scan`]. The scan resumes if this is called again.
+    /// Fails like [`HttpClient::scan`]. Call this method again to resume the scan.
     pub async fn next(&mut self) -> Result<Option<ScanItem>, HttpError> {
         while self.items.is_empty() && self.more && self.request.limit != Some(0) {
             let page = self.client.scan(&self.request, self.options).await?;
@@ -38,12 +38,13 @@ impl Scan {
         Ok(self.items.pop_front())
     }
 
-    /// Whether the range has keys that were not returned. At the end of a scan this means that the limit was reached.
+    /// Returns whether the range has keys that were not returned yet. At the end of a scan, `true` means that the limit
+    /// was reached.
     pub fn more(&self) -> bool {
         self.more || !self.items.is_empty()
     }
 
-    /// The store's revision at the last page; zero before the first.
+    /// Returns the store's revision when the last page was read, or zero before the first page.
     pub fn revision(&self) -> u64 {
         self.revision
     }

@@ -27,7 +27,7 @@ use crate::protocol::{
 };
 use crate::session_numbers::SessionNumbers;
 
-/// How often a session is kept alive within its TTL.
+/// The number of keep-alives per TTL.
 const RENEWALS_PER_TTL: u32 = 3;
 const SESSIONS_PATH: &str = "/v1/sessions";
 
@@ -61,13 +61,13 @@ impl HttpClient {
     /// Opens a session that expires after `ttl` without contact. The cluster clamps `ttl` to its limits.
     ///
     /// # Errors
-    /// If the answer is lost, a session may be left open; it expires by itself.
+    /// If the response is lost, a session may be left open; it expires by itself.
     pub async fn open_session(&self, ttl: Duration, timeout: Duration) -> Result<HttpSession, HttpError> {
         self.begin_session(SESSIONS_PATH.to_owned(), Some(ttl), timeout).await
     }
 
-    /// Takes over a session that was opened elsewhere. The cluster says with which number its writes continue; the
-    /// process that had the session before must not write in it any more. `None` keeps the time to live.
+    /// Takes over a session that was opened elsewhere. The cluster supplies the next request number, so the previous
+    /// owner must not write in the session any more. A `ttl` of `None` keeps the current TTL.
     ///
     /// # Errors
     /// [`ErrorCode::SessionExpired`] if the session has ended or never existed.
@@ -87,7 +87,7 @@ impl HttpClient {
         timeout: Duration,
     ) -> Result<HttpSession, HttpError> {
         let body = SessionRequest { ttl_ms: ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)) };
-        // Taken before sending, because the cluster may count from then on.
+        // Read the clock before sending, because the cluster may start the TTL at any time from then on.
         let sent = Instant::now();
         let reply: SessionReply = self.json(Retry::Safe, Method::POST, path, Some(&body), timeout, None).await?;
         Ok(HttpSession {
@@ -106,7 +106,7 @@ impl HttpClient {
         self.json(Retry::Safe, Method::DELETE, path, None::<&()>, timeout, None).await
     }
 
-    /// Lists the open sessions of all clients: the page after the session `after`.
+    /// Lists one page of the open sessions of all clients, starting after the session `after`.
     pub async fn sessions(&self, after: Option<SessionId>, options: ReadOptions) -> Result<SessionPage, HttpError> {
         let mut path_and_query = SESSIONS_PATH.to_owned();
         push_parameter(&mut path_and_query, CONSISTENCY_PARAMETER, options.consistency.as_str().as_bytes());
@@ -122,21 +122,24 @@ fn keep_alive_path(id: SessionId) -> String {
 }
 
 impl HttpSession {
+    /// Returns the session's id, with which another process can call [`HttpClient::resume_session`].
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// How long the session lives without contact.
+    /// Returns how long the session lives without contact.
     pub fn ttl(&self) -> Duration {
         self.ttl
     }
 
-    /// The last time at which the session certainly existed. It lives for at least its TTL from then on.
+    /// Returns when the last successful open or keep-alive request was sent. The session does not expire until at least
+    /// one TTL after that time.
     pub fn confirmed(&self) -> Instant {
         *lock(&self.confirmed)
     }
 
-    /// Whether this process has written ephemeral keys in the session, which are gone once it has ended.
+    /// Returns whether this process has sent a write of an ephemeral key in the session. Such keys are deleted when the
+    /// session ends.
     pub fn has_ephemeral_keys(&self) -> bool {
         self.has_ephemeral_keys.load(Ordering::Relaxed)
     }
@@ -176,10 +179,11 @@ impl HttpSession {
         self.client.end_session(self.id, timeout).await
     }
 
-    /// Sets a key's value; see [`HttpClient::put`]. Retried if the answer is lost, and applied once.
+    /// Sets a key's value; see [`HttpClient::put`]. The write is retried if its response is lost, and is applied once.
     ///
     /// # Errors
-    /// As [`HttpClient::put`]; [`ErrorCode::SessionExpired`] if the session has ended and the write was not applied.
+    /// Fails like [`HttpClient::put`], or with [`ErrorCode::SessionExpired`] if the session has ended and the write was
+    /// not applied.
     pub async fn put(&self, key: &[u8], value: Bytes, options: WriteOptions) -> Result<Written, HttpError> {
         self.has_ephemeral_keys.fetch_or(options.ephemeral, Ordering::Relaxed);
         self.client.write(Method::PUT, key_path(key)?, value, options, Some(&self.tag())).await

@@ -15,7 +15,7 @@ use crate::protocol::{CONSISTENCY_PARAMETER, Consistency, SNAPSHOT_ID_PARAMETER,
 const PATH: &str = "/v1/snapshot";
 
 impl HttpClient {
-    /// Takes a snapshot at the first node that answers. Unless `consistency` is stale, the snapshot contains every
+    /// Takes a snapshot at the first node that responds. Unless `consistency` is stale, the snapshot contains every
     /// write that was acknowledged before the call.
     pub async fn take_snapshot(&self, consistency: Consistency, timeout: Duration) -> Result<SnapshotReply, HttpError> {
         let mut path_and_query = PATH.to_owned();
@@ -23,7 +23,7 @@ impl HttpClient {
         json_of(&self.endpoints.send_once(&Call::idempotent(Method::POST, path_and_query, timeout)).await?)
     }
 
-    /// Downloads a snapshot from the node that answered last. `timeout` limits the wait for each chunk.
+    /// Downloads a snapshot from the node that responded last. `timeout` limits the wait for each chunk.
     ///
     /// # Errors
     /// [`ErrorCode::NotFound`](crate::protocol::ErrorCode::NotFound) if that node does not have it.
@@ -45,10 +45,10 @@ pub struct SnapshotDownload {
 }
 
 impl SnapshotDownload {
-    /// The next chunk; `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the download.
     ///
     /// # Errors
-    /// [`HttpError::Interrupted`] if the download breaks off.
+    /// [`HttpError::Interrupted`] if the connection fails or no chunk arrives within the timeout.
     pub async fn next(&mut self) -> Result<Option<Bytes>, HttpError> {
         let interrupted = |reason| HttpError::Interrupted { endpoint: self.endpoint.clone(), reason };
         loop {

@@ -7,7 +7,7 @@
 //!   : keep-alive                a comment
 //! ```
 //!
-//! An `id` is the position after its event. To resume, the client sends the last one as `Last-Event-ID`.
+//! An `id` is the position after its event. To resume, the client sends the last `id` as `Last-Event-ID`.
 
 use std::io;
 use std::time::Duration;
@@ -33,11 +33,12 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 const LINE_BYTES_MAX: usize = 32 << 20;
 
+/// The parameters of [`HttpClient::watch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchRequest {
     /// The prefix of the keys; empty for all keys.
     pub prefix: Bytes,
-    /// `None`: from now on.
+    /// The position to start from. With `None`, the watch starts now.
     pub from: Option<WatchPosition>,
     /// The time limit for connecting to a node, at the start and after an interruption.
     pub timeout: Duration,
@@ -52,7 +53,7 @@ pub struct Watch {
     /// `None` until a node has said where the watch starts.
     position: Option<WatchPosition>,
     stream: Option<Events>,
-    /// How many streams have ended since the last change. The first reconnect has no delay.
+    /// The number of streams that have ended since the last change. It determines the delay before a reconnect.
     interruptions: u32,
 }
 
@@ -60,8 +61,8 @@ impl HttpClient {
     /// Starts a watch. Without `from` it delivers every write after this call returns.
     ///
     /// # Errors
-    /// [`HttpError::Compacted`] if the node no longer has the changes from there on. An error with the code
-    /// [`OtherCluster`](crate::protocol::ErrorCode::OtherCluster) if the position is one of another cluster.
+    /// [`HttpError::Compacted`] if the node no longer has the changes after `from`. An error with the code
+    /// [`OtherCluster`](crate::protocol::ErrorCode::OtherCluster) if the position belongs to another cluster.
     pub async fn watch(&self, request: WatchRequest) -> Result<Watch, HttpError> {
         let WatchRequest { prefix, from, timeout } = request;
         let mut watch = Watch { client: self.clone(), prefix, timeout, position: from, stream: None, interruptions: 0 };
@@ -69,7 +70,7 @@ impl HttpClient {
             watch.stream = Some(watch.connect().await?);
             return Ok(watch);
         }
-        // The first event tells the start.
+        // The first event carries the start position.
         let start = async {
             while watch.position.is_none() {
                 watch.event().await?;
@@ -83,11 +84,11 @@ impl HttpClient {
 }
 
 impl Watch {
-    /// The next change. Cancel-safe. After an error other than [`HttpError::Compacted`] it may be called again, and the
-    /// watch resumes.
+    /// Waits for the next change. This method is cancel-safe. After an error other than [`HttpError::Compacted`] it may
+    /// be called again, and the watch resumes.
     ///
     /// # Errors
-    /// [`HttpError::Compacted`] if the watch fell too far behind; others if no node could be reached in time.
+    /// [`HttpError::Compacted`] if the watch fell too far behind; other errors if no node could be reached in time.
     pub async fn next(&mut self) -> Result<Change, HttpError> {
         loop {
             if let Some(WatchEvent::Change(change)) = self.event().await? {
@@ -96,12 +97,12 @@ impl Watch {
         }
     }
 
-    /// Where another watch would have to continue; `None` if no node has said so yet.
+    /// Returns the position from which another watch can resume, or `None` if no node has reported a position yet.
     pub fn position(&self) -> Option<WatchPosition> {
         self.position
     }
 
-    /// The next event; `None` if the stream ended.
+    /// Returns the next event, or `None` if the stream ended. Reconnects first if there is no stream.
     async fn event(&mut self) -> Result<Option<WatchEvent>, HttpError> {
         let stream = match &mut self.stream {
             Some(stream) => stream,
@@ -113,7 +114,8 @@ impl Watch {
                 self.stream.insert(stream)
             }
         };
-        // Nothing may wait after this: the caller must get each change whose position is recorded.
+        // Do not await after this read: the caller must receive each change whose position is recorded, even if it
+        // cancels.
         let (event, id) = match stream.next().await {
             Ok(Some((event, id))) => (event, id),
             ended => {
@@ -171,7 +173,7 @@ struct Events {
 }
 
 impl Events {
-    /// The next known event with its id; `None` at the end of the stream.
+    /// Returns the next known event with its id, or `None` at the end of the stream.
     async fn next(&mut self) -> Result<Option<(WatchEvent, Option<WatchPosition>)>, HttpError> {
         loop {
             let invalid = |reason: String| HttpError::InvalidReply { endpoint: self.endpoint.clone(), reason };

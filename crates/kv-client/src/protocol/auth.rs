@@ -10,78 +10,106 @@ use crate::credentials::Secret;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
 pub enum AuthRequest {
-    /// From now on, each request needs a user with a role that allows it.
+    /// Enables authentication. Every later request needs a user with a role that allows it.
     Enable {},
+    /// Disables authentication.
     Disable {},
+    /// Creates a user.
     AddUser {
+        /// The name of the new user, which must not be in use.
         user: String,
+        /// The user's password, if the user should have one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         password: Option<Secret>,
     },
+    /// Removes a user.
     RemoveUser {
+        /// The name of the user.
         user: String,
     },
+    /// Sets or replaces a user's password.
     SetPassword {
+        /// The name of the user.
         user: String,
+        /// The new password, in plain text.
         password: Secret,
     },
+    /// Removes a user's password.
     RemovePassword {
+        /// The name of the user.
         user: String,
     },
+    /// Grants roles on a key prefix.
     Grant {
+        /// The name of the user.
         user: String,
+        /// The roles to grant.
         roles: Vec<UserRole>,
+        /// The prefix of the keys that the roles cover. The empty prefix covers all keys.
         prefix: Data,
     },
-    /// Takes back roles that were granted on exactly this prefix.
+    /// Revokes roles that were granted on exactly this prefix.
     Revoke {
+        /// The name of the user.
         user: String,
+        /// The roles to revoke.
         roles: Vec<UserRole>,
+        /// The prefix on which the roles were granted.
         prefix: Data,
     },
-    /// Creates a token, which replaces the user's token with this label.
+    /// Creates a token. It replaces any token of the user that has the same label.
     CreateToken {
+        /// The name of the user.
         user: String,
+        /// The label that identifies the token among the user's tokens.
         label: String,
     },
+    /// Revokes a token.
     RevokeToken {
+        /// The name of the user.
         user: String,
+        /// The label that the token was created with.
         label: String,
     },
 }
 
-/// The answer to `POST /v1/auth`.
+/// The response to `POST /v1/auth`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthChangeReply {
-    /// How often the users have changed.
+    /// The number of times that the users have changed.
     pub version: u32,
-    /// The new token. The cluster keeps only its hash.
+    /// The new token, if the request created one. The cluster keeps only its hash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<Secret>,
 }
 
-/// The answer to `GET /v1/auth`.
+/// The response to `GET /v1/auth`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthReply {
+    /// Whether authentication is enabled.
     pub enabled: bool,
-    /// The caller, as in the audit log.
+    /// The caller's identity, as it appears in the audit log.
     pub caller: String,
     /// The caller's roles while authentication is enabled.
     pub grants: Vec<Grant>,
 }
 
-/// The answer to `GET /v1/users`.
+/// The response to `GET /v1/users`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsersReply {
-    /// In order of their names.
+    /// All users, sorted by name.
     pub users: Vec<UserReply>,
 }
 
+/// A user as listed by `GET /v1/users`. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserReply {
+    /// The user's unique name.
     pub name: String,
+    /// Whether the user can authenticate with a password.
     pub has_password: bool,
     /// The labels of the user's tokens.
     pub tokens: Vec<String>,
+    /// The user's roles and the key prefixes that they cover.
     pub grants: Vec<Grant>,
 }

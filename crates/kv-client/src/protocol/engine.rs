@@ -2,18 +2,18 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The answer to `GET /v1/engine`, as far as the answering node knows.
+/// The response to `GET /v1/engine`. It reflects what the responding node knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EngineReply {
-    /// The engine that runs now.
+    /// The name of the current engine.
     pub engine: String,
-    /// How often the cluster has switched its engine.
+    /// The number of times that the cluster has switched its engine.
     pub era: u32,
-    /// The engine that the cluster was founded with.
+    /// The engine that the cluster was bootstrapped with.
     pub first_engine: String,
-    /// Null if the engine cannot be switched.
+    /// The engine that the cluster can switch to, or null if it cannot switch.
     pub can_switch_to: Option<String>,
-    /// The version of the protocol between nodes. Zero from builds whose version is below 8.
+    /// The version of the protocol between nodes. It is zero if the node's protocol version is below 8.
     #[serde(default)]
     pub protocol_version: u8,
 }
@@ -24,38 +24,42 @@ pub struct EngineReply {
 pub struct SwitchRequest {
     /// The engine to switch to.
     pub engine: String,
-    /// Only checks whether the members are ready.
+    /// Whether to only check that the members are ready, without switching.
     #[serde(default)]
     pub dry_run: bool,
-    /// Switches without that check. This is safe: a switch needs only a quorum.
+    /// Whether to skip the readiness check. Skipping is safe, because a switch needs only a quorum.
     #[serde(default)]
     pub force: bool,
 }
 
-/// The answer to `POST /v1/engine`.
+/// The response to `POST /v1/engine`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchReply {
     /// The engine that runs after the request.
     pub engine: String,
+    /// The number of times that the cluster has switched its engine.
     pub era: u32,
-    /// False after a dry run, and if the engine ran already.
+    /// Whether the engine was switched. It is false after a dry run, and if the requested engine was already running.
     pub switched: bool,
-    /// The result of the check; empty if none was made.
+    /// The result of the readiness check for each member. It is empty if no check was made.
     pub members: Vec<MemberReadiness>,
 }
 
-/// Whether a member is ready for a switch.
+/// A member's readiness for an engine switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReadiness {
+    /// The member's node id.
     pub id: u64,
-    /// The leader is connected to it. It then has both engines: the handshake admits no build without them.
+    /// Whether the leader is connected to the member. A connected member has both engines, because the handshake
+    /// rejects builds without them.
     pub reachable: bool,
-    /// It has stored an entry that was appended for this check. Null if the leader could not be asked.
+    /// Whether the member has stored an entry that was appended for this check. It is null if the leader could not be
+    /// asked.
     pub caught_up: Option<bool>,
 }
 
 impl MemberReadiness {
-    /// Why the member is not ready; `None` if it is.
+    /// Returns why the member is not ready, or `None` if it is ready.
     pub fn problem(&self) -> Option<String> {
         let id = self.id;
         match (self.reachable, self.caught_up) {

@@ -2,38 +2,45 @@
 
 use serde::{Deserialize, Serialize};
 
+/// A member of the cluster, as the responding node sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReply {
+    /// The member's node id.
     pub id: u64,
     /// The address for peers.
     pub address: String,
-    /// The HTTP address. Missing if the answering node is not connected to the member.
+    /// The HTTP address. It is omitted if the responding node is not connected to the member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,
     /// The id of the data directory, 32 hexadecimal digits.
     pub store: String,
-    /// Whether the node votes. During a change: whether it will vote (Raft) or votes until then (Multi-Paxos).
+    /// Whether the node votes. During a membership change, this says whether it will vote afterwards (Raft) or votes
+    /// until the change completes (Multi-Paxos).
     pub voter: bool,
     /// Whether the node votes only until the current change completes.
     pub outgoing: bool,
     /// The leader priority. Leadership moves to the healthy voter with the highest priority.
     #[serde(default)]
     pub priority: u8,
-    /// The last log index that the member is known to have. Null if the answering node does not know it: the leader
-    /// knows it for every member, other nodes only for themselves.
+    /// The last log index that the member is known to have, or null if the responding node does not know it. The leader
+    /// knows the index of every member; other nodes know only their own.
     pub matched_index: Option<u64>,
-    /// How many committed entries the member lacks. Null like `matched_index`.
+    /// The number of committed entries that the member lacks. It is null whenever `matched_index` is null.
     pub behind: Option<u64>,
 }
 
-/// The answer to `GET /v1/members` and to every membership change.
+/// The response to `GET /v1/members` and to every membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembersReply {
-    /// How often the members have changed. A change may name the version that it expects.
+    /// The number of times that the membership has changed. A change may name the version that it expects.
     pub version: u64,
+    /// Whether a membership change is in progress.
     pub changing: bool,
+    /// The id of the leader, if the responding node knows it.
     pub leader_id: Option<u64>,
+    /// The cluster's id, in hexadecimal.
     pub cluster_id: String,
+    /// All voters and learners.
     pub members: Vec<MemberReply>,
 }
 
@@ -42,6 +49,7 @@ pub struct MembersReply {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
+    /// The id of the node to add or change.
     pub id: u64,
     /// The address for peers, `host:port`. Required for a new member; a known member keeps its address if it is
     /// missing.
@@ -50,12 +58,12 @@ pub struct MemberRequest {
     /// The id of the data directory, 32 hexadecimal digits. Required for a new member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
-    /// Adds the node without a vote. Otherwise it votes once it has caught up; but a learner that only gets another address
-    /// stays one.
+    /// Whether to add the node as a learner. If false, the node votes once it has caught up, except that a request that
+    /// only changes a learner's address does not promote it.
     #[serde(default)]
     pub learner: bool,
-    /// The leader priority. If it is missing, a known member keeps its priority and a new member has priority 0. A request
-    /// with a priority does not promote a known learner.
+    /// The leader priority. If it is missing, a known member keeps its priority and a new member has priority 0. A
+    /// request with a priority does not promote a known learner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<u8>,
     /// The engine in the node's store. If it is not the cluster's first engine, the request is rejected.
@@ -71,32 +79,34 @@ pub struct MemberRequest {
     /// A member that the same change removes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
-    /// The version of the members that the change expects. If they have changed since, nothing is done.
+    /// The membership version that the change expects. If the membership has changed since, nothing is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect_version: Option<u64>,
 }
 
-/// A founding member of the cluster.
+/// A member that the cluster was bootstrapped with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FounderReply {
+    /// The member's node id.
     pub id: u64,
-    /// The address for peers at that time.
+    /// The member's peer address at bootstrap.
     pub address: String,
     /// The id of the data directory, 32 hexadecimal digits.
     pub store: String,
 }
 
-/// The answer to `POST /v1/members`: the members, and what a joining node needs to store. The cluster id is a hash over
-/// the founders, `restored_from`, `write_quorum` and `engine_options`.
+/// The response to `POST /v1/members`: the members, and what a joining node needs to store. The cluster id is a hash of
+/// `founders`, `restored_from`, `write_quorum` and `engine_options`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberAddedReply {
+    /// The membership after the change. In JSON its fields are at the top level.
     #[serde(flatten)]
     pub members: MembersReply,
-    /// In order of id.
+    /// The members that the cluster was bootstrapped with, sorted by id.
     pub founders: Vec<FounderReply>,
     /// The snapshot that the cluster was restored from, 32 hexadecimal digits; null if it started empty.
     pub restored_from: Option<String>,
-    /// How many voters must hold a write; missing if that is a majority.
+    /// The number of voters that must store a write. It is omitted if the write quorum is a majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_quorum: Option<u8>,
     /// The engine options on which all members must agree, each as `NAME=VALUE`.

@@ -1,67 +1,82 @@
-//! The status of a node, and its answers about leadership, digests and snapshots.
+//! The status of a node, and its responses about leadership, digests and snapshots.
 
 use serde::{Deserialize, Serialize};
 
 use super::members::MemberReply;
 
+/// A ballot: a leader's epoch. Ballots are compared by round, then by node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BallotReply {
-    /// Raft's term; the round of a Paxos ballot. It begins anew in each era.
+    /// The term in Raft, or the ballot's round in Paxos. It restarts in each era.
     pub round: u64,
-    /// In Raft, the node that this node voted for or follows; in Paxos, the ballot's owner. Zero: none.
+    /// In Raft, the node that this node voted for or follows; in Paxos, the ballot's owner. It is zero if there is no
+    /// such node.
     pub node: u64,
 }
 
+/// A node's current role in the consensus protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoleReply {
+    /// The node proposes entries.
     Leader,
+    /// The node is a voter that neither leads nor campaigns.
     Follower,
+    /// The node campaigns to become the leader.
     Candidate,
-    /// Receives the log but has no vote.
+    /// The node receives the log but has no vote.
     Learner,
 }
 
-/// The answer to `POST /v1/leader/transfer`.
+/// The response to `POST /v1/leader/transfer`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferReply {
     /// The leader, if the node knows it.
     pub leader_id: Option<u64>,
 }
 
-/// The answer to `GET /v1/status`.
+/// The response to `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusReply {
-    /// The engine that runs now, such as `raft` or `paxos`.
+    /// The name of the current engine, such as `raft` or `paxos`.
     pub engine: String,
-    /// How often the cluster has switched its engine.
+    /// The number of times that the cluster has switched its engine.
     #[serde(default)]
     pub era: u32,
     /// The highest feature level of the node's build. Level 1 has users and roles.
     #[serde(default)]
     pub feature_level: u8,
+    /// The id of the responding node.
     pub node_id: u64,
+    /// The cluster's id, in hexadecimal.
     pub cluster_id: String,
+    /// The node's current role.
     pub role: RoleReply,
+    /// The id of the leader, if the node knows it.
     pub leader_id: Option<u64>,
+    /// The node's current ballot.
     pub ballot: BallotReply,
     /// The last index that this node knows to be committed.
     pub commit_index: u64,
+    /// The last index that the node's state machine has executed.
     pub applied_index: u64,
+    /// The index of the last entry in the node's log, which may be uncommitted.
     pub last_index: u64,
-    /// The last index that the latest snapshot covers; zero without one.
+    /// The last index that the latest snapshot covers, or zero if there is no snapshot.
     pub snapshot_index: u64,
-    /// How often the members have changed.
+    /// The number of times that the membership has changed.
     pub members_version: u64,
+    /// Whether a membership change is in progress.
     pub members_changing: bool,
-    /// When the node's certificate or its CA expires, in seconds since 1970. `None` from older nodes.
+    /// When the node's certificate or its CA expires, in seconds since 1970. Older nodes do not report it.
     #[serde(default)]
     pub certificate_expires_unix_s: Option<u64>,
+    /// All voters and learners, as this node sees them.
     pub members: Vec<MemberReply>,
-    /// All zero from older nodes.
+    /// The quorum sizes. They are all zero if an older node does not report them.
     #[serde(default)]
     pub quorums: QuorumsReply,
-    /// Every engine option that this node accepts. Empty from older nodes.
+    /// Every engine option that this node accepts. Older nodes do not report them.
     #[serde(default)]
     pub engine_options: Vec<EngineOptionReply>,
 }
@@ -69,11 +84,13 @@ pub struct StatusReply {
 /// An engine option at one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EngineOptionReply {
+    /// The option's name, as in `NAME=VALUE`.
     pub name: String,
     /// The value in effect, which may come from the cluster or be the default.
     pub value: OptionValueReply,
+    /// The value that applies if the option is not set.
     pub default: OptionValueReply,
-    /// Whether the running engine reads the option. If not, it takes effect after a switch of engines.
+    /// Whether the running engine reads the option. If not, the option takes effect after an engine switch.
     pub in_use: bool,
     /// Whether all members have the same value for the lifetime of the cluster.
     pub must_agree: bool,
@@ -83,7 +100,9 @@ pub struct EngineOptionReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum OptionValueReply {
+    /// The value of an option that is on or off.
     Bool(bool),
+    /// The value of a numeric option.
     Number(u64),
 }
 
@@ -96,37 +115,39 @@ impl std::fmt::Display for OptionValueReply {
     }
 }
 
-/// The quorums of the voters; during a membership change, those of the new ones.
+/// The quorums of the voters. During a membership change, these are the quorums of the new voters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumsReply {
-    /// Commits a write while the leader runs.
+    /// The quorum that commits a write under a running leader.
     pub write: QuorumReply,
-    /// Elects a leader.
+    /// The quorum that elects a leader.
     pub election: QuorumReply,
 }
 
-/// One kind of quorum.
+/// The size and fault tolerance of one kind of quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumReply {
-    /// How many voters must answer.
+    /// The number of voters that must respond.
     pub size: usize,
-    /// How many voters may fail.
+    /// The number of voters that may fail.
     pub failures_tolerated: usize,
 }
 
-/// The answer to `GET /v1/digest`. Two nodes with the same index have the same digest.
+/// The response to `GET /v1/digest`. Two nodes with the same index have the same digest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestReply {
+    /// The applied index at which the digest was computed.
     pub index: u64,
     /// SHA-256 over the state machine's state, in hexadecimal.
     pub digest: String,
 }
 
-/// The answer to `POST /v1/snapshot`: a snapshot that the same node offers for download.
+/// The response to `POST /v1/snapshot`. It describes a snapshot that the same node offers for download.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotReply {
     /// The last log index that the snapshot covers.
     pub snapshot_index: u64,
+    /// The size of the snapshot in bytes.
     pub bytes: u64,
     /// A hash over the snapshot's contents, in hexadecimal.
     pub id: String,

@@ -25,7 +25,7 @@ use crate::wire::{ALPN, ClientHello, HelloError, HelloRejection, ServerHello, We
 const STEP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The time between attempts at the addresses of one name: the recommended minimum of RFC 8305 §5.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
-/// The most addresses of one name that are tried.
+/// The maximum number of addresses to try for one name.
 const ATTEMPTS_MAX: u32 = 16;
 /// The time limit for hellos with credentials: the node may hash a password, and ask the leader.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ const INITIAL_RTT: Duration = Duration::from_millis(50);
 /// Flow control windows for received data, per stream and per connection.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const WINDOW_BYTES: u32 = 16 << 20;
-/// The kernel's socket buffers, as far as its limits allow. Small ones lose packets under load.
+/// The requested size of the kernel's socket buffers. Small buffers drop packets under load.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
 /// Why a connection failed.
@@ -50,7 +50,7 @@ pub(crate) enum DialError {
 }
 
 impl DialError {
-    /// Whether a retry cannot succeed.
+    /// Returns whether a retry cannot succeed.
     pub(crate) fn is_permanent(&self) -> bool {
         matches!(self, DialError::Hello(HelloError::Version { .. } | HelloError::Rejected(_)))
     }
@@ -114,8 +114,8 @@ impl Dialer {
         })
     }
 
-    /// Starts attempts one after another, and takes the first that succeeds (Happy Eyeballs, RFC 8305). `None` if all
-    /// time out.
+    /// Starts staggered attempts and returns the first connection that succeeds (Happy Eyeballs, RFC 8305). Returns
+    /// `None` if all attempts time out.
     async fn connect_to_any(&self, targets: &[SocketAddr]) -> Result<Option<Connection>, String> {
         let tls = QuicClientConfig::try_from(self.tls.config(ALPN).await).map_err(|error| error.to_string())?;
         let mut config = ClientConfig::new(Arc::new(tls));
@@ -145,7 +145,7 @@ impl Dialer {
             sleep(delay).await;
         }
         let endpoint = self.endpoint(target).map_err(|error| error.to_string())?;
-        // `tls` verifies the certificate's name; this one is not used.
+        // The server name here is a placeholder: the verifier in `tls` checks the name in the certificate.
         let connecting = endpoint.connect_with(config, target, "node.quorate").map_err(|error| error.to_string())?;
         timeout(STEP_TIMEOUT, connecting).await.ok().transpose().map_err(|error| describe(&error))
     }
@@ -161,17 +161,18 @@ impl Dialer {
         Ok(slot.insert(endpoint).clone())
     }
 
-    /// Waits until the nodes have received the connections' close.
+    /// Waits until the nodes have been told that the connections are closed.
     pub(crate) async fn flush(&self) {
         let endpoints = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for endpoint in endpoints.into_iter().flatten() {
-            // A node that misses it runs into its idle timeout.
+            // A node that misses the close drops the connection after its idle timeout.
             let _ = timeout(STEP_TIMEOUT, endpoint.wait_idle()).await;
         }
     }
 }
 
-/// The end of a connection in words. TLS errors are codes (RFC 9001 §4.8), because their texts are dumps of certificates.
+/// Describes why a connection ended. TLS errors are described by their codes (RFC 9001 §4.8), because their messages
+/// contain certificate dumps.
 fn describe(error: &ConnectionError) -> String {
     let code = match error {
         ConnectionError::TransportError(error) => error.code,

@@ -4,23 +4,32 @@ use bincode::{Decode, Encode};
 use bytes::{Buf, BytesMut};
 use consensus_api::codec::{self, CodecError};
 
-/// The largest frame, without its length prefix. It holds a page of a scan, and the largest command.
+/// The maximum size of a frame in bytes, without its length prefix. A scan page and the largest command each fit in a
+/// frame.
 pub const FRAME_BYTES_MAX: usize = 8 << 20;
-/// The length prefix.
+/// The size of the length prefix.
 const PREFIX_BYTES: usize = 4;
-/// The read buffer grows by this much, so that small frames share an allocation.
+/// The read buffer grows by at least this many bytes, so that small frames share an allocation.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Why a message cannot be read or written.
+/// The reason why a message cannot be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
+    /// The frame exceeds [`FRAME_BYTES_MAX`].
     #[error("a frame of {found} bytes is over the limit of {FRAME_BYTES_MAX}; split the request")]
-    TooLong { found: usize },
+    TooLong {
+        /// The size of the frame in bytes, without its length prefix.
+        found: usize,
+    },
+    /// The message could not be encoded or decoded.
     #[error("not a message of this protocol: {0}; run the same version on both sides")]
     Codec(#[from] CodecError),
 }
 
-/// Appends one message to `out`. On an error `out` is unchanged.
+/// Appends `message` to `out` as one frame.
+///
+/// # Errors
+/// Fails if the message cannot be encoded or exceeds [`FRAME_BYTES_MAX`]. `out` is then unchanged.
 pub fn append_frame<T: Encode>(message: &T, out: &mut Vec<u8>) -> Result<(), FrameError> {
     let start = out.len();
     out.reserve(PREFIX_BYTES + codec::encoded_bytes(message)?);
@@ -44,10 +53,12 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
+    /// Creates a reader with an empty buffer.
     pub fn new() -> FrameReader {
         FrameReader::default()
     }
 
+    /// Buffers the next bytes of the stream. They need not end at a frame boundary.
     pub fn push(&mut self, bytes: &[u8]) {
         if self.buffer.capacity() - self.buffer.len() < bytes.len() {
             self.buffer.reserve(bytes.len().max(BUFFER_BYTES));
@@ -55,7 +66,10 @@ impl FrameReader {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next complete message. After an error the stream cannot be read any further.
+    /// Returns the next message, or `None` if its frame is still incomplete.
+    ///
+    /// # Errors
+    /// Fails if the frame exceeds [`FRAME_BYTES_MAX`] or cannot be decoded. The stream cannot be read any further.
     pub fn next_message<T: Decode<()>>(&mut self) -> Result<Option<T>, FrameError> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let length = u32::from_le_bytes(*prefix) as usize;

@@ -13,14 +13,15 @@ use crate::credentials::Credentials;
 const MAGIC: [u8; 2] = *b"Qc";
 const PREFIX_BYTES: usize = 6;
 const BODY_BYTES_MAX: usize = 4096;
-/// How many members' addresses fit into a hello, each of up to 300 bytes.
+/// The maximum number of member addresses in a [`Welcome`]. This many addresses of up to 300 bytes fit in a hello.
 pub const WELCOME_MEMBERS_MAX: usize = 10;
 
+/// The first message that a client sends on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientHello {
     /// The cluster that the client uses; `None` until its first connection.
     pub cluster: Option<ClusterId>,
-    /// Encoded only if present, so that builds without users read and write the same hello.
+    /// The client's credentials. `None` adds no bytes, so that builds without users read and write the same hello.
     pub credentials: Option<Credentials>,
 }
 
@@ -44,59 +45,89 @@ impl<C> Decode<C> for ClientHello {
 /// The leader as one node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Leader {
+    /// The leader's id, if it is known.
     pub node: Option<NodeId>,
-    /// The address for peers, which clients use as well.
+    /// The leader's peer address, which clients use as well.
     pub address: Option<String>,
 }
 
-/// A node's answer to a client that it serves.
+/// The hello of a node that accepts the client.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Welcome {
+    /// The node's id.
     pub node: NodeId,
+    /// The id of the node's cluster.
     pub cluster: ClusterId,
+    /// The name of the node's engine.
     pub engine: EngineName,
+    /// The current leader, as the node knows it.
     pub leader: Leader,
     /// The addresses of members, at most [`WELCOME_MEMBERS_MAX`].
     pub members: Vec<String>,
-    /// The most unanswered requests that the node accepts on this connection.
+    /// The maximum number of unanswered requests that the node accepts on this connection.
     pub window: u32,
 }
 
-/// Why a node does not serve a client.
+/// The reason why a node rejects a client.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum HelloRejection {
+    /// The node is not a member of the cluster that the client connected to before.
     #[error("the node belongs to cluster {}, but the client uses cluster {}; give endpoints of one cluster", .node.0, .client.0)]
-    OtherCluster { node: ClusterId, client: ClusterId },
+    OtherCluster {
+        /// The node's cluster.
+        node: ClusterId,
+        /// The cluster that the client named in its hello.
+        client: ClusterId,
+    },
     /// The credentials are wrong, or the client has neither credentials nor a certificate.
     #[error("{message}")]
-    Unauthenticated { message: String },
+    Unauthenticated {
+        /// The node's explanation.
+        message: String,
+    },
 }
 
+/// A node's response to a [`ClientHello`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum ServerHello {
+    /// The node accepts the client.
     Welcome(Welcome),
+    /// The node rejects the client.
     Rejected(HelloRejection),
 }
 
-/// Why the exchange of hellos failed.
+/// The reason why the exchange of hellos failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
+    /// The other side uses a different [`PROTOCOL_VERSION`].
     #[error(
         "the other side uses version {found} of the client protocol, this side version {PROTOCOL_VERSION}; run the same version on both sides"
     )]
-    Version { found: u8 },
+    Version {
+        /// The version of the other side.
+        found: u8,
+    },
+    /// The hello is too long, belongs to another protocol, or cannot be encoded or decoded.
     #[error("invalid hello: {reason}; check that the endpoint is a node")]
-    Malformed { reason: String },
+    Malformed {
+        /// What is wrong with the hello.
+        reason: String,
+    },
+    /// The node rejected the client, or belongs to another cluster.
     #[error(transparent)]
     Rejected(HelloRejection),
+    /// The connection or its stream ended during the exchange.
     #[error("the connection was lost during the hello: {reason}")]
-    Lost { reason: String },
+    Lost {
+        /// The transport's error message.
+        reason: String,
+    },
 }
 
 /// Encodes a hello.
 ///
 /// # Errors
-/// [`HelloError::Malformed`] if it is too long.
+/// [`HelloError::Malformed`] if the hello cannot be encoded, or its length does not fit in 16 bits.
 pub fn encode<T: Encode>(hello: &T) -> Result<Vec<u8>, HelloError> {
     let malformed = |reason: String| HelloError::Malformed { reason };
     let mut out = vec![MAGIC[0], MAGIC[1], PROTOCOL_VERSION, 0, 0, 0];
@@ -106,6 +137,12 @@ pub fn encode<T: Encode>(hello: &T) -> Result<Vec<u8>, HelloError> {
     Ok(out)
 }
 
+/// Reads one hello from `stream`.
+///
+/// # Errors
+/// * [`HelloError::Version`]: the other side uses another protocol version.
+/// * [`HelloError::Malformed`]: the prefix or the body is invalid, or the body exceeds 4,096 bytes.
+/// * [`HelloError::Lost`]: the stream ended first.
 pub async fn read<T: Decode<()>>(stream: &mut quinn::RecvStream) -> Result<T, HelloError> {
     let mut prefix = [0; PREFIX_BYTES];
     stream.read_exact(&mut prefix).await.map_err(|error| HelloError::Lost { reason: error.to_string() })?;
@@ -125,6 +162,10 @@ pub async fn read<T: Decode<()>>(stream: &mut quinn::RecvStream) -> Result<T, He
     codec::decode(&body).map_err(|error| HelloError::Malformed { reason: error.to_string() })
 }
 
+/// Writes one hello to `stream`.
+///
+/// # Errors
+/// Fails like [`encode`], or with [`HelloError::Lost`] if the write fails.
 pub async fn write<T: Encode>(stream: &mut quinn::SendStream, hello: &T) -> Result<(), HelloError> {
     let bytes = encode(hello)?;
     stream.write_all(&bytes).await.map_err(|error| HelloError::Lost { reason: error.to_string() })

@@ -3,7 +3,7 @@
 //! ```text
 //!   connection, ALPN "quorate-client/1", TLS with certificates on both sides
 //!   ├─ stream 1   client: hello                        node: hello, or a rejection
-//!   │             client: frames of requests           node: frames of answers, in any order, and leader changes
+//!   │             client: frames of requests           node: frames of responses, in any order, and leader changes
 //!   ├─ stream 2…  client: one WatchRequest             node: frames of changes in order of revisions
 //!   └─ close      a code ([`close`]) and a text
 //!
@@ -11,9 +11,9 @@
 //!   frame   length u32 LE │ body                                  the body is encoded by `consensus_api::codec`
 //! ```
 //!
-//! All requests share one stream, because a stream costs more than a request. Each side puts everything that waits into
-//! the next frame, so frames grow under load and a single request is sent at once. An answer carries its request's id,
-//! which is unique among the unanswered requests of the connection.
+//! All requests share one stream, because a stream costs more than a request. Each side batches all waiting messages
+//! into the next frame, so frames grow under load and a single request is sent at once. A response carries its
+//! request's id, which is unique among the unanswered requests of the connection.
 //!
 //! A node accepts at most [`Welcome::window`] unanswered requests and stops reading beyond that; QUIC's flow control
 //! then slows the client down. An oversized or malformed frame closes the connection with a reason.
@@ -35,12 +35,12 @@ use crate::watch_position::WatchPosition;
 pub const ALPN: &[u8] = b"quorate-client/1";
 /// The version of hellos and frames.
 pub const PROTOCOL_VERSION: u8 = 4;
-/// The most requests in a frame.
+/// The maximum number of requests in a frame.
 pub const FRAME_REQUESTS_MAX: usize = 4096;
-/// The most memory that the requests of a frame may take, by [`Request::bytes`].
+/// The maximum memory, in bytes, that the requests of a frame may use, as measured by [`Request::bytes`].
 pub const REQUESTS_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
-/// The most numbers of a session in use at a time, counted from the lowest unanswered one. The cluster keeps this many
-/// replies, and a client allocates no number beyond.
+/// The maximum span of request numbers that a session has in use, counted from the lowest unanswered number. The
+/// cluster keeps this many replies, and a client allocates no number beyond the span.
 pub const SESSION_NUMBERS_MAX: u64 = 4096;
 
 /// Codes with which a connection is closed.
@@ -53,45 +53,54 @@ pub mod close {
     pub const BAD_FRAME: u32 = 2;
     /// The node is stopping. Unanswered writes may have been applied.
     pub const STOPPING: u32 = 3;
-    /// The client has read nothing for too long, and what waits for it takes the node's memory. Also the code with which
-    /// a watch's stream is reset; the watch can resume.
+    /// The client has read nothing for too long, and its unsent responses hold the node's memory. The node also resets
+    /// a watch's stream with this code; the watch can then resume.
     pub const SLOW_READER: u32 = 4;
 }
 
 /// A frame of requests.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Requests {
-    /// After this time, in milliseconds, the node should fail the requests. The node has a limit of its own.
+    /// The time in milliseconds after which the node should fail the requests. The node also has its own limit.
     pub timeout_ms: u32,
-    /// At most [`FRAME_REQUESTS_MAX`], of at most [`REQUESTS_BYTES_MAX`] bytes.
+    /// The requests: at most [`FRAME_REQUESTS_MAX`], with a total of at most [`REQUESTS_BYTES_MAX`] bytes.
     pub requests: Vec<ClientRequest>,
 }
 
+/// A request with the id that matches it to its response.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ClientRequest {
-    /// Chosen by the client and repeated in the answer.
+    /// The id that the client chose. The response repeats it.
     pub id: u64,
+    /// The operation to execute.
     pub request: Request,
 }
 
+/// An operation that a client asks a node to execute.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Request {
     /// Changes the store, or opens or closes a session.
     Write(kv_api::Request),
+    /// Reads one key.
     Get {
+        /// The key to read.
         key: Data,
+        /// The guarantee that the read must give.
         consistency: Consistency,
     },
     /// Reads one page of a range. The node limits the page as well.
     Scan {
+        /// The keys to read.
         range: KeyRange,
+        /// The maximum number of items in the page.
         limit: u32,
+        /// The guarantee that the read must give.
         consistency: Consistency,
     },
 }
 
 impl Request {
-    /// The approximate size, in a frame and in memory.
+    /// Returns the approximate size in bytes, both in a frame and in memory.
     pub fn bytes(&self) -> usize {
         const FLAT: usize = 64;
         FLAT + match self {
@@ -105,55 +114,74 @@ impl Request {
 /// A frame from a node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum ServerMessage {
+    /// Responses to requests, in any order.
     Answers(Vec<ClientAnswer>),
     /// The leader has changed.
     Leader(Leader),
 }
 
+/// A response with the id of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ClientAnswer {
     /// The request's id.
     pub id: u64,
+    /// The outcome of the request.
     pub answer: Answer,
 }
 
+/// A node's response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Answer {
     /// The state machine's reply to a write. A repeated write gets the same reply.
     Reply(Reply),
-    /// The result of a get.
+    /// The result of a get, or `None` if the key does not exist.
     Got(Option<Item>),
     /// The result of a scan.
     Scanned(ScanPage),
+    /// The request failed, or its outcome is unknown.
     Failed(Failure),
 }
 
-/// Why a request failed. After [`ErrorCode::UnknownOutcome`] a write may have been applied, or may still be. After
-/// every other code this copy of the request was not applied.
+/// The reason why a request failed. After [`ErrorCode::UnknownOutcome`] a write may have been applied, or may still be.
+/// After every other code this copy of the request was not applied.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Failure {
+    /// The machine-readable cause.
     pub code: ErrorCode,
+    /// What failed, and what to do.
     pub message: String,
 }
 
 /// The only frame that a client sends on a watch's stream.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct WatchRequest {
+    /// The keys to watch.
     pub range: KeyRange,
-    /// `None`: after everything that is acknowledged by now.
+    /// The position to start from. With `None`, the watch starts after all writes that have been acknowledged so far.
     pub from: Option<WatchPosition>,
 }
 
 /// A frame on a watch's stream.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum WatchEvent {
-    /// The first event: the watch delivers the changes after this position, which names the cluster.
-    Started { at: WatchPosition },
-    /// Changes in order of their revisions, possibly none. Everything up to revision `through` has now been sent. The node
-    /// sends its progress even if the range does not change, so that the client can resume from a recent revision.
-    Changes { changes: Vec<Change>, through: u64 },
-    /// The last event: the node has all changes only from this revision on.
-    Compacted { first: u64 },
-    /// The last event: the watch failed.
+    /// The watch has started. This is the first event.
+    Started {
+        /// The position after which the watch delivers changes. It names the cluster.
+        at: WatchPosition,
+    },
+    /// Delivers changes and progress. The node sends its progress even if the range does not change, so that the client
+    /// can resume from a recent revision.
+    Changes {
+        /// The changes in revision order, possibly none.
+        changes: Vec<Change>,
+        /// All changes up to and including this revision have now been sent.
+        through: u64,
+    },
+    /// The node no longer has the changes that the watch needs. This is the last event.
+    Compacted {
+        /// The first revision from which the node still has all changes.
+        first: u64,
+    },
+    /// The watch failed. This is the last event.
     Failed(Failure),
 }
