@@ -1,7 +1,8 @@
 //! Writes a node's new address into the membership.
 //!
-//! Peers find a node that has moved without this. Clients and new nodes do not, because they read addresses from the membership.
-//! Only `--advertise` changes a listed address, and only once after a start, so that it does not undo an operator's change.
+//! Peers find a node that has moved without this update. Clients and new nodes do not, because they read addresses from
+//! the membership. Only `--advertise` changes a listed address, and only once after a start, so that it does not undo
+//! an operator's change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::service::Identity;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns once the membership lists this node's address. Unless it `may_change` the membership, it only warns.
+/// Returns once the membership lists this node's address. If `may_change` is false, it only warns and does not change
+/// the membership.
 pub(crate) async fn run(
     log: Arc<dyn ReplicatedLog>,
     transport: Arc<QuicTransport>,
@@ -52,8 +54,9 @@ pub(crate) async fn run(
     }
 }
 
-/// The membership with `node` at `address`. Addresses must be unique, so a member that was listed there moves to the address
-/// that it advertises, and so on. Otherwise two nodes that have swapped their addresses would wait for each other.
+/// Returns the membership with `node` at `address`. Addresses must be unique, so a member that was listed there moves
+/// to the address that it advertises, and so on. Otherwise two nodes that have swapped their addresses would wait for
+/// each other.
 fn moved(
     present: &Membership,
     node: NodeId,

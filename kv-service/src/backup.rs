@@ -15,7 +15,7 @@ use crate::http::ApiError;
 use crate::service::Service;
 use crate::store::Backups;
 
-/// The most snapshot downloads at a time. Each prevents the deletion of a snapshot.
+/// The maximum number of concurrent snapshot downloads. Each download prevents the deletion of a snapshot.
 const DOWNLOADS_MAX: usize = 2;
 /// How many chunks may wait for the connection. A chunk has up to a megabyte.
 const CHUNKS_MAX: usize = 4;
@@ -27,7 +27,7 @@ pub(crate) async fn take(
     log: &dyn ReplicatedLog,
     snapshots: &Arc<dyn Backups>,
 ) -> Result<Arc<SnapshotManifest>, ApiError> {
-    // A snapshot changes nothing, so its failure is that of a read.
+    // A snapshot changes nothing, so report its failure like a failed read.
     let index = log.snapshot().await.map_err(|error| ApiError::for_read(&error, log.status().engine.leader))?;
     find(snapshots, |snapshot| snapshot.position.index >= index)
 }
@@ -42,7 +42,7 @@ impl Default for Downloads {
 }
 
 impl Downloads {
-    /// The chunks of a snapshot's file. They end with an error if the file is incomplete.
+    /// Starts to stream a snapshot's file in chunks. The stream ends with an error if the file is incomplete.
     pub(crate) fn start(
         &self,
         snapshots: Arc<dyn Backups>,
@@ -70,8 +70,8 @@ impl Downloads {
     }
 }
 
-/// The next chunk of the file. An empty chunk marks the end. If the channel closes without one, the sending thread has
-/// failed, which must be an error and not the end.
+/// Returns the next chunk of the file. An empty chunk marks the end. If the channel closes without one, the sending
+/// thread has failed, which must be an error and not the end.
 async fn next_chunk(mut body: Receiver) -> Option<(io::Result<Bytes>, Option<Receiver>)> {
     match body.recv().await {
         Some(Ok(chunk)) if chunk.is_empty() => None,
@@ -121,7 +121,7 @@ pub(crate) fn snapshots_of<T: Tables>(service: &Service<T>) -> Result<&Arc<dyn B
     })
 }
 
-/// The newest snapshot for which `wanted` is true.
+/// Returns the newest snapshot for which `wanted` is true.
 pub(crate) fn find(
     snapshots: &Arc<dyn Backups>,
     wanted: impl Fn(&SnapshotManifest) -> bool,

@@ -20,7 +20,7 @@ use crate::engine_options;
 use crate::error::ServiceError;
 use crate::outdated_store::is_rejected_as_outdated;
 
-/// The answer to requests until the node belongs to a cluster.
+/// Returns the text with which the node responds to requests until it belongs to a cluster.
 pub fn waiting_for(config: &NodeConfig) -> String {
     match &config.join {
         None => format!("the new cluster waits for its other nodes; start them ({})", list(config.peers.keys())),
@@ -101,7 +101,7 @@ pub async fn wait_for_founders(
     }
 }
 
-/// A peer that has stored its cluster earlier must have this node among its founders.
+/// Checks the peers' cluster ids. A peer that has stored its cluster earlier must have this node among its founders.
 fn check_cluster(ours: ClusterId, theirs: impl Iterator<Item = ClusterId>) -> Result<(), ServiceError> {
     for cluster in theirs {
         if cluster != ours {
@@ -117,7 +117,7 @@ fn check_cluster(ours: ClusterId, theirs: impl Iterator<Item = ClusterId>) -> Re
     Ok(())
 }
 
-/// The founders as the first membership, the same at every node.
+/// Returns the first membership, which consists of the founders and is the same at every node.
 ///
 /// # Errors
 /// [`ServiceError::Founding`] if `--peer` names a node that is neither a founder nor among those that this node has `met`.

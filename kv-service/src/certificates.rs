@@ -26,7 +26,7 @@ use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::http::HTTPS_REQUIRED;
 
-/// Clones share the certificates, and see each reload.
+/// A handle to the node's certificates. Clones share the certificates, and see each reload.
 #[derive(Clone)]
 pub struct Certificates(watch::Sender<Arc<Loaded>>);
 
@@ -34,7 +34,7 @@ pub struct Certificates(watch::Sender<Arc<Loaded>>);
 pub(crate) struct Loaded {
     pub(crate) node: NodeTls,
     pub(crate) acceptor: TlsAcceptor,
-    /// Also offers HTTP/2.
+    /// A TLS acceptor that also offers HTTP/2.
     pub(crate) http2_acceptor: TlsAcceptor,
     client: ClientTls,
 }
@@ -100,8 +100,8 @@ impl Certificates {
         }
     }
 
-    /// Sends a request to another node. `https://host:port` gets it with this node's certificate. `host:port` gets it as plain
-    /// HTTP, which older nodes need, and again over HTTPS if the node asks for that or for credentials.
+    /// Sends a request to another node. For `https://host:port` it uses this node's certificate. For `host:port` it
+    /// uses plain HTTP, which older nodes need, and retries over HTTPS if the node asks for HTTPS or for credentials.
     ///
     /// # Errors
     /// As [`HttpClient::call`].

@@ -130,8 +130,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     run_with_commit("", arguments.into_iter().collect())
 }
 
-/// As [`run`]; `--version` names the commit unless it is empty. The caller knows it, so that a new commit does not
-/// compile this library again.
+/// Like [`run`], but `--version` also prints `commit` unless it is empty. The caller passes it in, so that a new commit
+/// does not recompile this library.
 pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
     let version: &'static str = match commit {
         "" => env!("CARGO_PKG_VERSION"),
@@ -150,7 +150,8 @@ pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// At the prompt the connection is fixed; here each command has the flags of a [`Connection`] as well.
+/// Builds the parser. Unlike at the prompt, where the connection is fixed, each command also has the flags of a
+/// [`Connection`].
 fn parser() -> clap::Command {
     Cli::command().mut_subcommands(|command| match ClientCommand::has_subcommand(command.get_name()) {
         true => Connection::augment_args(command),
@@ -237,7 +238,8 @@ fn manual_page(of: &[String]) -> Result<(), ServiceError> {
     output::write(&page)
 }
 
-/// An error of `parser` in one line: the mistake, what may have been meant, and the help to read. `words`: what was typed.
+/// Formats an error of `parser` as one line: the mistake, what may have been meant, and the help to read. `words` is
+/// what the user typed.
 pub(crate) fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsString]) -> String {
     let text = error.render().to_string();
     let mut parts: Vec<String> = text
@@ -272,7 +274,8 @@ pub(crate) fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsS
     line.strip_prefix("error: ").unwrap_or(&line).to_owned()
 }
 
-/// The name that a misspelt word probably means. The parser's own suggestion misses swapped letters in short words.
+/// Returns the name that a misspelt word probably means. The parser's own suggestion misses swapped letters in short
+/// words.
 fn nearest<'a>(word: &str, names: &[&'a str]) -> Option<&'a str> {
     let near = names.iter().map(|name| (strsim::osa_distance(word, name), *name));
     near.filter(|(distance, name)| *distance <= 2 && 2 * distance < name.len().max(3)).min().map(|(_, name)| name)

@@ -76,12 +76,12 @@ pub(crate) struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// The directory of all nodes' data; `None` if it is in memory. A data directory belongs to one engine and one cluster, so
-    /// by default each engine and size has its own.
+    /// Returns the directory of all nodes' data, or `None` if it is in memory. A data directory belongs to one engine
+    /// and one cluster, so by default each engine and size has its own.
     fn directory(&self) -> Option<PathBuf> {
         let default = || Path::new("quorate-cluster").join(format!("{}-{}", self.engine, self.nodes));
         let directory = self.dir.clone().unwrap_or_else(default);
-        // Absolute, so that the commands that are printed work in any directory.
+        // Make the path absolute, so that the printed commands work in any directory.
         (!self.is_volatile()).then(|| std::path::absolute(&directory).unwrap_or(directory))
     }
 
@@ -107,7 +107,7 @@ pub(crate) async fn run(arguments: ClusterArgs) -> Result<(), ServiceError> {
     if nodes.nodes.is_empty() {
         return Err(ServiceError::Failed(format!("no node can be started; {}", nodes.missing.join("; "))));
     }
-    // Dropped, and so ended, after the nodes.
+    // The relay is dropped, and so stopped, after the nodes.
     let _relay = relay::start(&arguments, &nodes.nodes).await?;
     let (lines, mut output) = mpsc::channel(LINES_WAITING_MAX);
     let (kill, killed) = watch::channel(false);

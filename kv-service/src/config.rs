@@ -30,11 +30,11 @@ pub struct NodeConfig {
     /// The values of `--engine-option`, each `NAME=VALUE`. They are checked as soon as the engine is known.
     pub engine_options: Vec<String>,
     pub node: NodeId,
-    /// The address for peers.
+    /// The listening address for peers.
     pub listen: SocketAddr,
-    /// The address for HTTP.
+    /// The listening address for HTTP.
     pub http: SocketAddr,
-    /// The address at which peers reach this node, `host:port`; `None`: `listen`.
+    /// The `host:port` at which peers reach this node. `None` means `listen`.
     pub advertise: Option<String>,
     /// The value of `--advertise-http`; see [`NodeConfig::advertised_http`].
     pub advertise_http: Option<String>,
@@ -42,39 +42,39 @@ pub struct NodeConfig {
     pub etcd: Option<SocketAddr>,
     /// The value of `--advertise-etcd`; see [`NodeConfig::advertised_etcd`].
     pub advertise_etcd: Option<String>,
-    /// Other machines may connect without certificates.
+    /// Whether other machines may connect without certificates.
     pub insecure: bool,
     /// The names under which clients may reach the HTTP server.
     pub http_names: Vec<String>,
     pub store: StoreKind,
-    /// Unused by a store in memory.
+    /// The data directory. A store in memory does not use it.
     pub data_dir: PathBuf,
-    /// The other founders, `host:port` each.
+    /// The `host:port` of each other founder.
     pub peers: BTreeMap<NodeId, String>,
-    /// `None` for a founder of the cluster.
+    /// How to join a running cluster; `None` for a founder.
     pub join: Option<Join>,
-    /// `None`: development certificates.
+    /// The directory of the certificates. `None` means development certificates.
     pub tls_dir: Option<PathBuf>,
     pub reads: ReadMode,
-    /// As given by the flag. Without it, a node that restarts or joins uses that of its cluster.
+    /// The value of `--write-quorum`. Without the flag, a node that restarts or joins uses its cluster's write quorum.
     pub write_quorum: WriteQuorum,
     /// Whether a write waits for the disk.
     pub sync: bool,
-    /// For experiments: a delay of each write to the log.
+    /// An artificial delay of each write to the log, for experiments.
     pub log_delay: Duration,
-    /// Streams for replication to each peer.
+    /// The number of replication streams to each peer.
     pub replication_streams: usize,
     pub telemetry: Telemetry,
     pub timing: Timing,
     pub request_timeout: Duration,
     pub limits: KvLimits,
     pub memory: MemoryBudget,
-    /// The limit of all keys and values together.
+    /// The maximum total size of all keys and values.
     pub quota_bytes: Option<u64>,
-    /// `None`: half of each listener's connections.
+    /// The maximum number of connections from one address. `None` means half of each listener's connections.
     pub connections_per_address: Option<usize>,
     pub snapshots: SnapshotSettings,
-    /// The seed of random timeouts. `None`: a new one at each start.
+    /// The seed of random timeouts. `None` means a new seed at each start.
     pub seed: Option<u64>,
     /// Stop when standard input ends, because the process that started this node holds the other end.
     pub exit_with_parent: bool,
@@ -83,9 +83,9 @@ pub struct NodeConfig {
 /// How a node joins a running cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Join {
-    /// HTTP addresses of members: at least one, and not this node's own. Those with `https://` never get plain HTTP.
+    /// The HTTP addresses of at least one member, excluding this node. Addresses with `https://` never get plain HTTP.
     pub endpoints: Vec<String>,
-    /// The node stays without a vote.
+    /// Whether the node stays a learner.
     pub learner: bool,
 }
 
@@ -169,7 +169,7 @@ fn millis(setting: &str, given: Option<u64>, default: Duration) -> Result<Durati
 }
 
 fn timing(settings: &Settings, reads: ReadMode) -> Result<Timing, ServiceError> {
-    // A lease loses twice the drift; half of the election timeout must be left of it.
+    // A lease is shortened by twice the drift, and must still last half of the election timeout.
     const PPM_MAX: u64 = 250_000;
     let defaults = Timing::default();
     let election_timeout = millis("election-timeout-ms", settings.election_timeout_ms, defaults.election_timeout)?;
@@ -190,7 +190,7 @@ fn timing(settings: &Settings, reads: ReadMode) -> Result<Timing, ServiceError> 
     Ok(Timing { election_timeout, heartbeat_interval, lease, ..defaults })
 }
 
-/// A node can only tighten the limits that the state machine itself applies.
+/// Checks the configured limits. A node can only tighten the limits that the state machine itself applies.
 fn limits(settings: &Settings) -> Result<KvLimits, ServiceError> {
     let applied = KvLimits::APPLIED;
     let tightened = |setting, given: Option<u64>, most: usize| {
@@ -215,7 +215,7 @@ fn quota_bytes(mb: Option<u64>) -> Result<Option<u64>, ServiceError> {
     Ok((mb > 0).then_some(mb << 20))
 }
 
-/// At least four, because a quarter of them is kept for health checks.
+/// Checks the limit. It must be at least four, because a quarter of the connections is kept for health checks.
 fn connections_per_address(given: Option<u64>) -> Result<Option<usize>, ServiceError> {
     given.map(|given| Ok(in_range("connections-per-address", given, 4, 1 << 16)? as usize)).transpose()
 }

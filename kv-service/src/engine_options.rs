@@ -24,17 +24,17 @@ pub(crate) fn parse(engine: EngineName, assignments: &[String]) -> Result<Engine
     EngineOptions::parse(&engines::options(engine), assignments)
 }
 
-/// The values that a founder with these assignments wants for a new cluster.
+/// Returns the values that a founder with these assignments wants for a new cluster.
 pub(crate) fn for_new_cluster(engine: EngineName, assignments: &[String]) -> Result<AgreedOptions, OptionError> {
     Ok(AgreedOptions::for_new_cluster(&engines::options(engine), &parse(engine, assignments)?))
 }
 
-/// Those of the assignments on which the members must agree.
+/// Returns the assignments on which the members must agree.
 pub(crate) fn agreed_among(engine: EngineName, assignments: &[String]) -> Result<AgreedOptions, OptionError> {
     Ok(AgreedOptions::given(&engines::options(engine), &parse(engine, assignments)?))
 }
 
-/// The options of a member with these assignments. Fails if they contradict the cluster's values.
+/// Returns the options of a member with these assignments. Fails if they contradict the cluster's values.
 pub(crate) fn of_member(
     engine: EngineName,
     assignments: &[String],
@@ -43,7 +43,7 @@ pub(crate) fn of_member(
     cluster.apply_to(&engines::options(engine), parse(engine, assignments)?)
 }
 
-/// Every option of a node at which this engine runs, for its status.
+/// Lists every option of a node that runs this engine, for the node's status.
 pub(crate) fn reply(running: EngineName, options: &EngineOptions) -> Vec<EngineOptionReply> {
     let replies = engines::options(running).into_iter().map(|option| EngineOptionReply {
         name: option.name.to_owned(),

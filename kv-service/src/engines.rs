@@ -18,7 +18,7 @@ macro_rules! engines {
         /// The names of the built-in engines.
         pub const NAMES: &[&str] = &[$(<$engine as Engine>::NAME.as_str()),*];
 
-        /// How the engine can make reads linearizable.
+        /// Returns the modes in which the engine can make reads linearizable.
         pub fn reads(name: EngineName) -> &'static [ReadMode] {
             $(if name == <$engine as Engine>::NAME {
                 return <$engine as Engine>::READS;
@@ -26,7 +26,7 @@ macro_rules! engines {
             external(name).map_or(&[], |external| external.reads)
         }
 
-        /// Whether the engine supports other quorums than majorities.
+        /// Returns whether the engine supports quorums other than majorities.
         pub fn has_flexible_quorums(name: EngineName) -> bool {
             $(if name == <$engine as Engine>::NAME {
                 return <$engine as Engine>::FLEXIBLE_QUORUMS;
@@ -34,7 +34,8 @@ macro_rules! engines {
             external(name).is_some_and(|external| external.has_flexible_quorums)
         }
 
-        /// The options that a node with this engine accepts. They include those of the engine that it can switch to.
+        /// Returns the options that a node with this engine accepts, including the options of the engine that it can
+        /// switch to.
         pub fn options(name: EngineName) -> Vec<EngineOption> {
             $(if name == <$engine as Engine>::NAME {
                 return <$engine as Engine>::options();
@@ -42,7 +43,7 @@ macro_rules! engines {
             external(name).map_or_else(Vec::new, |external| (external.options)())
         }
 
-        /// Whether the option has an effect while this engine runs.
+        /// Returns whether the option has an effect while this engine runs.
         pub fn reads_option(name: EngineName, option: &EngineOption) -> bool {
             let is_in = |options: Vec<EngineOption>| options.iter().any(|own| own.name == option.name);
             $(if name == <$engine as Engine>::NAME {
@@ -117,12 +118,12 @@ fn external(name: EngineName) -> Option<&'static ExternalEngine> {
     externals().iter().copied().find(|external| external.name == name)
 }
 
-/// The names of all engines.
+/// Returns the names of all engines.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     NAMES.iter().copied().chain(externals().clone().into_iter().map(|external| external.name.as_str()))
 }
 
-/// The names of all engines, for error texts.
+/// Returns the names of all engines, for error texts.
 pub fn known() -> String {
     names().collect::<Vec<_>>().join(", ")
 }
@@ -135,24 +136,25 @@ pub fn parse(name: &str) -> Result<EngineName, ServiceError> {
         .ok_or_else(|| ServiceError::UnknownEngine { found: name.to_owned(), known: known() })
 }
 
-/// The error of a node that needs `--engine`.
+/// Returns the error of a node that needs `--engine`.
 pub(crate) fn none_chosen() -> ServiceError {
     ServiceError::Usage(format!("no engine is chosen; add --engine with one of: {}", known()))
 }
 
-/// The engine that a running cluster can switch to from this one, if any.
+/// Returns the engine that a running cluster can switch to from `name`, if any.
 pub fn switches_to(name: EngineName) -> Option<EngineName> {
     let pair = [RaftFirst::NAME, PaxosFirst::NAME];
     pair.iter().position(|engine| *engine == name).map(|place| pair[1 - place])
 }
 
-/// The engine of an era, in a cluster that was founded with `first`.
+/// Returns the engine of an era, in a cluster that was bootstrapped with `first`.
 pub fn in_era(first: EngineName, era: Era) -> EngineName {
     switches_to(first).filter(|_| !era.is_even()).unwrap_or(first)
 }
 
-/// Whether the engine accepts each slot independently of the slots before it, so that its log can mix the values of several
-/// leaders. Engines that another program has added are assumed to keep a prefix of one leader's log, as Raft does.
+/// Returns whether the engine accepts each slot independently of the slots before it, so that its log can mix the
+/// values of several leaders. Engines that another program has added are assumed to keep a prefix of one leader's log,
+/// as Raft does.
 pub fn has_independent_slots(name: EngineName) -> bool {
     name == PaxosFirst::NAME
 }

@@ -56,8 +56,8 @@ pub enum ServiceError {
 }
 
 impl ServiceError {
-    /// 2 for wrong usage or configuration, 1 for a failure, such as a path that does not exist. For a command under a lock,
-    /// the status that a shell returns.
+    /// Returns the exit status: 2 for wrong usage or configuration, 1 for a failure, such as a path that does not
+    /// exist. For a command under a lock, it is the status that a shell returns.
     pub fn exit_status(&self) -> u8 {
         match self {
             ServiceError::Usage(_) | ServiceError::UnknownEngine { .. } => 2,

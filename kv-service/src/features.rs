@@ -53,10 +53,10 @@ pub enum NotReady {
 
 /// What a node knows from its handshakes.
 pub trait PeerLevels: Send + Sync {
-    /// The highest level of a peer's build; `None` if the peer is not connected.
+    /// Returns the highest level that a peer's build supports, or `None` if the peer is not connected.
     fn supported_by(&self, node: NodeId) -> Option<u8>;
 
-    /// Whether the cluster uses the feature, even if this node has not applied its first entry yet.
+    /// Returns whether the cluster uses the feature, even if this node has not applied its first entry yet.
     fn is_required(&self, feature: Feature) -> bool;
 }
 
@@ -71,7 +71,7 @@ impl PeerLevels for QuicTransport {
 }
 
 impl<T: Tables> Service<T> {
-    /// Checks that all other members support the feature. Call it after a read barrier, or the members may be old ones.
+    /// Checks that all other members support the feature. Call it after a read barrier, or the membership may be stale.
     pub(crate) fn check_members(&self, feature: Feature) -> Result<(), NotReady> {
         let membership = self.log.status().engine.membership;
         membership.peers_of(self.identity.node).try_for_each(|node| match self.peers.supported_by(node) {
@@ -81,7 +81,7 @@ impl<T: Tables> Service<T> {
         })
     }
 
-    /// Whether this node knows that the cluster has ever used the feature.
+    /// Returns whether this node knows that the cluster has ever used the feature.
     pub(crate) fn uses(&self, feature: Feature) -> bool {
         match feature {
             Feature::Users => self.auth.is_in_use(&self.kv.auth()),

@@ -12,7 +12,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::error::ServiceError;
 use crate::store;
 
-/// For logs, sockets, snapshots being sent or received, and the runtime.
+/// The files reserved for logs, sockets, snapshots being sent or received, and the runtime.
 const OTHER_FILES: u64 = 128;
 /// With fewer files a node does not start.
 const FILES_MIN: u64 = 256;
@@ -34,7 +34,7 @@ pub(crate) fn raise() -> Result<(), ServiceError> {
     }
 }
 
-/// How many connections may be open, so that enough files are left for everything else.
+/// Returns how many connections may be open, so that enough files are left for everything else.
 pub(crate) fn connections_max() -> usize {
     let left = files_max().saturating_sub(store::open_files_max() + OTHER_FILES);
     usize::try_from(left).unwrap_or(usize::MAX).max(1)

@@ -1,4 +1,4 @@
-//! Finds the engine that a node's cluster was founded with. Stores and handshakes keep its name after a switch.
+//! Finds the engine that a node's cluster was bootstrapped with. Stores and handshakes keep its name after a switch.
 //!
 //! | the node | learns it from | `--engine` |
 //! | --- | --- | --- |
@@ -57,7 +57,7 @@ fn check_closed_store<S: NodeStore>(config: &NodeConfig) -> Result<(), ServiceEr
     S::stored_ident(config).map_or(Ok(()), |ident| bootstrap::check_flags(config, &ident))
 }
 
-/// Whether a cluster that began with `first` and has reached `era` has ever switched to `named`.
+/// Returns whether a cluster that began with `first` and has reached `era` has ever switched to `named`.
 fn is_second(first: EngineName, era: Era, named: EngineName) -> bool {
     era > Era(0) && engines::switches_to(first) == Some(named)
 }

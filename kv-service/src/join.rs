@@ -30,9 +30,9 @@ use crate::error::ServiceError;
 
 /// How long one member may take before the next one is asked.
 const ATTEMPT: Duration = Duration::from_secs(5);
-/// Between two rounds over all members.
+/// The pause between two rounds over all members.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The member's timeout is a little less than [`ATTEMPT`], so that its answer arrives in time.
+/// The member's timeout is a little less than [`ATTEMPT`], so that its response arrives in time.
 const PATH: &str = "/v1/members?timeout_ms=4500";
 
 /// Asks the cluster to add this node at `address`, without a time limit; returns the founders. `waiting_for` receives the
@@ -66,7 +66,7 @@ pub async fn engine(
     Ok(call(join, certificates, Method::GET, "/v1/engine", None, waiting_for).await?.1)
 }
 
-/// A node joins as a learner, because no quorum depends on a learner.
+/// Builds the join request. A node joins as a learner, because no quorum depends on a learner.
 fn request(ident: &StoreIdent, address: String) -> MemberRequest {
     MemberRequest {
         id: ident.owner.node.0,
@@ -78,7 +78,7 @@ fn request(ident: &StoreIdent, address: String) -> MemberRequest {
     }
 }
 
-/// Restored tables would differ from those of the cluster.
+/// Rejects a restored store, because its tables would differ from the cluster's tables.
 fn refuse_restored(ident: &StoreIdent) -> Result<(), ServiceError> {
     match ident.initial.restored_from {
         None => Ok(()),
@@ -102,7 +102,7 @@ async fn ask(
     call(join, certificates, Method::POST, PATH, Some(request), waiting_for).await
 }
 
-/// Asks one member after the other, round after round.
+/// Asks the members in turn, round after round.
 async fn call<R: DeserializeOwned>(
     join: &Join,
     certificates: &Certificates,
@@ -111,7 +111,7 @@ async fn call<R: DeserializeOwned>(
     body: Option<&MemberRequest>,
     waiting_for: &watch::Sender<String>,
 ) -> Result<(String, R), ServiceError> {
-    // With the last error of each.
+    // Keep the last error of each member.
     let mut members: Vec<_> = join.endpoints.iter().map(|endpoint| (endpoint, String::new())).collect();
     loop {
         for (endpoint, said) in &mut members {
@@ -124,7 +124,7 @@ async fn call<R: DeserializeOwned>(
             }
             let error = error.to_string();
             if *said != error {
-                // In quotation marks, because the text may come from any server.
+                // Quote the text, because it may come from any server.
                 tracing::info!(%endpoint, error = ?error.to_string(), "joining, not added yet");
                 *said = error;
             }
@@ -136,7 +136,7 @@ async fn call<R: DeserializeOwned>(
     }
 }
 
-/// Whether a retry would fail in the same way until an operator acts.
+/// Returns whether a retry would fail in the same way until an operator acts.
 fn is_final(error: &HttpError) -> bool {
     match error {
         HttpError::Api { code, status, .. } => match code {
@@ -145,7 +145,7 @@ fn is_final(error: &HttpError) -> bool {
             | ErrorCode::IdInUse
             | ErrorCode::TooLarge
             | ErrorCode::Unsupported => true,
-            // From a later build, or from a server that is not a node.
+            // This code comes from a later build, or from a server that is not a node.
             ErrorCode::Other => *status < 500,
             _ => false,
         },
@@ -158,7 +158,7 @@ fn refused(endpoint: &str, reason: &str) -> ServiceError {
     ServiceError::Joining { reason: format!("{endpoint} says: {reason}; then start this node again") }
 }
 
-/// The founders in the reply. Their hash must be the cluster id, since a store never changes its cluster.
+/// Returns the founders in the reply. Their hash must be the cluster id, since a store never changes its cluster.
 fn initial_cluster(reply: &MemberAddedReply, engine: EngineName) -> Result<InitialCluster, String> {
     let number =
         |text: &str| u128::from_str_radix(text, 16).map_err(|_| format!("'{text}' is not an id; run the same build"));

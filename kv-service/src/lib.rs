@@ -52,7 +52,7 @@ pub mod watch;
 pub use error::ServiceError;
 pub use service::{Identity, Service};
 
-/// Here and not in `main.rs`, so that a program with further engines is measured with the same allocator.
+/// The allocator is set here and not in `main.rs`, so that a program with further engines is measured with it too.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -1,6 +1,7 @@
 //! Changes the membership for an admin, on every interface.
 //!
-//! A change first waits until the present membership is stable, and ends when the new one is in force at this node.
+//! A change first waits until the current membership is stable, and completes when the new membership is in force at
+//! this node.
 
 mod request;
 
@@ -26,7 +27,8 @@ pub(crate) const NO_STORE: StoreId = StoreId(0);
 /// How often the node's status is checked. It is usually a moment behind the applied entries.
 const STATUS_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Changes the membership to what `wanted` returns for the present one and the nodes that have ever voted.
+/// Changes the membership to the result of `wanted`, which receives the current membership and the nodes that have ever
+/// voted.
 pub(crate) async fn change<T: Tables, E: From<ApiError>>(
     service: &Service<T>,
     principal: &Principal,
@@ -42,7 +44,7 @@ pub(crate) async fn change<T: Tables, E: From<ApiError>>(
     let read = log.read_barrier(service.reads, left().min(service.request_timeout)).await;
     let index = read.map_err(|error| explain(service, ApiError::for_read(&error, leader())))?;
     let (present, applied) = stable_membership(service, index, deadline).await?;
-    // Again, because the request may have waited for minutes.
+    // Authorize again, because the request may have waited for minutes.
     service.authorize(principal, Need::CLUSTER_ADMIN).await.map_err(ApiError::from)?;
     let target = wanted(&present, &applied)?;
     if target.same_members(&present) {
@@ -61,8 +63,8 @@ pub(crate) async fn change<T: Tables, E: From<ApiError>>(
     Ok(())
 }
 
-/// Waits until no membership change is in progress, and returns the membership. One that is not committed yet could
-/// still be overwritten by a new leader.
+/// Waits until no membership change is in progress, and returns the membership. An uncommitted membership could still
+/// be overwritten by a new leader.
 async fn stable_membership<T: Tables>(
     service: &Service<T>,
     index: LogIndex,

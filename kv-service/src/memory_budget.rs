@@ -15,7 +15,7 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// Both are at most a tebibyte.
+    /// Creates a budget from two sizes in MiB, each at most a tebibyte.
     pub fn from_mb(mb: u64, index_mb: u64) -> MemoryBudget {
         MemoryBudget { bytes: (mb as usize) << 20, index_bytes_max: (index_mb as usize) << 20 }
     }

@@ -33,17 +33,17 @@ pub(crate) use requests::{Interface, Operation, Outcome, Timer};
 /// The statistics of the parts below the service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Log and tables.
+    /// The statistics of the log and the tables.
     pub store: StoreCounts,
-    /// Connections to peers.
+    /// The statistics of the connections to peers.
     pub transport: TransportCounts,
     pub peers: BTreeMap<NodeId, PeerStatus>,
     pub replica: ReplicaCounts,
     /// Log lines that were dropped because standard error was not read.
     pub dropped_log_lines: u64,
-    /// The memory of the index of all keys, about.
+    /// The approximate memory of the index of all keys.
     pub index_bytes: u64,
-    /// What counts towards the quota.
+    /// The bytes that count towards the quota.
     pub items_bytes: u64,
     pub space: Space,
     pub certificate_expires_unix_s: u64,

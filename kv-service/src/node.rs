@@ -8,7 +8,7 @@
 //!
 //! Everything but HTTP, gRPC and the disks runs on the thread that calls [`run`]: see [`HttpThreads`].
 //!
-//! The order of the start: bind the ports, open the store, found or join a cluster, start the engine, serve clients.
+//! The startup order is: bind the ports, open the store, bootstrap or join a cluster, start the engine, serve clients.
 //! Until the cluster is known, HTTP requests get a 503 that says what the node waits for. A leader that is asked to
 //! stop transfers leadership first.
 
@@ -52,7 +52,7 @@ use crate::store::NodeStore;
 use crate::telemetry;
 use crate::watch::Watches;
 
-/// The most requests of this node's clients in flight.
+/// The maximum number of client requests in flight at this node.
 const REQUESTS_MAX: usize = 65_536;
 
 /// Runs a node until it is asked to stop or fails.
@@ -159,7 +159,7 @@ struct Startup<'a> {
 }
 
 impl Startup<'_> {
-    /// Answers HTTP requests with 503 until `step` ends. Returns `None` if the node is stopped first.
+    /// Responds to HTTP requests with 503 until `step` ends. Returns `None` if the node is stopped first.
     async fn wait_for<R>(&mut self, step: impl Future<Output = R>) -> Option<R> {
         let mut temporary_server = JoinSet::new();
         let outcome = tokio::select! {
@@ -192,7 +192,7 @@ fn panicked(error: tokio::task::JoinError) -> ServiceError {
     ServiceError::Failed(format!("the HTTP server failed: {error}"))
 }
 
-/// Returns the cluster of the node's store. If there is none yet, founds or joins one.
+/// Returns the cluster of the node's store. If there is none yet, bootstraps or joins a cluster.
 async fn find_cluster(
     config: &NodeConfig,
     store: &impl NodeStore,
@@ -245,7 +245,7 @@ async fn until_stopped(
             // If the supervisor is gone, all local nodes stop, and there is no other node to lead. Otherwise clients
             // are served until another node leads.
             if reason != StopReason::ParentGone {
-                // Time for two attempts, but at least a second.
+                // Allow time for two attempts, but at least a second.
                 let patience = Duration::from_secs(1).max(2 * config.timing.election_timeout);
                 tokio::select! {
                     () = replica.transfer_before_shutdown(patience) => {}

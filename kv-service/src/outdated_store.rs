@@ -7,8 +7,8 @@
 //!
 //! Without the mark each attempt to start would count as a new start, until the peers accept the copy.
 //!
-//! A store is outdated, too, once another member was recovered as a new cluster. Old members cannot connect to that, but a
-//! majority of them would serve the old data to clients.
+//! A store is also outdated once another member was recovered as a new cluster. Old members cannot connect to the new
+//! cluster, but a majority of them would serve the old data to clients.
 
 use std::sync::Arc;
 
@@ -80,13 +80,13 @@ async fn stop_if_outdated<S: NodeStore>(
     failure.send_replace(Some(reason));
 }
 
-/// The cluster that `recover` makes of a member of `old`. The other members can compute its id, and so recognise it. It
-/// keeps the old cluster's `options`, so that the node's configuration stays valid.
+/// Returns the cluster that `recover` creates from a member of `old`. The other members can compute its id, and so
+/// recognise it. It keeps the old cluster's `options`, so that the node's configuration stays valid.
 pub(crate) fn successor(old: ClusterId, options: &AgreedOptions, node: NodeId, member: Member) -> InitialCluster {
     InitialCluster { options: options.clone(), ..InitialCluster::new([(node, member)], Some(SnapshotId(old.0))) }
 }
 
-/// The member whose [`successor`] has rejected this node, if that is the cause.
+/// Returns the member whose [`successor`] has rejected this node, if that is the cause.
 fn recovered_member(log: &dyn ReplicatedLog, options: &AgreedOptions, rejection: &Rejection) -> Option<NodeId> {
     let RejectionCause::Hello(HandshakeRejection::OtherCluster { expected, found }) = rejection.cause else {
         return None;
@@ -103,7 +103,7 @@ pub fn mark_if_rejected(store: &impl NodeStore, transport: &QuicTransport) -> Re
     if is_outdated { store.mark_outdated() } else { Ok(()) }
 }
 
-/// Whether a peer has seen a later start of this node's store.
+/// Returns whether a peer has seen a later start of this node's store.
 pub fn is_rejected_as_outdated(node: NodeId, rejection: &Rejection) -> bool {
     let cause = &rejection.cause;
     let is_this_node = matches!(cause, RejectionCause::Hello(HandshakeRejection::StoreWentBack { node: rejected, .. }) if *rejected == node);

@@ -28,7 +28,7 @@ use crate::watch::Watches;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub cluster_id: ClusterId,
-    /// The engine that the cluster was founded with. The log's status names the present one.
+    /// The engine that the cluster was bootstrapped with. The log's status names the current engine.
     pub first_engine: EngineName,
     pub node: NodeId,
     /// The id of the data directory. A member with the same node id and another store id is a different node.
@@ -36,7 +36,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Whether the membership contains this node with this data directory.
+    /// Returns whether the membership contains this node with this data directory.
     pub fn is_in(&self, membership: &Membership) -> bool {
         membership.members.get(&self.node).is_some_and(|member| member.store == self.store)
     }
@@ -60,16 +60,16 @@ pub struct Service<T: Tables> {
     pub initial: InitialCluster,
     /// The options with which the engine runs at this node.
     pub engine_options: EngineOptions,
-    /// Checked before a command is proposed.
+    /// The limits that are checked before a command is proposed.
     pub limits: KvLimits,
-    /// The most memory that the index of all keys may take before writes that may create a key are rejected.
+    /// The maximum memory of the index of all keys. Beyond it, writes that may create a key are rejected.
     pub index_bytes_max: usize,
-    /// The quota and the room on the disk.
+    /// The quota and the free space on the disk.
     pub space: watch::Sender<Space>,
     /// How linearizable reads are made, unless a request asks for `lease`.
     pub reads: ReadMode,
     pub request_timeout: Duration,
-    /// Woken by every new revision.
+    /// The state that watchers share. Every new revision wakes them.
     pub watches: Watches,
     /// The HTTP address of a node, if it is known: `host:port`, after `https://` if the node requires HTTPS.
     pub http_address_of: Box<dyn Fn(NodeId) -> Option<String> + Send + Sync>,
@@ -90,7 +90,7 @@ pub enum SubmitError {
     /// The log rejected the batch or does not know its outcome.
     #[error(transparent)]
     Log(#[from] RequestError),
-    /// The keys fill the memory that they may take, so the batch was not proposed. Deletions still are.
+    /// The index has reached its memory limit, so the batch was not proposed. Deletions are still accepted.
     #[error(
         "the index of all keys takes {mb} MiB, the most that --index-memory-mb allows; delete keys, or restart the nodes with \
          more"
@@ -109,8 +109,8 @@ pub enum SubmitError {
 }
 
 impl SubmitError {
-    /// Whether the batch was not applied and will not be. Otherwise its outcome is unknown. That includes a batch in
-    /// flight when the replica stopped, and replies that cannot be decoded.
+    /// Returns whether the batch was not applied and will not be. Otherwise its outcome is unknown. That includes a
+    /// batch in flight when the replica stopped, and replies that cannot be decoded.
     pub fn is_definite(&self) -> bool {
         match self {
             SubmitError::Auth(_) => true,
@@ -123,18 +123,19 @@ impl SubmitError {
 }
 
 impl<T: Tables> Service<T> {
-    /// Rejects a command that may add data if there is no room. Call it for each command, so that a put does not fail the
-    /// deletes in its batch. Let the command pass anyway if it [is a duplicate](Service::is_duplicate).
+    /// Rejects a command that may add data if there is no free space. Call it for each command, so that a put does not
+    /// fail the deletes in its batch. Let the command pass anyway if it [is a duplicate](Service::is_duplicate).
     pub fn check_space(&self, command: &Command) -> Result<(), NoSpace> {
         if !command.may_create_key() {
             return Ok(());
         }
         let space = *self.space.borrow();
-        // Without a quota, spare each put the state's lock.
+        // Without a quota, a put need not take the state's lock.
         space.check(space.quota_bytes.map_or(0, |_| self.kv.items_bytes()))
     }
 
-    /// Whether a write was applied before, and would only get its reply. Another thread waits for the state machine.
+    /// Returns whether a write was applied before, and would only get its stored reply. It waits for the state machine
+    /// on another thread.
     pub async fn is_duplicate(&self, session: Option<SessionTag>) -> bool {
         let Some(tag) = session else { return false };
         if let Some(has_reply) = self.kv.try_has_reply(tag) {
@@ -182,7 +183,7 @@ impl<T: Tables> Service<T> {
         self.log.read_barrier(mode, timeout).await.map(drop)
     }
 
-    /// The membership as this node has applied it, and the nodes that have ever voted.
+    /// Returns the membership as this node has applied it, and the nodes that have ever voted.
     pub fn applied_members(&self) -> AppliedMembership {
         self.kv.membership().unwrap_or_else(|| AppliedMembership::initial(Arc::default()))
     }

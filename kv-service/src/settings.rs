@@ -177,14 +177,14 @@ impl Settings {
         let mut settings = Settings::from_file(file)?;
         let from_file = settings.engine_options.take().unwrap_or_default();
         settings.update_from_arg_matches(matches).map_err(|error| ServiceError::Usage(error.to_string()))?;
-        // The later one of two assignments counts.
+        // If an option is assigned twice, the later assignment wins.
         settings.engine_options.get_or_insert_default().splice(..0, from_file);
         Ok(settings)
     }
 
     fn from_file(path: &Path) -> Result<Settings, ServiceError> {
         let name = path.display();
-        // As for every path that does not exist, this is a failure and not wrong usage.
+        // As with every missing path, this is a failure and not a usage error.
         let text = fs::read_to_string(path).map_err(|error| {
             ServiceError::Failed(format!(
                 "cannot read the configuration {name}: {error}; check the path given with --config"

@@ -1,8 +1,8 @@
-//! The quota and the room on the disk: warns early, and rejects growth while deletions still fit.
+//! Monitors the quota and the free disk space: warns early, and rejects growth while deletions still fit.
 //!
 //! ```text
 //!   80 % used ──▶ warning
-//!   quota reached, or only the required room left ──▶ puts and appends get `no_space`; all else goes on
+//!   quota reached, or only the required space left ─▶ puts and appends get `no_space`; all else goes on
 //!   disk nearly full ──▶ reclaim: trim the log, compact ──▶ puts are accepted again
 //! ```
 //!
@@ -47,15 +47,15 @@ pub enum NoSpace {
 /// What a node may use, and the latest measurement of its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// The limit of all keys and values together.
+    /// The maximum total size of all keys and values.
     pub quota_bytes: Option<u64>,
-    /// All zero for a store in memory.
+    /// The latest measurement. It is all zero for a store in memory.
     pub disk: DiskSpace,
     pub is_disk_full: bool,
 }
 
 impl Space {
-    /// Whether the data may grow beyond `used_bytes`.
+    /// Checks that the data may grow beyond `used_bytes`.
     pub fn check(&self, used_bytes: u64) -> Result<(), NoSpace> {
         match self.quota_bytes {
             Some(quota_bytes) if used_bytes >= quota_bytes => Err(NoSpace::Quota { mb: quota_bytes >> 20 }),
@@ -64,19 +64,21 @@ impl Space {
         }
     }
 
-    /// A full disk needs some more room than the least, or it would be full again with the next write.
+    /// Records a measurement. A full disk needs more than the minimum free space to accept writes again, or the next
+    /// write would fill it.
     fn record(&mut self, disk: DiskSpace) {
         let extra_bytes = if self.is_disk_full { disk.margin_bytes / 4 } else { 0 };
         self.is_disk_full = disk.available_bytes < disk.required_bytes + extra_bytes;
         self.disk = disk;
     }
 
-    /// How much may be written until the disk counts as full.
+    /// Returns how much may be written until the disk counts as full.
     fn room_bytes(&self) -> u64 {
         self.disk.available_bytes.saturating_sub(self.disk.required_bytes)
     }
 
-    /// The required room does not count as free, so that the warning comes before the first rejection on any disk.
+    /// Returns the disk usage in percent. The required space does not count as free, so that the warning comes before
+    /// the first rejection on any disk.
     fn disk_percent(&self) -> u64 {
         let used_bytes = self.disk.size_bytes.saturating_sub(self.disk.available_bytes);
         percent(used_bytes, used_bytes + self.room_bytes())
@@ -116,7 +118,7 @@ async fn measure(space: &watch::Sender<Space>, disk: Option<&Arc<dyn Disk>>, use
     }
 }
 
-/// Runs `work` on a thread that may wait.
+/// Runs `work` on a thread that may block.
 async fn on_disk<R: Send + 'static>(
     disk: &Arc<dyn Disk>,
     work: impl FnOnce(&dyn Disk) -> Result<R, ServiceError> + Send + 'static,

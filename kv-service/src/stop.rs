@@ -62,7 +62,7 @@ pub(crate) async fn requested() -> Result<StopReason, ServiceError> {
 
 fn end_of_input() -> oneshot::Receiver<()> {
     let (sender, ended) = oneshot::channel();
-    // On its own thread, because a blocking read would delay the runtime's shutdown.
+    // Use a separate thread, because a blocking read would delay the runtime's shutdown.
     std::thread::spawn(move || {
         // The supervisor sends nothing. An error also means the end.
         let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());

@@ -1,4 +1,4 @@
-//! The stores that a node can run on. No other module of this crate names one.
+//! The stores that a node can run on. No other module of this crate names a concrete store.
 //!
 //! ```text
 //!   --store disk     RocksDB in the data directory          feature "rocksdb", on by default
@@ -24,18 +24,18 @@ use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::node;
 
-/// For commands that work on a data directory.
+/// The disk store, for commands that work on a data directory.
 #[cfg(feature = "rocksdb")]
 pub use storage_rocks as disk;
 
 /// Where a node keeps its data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StoreKind {
-    /// In its data directory.
+    /// The data is in the node's data directory.
     #[cfg(feature = "rocksdb")]
     #[default]
     Disk,
-    /// In memory, until the process ends.
+    /// The data is in memory, until the process ends.
     #[cfg_attr(not(feature = "rocksdb"), default)]
     Memory,
 }
@@ -59,13 +59,13 @@ impl StoreKind {
         }
     }
 
-    /// Whether the data is lost when the process ends.
+    /// Returns whether the data is lost when the process ends.
     pub fn is_volatile(self) -> bool {
         self == StoreKind::Memory
     }
 }
 
-/// How many files a store keeps open at most.
+/// Returns how many files a store keeps open at most.
 pub fn open_files_max() -> u64 {
     #[cfg(feature = "rocksdb")]
     return disk::open_files_max();
@@ -93,7 +93,8 @@ pub fn keep_files_private() {
 pub struct StoredEngine {
     pub first: EngineName,
     pub era: Era,
-    /// Whether the node has received the change that added it. Until then `era` may be earlier than the one it joined in.
+    /// Whether the node has received the change that added it. Until then `era` may be earlier than the era in which it
+    /// joined.
     pub is_member: bool,
 }
 
@@ -102,21 +103,23 @@ pub trait NodeStore: Store + Sized {
     /// Opens the node's store. Fails if the data belongs to another node or first engine, or is damaged.
     fn open(config: &NodeConfig, first_engine: EngineName) -> Result<Self, ServiceError>;
 
-    /// What the node's closed store says about the engine; `None` if it is blank. Fails if it cannot be read.
+    /// Reads the engine from the node's closed store. Returns `None` if the store is blank, and fails if it is
+    /// unreadable.
     fn stored_engine(config: &NodeConfig) -> Result<Option<StoredEngine>, ServiceError>;
 
-    /// The identity of the node's closed store; `None` if it is blank or unreadable, which [`open`](NodeStore::open) reports.
+    /// Reads the identity of the node's closed store. Returns `None` if the store is blank or unreadable, which
+    /// [`open`](NodeStore::open) reports.
     fn stored_ident(config: &NodeConfig) -> Option<StoreIdent>;
 
     /// Snapshots that can be downloaded as files, if the store has them.
     fn backups(&self) -> Option<Arc<dyn Backups>>;
 
-    /// The store's disk, if it has one.
+    /// Returns the store's disk, if it has one.
     fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
         None
     }
 
-    /// The starts of the peers' stores that [`save_peer_starts`](NodeStore::save_peer_starts) has saved.
+    /// Returns the starts of the peers' stores that [`save_peer_starts`](NodeStore::save_peer_starts) has saved.
     fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, ServiceError>;
 
     /// Saves the latest starts of the peers' stores for the next start, if the store outlives the process.
@@ -125,10 +128,10 @@ pub trait NodeStore: Store + Sized {
     /// Makes sure that the store is never opened again: a peer has seen a later start of it.
     fn mark_outdated(&self) -> Result<(), ServiceError>;
 
-    /// The set of [features](crate::features) that a build needs to open the store.
+    /// Returns the set of [features](crate::features) that a build needs to open the store.
     fn required_features(&self) -> u8;
 
-    /// Adds to that set, if the store outlives the process.
+    /// Adds to the required features, if the store outlives the process.
     fn require_features(&self, features: u8) -> Result<(), ServiceError>;
 
     /// Lets one function pointer start an engine on every store.
@@ -137,7 +140,7 @@ pub trait NodeStore: Store + Sized {
 
 /// Snapshots that can be downloaded.
 pub trait Backups: Send + Sync {
-    /// The available snapshots, newest first.
+    /// Returns the available snapshots, newest first.
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, Box<dyn Error + Send + Sync>>;
 
     /// Writes a snapshot to `out` as one file.
@@ -149,21 +152,21 @@ pub trait Backups: Send + Sync {
 pub struct DiskSpace {
     pub size_bytes: u64,
     pub available_bytes: u64,
-    /// The room for deletions and for flushes of the write buffers.
+    /// The space reserved for deletions and for flushes of the write buffers.
     pub margin_bytes: u64,
-    /// What must stay available, with the margin. It does not grow with the disk.
+    /// The space that must stay available, including the margin. It does not grow with the disk.
     pub required_bytes: u64,
 }
 
-/// The space of a store on its disk. The calls that can fail wait for the disk.
+/// Manages the disk space of a store. The fallible calls block on the disk.
 pub trait Disk: Send + Sync {
-    /// About how much was written to the log since the start.
+    /// Returns the approximate number of bytes written to the log since the start.
     fn logged_bytes(&self) -> u64;
 
     /// Measures the disk, and limits the store's background work to what fits.
     fn check_space(&self) -> Result<DiskSpace, ServiceError>;
 
-    /// Sets room aside for a start on a full disk, if there is enough.
+    /// Reserves space for a start on a full disk, if enough is free.
     fn allocate_reserve(&self) -> Result<(), ServiceError>;
 
     fn release_reserve(&self) -> Result<(), ServiceError>;

@@ -24,7 +24,7 @@ use tracing_subscriber::EnvFilter;
 
 use crate::error::ServiceError;
 
-/// The most lines that wait for standard error.
+/// The maximum number of lines queued for standard error.
 const LINES_WAITING_MAX: usize = 8192;
 /// How long the process waits at its end until its last lines are written.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -83,19 +83,19 @@ impl Telemetry {
     }
 }
 
-/// The number of lines that were dropped because standard error was not read.
+/// Returns the number of lines that were dropped because standard error was not read.
 pub(crate) fn dropped_lines() -> u64 {
     DROPPED_LINES.get().map_or(0, |counter| counter.dropped_lines() as u64)
 }
 
-/// Writes the lines that still wait when it is dropped, also after a panic. Gives up soon if nobody reads them.
+/// A guard that writes the queued lines when it is dropped, also after a panic. It gives up soon if nobody reads them.
 #[must_use = "logging ends when this is dropped"]
 pub struct LogOutput(Option<WorkerGuard>);
 
 impl Drop for LogOutput {
     fn drop(&mut self) {
         let worker = self.0.take();
-        // The worker's own end may write, too.
+        // Dropping the worker may write, too.
         finish_in_time(move || drop(worker));
     }
 }
@@ -128,7 +128,7 @@ struct StandardError {
 impl Write for StandardError {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         io::stderr().write_all(line)?;
-        // There is room again.
+        // The queue has capacity again.
         let dropped = dropped_lines();
         if dropped > self.reported {
             tracing::warn!(lines = dropped - self.reported, "log lines were dropped: standard error was not read");

@@ -10,7 +10,7 @@
 //! - **The memory of all watchers together is limited** ([`pages`]).
 //! - **A quiet watch sends its progress**, so that the client can resume from a recent revision. The node removes old
 //!   changes by their size, so progress is due after so many bytes of changes in other ranges, too.
-//! - **A node that is cut off ends its watches** ([`contact`]); otherwise the clients would wait there for changes that
+//! - **A partitioned node ends its watches** ([`contact`]); otherwise the clients would wait there for changes that
 //!   the node does not get.
 
 mod contact;
@@ -39,13 +39,14 @@ use pages::{PageKey, Pages, SharedPage};
 pub use format::WatchFormat;
 pub(crate) use format::push_event;
 
-/// The most watchers of a node, over HTTP and QUIC together.
+/// The maximum number of watchers per node, over HTTP and QUIC together.
 pub const WATCHERS_MAX: usize = 1024;
 /// The shortest time between two reads of a watcher that has caught up. Under load it then reads many revisions at once.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// A quiet watch sends its progress this often.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-/// It also does so after this many bytes of changes in other ranges: a small part of what a node keeps.
+/// A quiet watch also sends its progress after this many bytes of changes in other ranges, which is a small part of
+/// what a node keeps.
 const PROGRESS_BYTES: u64 = CHANGE_LOG_BYTES_DEFAULT / 16;
 
 /// Why there is no watcher or no further page.
@@ -106,7 +107,7 @@ impl Watches {
         }
     }
 
-    /// A callback for the state machine, which must call it with each new revision once that can be read.
+    /// Returns a callback that the state machine must call with each new revision, once the revision is readable.
     pub fn announcer(&self) -> impl Fn(u64) + Send + 'static {
         let signal = self.signal.clone();
         move |revision| signal.send_modify(|signal| signal.revision = revision)
@@ -120,13 +121,13 @@ impl Watches {
         self.etcd_watches.fetch_add(change, Ordering::Relaxed);
     }
 
-    /// Ends all watchers. New ones end at once.
+    /// Stops all watchers. New watchers stop at once.
     pub fn stop(&self) {
         self.signal.send_modify(|signal| signal.stopping = true);
     }
 }
 
-/// A watch. Dropping it makes room for another.
+/// A watch. Dropping it frees its slot.
 pub struct Watcher<T: Tables> {
     service: Arc<Service<T>>,
     principal: Arc<Principal>,
@@ -136,7 +137,7 @@ pub struct Watcher<T: Tables> {
     /// The page that was read when the watcher was created.
     first: Option<SharedPage>,
     signal: watch::Receiver<Signal>,
-    /// When the watcher last read all that there was.
+    /// When the watcher last caught up.
     caught_up_at: Option<Instant>,
     /// When the client last got its position.
     reported_at: Instant,
@@ -192,12 +193,12 @@ impl<T: Tables> Watcher<T> {
         Ok(watcher)
     }
 
-    /// The position after everything that was returned.
+    /// Returns the position after all changes that were returned so far.
     pub fn position(&self) -> WatchPosition {
         self.position
     }
 
-    /// The present position as an event.
+    /// Returns the current position as an event.
     pub fn progress(&mut self) -> Result<Bytes, WatchError> {
         self.reported_at = Instant::now();
         Ok(self.format.encode(self.position, Vec::new(), self.position)?.into())
@@ -210,7 +211,7 @@ impl<T: Tables> Watcher<T> {
     /// [`WatchError`]. There are no further events.
     pub async fn next(&mut self) -> Result<Bytes, WatchError> {
         let events = self.next_unchecked().await?;
-        // After the read, so that no change which follows a revocation is sent.
+        // Authorize after the read, so that no change which follows a revocation is sent.
         self.service.authorize(&self.principal, Need::Range(&self.range)).await?;
         Ok(events)
     }
@@ -262,8 +263,8 @@ impl<T: Tables> Watcher<T> {
 }
 
 impl<T: Tables> Service<T> {
-    /// Waits for the revision `next`. Returns false if there was none for some time, and the node has made sure that there
-    /// is none elsewhere.
+    /// Waits for the revision `next`. Returns false if it has not arrived for some time, and the node has confirmed
+    /// that it does not exist elsewhere.
     pub(crate) async fn wait_for_revision(&self, next: u64) -> Result<bool, WatchError> {
         let (watches, mut signal) = (&self.watches, self.watches.signal.subscribe());
         // The revision that the node has started with was never announced.

@@ -10,7 +10,7 @@ use crate::Error;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberInfo {
     pub id: u64,
-    /// `host:port`, for its peers.
+    /// The `host:port` at which peers reach the member.
     pub address: String,
     pub client_url: Option<String>,
     pub is_learner: bool,
@@ -40,7 +40,7 @@ pub enum MemberChange {
 pub struct NodeStatus {
     pub commit_index: u64,
     pub applied_index: u64,
-    /// What counts towards the quota.
+    /// The bytes that count towards the quota.
     pub used_bytes: u64,
     pub is_learner: bool,
     /// Whether the node rejects puts for lack of space.
@@ -55,45 +55,46 @@ pub struct KeysHash {
 
 /// A backup file on its way to a client.
 pub struct Backup {
-    /// About its size.
+    /// The approximate size of the file.
     pub bytes: u64,
     /// Ends with an error if the file is incomplete.
     pub chunks: BoxStream<'static, std::io::Result<Bytes>>,
 }
 
-/// The node, as one client may administer it. All methods but the first two need the admin role
-/// and write an audit line.
+/// The administrative calls of one client to the node. All methods but the first two need the admin role and write an
+/// audit line.
 #[async_trait]
 pub trait Admin: Send + Sync {
-    /// The members as this node knows them, in order of id. Needs no user: Patroni asks before it logs in.
+    /// Returns the members that this node knows, in order of id. Needs no user: Patroni asks before it logs in.
     fn members(&self) -> Vec<MemberInfo>;
 
-    /// For every user.
+    /// Returns the node's status. Every user may call it.
     async fn status(&self) -> Result<NodeStatus, Error>;
 
-    /// Returns the members once the change is in force at this node.
+    /// Changes the membership. Returns the members once the change is in force at this node.
     async fn change_member(&self, change: MemberChange) -> Result<Vec<MemberInfo>, AdminError>;
 
-    /// Returns once this voter leads.
+    /// Transfers leadership to the voter `to`, and returns once that voter leads.
     async fn move_leader(&self, to: u64) -> Result<(), AdminError>;
 
-    /// An alarm ends with its cause, so this only fails if the node still lacks space.
+    /// Fails if the node still lacks space. There is nothing else to do, because an alarm clears with its cause.
     async fn disarm(&self) -> Result<(), AdminError>;
 
-    /// A hash of the whole replicated state. It is equal on nodes that have applied the same entries.
+    /// Returns a hash of the whole replicated state. It is equal on nodes that have applied the same entries.
     async fn hash(&self) -> Result<u32, AdminError>;
 
-    /// A hash of the keys as they were at this revision.
+    /// Returns a hash of the keys as they were at this revision.
     async fn hash_keys(&self, revision: u64) -> Result<KeysHash, AdminError>;
 
     /// Frees unused disk space of this node, and keeps the history.
     async fn defragment(&self) -> Result<(), AdminError>;
 
-    /// A backup with every acknowledged write.
+    /// Creates a backup that includes every acknowledged write.
     async fn backup(&self) -> Result<Backup, AdminError>;
 }
 
-/// Nothing changed, except after [`Error::Unknown`]. Clients recognize etcd's texts.
+/// The error of an administrative call. Nothing changed, except after [`Error::Unknown`]. Clients recognize etcd's
+/// texts.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
     #[error(transparent)]

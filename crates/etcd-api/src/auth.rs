@@ -13,13 +13,13 @@ use crate::{Client, Error, Store};
 /// A client that can log in.
 #[async_trait]
 pub trait Login: Client {
-    /// A token that all nodes accept. The credentials that the client has now do not matter.
+    /// Returns a token that all nodes accept. The client's current credentials do not matter.
     ///
     /// # Errors
     /// [`Error::AuthFailed`]; [`Error::AuthNotEnabled`], after which clients go on without a token.
     async fn log_in(&self, user: String, password: String) -> Result<String, Error>;
 
-    /// Whether authentication is enabled, and the number of changes to the users. Every user may ask.
+    /// Returns whether authentication is enabled, and the number of changes to the users. Every user may call it.
     async fn auth_status(&self) -> Result<(bool, u64), Error>;
 }
 

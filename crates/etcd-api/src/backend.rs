@@ -9,7 +9,7 @@ use kv_api::mvcc::{Command, EventPage, EventQuery, Op, Reply};
 use crate::Error;
 use crate::admin::Admin;
 
-/// What the header of a response says of the node.
+/// The facts about the node that go into the header of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeState {
     pub cluster_id: u64,
@@ -24,7 +24,7 @@ pub struct NodeState {
 pub trait Store: Send + Sync {
     fn node(&self) -> NodeState;
 
-    /// The present revision, at least 1.
+    /// Returns the current revision, which is at least 1.
     fn revision(&self) -> u64;
 
     /// Makes sure that the next change has a revision above [`Store::revision`], which needs a write if the store is blank.
@@ -38,8 +38,8 @@ pub trait Store: Send + Sync {
 
     async fn events(&self, query: EventQuery) -> Result<EventPage, Error>;
 
-    /// Like [`Store::events`], but also before a compaction, while the node has them. A node may apply changes together
-    /// with their compaction, which must not end a watch that is in step.
+    /// Like [`Store::events`], but also returns compacted events while the node still has them. A node may apply
+    /// changes together with their compaction, which must not cancel a watch that has caught up.
     async fn live_events(&self, query: EventQuery) -> Result<EventPage, Error>;
 
     /// Adds to the number of watches in the node's metrics.
@@ -48,7 +48,7 @@ pub trait Store: Send + Sync {
     /// Waits until the store has reached this revision. Cancel-safe.
     ///
     /// # Errors
-    /// [`Error::Stopping`]; [`Error::NoLeader`] if the node is cut off, and would wait in vain.
+    /// [`Error::Stopping`]; [`Error::NoLeader`] if the node is partitioned, and would wait in vain.
     async fn wait_for_revision(&self, revision: u64) -> Result<(), Error>;
 }
 
@@ -64,7 +64,7 @@ pub enum Need<'a> {
 /// The sender of a request. The server puts an `Arc<dyn Client>` in the extensions of each.
 #[async_trait]
 pub trait Client: Send + Sync {
-    /// Call it after each wait, before keys are sent.
+    /// Checks the client's permissions. Call it after each wait, before keys are sent.
     async fn authorize(&self, need: Need<'_>) -> Result<(), Error>;
 
     /// Checks limits and permissions, and executes the command at most once.
@@ -73,13 +73,13 @@ pub trait Client: Send + Sync {
     /// After [`Error::Unknown`] the command may have been applied, or may be later. After any other error it never is.
     async fn write(&self, command: Command) -> Result<Reply, Error>;
 
-    /// The calls about the node and its cluster. A store without a node has none.
+    /// Returns the interface for calls about the node and its cluster. Fails for a store without a node.
     fn admin(&self) -> Result<&dyn Admin, Error> {
         Err(Error::Unimplemented("Cluster and Maintenance need a node; ask a member of a cluster".to_owned()))
     }
 }
 
-/// The sender and the message of a request.
+/// Splits a request into its sender and its message.
 pub(crate) fn split<M>(request: tonic::Request<M>) -> (Arc<dyn Client>, M) {
     let (_, mut extensions, message) = request.into_parts();
     (extensions.remove().unwrap_or_else(|| unreachable!("the server adds the client to each request")), message)

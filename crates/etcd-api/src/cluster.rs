@@ -36,7 +36,7 @@ impl Cluster for ClusterService {
         Ok(Response::new(MemberListResponse { header: header(&*self.store, 0), members }))
     }
 
-    /// The new member is always a learner. The flags of its node decide whether it requests a vote.
+    /// Adds a member, always as a learner. The flags of its node decide whether it requests a vote.
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>> {
         let (client, request) = split(request);
         let address = peer_address(&request.peer_ur_ls)?;
@@ -71,7 +71,8 @@ fn messages(members: &[MemberInfo]) -> Vec<Member> {
     members.iter().map(message).collect()
 }
 
-/// Clients know an unstarted member by its empty name. Peers speak QUIC with TLS, but tools accept only etcd's schemes.
+/// Converts a member to its message. Clients recognize an unstarted member by its empty name. Peers speak QUIC with
+/// TLS, but tools accept only etcd's schemes.
 fn message(member: &MemberInfo) -> Member {
     Member {
         id: member.id,
@@ -82,7 +83,7 @@ fn message(member: &MemberInfo) -> Member {
     }
 }
 
-/// The `host:port` of the only URL. The node checks its form.
+/// Returns the `host:port` of the only URL. The node checks its form.
 fn peer_address(urls: &[String]) -> Result<String, AdminError> {
     if urls.len() > 1 {
         let text = "several peerURLs are not supported; give one, with the address that the node advertises";

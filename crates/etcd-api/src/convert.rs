@@ -12,7 +12,7 @@ pub(crate) fn header(store: &dyn Store, revision: u64) -> Option<ResponseHeader>
     Some(ResponseHeader { cluster_id, member_id, revision: signed(revision), raft_term: term })
 }
 
-/// The protocol's numbers are signed.
+/// Converts a number to the protocol's signed type.
 pub(crate) fn signed(number: u64) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }
@@ -37,7 +37,7 @@ pub(crate) fn key_value(ScanItem { key, item }: ScanItem) -> KeyValue {
     }
 }
 
-/// The value of an enum, for which a message may have any number.
+/// Converts a number to an enum value. A message may contain any number.
 pub(crate) fn enum_value<E: TryFrom<i32>>(field: &str, number: i32) -> Result<E, Error> {
     E::try_from(number).map_err(|_| Error::Invalid(format!("{field} has no value {number}; use one that etcd defines")))
 }

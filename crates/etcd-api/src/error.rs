@@ -23,7 +23,7 @@ pub enum Error {
     /// Nothing changed, and another node or a later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// A write may have been applied. Its code is not `Unavailable`, after which clients send it again.
+    /// A write may have been applied. The code is not `Unavailable`, because clients would then send the write again.
     #[error("the outcome is unknown: {0}; read the state before you retry")]
     Unknown(String),
     /// The name of the call or option, and what to use instead.

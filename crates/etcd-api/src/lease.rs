@@ -18,13 +18,13 @@ use crate::backend::split;
 use crate::convert::{header, signed};
 use crate::{Client, Error, Need, Store};
 
-/// The most renewals of one stream in flight. Further requests are not read meanwhile.
+/// The maximum number of renewals in flight per stream. At this limit, further requests are not read.
 const RENEWALS_MAX: usize = 256;
 
 /// The leases as this node has applied them. It checks no permissions.
 #[async_trait]
 pub trait Leases: Send + Sync {
-    /// After a change of leader, the remaining time is the full one.
+    /// Looks up a lease. After a change of leader, the remaining time is the full time to live.
     async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error>;
 
     async fn leases(&self) -> Result<Vec<LeaseId>, Error>;
@@ -42,7 +42,8 @@ impl LeaseService {
         LeaseService { store, leases }
     }
 
-    /// Answers the requests in order. Ends after the last answer; the router ends it when the node stops.
+    /// Responds to the requests in order. The stream ends after the last response; the router ends it when the node
+    /// stops.
     fn keep_alive(
         &self,
         client: Arc<dyn Client>,
@@ -61,7 +62,7 @@ impl LeaseService {
 
 /// Grants a lease. Chooses a positive id if `id` is zero.
 pub(crate) async fn grant(client: &dyn Client, id: i64, ttl_s: u64) -> Result<(LeaseId, Reply), Error> {
-    // With the most leases, one random id in 2⁴⁵ is taken, and that grant fails.
+    // At the maximum number of leases, one random id in 2⁴⁵ is taken, and that grant fails.
     let lease = LeaseId(if id == 0 { rand::random_range(1..=i64::MAX) } else { id });
     Ok((lease, client.write(Command::Lease(LeaseCommand::Grant { lease, ttl_s })).await?))
 }

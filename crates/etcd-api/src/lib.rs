@@ -33,5 +33,5 @@ pub use server::{Server, is_grpc, method_name, rejection};
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";
-/// The largest request, as by etcd's default.
+/// The maximum size of a request, which is etcd's default.
 pub const REQUEST_BYTES_MAX: usize = 1536 << 10;

@@ -109,7 +109,8 @@ impl Maintenance for MaintenanceService {
     }
 }
 
-/// The backup, and its trailer if it was complete. `remaining_bytes` is zero only in the last message: some clients stop there.
+/// Streams the backup, and its trailer if the backup was complete. `remaining_bytes` is zero only in the last message:
+/// some clients stop there.
 fn messages(backup: Backup) -> BoxStream<'static, Result<SnapshotResponse>> {
     let messages = stream::unfold(Some((backup, Trailer::default())), |state| async move {
         let (mut backup, mut trailer) = state?;

@@ -1,4 +1,4 @@
-//! Answers HTTP requests: gRPC calls, the same calls as JSON, `/version` and `/health`.
+//! Serves HTTP requests: gRPC calls, the same calls as JSON, `/version` and `/health`.
 //!
 //! ```text
 //!   request ─▶ method ─▶ body, within limits ─▶ (JSON to gRPC) ─▶ service ─▶ answer, within limits ─▶ (gRPC to JSON)
@@ -50,9 +50,9 @@ use health::Health;
 use memory::Memory;
 use methods::{Kind, Method};
 
-/// Before each gRPC message: whether it is compressed, and its length.
+/// The size of the prefix of each gRPC message, which holds the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
-/// The largest message in a stream of requests. It has room for two keys of the greatest length, also as JSON.
+/// The maximum size of a message in a stream of requests. Two keys of maximum length fit, also as JSON.
 const STREAMED_BYTES_MAX: usize = 16 << 10;
 
 type Call = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -67,7 +67,7 @@ fn route<S>(server: S) -> Route
 where
     S: tower_service::Service<Request<Body>, Future = Call> + NamedService + Clone + Send + Sync + 'static,
 {
-    // A generated server is always ready, and its clone is that of one `Arc`.
+    // A generated server is always ready, and cloning it only clones one `Arc`.
     Route { service: S::NAME, call: Box::new(move |request| server.clone().call(request)) }
 }
 
@@ -99,7 +99,7 @@ impl Server {
         Server { store, kv, routes, memory: Memory::default(), health: Health::default(), is_stopping }
     }
 
-    /// Answers a request. If a call fails at its start, the extensions of the response have its [`Status`].
+    /// Serves a request. If a call fails at its start, the extensions of the response have its [`Status`].
     pub fn call(&self, request: Request<Body>, sender: Arc<dyn Login>) -> BoxFuture<'_, Response<Body>> {
         if !is_grpc(&request) {
             return Box::pin(self.call_json(request, sender));
@@ -212,12 +212,12 @@ pub fn is_grpc<B>(request: &Request<B>) -> bool {
         && request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// The name of the supported method at a gRPC or JSON path, such as `Put`.
+/// Returns the name of the supported method at a gRPC or JSON path, such as `Put`.
 pub fn method_name(path: &str) -> Option<&'static str> {
     Some(Method::at_grpc_path(path).or_else(|| Method::at_json_path(path))?.name)
 }
 
-/// The answer to a request that may not reach the [`Server`].
+/// Builds the response to a request that must not reach the [`Server`].
 pub fn rejection<B>(request: &Request<B>, status: Status) -> Response<Body> {
     if is_grpc(request) { status.into_http() } else { gateway::failure(status, json::error) }
 }

@@ -9,7 +9,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// The size below which `h2` collects messages in its buffer if the socket has no vectored writes.
 pub const COALESCED_BYTES_MAX: u64 = 1024;
 
-/// Offers no vectored writes. With them, `h2` writes each message of 256 B or more by itself, to avoid a copy.
+/// A socket wrapper that disables vectored writes. With them, `h2` writes each message of 256 B or more by itself, to
+/// avoid a copy.
 pub struct CoalescingSocket<S>(pub S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for CoalescingSocket<S> {

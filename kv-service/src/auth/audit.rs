@@ -8,9 +8,10 @@ use kv_machine::AuthState;
 
 use super::principal::Principal;
 
-/// Longer texts are cut.
+/// The maximum length of an action, in characters. Longer texts are truncated.
 const ACTION_CHARS_MAX: usize = 1500;
-/// The most lines per second for requests that were not let in. Any host can send those, to displace other lines.
+/// The maximum number of lines per second for denied requests. Any host can send such requests, to displace other
+/// lines.
 const DENIALS_PER_SECOND_MAX: u32 = 20;
 
 static DENIALS: Mutex<DenialLimit> = Mutex::new(DenialLimit::UNUSED);
@@ -39,7 +40,8 @@ impl DenialLimit {
     }
 }
 
-/// Logs when it is dropped, so a client cannot avoid the line by disconnecting. The outcome is then unknown.
+/// A pending audit line. It is logged on drop, so a client cannot avoid it by disconnecting. The outcome is then
+/// unknown.
 #[derive(Debug)]
 pub struct AuditLine {
     who: String,
@@ -50,12 +52,13 @@ pub struct AuditLine {
 }
 
 impl AuditLine {
-    /// `action` may contain text of the client, but no secret.
+    /// Creates an audit line. `action` may contain text from the client, but no secret.
     pub fn new(principal: &Principal, state: &AuthState, action: String) -> AuditLine {
         AuditLine { who: principal.describe(state), from: principal.address(), action, status: None, is_let_in: false }
     }
 
-    /// Records that the principal has passed the check. Names it again: this node may have learned of its user.
+    /// Records that the principal has passed the check. Updates its name, because this node may have learned of its
+    /// user.
     pub fn let_in(&mut self, principal: &Principal, state: &AuthState) {
         self.is_let_in = true;
         self.who = principal.describe(state);

@@ -1,4 +1,4 @@
-//! Changes the users: checks a request against the present ones, and proposes the result for exactly that version.
+//! Changes the users: checks a request against the current users, and proposes the result for exactly that version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::features::Feature;
 use crate::service::{Service, SubmitError};
 
 pub(super) const USERS_MAX: usize = 1024;
-/// For each user.
+/// The maximum number of grants per user.
 const GRANTS_MAX: usize = 32;
 const TOKENS_MAX: usize = 16;
 
@@ -38,7 +38,7 @@ impl<T: Tables> Service<T> {
         let check = |permissions: &Permissions| permissions.check(need);
         check(&self.permissions_for(principal, &check).await?)?;
         let secrets = self.auth.new_secrets(principal, request).await?;
-        // After the hash, which may take all of the time on a busy machine.
+        // Start the timeout after hashing, which could use it all up on a busy machine.
         let deadline = Instant::now() + timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         for _ in 0..ATTEMPTS_MAX {
@@ -85,8 +85,8 @@ impl Auth {
     }
 }
 
-/// Only a proven admin enables authentication, and an admin gives up its access only if some admin can still log in.
-/// The admin certificate does not count for that: it may not exist, and plain HTTP cannot present it.
+/// Prevents a lockout. Only a proven admin may enable authentication, and an admin may give up its access only if some
+/// admin can still log in. The admin certificate does not count: it may not exist, and plain HTTP cannot present it.
 fn check_lock_out(principal: &Principal, state: &Arc<AuthState>, change: AuthChange) -> Result<(), AuthError> {
     let is_admin = |state: &Arc<AuthState>| {
         let permissions = Permissions::new(principal, state.clone(), Enforcement::Roles);

@@ -11,7 +11,7 @@ pub enum AuthError {
     Anonymous,
     #[error("until 'kv-service auth enable', HTTPS needs a client certificate; add --tls-dir with one")]
     CertificateNeeded,
-    /// The same for an unknown user, so that names cannot be guessed.
+    /// The credentials are wrong. An unknown user gets the same error, so that names cannot be guessed.
     #[error("the user, password or token is wrong; correct it, or ask an admin for a new one")]
     WrongCredentials,
     #[error("the certificate of '{name}' belongs to no user; ask an admin for 'kv-service user add {name}'")]

@@ -19,7 +19,7 @@ use super::{AuthError, Principal};
 use crate::caller::Caller;
 use crate::service::Service;
 
-/// The most certificates in a token, which bounds the work for a forged one.
+/// The maximum number of certificates in a token, which bounds the work for a forged token.
 const CHAIN_MAX: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +33,7 @@ pub(crate) enum LoginError {
 }
 
 impl<T: Tables> Service<T> {
-    /// Exchanges a password for a login token. Without a quorum the stored users count, but no rejection is final.
+    /// Exchanges a password for a login token. Without a quorum the stored users apply, but no rejection is final.
     pub(crate) async fn log_in(&self, caller: Caller, user: &str, password: String) -> Result<Secret, LoginError> {
         let is_current = !self.auth.is_in_use(&self.kv.auth()) || self.catch_up().await;
         let state = self.kv.auth();
@@ -64,7 +64,7 @@ fn issue(tls: &NodeTls, user: &str, stored: &PasswordHash) -> Result<Secret, Tra
     Ok(Secret(format!("{claim}:{}", parts.join("."))))
 }
 
-/// The fingerprint in a login token, if a node has signed it.
+/// Returns the fingerprint in a login token, if a node has signed it.
 pub(super) fn verify(tls: &NodeTls, token: &str) -> Option<Vec<u8>> {
     let (claim, proof) = token.split_once(':')?;
     let fingerprint = BASE64.decode(claim.split_once('.')?.1).ok()?;

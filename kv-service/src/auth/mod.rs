@@ -44,25 +44,25 @@ pub(crate) use login::LoginError;
 pub use permissions::{Need, Permissions};
 pub use principal::Principal;
 
-/// How long a decision waits for the present users.
+/// How long a decision waits for the current users.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often an entry is proposed while the users keep changing.
+/// The maximum number of times that an entry is proposed while the users keep changing.
 pub(crate) const ATTEMPTS_MAX: usize = 8;
 
 /// What a node needs for its decisions besides the replicated users.
 pub struct Auth {
     peers: Arc<dyn PeerLevels>,
     passwords: Passwords,
-    /// A node that starts without users may pass through old ones while it catches up.
+    /// A node that starts without users may apply outdated users while it catches up.
     started_without_users: bool,
-    /// Whether the node has had the present users at some time since its start.
+    /// Whether the node has had the current users at some time since its start.
     has_caught_up: AtomicBool,
     /// When the last successful read barrier began.
     last_barrier: Mutex<Option<Instant>>,
 }
 
 impl Auth {
-    /// `stored` is the state that the node starts with.
+    /// Creates the node's authorization state. `stored` is the state that the node starts with.
     pub fn new(stored: &AuthState, peers: Arc<dyn PeerLevels>) -> Auth {
         Auth {
             peers,
@@ -73,16 +73,16 @@ impl Auth {
         }
     }
 
-    /// Whether the cluster has ever had users, even if this node has not applied that yet.
+    /// Returns whether the cluster has ever had users, even if this node has not applied that yet.
     pub(crate) fn is_in_use(&self, state: &AuthState) -> bool {
         state.version > 0 || self.peers.is_required(Feature::Users)
     }
 }
 
 impl<T: Tables> Service<T> {
-    /// What the principal may do, by the users that this node has applied. Never waits.
+    /// Returns the principal's permissions according to the users that this node has applied. Never waits.
     pub fn permissions(&self, principal: &Principal) -> Permissions {
-        // In this order: the state must not be older than the flag.
+        // The order matters: the state must not be older than the flag.
         let has_caught_up = self.auth.has_caught_up.load(Ordering::Acquire);
         let state = self.kv.auth();
         let may_be_behind = !has_caught_up && self.auth.is_in_use(&state);
@@ -107,7 +107,8 @@ impl<T: Tables> Service<T> {
         self.permissions_for(principal, &|permissions| permissions.check(need)).await?.check(need)
     }
 
-    /// Permissions that pass `check`, or else the present ones. So a new user or role counts at once on every node.
+    /// Returns the local permissions if they pass `check`; otherwise catches up with the leader first. So a new user or
+    /// role takes effect at once on every node.
     ///
     /// # Errors
     /// [`AuthError::Busy`], [`AuthError::Unconfirmed`].
@@ -120,7 +121,7 @@ impl<T: Tables> Service<T> {
         if check(&permissions).is_ok() || !self.auth.is_in_use(&permissions.state) {
             return Ok(permissions);
         }
-        // In a box, to keep the futures of allowed requests small.
+        // Box this future, to keep the futures of allowed requests small.
         Box::pin(async move {
             let hashed_at = permissions.state.version;
             self.auth.passwords.verify(principal, &permissions.state).await?;

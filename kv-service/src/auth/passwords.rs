@@ -1,4 +1,4 @@
-//! Hashes passwords, one at a time on a blocking thread, and remembers the right ones.
+//! Hashes passwords, one at a time on a blocking thread, and caches the correct passwords.
 //!
 //! ```text
 //!   request ─▶ queue of its address ─▶ cache ─ miss ─▶ queue of the node ─▶ PBKDF2 ─ right ─▶ cache
@@ -24,10 +24,10 @@ use tokio::task::spawn_blocking;
 use super::error::AuthError;
 use super::principal::Principal;
 
-/// From OWASP's Password Storage Cheat Sheet. Each hash stores its number, so it can be raised.
+/// The iteration count from OWASP's Password Storage Cheat Sheet. Each hash stores its count, so it can be raised.
 // The compiler evaluates this `unwrap`, so it cannot fail in a node.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
-/// Stands in for a missing user or password, so that the answer takes as long as for a wrong password.
+/// Stands in for a missing user or password, so that the check takes as long as for a wrong password.
 const NO_PASSWORD: PasswordHash = PasswordHash { iterations: ITERATIONS, salt: [0; 16], hash: [0; 32] };
 /// Addresses share this many queues.
 const QUEUES: usize = 64;
@@ -35,9 +35,10 @@ const QUEUES: usize = 64;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Passwords {
-    /// Random in each process.
+    /// An HMAC key that is random in each process.
     key: hmac::Key,
-    /// For each stored hash, the HMAC of the password that has matched it. At most as many as there may be users.
+    /// For each stored hash, the HMAC of the password that has matched it. The size is bounded by the maximum number of
+    /// users.
     verified: Arc<RwLock<HashMap<[u8; 32], hmac::Tag>>>,
     queue_of: RandomState,
     address_queues: [Arc<Mutex<()>>; QUEUES],
@@ -55,7 +56,7 @@ impl Passwords {
         }
     }
 
-    /// Marks the principal if it has a password and that is right. A wrong one is no error here.
+    /// Marks the principal as verified if it has the correct password. A wrong password is not an error here.
     pub(super) async fn verify(&self, principal: &Principal, state: &Arc<AuthState>) -> Result<(), AuthError> {
         let Some(Credentials::Password { user, password }) = principal.credentials() else { return Ok(()) };
         let stored = state.users.get(user).and_then(|user| user.password).unwrap_or(NO_PASSWORD);
@@ -119,7 +120,8 @@ impl Passwords {
         tokio::time::timeout(QUEUE_TIMEOUT, queue.lock_owned()).await.map_err(|_| AuthError::Busy)
     }
 
-    /// Runs `work` after that of other addresses. It keeps the turn until it is done, even if the caller gives up.
+    /// Runs `work` after the queued work of other addresses. It keeps the turn until it is done, even if the caller
+    /// gives up.
     async fn run<R: Send + 'static>(
         &self,
         turn: OwnedMutexGuard<()>,

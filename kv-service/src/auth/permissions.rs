@@ -51,7 +51,7 @@ pub struct Permissions {
 
 impl Permissions {
     pub(super) fn new(principal: &Principal, state: Arc<AuthState>, enforcement: Enforcement) -> Permissions {
-        // Until the first user, credentials are ignored: they may be meant for a proxy.
+        // Until the first user exists, credentials are ignored: they may be meant for a proxy.
         let is_ignored = state.version == 0 && !principal.is_built_in_admin();
         let subject = if is_ignored { Err(AuthError::Anonymous) } else { principal.subject(&state) };
         Permissions { state, subject, is_trusted: principal.is_trusted(), enforcement }
@@ -74,7 +74,7 @@ impl Permissions {
         }
     }
 
-    /// The roles that count while authentication is enabled.
+    /// Returns the roles that apply while authentication is enabled.
     pub fn grants(&self) -> Vec<Grant> {
         match &self.subject {
             Ok(Subject::BuiltInAdmin) => vec![Grant { role: Admin, prefix: Default::default() }],
@@ -83,8 +83,8 @@ impl Permissions {
         }
     }
 
-    /// The lower half of a new session's id. For a user, it begins with the user's id: each reader of an ephemeral key sees
-    /// its session, so knowing a session must not be enough to use it.
+    /// Returns the lower half of a new session's id. For a user, it begins with the user's id: each reader of an
+    /// ephemeral key sees its session, so knowing a session must not be enough to use it.
     pub(super) fn session_nonce(&self) -> u64 {
         self.owner_id().map_or_else(rand::random, |id| u64::from(id) << 32 | u64::from(rand::random::<u32>()))
     }
@@ -126,7 +126,8 @@ fn check_user(user: &User, need: Need<'_>) -> Result<(), AuthError> {
     }
 }
 
-/// Conditions and appends need the role read as well, because their outcome depends on the present item.
+/// Checks a command against the user's roles. Conditions and appends also need the read role, because their outcome
+/// depends on the current item.
 fn check_command(user: &User, command: &Command) -> Result<(), AuthError> {
     match command {
         Command::Put { key, expect, .. }

@@ -1,4 +1,4 @@
-//! Who a client claims to be, and which user that proves.
+//! The credentials of a client, and the user that they prove it to be.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,14 +22,14 @@ pub struct Principal {
     credentials: Option<Credentials>,
     /// The stored hash that the password has matched.
     matched: Mutex<Option<PasswordHash>>,
-    /// From a login token with a valid signature.
+    /// The fingerprint from a login token with a valid signature.
     fingerprint: Option<Vec<u8>>,
 }
 
 /// A proven identity.
 #[derive(Clone, Debug)]
 pub(super) enum Subject {
-    /// The certificate of a node, or that of [`ADMIN`].
+    /// The client has a node's certificate or the [`ADMIN`] certificate.
     BuiltInAdmin,
     User(Arc<User>),
 }
@@ -39,7 +39,7 @@ impl Principal {
         Principal { caller, credentials, matched: Mutex::default(), fingerprint: None }
     }
 
-    /// With one of a user's tokens, or a login token. `tls` verifies the signature of that one now.
+    /// Creates a principal from a user's token or a login token. `tls` verifies the signature of a login token now.
     pub(crate) fn with_any_token(caller: Caller, token: &str, tls: &NodeTls) -> Principal {
         Principal { fingerprint: login::verify(tls, token), ..Principal::new(caller, Some(Credentials::token(token))) }
     }
@@ -64,8 +64,8 @@ impl Principal {
         self.credentials.is_none() && self.caller.certificate.is_none()
     }
 
-    /// Whether the client may do everything while authentication is disabled. A node speaks plain HTTP only on loopback or
-    /// with `--insecure`.
+    /// Returns whether the client may do everything while authentication is disabled. A node speaks plain HTTP only on
+    /// loopback or with `--insecure`.
     pub(super) fn is_trusted(&self) -> bool {
         !self.caller.is_encrypted || self.caller.certificate.is_some()
     }
@@ -86,7 +86,7 @@ impl Principal {
         *self.matched.lock().unwrap_or_else(PoisonError::into_inner) = Some(stored);
     }
 
-    /// A password counts only after it has matched the user's present hash.
+    /// Returns the proven identity. A password counts only after it has matched the user's current hash.
     pub(super) fn subject(&self, state: &AuthState) -> Result<Subject, AuthError> {
         let proven = match (&self.credentials, self.certificate()) {
             _ if self.is_built_in_admin() => return Ok(Subject::BuiltInAdmin),
@@ -98,7 +98,7 @@ impl Principal {
                 state.users.get(user_in(token)).filter(|user| user.password.is_some_and(is_signed))
             }
             (Some(Credentials::Token(token)), _) => {
-                // The time of the comparison tells only about hashes, which do not lead to a token.
+                // The timing of the comparison only leaks information about hashes, which do not reveal a token.
                 let hash = token_hash(token);
                 state.users.get(user_in(token)).filter(|user| user.tokens.values().any(|known| *known == hash))
             }
@@ -110,7 +110,8 @@ impl Principal {
         proven.cloned().map(Subject::User).ok_or(AuthError::WrongCredentials)
     }
 
-    /// The claimed identity, for the audit log. A name that is no user's is left out: it may be a mistyped password.
+    /// Describes the claimed identity for the audit log. An unknown user name is left out: it may be a mistyped
+    /// password.
     pub fn describe(&self, state: &AuthState) -> String {
         let (kind, name) = match (&self.credentials, self.certificate()) {
             (Some(Credentials::Password { user, .. }), _) => ("password", user.as_str()),
@@ -123,7 +124,7 @@ impl Principal {
     }
 }
 
-/// The user's name, a dot, and 256 bits from a cryptographic generator.
+/// Creates a token from the user's name, a dot, and 256 bits from a cryptographic generator.
 pub(super) fn new_token(user: &str) -> Secret {
     Secret(format!("{user}.{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()))
 }
@@ -132,7 +133,7 @@ fn user_in(token: &Secret) -> &str {
     token.0.split_once('.').map_or("", |(user, _)| user)
 }
 
-/// A token is too long to guess, so its hash needs neither salt nor iterations.
+/// Hashes a token. A token is too long to guess, so its hash needs neither salt nor iterations.
 pub(super) fn token_hash(token: &Secret) -> [u8; 32] {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest(&SHA256, token.0.as_bytes()).as_ref());

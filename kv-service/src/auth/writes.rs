@@ -80,7 +80,7 @@ impl<T: Tables> Service<T> {
 fn denial_of(permissions: &Permissions, request: &Request) -> Option<Outcome> {
     let is_close = matches!(request.command, Command::CloseSession { .. });
     Some(match permissions.check(Need::Write(request)).err()? {
-        // So a client whose session is older than its user opens a new one.
+        // This reply makes a client whose session is older than its user open a new session.
         AuthError::ForeignSession if !is_close => Ok(Reply::SessionExpired),
         denial => Err(denial),
     })

@@ -13,11 +13,11 @@ use crate::commands::context::Connection;
 use crate::commands::flags::{Freshness, seconds};
 use crate::error::ServiceError;
 
-/// The highest rate, in operations per second.
+/// The maximum rate, in operations per second.
 const RATE_MAX: f64 = 10_000_000.0;
-/// The most operations in flight in an open loop, unless --in-flight-max says otherwise.
+/// The maximum number of operations in flight in an open loop, unless --in-flight-max says otherwise.
 const IN_FLIGHT: u32 = 1024;
-/// The most operations in flight in either loop.
+/// The maximum number of operations in flight in either loop.
 const IN_FLIGHT_MAX: u32 = 65_536;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -135,7 +135,7 @@ impl BenchArgs {
         self.window.unwrap_or(1)
     }
 
-    /// The most operations in flight.
+    /// Returns the maximum number of operations in flight.
     pub(super) fn in_flight(&self) -> usize {
         match self.rate {
             Some(_) => self.in_flight_max.unwrap_or(IN_FLIGHT) as usize,

@@ -55,7 +55,7 @@ impl Cluster {
         })
     }
 
-    /// The target of the load, for the report.
+    /// Returns the target of the load, for the report.
     pub(super) fn describe(&self, arguments: &BenchArgs) -> String {
         match &self.leader {
             _ if arguments.spread => "all endpoints".to_owned(),
@@ -68,9 +68,9 @@ impl Cluster {
 
 /// The connections of a run, shared by all workers.
 pub(super) enum Connections {
-    /// Each carries many operations at a time.
+    /// Each QUIC client carries many operations at a time.
     Quic(Vec<Client>, Consistency),
-    /// Each carries one operation at a time; there are as many as permits.
+    /// Each HTTP connection carries one operation at a time. There are as many connections as permits.
     Http { clients: Vec<HttpClient>, permits: Semaphore, read: ReadOptions },
 }
 
@@ -79,7 +79,7 @@ impl Connections {
         let (count, consistency, timeout) =
             (arguments.connections(), arguments.consistency(), arguments.connection.timeout);
         if arguments.protocol == Protocol::Http {
-            // A client uses its first endpoint as long as that answers.
+            // A client uses its first endpoint as long as that endpoint responds.
             let first = if arguments.spread { cluster.endpoints.len() } else { 1 };
             let client = |first| {
                 let mut endpoints = cluster.endpoints.clone();
@@ -107,7 +107,7 @@ impl Connections {
         Ok(Connections::Quic(clients, consistency))
     }
 
-    /// A connection for one operation of this worker; waits while all are in use.
+    /// Returns a connection for one operation of this worker; waits while all are in use.
     pub(super) async fn acquire(&self, worker: usize) -> Connection<'_> {
         match self {
             Connections::Quic(clients, consistency) => Connection::Quic(&clients[worker % clients.len()], *consistency),
@@ -119,7 +119,7 @@ impl Connections {
         }
     }
 
-    /// Allows so many more operations in flight over HTTP; over QUIC the window allows them always.
+    /// Allows `more` additional operations in flight over HTTP. Over QUIC the window always allows them.
     pub(super) fn add_permits(&self, more: usize) {
         if let Connections::Http { permits, .. } = self {
             permits.add_permits(more);
@@ -133,7 +133,7 @@ impl Connections {
         }
     }
 
-    /// Ends the sessions; one that cannot be ended now expires.
+    /// Closes the sessions. A session that cannot be closed now expires.
     pub(super) async fn close(&self) {
         if let Connections::Quic(clients, _) = self {
             join_all(clients.iter().cloned().map(Client::close)).await;

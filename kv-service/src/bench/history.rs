@@ -25,7 +25,7 @@ use super::stats::OutputFile;
 use crate::commands::display::hex;
 use crate::error::ServiceError;
 
-/// The most operations that the checker reads.
+/// The maximum number of operations that the checker reads.
 const OPERATIONS_MAX: u64 = 1_000_000;
 
 /// A client's operation, with values as they are stored.
@@ -61,7 +61,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Records the operations on the `sampled` keys in a file; one that exists is replaced.
+    /// Records the operations on the `sampled` keys in a file. An existing file is replaced.
     pub(super) fn create(path: &Path, sampled: BTreeSet<u64>, run: u32) -> Result<History, ServiceError> {
         let (file, began) = (OutputFile::create(path)?, Instant::now());
         Ok(History { file, began, run, sampled, values: 0, begun: 0, operations_max: OPERATIONS_MAX, written: 0 })
@@ -71,7 +71,7 @@ impl History {
         self.sampled.contains(&key)
     }
 
-    /// A value that no other write has, of at least this size.
+    /// Returns a value that no other write has, of at least this size.
     pub(super) fn unique_value(&mut self, size: usize) -> Bytes {
         self.values += 1;
         let mut value = format!("{:08x}.{:x}.", self.run, self.values).into_bytes();
@@ -127,7 +127,7 @@ impl History {
     }
 }
 
-/// A value as it appears in the history.
+/// Returns a value as it appears in the history.
 fn text(value: &[u8]) -> String {
     let Ok(whole) = str::from_utf8(value) else { return format!("not text: {}", hex(value)) };
     let short = whole.trim_end_matches('.');

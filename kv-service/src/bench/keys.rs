@@ -21,8 +21,9 @@ pub(super) const THETA: f64 = 0.99;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Distribution {
     Uniform,
-    /// Zipfian with this exponent. As in YCSB, a hash spreads the hot keys over the key space. But there are as many ranks as
-    /// keys instead of 10 billion, so the hottest key gets a larger share, and some keys get none.
+    /// A Zipfian distribution with this exponent. As in YCSB, a hash spreads the hot keys over the key space. But there
+    /// are as many ranks as keys instead of 10 billion, so the hottest key gets a larger share, and some keys get no
+    /// operations.
     Zipfian(f64),
     Sequential,
     /// The first percentage of the keys gets the second percentage of the operations.
@@ -77,14 +78,14 @@ impl fmt::Display for Distribution {
 
 /// The keys of a run, by number.
 pub(super) struct Keys {
-    /// How many there are before the first insert; at least one.
+    /// The number of keys before the first insert, which is at least one.
     initial: u64,
     distribution: Distribution,
     next_sequential: Cell<u64>,
     next_insert: Cell<u64>,
     /// Every insert below this number has finished.
     finished_below: Cell<u64>,
-    /// Finished inserts above it; at most as many as operations in flight.
+    /// The finished inserts above `finished_below`. There are at most as many as operations in flight.
     finished_early: RefCell<BTreeSet<u64>>,
 }
 
@@ -119,17 +120,17 @@ impl Keys {
         }
     }
 
-    /// How many keys there are, with those that the load has inserted.
+    /// Returns the number of keys, including the keys that the load has inserted.
     pub(super) fn count(&self) -> u64 {
         self.next_insert.get()
     }
 
-    /// The number of a new key.
+    /// Returns the number of a new key.
     pub(super) fn insert(&self) -> u64 {
         self.next_insert.replace(self.next_insert.get() + 1)
     }
 
-    /// An insert has finished, successfully or not.
+    /// Records that an insert has finished, successfully or not.
     pub(super) fn finish_insert(&self, key: u64) {
         let mut early = self.finished_early.borrow_mut();
         early.insert(key);
@@ -138,7 +139,7 @@ impl Keys {
         }
     }
 
-    /// At most `count` of the initial keys: half of them the hottest, the others spread evenly.
+    /// Samples at most `count` of the initial keys: half are the hottest keys, and the others are spread evenly.
     pub(super) fn sample(&self, count: u64) -> BTreeSet<u64> {
         let count = count.min(self.initial);
         let by_rank = |rank: u64| match self.distribution {
@@ -163,7 +164,8 @@ pub(super) fn key_name(key: u64) -> String {
 
 /// Draws a rank below `ranks`; rank r has a share in proportion to 1 / (r + 1)^theta.
 pub(super) fn zipfian(ranks: u64, theta: f64, rng: &mut SmallRng) -> u64 {
-    // Created for each draw, because the number of ranks may have grown. That costs one power.
+    // The distribution is created for each draw, because the number of ranks may have grown. That costs one
+    // exponentiation.
     let drawn = Zipf::new(ranks as f64, theta).map_or(1, |zipf| zipf.sample(rng) as u64);
     drawn.clamp(1, ranks) - 1
 }

@@ -151,7 +151,7 @@ async fn remove_keys(pool: &WorkerPool, stop: &mut Stop) {
     }
 }
 
-/// The numbers of a range, which is never longer than memory, as an iterator that knows its length.
+/// Returns the numbers of a range, which is never longer than memory, as an iterator that knows its length.
 fn numbers(range: Range<u64>) -> impl ExactSizeIterator<Item = u64> {
     (range.start as usize..range.end as usize).map(|number| number as u64)
 }
@@ -173,7 +173,7 @@ async fn measure(arguments: &BenchArgs, pool: &WorkerPool, pacer: &Pacer, stats:
 
 /// Prints a line on standard error for each second that is over. Does not return.
 async fn show_progress(phases: &Phases, stats: &RefCell<Stats>) {
-    // A little later than the second, so that it is complete.
+    // Print a little after each second, so that the second is complete.
     let first = phases.began + Duration::from_millis(1020);
     let mut seconds = interval_at(first.into(), Duration::from_secs(1));
     seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -191,13 +191,13 @@ async fn show_progress(phases: &Phases, stats: &RefCell<Stats>) {
     }
 }
 
-/// The CPU time of this process so far, in seconds.
+/// Returns the CPU time of this process so far, in seconds.
 fn cpu_s() -> f64 {
     let taken = clock_gettime(ClockId::ProcessCPUTime);
     taken.tv_sec as f64 + taken.tv_nsec as f64 / 1e9
 }
 
-/// A moment in the past, in microseconds since 1970.
+/// Returns a moment in the past, in microseconds since 1970.
 fn unix_us(moment: Instant) -> u64 {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     since_1970.saturating_sub(moment.elapsed()).as_micros() as u64

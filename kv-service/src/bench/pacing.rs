@@ -36,7 +36,7 @@ pub(super) struct Phases {
     pub(super) began: Instant,
     pub(super) measured_from: Instant,
     measured: Measured,
-    /// For a number of operations: how many have not started yet.
+    /// If the load is a number of operations, how many of them have not started yet.
     left: Cell<u64>,
 }
 
@@ -46,7 +46,7 @@ impl Phases {
         Phases { began, measured_from: began + ramp_up + warmup, measured, left }
     }
 
-    /// When the last operation may start, if that is known before.
+    /// Returns when the last operation may start, if that is known before.
     fn until(&self) -> Option<Instant> {
         match self.measured {
             Measured::For(time) => Some(self.measured_from + time),
@@ -58,7 +58,7 @@ impl Phases {
         now >= self.measured_from && self.until().map_or(self.left.get() == 0, |until| now >= until)
     }
 
-    /// Whether an operation that starts now is measured; `None` when the load is over.
+    /// Returns whether an operation that starts now is measured, or `None` when the load is over.
     fn admit(&self, now: Instant) -> Option<bool> {
         if self.is_over(now) {
             return None;
@@ -68,8 +68,8 @@ impl Phases {
         Some(is_measured)
     }
 
-    /// Whether an operation that ends now counts for the rate: it ends within the measured time, or is one of the measured
-    /// number.
+    /// Returns whether an operation that ends now counts for the rate: it ends within the measured time, or is one of
+    /// the measured number.
     pub(super) fn covers_end(&self, now: Instant, is_measured: bool) -> bool {
         self.until().map_or(is_measured, |until| (self.measured_from..until).contains(&now))
     }
@@ -93,12 +93,12 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    /// A closed loop without a schedule, else an open one. Must be called within a runtime.
+    /// Creates an open loop if there is a schedule, otherwise a closed loop. Must be called within a runtime.
     pub(super) fn new(phases: Phases, schedule: Option<Schedule>) -> Pacer {
         Pacer { phases, schedule: schedule.map(|schedule| Mutex::new((schedule, Timer::in_runtime()))) }
     }
 
-    /// The next start of a worker that is free since `free`; `None` when the load is over.
+    /// Waits for the next start of a worker that has been free since `free`. Returns `None` when the load is over.
     pub(super) async fn next(&self, free: Instant) -> Option<Start> {
         let Some(schedule) = &self.schedule else {
             let is_measured = self.phases.admit(free)?;
@@ -150,7 +150,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// The rate rises in a straight line during the ramp-up.
+    /// Creates a schedule whose rate rises linearly during the ramp-up.
     pub(super) fn new(rate_per_s: f64, ramp_up: Duration, arrivals: Arrivals, rng: SmallRng) -> Schedule {
         let mut schedule = Schedule { rate_per_s, ramp_up_s: ramp_up.as_secs_f64(), arrivals, rng, position: 0.0 };
         if arrivals == Arrivals::Poisson {
@@ -159,7 +159,7 @@ impl Schedule {
         schedule
     }
 
-    /// When the next operation is due, counted from the begin of the load.
+    /// Returns when the next operation is due, counted from the start of the load.
     fn next(&mut self) -> Duration {
         let due_s = if self.position < self.ramp_up_operations() {
             (2.0 * self.position * self.ramp_up_s / self.rate_per_s).sqrt()
@@ -170,7 +170,8 @@ impl Schedule {
         Duration::try_from_secs_f64(due_s).unwrap_or(Duration::MAX)
     }
 
-    /// How many operations are due before this time and have not started; for Poisson arrivals the expected number.
+    /// Returns how many operations are due before this time and have not started; for Poisson arrivals the expected
+    /// number.
     fn missed(&self, before: Duration) -> u64 {
         let before_s = before.as_secs_f64();
         let due = if before_s < self.ramp_up_s {

@@ -8,7 +8,7 @@ use super::stats::{Latencies, Stats, quantile_us};
 use crate::commands::output::{self, table};
 use crate::error::ServiceError;
 
-/// The most points of a distribution function in the JSON object.
+/// The maximum number of points of a distribution function in the JSON object.
 const POINTS_MAX: usize = 200;
 
 /// A run that has ended.
@@ -16,7 +16,7 @@ pub(super) struct Run<'a> {
     pub(super) arguments: &'a BenchArgs,
     pub(super) engine: &'a str,
     pub(super) targets: String,
-    /// In microseconds since 1970, to align other measurements with it.
+    /// The start of the measured time in microseconds since 1970, to align other measurements with it.
     pub(super) measured_from_unix_us: u64,
     /// The measured time.
     pub(super) seconds: f64,
@@ -91,7 +91,7 @@ impl Run<'_> {
         text
     }
 
-    /// The names are part of the interface.
+    /// Returns the report as JSON. The field names are part of the interface.
     fn json(&self, all: &Latencies) -> Value {
         let Run { arguments, stats, .. } = self;
         let row = |latencies: &Latencies| row(latencies, self.seconds);
@@ -119,9 +119,9 @@ impl Run<'_> {
             "consistency": arguments.consistency().as_str(),
             "measured_from_unix_us": self.measured_from_unix_us,
             "seconds": self.seconds,
-            // Began within the measured time; the latencies are theirs.
+            // The operations that began within the measured time. The latencies refer to them.
             "operations": all.len(),
-            // Finished within the measured time; the rate is theirs.
+            // The operations that finished within the measured time. The rate refers to them.
             "completed": stats.completed,
             "rate_per_s": stats.completed as f64 / self.seconds,
             "errors": stats.errors,

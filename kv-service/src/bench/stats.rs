@@ -24,7 +24,7 @@ use crate::error::ServiceError;
 
 /// Later operations count for the last second.
 const SECONDS_MAX: u64 = 100_000;
-/// The most kinds of errors that are distinguished. A node has fewer.
+/// The maximum number of kinds of errors that are distinguished. A node has fewer.
 const ERRORS_MAX: usize = 100;
 
 /// Latencies in microseconds, with three significant digits. The maximum is an hour.
@@ -48,22 +48,22 @@ pub(super) struct Second {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ended {
     pub(super) kind: &'static str,
-    /// From its intended start.
+    /// The time since the operation's intended start.
     pub(super) latency: Duration,
-    /// From when it was sent.
+    /// The time since the operation was sent.
     pub(super) service: Duration,
     pub(super) at: Instant,
 }
 
 pub(super) struct Stats {
     from: Instant,
-    /// Of this second, by kind.
+    /// The latencies of the current second, by kind.
     current: BTreeMap<&'static str, Latencies>,
-    /// Of all earlier seconds, by kind.
+    /// The latencies of all earlier seconds, by kind.
     pub(super) total: BTreeMap<&'static str, Latencies>,
-    /// Counted from when an operation was sent, all kinds together.
+    /// The latencies of all kinds together, counted from when an operation was sent.
     pub(super) service: Latencies,
-    /// Of operations that failed.
+    /// The latencies of failed operations.
     pub(super) failed: Latencies,
     pub(super) errors: BTreeMap<Cow<'static, str>, u64>,
     pub(super) seconds: Vec<Second>,
@@ -78,7 +78,7 @@ pub(super) struct Stats {
 }
 
 impl Stats {
-    /// The first second begins at `from`. Histograms go into the interval log, if there is one.
+    /// Creates statistics whose first second begins at `from`. Histograms go into the interval log, if there is one.
     pub(super) fn new(from: Instant, mut log: Option<OutputFile>) -> Stats {
         if let Some(log) = &mut log {
             let at = SystemTime::now() + from.saturating_duration_since(Instant::now());
@@ -160,7 +160,7 @@ impl Stats {
         self.seconds.push(Second { operations: all.len(), p99_us: quantile_us(&all, 0.99), errors });
     }
 
-    /// The latencies of all kinds together.
+    /// Returns the latencies of all kinds together.
     pub(super) fn all(&self) -> Latencies {
         let mut all = latencies();
         self.total.values().for_each(|total| add(&mut all, total));
@@ -171,7 +171,7 @@ impl Stats {
         self.errors.values().sum()
     }
 
-    /// The error of a run in which no operation succeeded.
+    /// Returns the error of a run in which no operation succeeded.
     pub(super) fn nothing_measured(&self) -> ServiceError {
         ServiceError::Failed(format!(
             "no operation succeeded ({} failed, the last: {}); check the cluster with 'kv-service status'",
@@ -186,7 +186,7 @@ fn add(sum: &mut Latencies, other: &Latencies) {
     let _ = sum.add(other);
 }
 
-/// The latency that this share of the operations did not exceed.
+/// Returns the latency that this share of the operations did not exceed.
 pub(super) fn quantile_us(latencies: &Latencies, quantile: f64) -> u64 {
     latencies.value_at_quantile(quantile).min(latencies.max())
 }
@@ -194,7 +194,7 @@ pub(super) fn quantile_us(latencies: &Latencies, quantile: f64) -> u64 {
 /// Writes a line of the interval log: the histogram of one second and one kind of operation.
 fn log_interval(out: &mut BufWriter<File>, kind: &str, latencies: &Latencies, second: Duration) -> io::Result<()> {
     let mut serializer = V2DeflateSerializer::new();
-    // Without a header, because the log has one.
+    // Write no header, because the log already has one.
     let mut log = IntervalLogWriterBuilder::new().begin_log_with(out, &mut serializer)?;
     let written = log.write_histogram(latencies, second, Duration::from_secs(1), Tag::new(kind));
     written.map_err(|error| io::Error::other(error.to_string()))
@@ -208,7 +208,7 @@ pub(super) struct OutputFile {
 }
 
 impl OutputFile {
-    /// Replaces a file that exists.
+    /// Creates the file, and replaces an existing file.
     pub(super) fn create(path: &Path) -> Result<OutputFile, ServiceError> {
         let file = File::create(path).map_err(cannot_write(path))?;
         Ok(OutputFile { path: path.to_owned(), writer: BufWriter::with_capacity(256 << 10, file), error: None })

@@ -23,12 +23,12 @@ use crate::error::ServiceError;
 const PAUSE: Duration = Duration::from_millis(20);
 /// The run ends if one worker fails so often before or after the load.
 const FAILURES_MAX: u32 = 100;
-/// The least number of workers that write, read or remove the keys before and after the load.
+/// The minimum number of workers that write, read or remove the keys before and after the load.
 pub(super) const KEY_WORKERS: usize = 256;
 
 /// What all workers share.
 pub(super) struct WorkerPool {
-    /// The number of workers: the most operations in flight.
+    /// The number of workers, which is the maximum number of operations in flight.
     pub(super) size: usize,
     /// The number of clients in the history.
     pub(super) clients: usize,
@@ -52,8 +52,8 @@ impl WorkerPool {
         Worker { pool: self, number, rng: rng(self.seed, number as u64) }
     }
 
-    /// Executes one operation for each key, again until it succeeds, by many workers at once. On a terminal a progress bar
-    /// shows what is `done`.
+    /// Executes one operation for each key with many concurrent workers, and retries it until it succeeds. On a
+    /// terminal a progress bar shows what is `done`.
     pub(super) async fn for_each(
         &self,
         done: &'static str,
@@ -184,7 +184,7 @@ impl Worker<'_> {
         outcome
     }
 
-    /// Writes a key; on a condition, if it still has the value that was read `before`.
+    /// Writes a key if `expect` holds. `before` is the value that was read, which the history records.
     async fn put(
         &mut self,
         connection: &Connection<'_>,

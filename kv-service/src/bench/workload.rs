@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 
 use super::keys::{Distribution, Keys, THETA, zipfian};
 
-/// The most keys of a scan; each number up to it is equally likely, as in YCSB.
+/// The maximum number of keys in a scan. Each number up to it is equally likely, as in YCSB.
 const SCAN_KEYS_MAX: u64 = 100;
 /// The largest value that the service takes, in bytes.
 const VALUE_BYTES_MAX: u32 = 1_048_576;
@@ -86,7 +86,7 @@ pub(super) enum Operation {
 }
 
 impl Operation {
-    /// The kind under which reports count it.
+    /// Returns the kind under which reports count the operation.
     pub(super) fn kind(self) -> &'static str {
         match self {
             Operation::Put(_) | Operation::Insert(_) => "put",

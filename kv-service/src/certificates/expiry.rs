@@ -8,7 +8,7 @@ const DAY_S: i64 = 24 * 60 * 60;
 const WARNING_DAYS: i64 = 30;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time until a certificate expires, in whole days; negative afterwards.
+/// The time until a certificate expires, in whole days. It is negative after the expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DaysLeft(pub(crate) i64);
 
@@ -22,7 +22,7 @@ impl DaysLeft {
         DaysLeft(expires_unix_s.saturating_sub_unsigned(now_unix_s).div_euclid(DAY_S))
     }
 
-    /// What to tell the operator, during the last 30 days and afterwards.
+    /// Returns a warning for the operator during the last 30 days and after the expiry.
     pub(crate) fn warning(self) -> Option<String> {
         let state = match self.0 {
             ..0 => "has expired, so new connections fail".to_owned(),

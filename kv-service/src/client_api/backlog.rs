@@ -1,4 +1,4 @@
-//! The requests of a client that wait, sorted by kind and taken out in batches.
+//! A client's queued requests, which are sorted by kind and taken out in batches.
 //!
 //! ```text
 //!   requests ─┬─ writes ──▶ next_batch: as many as fit into one entry of the log
@@ -20,26 +20,26 @@ use kv_machine::{
 use super::memory::ClientMemory;
 use crate::http::ApiError;
 
-/// A client may have this many unanswered numbers, so the state machine must keep as many replies.
+/// A client may have this many sequence numbers outstanding, so the state machine must keep as many replies.
 const _: () = assert!(SESSION_NUMBERS_MAX <= SESSION_REPLIES_MAX as u64);
 
-/// The most unanswered requests of a connection.
+/// The maximum number of outstanding requests per connection.
 pub(super) const WINDOW: usize = 4096;
-/// The most bytes of unanswered requests before the connection is no longer read.
+/// The maximum size of the outstanding requests. Beyond it, the connection is no longer read.
 const OPEN_BYTES_MAX: usize = 16 << 20;
-/// A connection may have this many bytes of unanswered requests even if the node's memory for them is full. It then always
-/// has requests whose answers wake it.
+/// A connection may have this many bytes of outstanding requests even if the node's memory for requests is full. It
+/// then always has requests whose responses wake it.
 const FREE_BYTES: usize = 64 << 10;
-/// The most requests of a batch, which becomes one entry of the log.
+/// The maximum number of requests in a batch, which becomes one entry of the log.
 const BATCH_REQUESTS_MAX: usize = 1024;
-/// The most bytes of a batch. A single request may be larger.
+/// The maximum size of a batch. A single request may be larger.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 struct Write {
     id: u64,
     request: kv_machine::Request,
     bytes: usize,
-    /// The most bytes that its reads may return.
+    /// The maximum number of bytes that the request's reads may return.
     result_bytes: usize,
     timeout: Duration,
 }
@@ -51,7 +51,7 @@ pub(super) struct WriteBatch {
     pub(super) requests: Vec<kv_machine::Request>,
     /// The approximate size.
     pub(super) bytes: usize,
-    /// The most bytes that the reads of all requests may return.
+    /// The maximum number of bytes that the reads of all requests may return.
     pub(super) result_bytes: usize,
     /// The longest timeout of the requests.
     pub(super) timeout: Duration,
@@ -70,7 +70,7 @@ pub(super) struct Gets {
 pub(super) struct Scan {
     pub(super) id: u64,
     pub(super) range: KeyRange,
-    /// The size that it counts for in the backlog.
+    /// The size with which it is counted in the backlog.
     pub(super) bytes: usize,
     pub(super) limit: u32,
     pub(super) consistency: Consistency,
@@ -99,18 +99,18 @@ impl Backlog {
         Backlog { writes, gets, scans, open: 0, open_bytes: 0, memory }
     }
 
-    /// Whether the client may send more.
+    /// Returns whether the client may send more.
     pub(super) fn has_room(&self) -> bool {
         let is_small = self.open_bytes < FREE_BYTES;
         self.open < WINDOW && self.open_bytes < OPEN_BYTES_MAX && (is_small || self.memory.has_room_for_requests())
     }
 
-    /// Whether every request has been answered.
+    /// Returns whether every request has its response.
     pub(super) fn is_empty(&self) -> bool {
         self.open == 0
     }
 
-    /// Records that these requests, of `bytes` in total, were answered.
+    /// Records that these requests, of `bytes` in total, have their responses.
     pub(super) fn complete(&mut self, requests: usize, bytes: usize) {
         assert!(requests <= self.open && bytes <= self.open_bytes, "more was answered than asked");
         self.open -= requests;
@@ -118,7 +118,7 @@ impl Backlog {
         self.memory.remove_requests(bytes);
     }
 
-    /// Adds a request. Returns the answer at once if the request is invalid.
+    /// Adds a request. Returns the response at once if the request is invalid.
     pub(super) fn push(
         &mut self,
         numbered: ClientRequest,
@@ -154,7 +154,7 @@ impl Backlog {
         self.memory.add_request(bytes);
     }
 
-    /// The next writes, as many as one entry may have.
+    /// Takes as many of the next writes as fit into one entry.
     pub(super) fn next_batch(&mut self) -> Option<WriteBatch> {
         let mut batch = WriteBatch::default();
         let mut written_bytes = 0;
@@ -179,7 +179,7 @@ impl Backlog {
         (!batch.requests.is_empty()).then_some(batch)
     }
 
-    /// All gets with this consistency.
+    /// Takes all gets with this consistency.
     pub(super) fn take_gets(&mut self, consistency: Consistency) -> Gets {
         std::mem::take(&mut self.gets[consistency as usize])
     }

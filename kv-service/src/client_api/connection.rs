@@ -1,12 +1,12 @@
-//! A client's connection: reads requests, runs them, and writes answers, all in one task.
+//! A client's connection: reads requests, runs them, and writes responses, all in one task.
 //!
 //! ```text
 //!   read ─▶ backlog ─▶ in progress: at most 8 batches, 4 barriers, 2 scans ─▶ answers ─▶ write
 //! ```
 //!
 //! While the task writes to a client that does not read, it does not read either, so a slow client only slows itself
-//! down. Values are looked up just before they are written, so waiting answers take little memory; large results have their
-//! own limit ([`ClientMemory`]). A client that reads nothing for some seconds is disconnected.
+//! down. Values are looked up just before they are written, so queued responses take little memory; large results have
+//! their own limit ([`ClientMemory`]). A client that reads nothing for some seconds is disconnected.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,17 +40,17 @@ use crate::service::Service;
 
 /// The time limit for the hello, and for the client to read the end of the stream.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The most chunks of the stream to read at once.
+/// The maximum number of chunks to read from the stream at once.
 const CHUNKS_MAX: usize = 64;
-/// The most batches in progress.
+/// The maximum number of batches in progress.
 const BATCHES_MAX: usize = 8;
-/// The most read barriers in progress.
+/// The maximum number of read barriers in progress.
 const BARRIERS_MAX: usize = 4;
-/// The most scans in progress.
+/// The maximum number of scans in progress.
 const SCANS_MAX: usize = 2;
-/// The largest page of a scan, in items.
+/// The maximum number of items in a page of a scan.
 const SCAN_ITEMS_MAX: u32 = 1000;
-/// The target size of a frame. A single answer may be larger.
+/// The target size of a frame. A single response may be larger.
 const FRAME_BYTES_TARGET: usize = 256 << 10;
 
 /// Why a connection ended.
@@ -113,7 +113,7 @@ async fn serve_connection<T: Tables>(shared: Shared<T>, connection: &ClientConne
     let mut chunks = [const { Bytes::new() }; CHUNKS_MAX];
     let (mut leader, mut stopping) = (shared.leader.clone(), shared.stopping.clone());
     let mut reading = true;
-    // Dropped with the connection, which ends the watches.
+    // Dropping this set with the connection stops the watches.
     let mut watches = JoinSet::new();
     loop {
         tokio::select! {
@@ -149,7 +149,7 @@ async fn serve_connection<T: Tables>(shared: Shared<T>, connection: &ClientConne
             break;
         }
     }
-    // Wait until the client has read the last answers, because closing the connection discards them.
+    // Wait until the client has read the last responses, because closing the connection discards them.
     if send.finish().is_ok() {
         let _ = within(TIMEOUT, send.stopped()).await;
     }
@@ -176,7 +176,7 @@ struct ConnectionState<T: Tables> {
     scans: usize,
     /// Gets whose read barrier has passed.
     readable: VecDeque<(u64, Data)>,
-    /// Answers that are not encoded yet.
+    /// The responses that are not encoded yet.
     answers: Vec<ClientAnswer>,
     out: Vec<u8>,
     memory: Arc<ClientMemory>,
@@ -285,12 +285,12 @@ impl<T: Tables> ConnectionState<T> {
         }
     }
 
-    /// Writes all answers, one frame at a time.
+    /// Writes all responses, one frame at a time.
     async fn write_answers(&mut self, send: &mut SendStream) -> Result<(), ConnectionError> {
         loop {
             let mut frame = std::mem::take(&mut self.answers);
             let (mut bytes, mut in_tables) = (0, Vec::new());
-            // For each frame, because a slow client can keep gets waiting beyond a revocation.
+            // Fetch the permissions for each frame, because a slow client can keep gets waiting beyond a revocation.
             let mut permissions = None;
             while bytes < FRAME_BYTES_TARGET && frame.len() + in_tables.len() < FRAME_REQUESTS_MAX {
                 let Some((id, key)) = self.readable.pop_front() else { break };
@@ -325,8 +325,8 @@ impl<T: Tables> ConnectionState<T> {
         }
     }
 
-    /// Another thread waits for the disk or a large revision, once for all of these keys. Only this connection waits for
-    /// that thread.
+    /// Reads these keys on another thread, which waits for the disk or a large revision once for all of them. Only this
+    /// connection waits for that thread.
     async fn read_tables(&mut self, keys: Vec<(u64, Data)>) -> Vec<ClientAnswer> {
         self.backlog.complete(keys.len(), keys.iter().map(|(_, key)| key.0.len()).sum());
         let ids: Vec<u64> = keys.iter().map(|(id, _)| *id).collect();
@@ -344,7 +344,7 @@ impl<T: Tables> ConnectionState<T> {
         })
     }
 
-    /// Encodes answers. Large ones get frames of their own, because together they could exceed a frame's limit.
+    /// Encodes responses. Large responses get their own frames, because together they could exceed a frame's limit.
     fn append(&mut self, answers: Vec<ClientAnswer>) -> Result<(), ConnectionError> {
         self.timers.stop(&answers);
         let mut frame = Vec::with_capacity(answers.len());
@@ -362,7 +362,7 @@ impl<T: Tables> ConnectionState<T> {
     }
 }
 
-/// The approximate size of an answer in a frame.
+/// Returns the approximate size of a response in a frame.
 fn answer_bytes(answer: &Answer) -> usize {
     const FLAT: usize = 32;
     FLAT + match answer {
@@ -458,7 +458,7 @@ fn denied(denial: AuthError) -> Answer {
     Answer::Failed(ApiError::from(denial).into())
 }
 
-/// The answer if the tables cannot be read.
+/// Returns the response for a failed read of the tables.
 fn failed_read<T: Tables>(service: &Service<T>, error: KvError) -> Answer {
     service.stop_if_broken(&error);
     Answer::Failed(ApiError::from(error).into())

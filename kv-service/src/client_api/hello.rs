@@ -11,7 +11,7 @@ use crate::auth::{Need, Principal};
 use crate::caller::Caller;
 use crate::service::Service;
 
-/// The leader and its address, as this node knows them.
+/// Returns the leader and its address, as this node knows them.
 pub(super) fn leader<T: Tables>(service: &Service<T>) -> Leader {
     let status = service.log.status().engine;
     let address =
@@ -19,7 +19,7 @@ pub(super) fn leader<T: Tables>(service: &Service<T>) -> Leader {
     Leader { node: status.leader, address }
 }
 
-/// Reads the client's hello and answers it. Fails if the client is not served.
+/// Reads the client's hello and responds to it. Fails if the client is not served.
 pub(super) async fn exchange<T: Tables>(
     service: &Service<T>,
     caller: Caller,
@@ -28,7 +28,7 @@ pub(super) async fn exchange<T: Tables>(
 ) -> Result<Principal, HelloError> {
     let ClientHello { cluster, credentials } = match read::<ClientHello>(receive).await {
         Ok(hello) => hello,
-        // The prefix of the answer tells the client this node's version.
+        // The prefix of the response tells the client this node's version.
         Err(error @ HelloError::Version { .. }) => {
             let without_members = Welcome { leader: Leader::default(), members: Vec::new(), ..welcome(service) };
             write(send, &ServerHello::Welcome(without_members)).await?;

@@ -1,4 +1,4 @@
-//! Limits the memory of all clients together, so that many of them cannot take more than one.
+//! A memory budget shared by all QUIC clients.
 //!
 //! ```text
 //!   requests ─ counted while they are unanswered ─▶ above the limit, busy connections are not read
@@ -14,9 +14,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::http::ApiError;
 
-/// For the unanswered requests of all connections.
+/// The memory for the outstanding requests of all connections.
 const REQUESTS_BYTES_MAX: usize = 256 << 20;
-/// For the results of scans and transactions, which can be far larger than their requests.
+/// The memory for the results of scans and transactions, which can be far larger than their requests.
 const RESULTS_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Debug)]
@@ -45,10 +45,10 @@ impl ClientMemory {
         self.request_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Waits for room for results of up to `bytes_max`. `None` if they take no memory to speak of.
+    /// Waits for memory for results of up to `bytes_max`. Returns `None` if their size is negligible.
     ///
     /// # Errors
-    /// [`ErrorCode::TooBusy`] if there is no room in time.
+    /// [`ErrorCode::TooBusy`] if no memory becomes free in time.
     pub(super) async fn reserve(
         &self,
         bytes_max: usize,

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! One task serves the requests of a connection. In each round it reads what has arrived, proposes all waiting writes
-//! as one entry, starts one read barrier for all waiting gets, and writes the finished answers. So batches grow with
+//! as one entry, starts one read barrier for all waiting gets, and writes the finished responses. So batches grow with
 //! the load, and a single request does not wait.
 
 mod backlog;

@@ -11,7 +11,7 @@ use crate::metrics::{Interface, Observed, Operation, Outcome};
 
 pub(super) struct RequestTimers {
     observed: Arc<Observed>,
-    /// The unanswered requests by id. The backlog bounds their number.
+    /// The outstanding requests by id. The backlog bounds their number.
     open: BTreeMap<u64, (Operation, Instant)>,
 }
 
@@ -58,7 +58,7 @@ fn operation(request: &Request) -> Operation {
     }
 }
 
-/// The same outcome as over HTTP.
+/// Classifies a response with the same outcome as over HTTP.
 fn outcome(answer: &Answer) -> Outcome {
     match answer {
         Answer::Failed(failure) => Outcome::of_status(failure.code.status()),

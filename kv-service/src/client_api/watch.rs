@@ -20,7 +20,7 @@ use crate::watch::{WatchError, WatchFormat, Watcher};
 
 /// The time limit for the client's request.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest request, more than any valid range takes.
+/// The maximum size of a request, which is more than any valid range takes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Why a watch ended.

@@ -1,4 +1,5 @@
-//! Which nodes a local cluster starts: those of a new cluster, or the current members of one whose data is in the directory.
+//! Decides which nodes a local cluster starts: the nodes of a new cluster, or the current members of the cluster whose
+//! data is in the directory.
 //!
 //! ```text
 //!   DIR/node-1 … node-5 ─ read ─▶ the newest members: 1 2 4 5 7 ─┬▶ 1 2 4 5 have a data directory: they are started
@@ -15,14 +16,15 @@ use super::{ClusterArgs, HTTP_OFFSET, relay};
 /// Where etcd's clients connect by default. Only node 1 of a cluster with the default ports takes it.
 const ETCD_DEFAULT_PORT: u16 = 2379;
 const FIRST_DEFAULT_PORT: u16 = 7001;
-/// Otherwise etcd's API is this much above the QUIC port, so that clusters with base ports 100 apart share no port.
+/// Otherwise the port of etcd's API is this much above the QUIC port, so that clusters with base ports 100 apart share
+/// no port.
 const ETCD_OFFSET: u16 = HTTP_OFFSET + 60;
 
 /// How one node is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
     pub(super) id: u16,
-    /// For peers and the Rust client (QUIC).
+    /// The QUIC port, for peers and the Rust client.
     pub(super) port: u16,
     etcd_port: Option<u16>,
     /// `None` if the data is in memory.
@@ -69,7 +71,7 @@ impl Node {
         format!("127.0.0.1:{}", self.port.saturating_add(HTTP_OFFSET))
     }
 
-    /// The command line that starts this node by itself.
+    /// Returns the command line that starts this node by itself.
     pub(super) fn arguments(&self, cluster: &ClusterArgs) -> Vec<String> {
         let mut arguments = vec![
             format!("--engine={}", cluster.engine),
@@ -98,13 +100,14 @@ impl Nodes {
     }
 }
 
-/// The port of etcd's API for the node with this QUIC port. A node without a free one runs without that API.
+/// Returns the port of etcd's API for the node with this QUIC port. If no such port is free, the node runs without that
+/// API.
 pub(super) fn etcd_port(cluster: &ClusterArgs, port: u16, is_free: impl Fn(u16) -> bool) -> Option<u16> {
     let candidates = [(port == FIRST_DEFAULT_PORT).then_some(ETCD_DEFAULT_PORT), port.checked_add(ETCD_OFFSET)];
     candidates.into_iter().flatten().find(|port| !cluster.no_etcd && is_free(*port))
 }
 
-/// The data directory of a node.
+/// Returns the data directory of a node.
 pub(super) fn data_dir(directory: &Path, id: u16) -> PathBuf {
     directory.join(format!("node-{id}"))
 }
@@ -118,7 +121,7 @@ fn new(arguments: &ClusterArgs, directory: Option<&Path>) -> Nodes {
     Nodes { nodes: nodes.collect(), last_id: arguments.nodes, ..Nodes::default() }
 }
 
-/// The other founders, at the address where this node reaches them.
+/// Returns the other founders, at the address where this node reaches them.
 fn peers(arguments: &ClusterArgs, id: u16, founders: &[(u16, u16)]) -> Vec<(u16, String)> {
     let others = founders.iter().filter(|(peer, _)| *peer != id);
     let address = |(peer, port): &(u16, u16)| match arguments.relay {
@@ -133,7 +136,7 @@ fn existing(_: &ClusterArgs, _: &Path) -> Option<Nodes> {
     None
 }
 
-/// The members of the cluster whose data is in `directory`; `None` if there is none.
+/// Returns the members of the cluster whose data is in `directory`, or `None` if there is none.
 #[cfg(feature = "rocksdb")]
 fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
     use std::collections::BTreeMap;
@@ -150,7 +153,7 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
         let Ok(found) = inspect_members(&entry.path(), &schema::TABLES, read_applied) else { continue };
         era = era.max(found.era());
         memberships.extend(found.members.map(|members| Membership::clone(&members.latest)));
-        // A change that this node does not know to be committed may be in force all the same.
+        // A change that this node does not know to be committed may still be in force.
         memberships.extend(found.membership_entries.iter().map(|(_, members)| Membership::clone(members)));
         if let Some(ident) = found.ident {
             stores.insert(ident.owner.node, (entry.path(), ident));

@@ -22,7 +22,7 @@ fn control(arguments: &ClusterArgs) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, arguments.base_port + OFFSET).into()
 }
 
-/// Nodes have one digit, so no two pairs share a port.
+/// Returns the relay's port for a pair of nodes. Node ids have one digit, so no two pairs share a port.
 pub(super) fn port(arguments: &ClusterArgs, from: u16, to: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, arguments.base_port + OFFSET + 10 * from + to).into()
 }

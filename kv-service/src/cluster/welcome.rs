@@ -6,7 +6,7 @@ use super::nodes::{Node, Nodes, data_dir};
 use super::{ClusterArgs, relay};
 use crate::commands::context::DEFAULT_ENDPOINTS;
 
-/// `pids`: the process ids, in the order of the nodes.
+/// Returns the welcome text. `pids` has the process ids, in the order of the nodes.
 pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> String {
     let program = program();
     let engine = match nodes.switched {
@@ -21,7 +21,7 @@ pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> Stri
     let mut text = format!("{} nodes of {engine}, {place}\n\n", nodes.nodes.len());
     for (node, pid) in nodes.nodes.iter().zip(pids) {
         let etcd = node.etcd().map(|address| format!("   etcd {address}")).unwrap_or_default();
-        // To memory; it does not fail.
+        // Writing to memory cannot fail.
         let _ = writeln!(text, "  node {}   HTTP {}   QUIC {}{etcd}   pid {pid}", node.id, node.http(), node.listen());
     }
     for missing in &nodes.missing {
@@ -61,7 +61,7 @@ The command line and curl use the HTTP ports, the Rust client uses the QUIC port
     text + "\nCtrl-C stops every node that was started here.\n\n"
 }
 
-/// How to start a node that has ended.
+/// Returns how to start a node that has ended.
 pub(super) fn restart(arguments: &ClusterArgs, node: &Node) -> String {
     match node.data_dir {
         Some(_) => format!("to start node {} again: {}\n", node.id, command(arguments, node)),
@@ -74,7 +74,7 @@ fn command(arguments: &ClusterArgs, node: &Node) -> String {
     flags.iter().fold(program(), |line, flag| line + " " + &quoted(flag))
 }
 
-/// A node with the next free id, which joins the cluster.
+/// Returns the command that starts a node with the next free id and joins it to the cluster.
 fn join(arguments: &ClusterArgs, nodes: &Nodes, contact: &str) -> String {
     let id = nodes.last_id + 1;
     let port = nodes.nodes.first().map_or(arguments.base_port, |node| node.port - node.id) + id;
@@ -83,14 +83,15 @@ fn join(arguments: &ClusterArgs, nodes: &Nodes, contact: &str) -> String {
     format!("{} --join={contact}", command(arguments, &node))
 }
 
-/// This program as it was typed; a relative path becomes absolute, so that the commands work in any directory.
+/// Returns this program's name as it was typed. A relative path becomes absolute, so that the commands work in any
+/// directory.
 fn program() -> String {
     let typed = std::env::args().next().unwrap_or_else(|| "kv-service".to_owned());
     let path = if typed.contains('/') { std::path::absolute(&typed).ok() } else { None };
     quoted(&path.map_or(typed, |path| path.display().to_string()))
 }
 
-/// A word as a shell reads it back.
+/// Quotes a word so that a shell reads it back unchanged.
 fn quoted(word: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_=./:,+@%".contains(char);
     if word.chars().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }

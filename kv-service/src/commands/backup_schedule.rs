@@ -34,7 +34,7 @@ pub(super) fn interval(text: &str) -> Result<Duration, &'static str> {
 pub(super) struct Schedule<'a> {
     pub(super) dir: &'a Path,
     pub(super) every: Duration,
-    /// At least 1.
+    /// The number of backups to keep, which is at least 1.
     pub(super) keep: usize,
 }
 
@@ -77,7 +77,8 @@ impl Schedule<'_> {
         }
     }
 
-    /// Fails if a backup of this size would leave too little for a node on the same disk, which needs room to compact.
+    /// Fails if a backup of this size would leave too little free space for a node on the same disk, which needs space
+    /// to compact.
     pub(super) fn check_free_space(&self, bytes: u64) -> Result<(), ServiceError> {
         let disk = rustix::fs::statvfs(self.dir).map_err(io::Error::from).map_err(self.cannot("measure"))?;
         let [available, size] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
@@ -104,7 +105,8 @@ impl Schedule<'_> {
         }
     }
 
-    /// The rest of the newest backup's interval. Without it a few restarts would replace all older backups.
+    /// Returns the rest of the newest backup's interval. Without this pause a few restarts would replace all older
+    /// backups.
     fn first_pause(&self) -> Result<Duration, ServiceError> {
         let newest = self.list(COMPLETE)?.pop();
         let age = newest.and_then(|(_, file)| file.metadata().ok()?.modified().ok()?.elapsed().ok());
@@ -123,7 +125,7 @@ impl Schedule<'_> {
         removed.map_err(self.cannot("remove an old file in"))
     }
 
-    /// The schedule's files with this ending and their numbers, the oldest first.
+    /// Returns the schedule's files with this ending and their numbers, the oldest first.
     fn list(&self, ending: &str) -> Result<Vec<(u64, PathBuf)>, ServiceError> {
         let mut found = Vec::new();
         for item in fs::read_dir(self.dir).map_err(self.cannot("list"))? {

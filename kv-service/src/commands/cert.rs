@@ -21,7 +21,7 @@ use crate::error::ServiceError;
 /// The directories of `cert cluster` besides those of the nodes. The second is also the client's name.
 const CA: &str = "ca";
 const ADMIN: &str = "admin";
-/// In every node's certificate, for health checks on its machine.
+/// The hosts in every node's certificate, for health checks on its machine.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Clone, Debug, Subcommand)]
@@ -143,7 +143,7 @@ pub(crate) fn run(command: CertCommand) -> Result<(), ServiceError> {
     })
 }
 
-/// Keeps the authority and the admin's certificate if they exist.
+/// Creates the certificates of a cluster. Keeps the authority and the admin's certificate if they exist.
 fn cluster(nodes: Vec<(u64, Vec<String>)>, certificate: &Certificate, days: u32) -> Result<String, ServiceError> {
     let Certificate { cluster, dir } = certificate;
     let (ca_dir, admin_dir, admin) = (dir.join(CA), dir.join(ADMIN), client(ADMIN, cluster)?);
@@ -175,7 +175,7 @@ fn cluster(nodes: Vec<(u64, Vec<String>)>, certificate: &Certificate, days: u32)
     Ok(lines.join("\n"))
 }
 
-/// Leaves each `ca.pem` as it is: during a change of the authority it holds the old and the new one.
+/// Renews certificates. Leaves each `ca.pem` as it is: during a change of the authority it holds both authorities.
 fn renew(dir: &Path, ca: &Path, days: u32) -> Result<String, ServiceError> {
     let (authority, found) = (Authority::load(ca)?, certificates_in(dir)?);
     if found.is_empty() {
@@ -189,7 +189,7 @@ fn renew(dir: &Path, ca: &Path, days: u32) -> Result<String, ServiceError> {
     Ok(text + "copy the files to their machines; running nodes reload them")
 }
 
-/// The certificates in `dir` and in the directories right below it.
+/// Returns the certificates in `dir` and in the directories right below it.
 fn certificates_in(dir: &Path) -> Result<Vec<(PathBuf, CertificateInfo)>, ServiceError> {
     let listed = dir.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut dirs: BTreeSet<PathBuf> = listed.map_err(ServiceError::io(format!("cannot list {}", dir.display())))?;

@@ -56,7 +56,8 @@ pub(crate) struct Connection {
 pub(crate) struct CommandContext {
     pub(crate) client: HttpClient,
     pub(crate) connection: Connection,
-    /// At the prompt: the session of all writes, opened before the first. On the command line each write opens its own.
+    /// At the prompt, all writes use this session, which is opened before the first write. On the command line each
+    /// write opens its own session.
     prompt_session: Option<Mutex<Option<PromptSession>>>,
 }
 
@@ -68,7 +69,7 @@ struct PromptSession {
 }
 
 impl Connection {
-    /// The files in `--tls-dir`. On a node's machine its own certificate serves as a client's.
+    /// Returns the files in `--tls-dir`. On a node's machine, the node's certificate serves as the client certificate.
     pub(crate) fn tls_files(&self) -> Option<TlsFiles> {
         let dir = self.tls_dir.as_ref()?;
         let client = TlsFiles::in_dir(dir);
@@ -76,7 +77,7 @@ impl Connection {
         Some(if !client.cert.exists() && node.cert.exists() { node } else { client })
     }
 
-    /// A client of these endpoints; a malformed one is wrong usage.
+    /// Creates a client for these endpoints. A malformed endpoint is a usage error.
     pub(crate) fn client_of<S: AsRef<str>>(&self, endpoints: &[S]) -> Result<HttpClient, ServiceError> {
         let client = match self.tls_files() {
             Some(files) => HttpClient::with_tls(endpoints, ClientTls::load(files)?),
@@ -124,9 +125,9 @@ impl CommandContext {
         }
     }
 
-    /// Runs `write` in a session, so that a request whose answer is lost is repeated and still takes effect once: in the
-    /// session with this id, else in that of the prompt, else in a new one that ends afterwards. `write` gets the time that is
-    /// left for it.
+    /// Runs `write` in a session, so that a request whose response is lost is retried and still takes effect once. It
+    /// uses the session with this id, or else the prompt's session, or else a temporary session. `write` gets the time
+    /// that is left for it.
     pub(crate) async fn write<R>(
         &self,
         session: Option<SessionId>,
@@ -161,11 +162,11 @@ impl CommandContext {
         write: impl AsyncFn(&HttpSession, Duration) -> Result<R, HttpError>,
     ) -> Result<R, HttpError> {
         let deadline = Instant::now() + self.timeout();
-        // It must outlive every attempt.
+        // The session must outlive every attempt.
         let session = self.client.open_session(SESSION_TTL.max(2 * self.timeout()), self.timeout()).await?;
         let left = deadline.saturating_duration_since(Instant::now()).max(self.timeout() / 4);
         let outcome = write(&session, left).await;
-        // Without an answer to the write, this request would not be answered either.
+        // If the write got no response, this request would get none either.
         if outcome.as_ref().err().is_none_or(|error| error.code().is_some()) {
             let _ = session.close(self.timeout().min(CLOSE_TIMEOUT)).await;
         }
@@ -199,7 +200,7 @@ impl CommandContext {
     }
 }
 
-/// The error of the first write after the prompt's session has ended with ephemeral keys.
+/// Returns the error of the first write after the prompt's session has ended with ephemeral keys.
 fn lost_keys() -> HttpError {
     HttpError::Api {
         status: ErrorCode::SessionExpired.status(),

@@ -23,7 +23,7 @@ pub(crate) struct CredentialArgs {
 }
 
 impl CredentialArgs {
-    /// An empty flag or variable counts as none.
+    /// Reads the credentials. An empty flag or variable counts as unset.
     pub(crate) fn read(&self) -> Result<Option<Credentials>, ServiceError> {
         let Some(user) = self.user.as_ref().filter(|user| !user.is_empty()) else {
             return Ok(self
@@ -41,7 +41,7 @@ impl CredentialArgs {
     }
 }
 
-/// Asks twice on a terminal; otherwise reads one line of standard input.
+/// Reads a new password: asks twice on a terminal, and otherwise reads one line of standard input.
 pub(crate) fn new_password() -> Result<Secret, ServiceError> {
     if !io::stdin().is_terminal() {
         let line = io::stdin().lines().next().transpose().map_err(ServiceError::io("cannot read the password"))?;

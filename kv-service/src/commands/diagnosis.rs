@@ -1,4 +1,4 @@
-//! Why a request failed, where its error does not tell: a wrong port, a removed node, or too few voters.
+//! Diagnoses a failed request whose error does not give the cause: a wrong port, a removed node, or too few voters.
 //!
 //! ```text
 //!   no endpoint can be reached ──▶ does one speak QUIC?  ──▶ it is the wrong port of a node
@@ -58,8 +58,8 @@ async fn wrong_port(endpoints: &[String]) -> Option<String> {
     None
 }
 
-/// Returns if a QUIC server listens there: it answers a packet of an unknown version with the versions that it speaks (RFC
-/// 9000 §6).
+/// Returns `Some` if a QUIC server listens there. Such a server responds to a packet of an unknown version with the
+/// versions that it speaks (RFC 9000 §6).
 async fn speaks_quic(address: &str) -> Option<()> {
     // A long header: the version, then two connection ids of 8 bytes, each after its length.
     let mut packet = [0_u8; 1200];
@@ -89,7 +89,7 @@ async fn cause_in_cluster(connection: &Connection) -> Option<String> {
     }
 }
 
-/// The nodes that answer, with their endpoints.
+/// Returns the status of each node that responds, with its endpoint.
 async fn statuses(connection: &Connection, endpoints: &[String]) -> Vec<(String, StatusReply)> {
     let status = async |endpoint: &String| {
         let client = connection.client_of(&[endpoint]).ok()?;
@@ -98,12 +98,12 @@ async fn statuses(connection: &Connection, endpoints: &[String]) -> Vec<(String,
     join_all(endpoints.iter().map(status)).await.into_iter().flatten().collect()
 }
 
-/// Whether a node belongs to its cluster, as far as it knows.
+/// Returns whether a node belongs to its cluster, as far as it knows.
 pub(crate) fn is_member(status: &StatusReply) -> bool {
     status.members.iter().any(|member| member.id == status.node_id)
 }
 
-/// `newest`: the status with the latest members.
+/// Describes a removed node. `newest` is the status with the latest members.
 fn removed(endpoint: &str, id: u64, newest: &StatusReply) -> String {
     let others: Vec<&str> = newest.members.iter().filter_map(|member| member.http.as_deref()).collect();
     let others = if others.is_empty() { "HOST:PORT of a member".to_owned() } else { others.join(",") };

@@ -1,9 +1,9 @@
 //! Formats bytes as text, escaped text or hexadecimal.
 
-/// A table cuts longer values, in characters.
+/// The maximum number of characters of a value in a table. Longer values are truncated.
 const SHOWN_MAX: usize = 60;
 
-/// Text as it is, anything else escaped.
+/// Returns text unchanged, and escapes anything else.
 pub(crate) fn readable(bytes: &[u8]) -> String {
     text_without(bytes, char::is_control)
 }

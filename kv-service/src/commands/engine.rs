@@ -37,7 +37,7 @@ enum EngineCommand {
 }
 
 impl EngineArgs {
-    /// Whether the command may change the cluster.
+    /// Returns whether the command may change the cluster.
     pub(crate) fn changes(&self) -> bool {
         matches!(self.command, Some(EngineCommand::Switch { dry_run: false, .. }))
     }

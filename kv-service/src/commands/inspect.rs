@@ -54,8 +54,8 @@ pub(crate) fn run(arguments: &InspectArgs) -> Result<(), ServiceError> {
     )))
 }
 
-/// The data directories one or two levels below `dir`, in order; none if it is a data directory itself. `kv-service cluster`
-/// has a folder for each engine and size, and in it one for each node.
+/// Returns the data directories one or two levels below `dir`, in order; none if it is a data directory itself.
+/// `kv-service cluster` has a folder for each engine and size, and in it one for each node.
 pub(crate) fn stores_in(dir: &Path) -> Vec<PathBuf> {
     let is_store = |path: &Path| path.join("lock").is_file() && path.join("log").is_dir();
     let below = |path: &Path| -> Vec<PathBuf> {
@@ -122,7 +122,7 @@ fn identity(ident: &StoreIdent, era: Era, lines: &mut Vec<(&'static str, String)
     lines.extend(ident.initial.options.assignments().into_iter().map(|assignment| ("option", assignment)));
 }
 
-/// The members in the tables, and those before them, which may still be in force.
+/// Describes the members in the tables, and the previous members, which may still be in force.
 fn applied_members(told: &AppliedMembership, lines: &mut Vec<(&'static str, String)>) {
     let since = match told.since {
         LogIndex::ZERO => "from the founding on".into(),
@@ -137,7 +137,7 @@ fn applied_members(told: &AppliedMembership, lines: &mut Vec<(&'static str, Stri
     lines.extend(told.previous.iter().map(|previous| ("  before", of(previous))));
 }
 
-/// The version, the voters and the learners.
+/// Returns the version, the voters and the learners.
 fn of(members: &Membership) -> String {
     let list = |nodes: &BTreeSet<NodeId>| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
     let mut text = format!("version {}: voters {}", members.version, list(&members.voters));

@@ -24,7 +24,7 @@ use super::output::{self, table};
 use super::session::hold;
 use crate::error::ServiceError;
 
-/// More than any node accepts as a value.
+/// The limit for standard input, which is more than any node accepts as a value.
 const STDIN_BYTES_MAX: u64 = 64 << 20;
 /// How many keys one transaction removes; a node accepts 128 operations.
 const DELETES_PER_TXN: usize = 100;
@@ -223,13 +223,14 @@ pub(crate) async fn delete(arguments: DeleteArgs, context: &CommandContext) -> R
     if reply.deleted { Ok(()) } else { Err(key_not_found(&key)) }
 }
 
-/// Removes the keys in transactions of some each. All together they are not atomic: a key that is created meanwhile may stay.
+/// Removes the keys in several transactions. The removal as a whole is not atomic: a key that is created meanwhile may
+/// stay.
 async fn delete_prefix(
     prefix: Bytes,
     session: Option<SessionId>,
     context: &CommandContext,
 ) -> Result<(), ServiceError> {
-    // Counted outside, because at the prompt a second attempt continues in a new session.
+    // Count outside the attempt, because at the prompt a second attempt continues in a new session.
     let deleted = Cell::new(0_u64);
     let delete_all = async |session: &HttpSession, _: Duration| -> Result<(), HttpError> {
         let request = ScanRequest { prefix: Some(prefix.clone()), ..ScanRequest::default() };

@@ -166,7 +166,7 @@ fn place_lost() -> Ended {
     Ended::Lost("its place in the queue was gone before its turn, so the command was not started".to_owned())
 }
 
-/// `locks/NAME/`. With a slash in the name, two locks could share keys.
+/// Returns `locks/NAME/`. With a slash in the name, two locks could share keys.
 fn prefix_of(name: &OsStr) -> Result<Bytes, ServiceError> {
     if name.is_empty() || name.as_bytes().contains(&b'/') {
         return Err(ServiceError::Usage("a lock's name has at least one byte and no '/'; choose another".to_owned()));
@@ -174,7 +174,7 @@ fn prefix_of(name: &OsStr) -> Result<Bytes, ServiceError> {
     Ok([&b"locks/"[..], name.as_bytes(), b"/"].concat().into())
 }
 
-/// As in a shell: the command's status, or 128 plus the signal that ended it.
+/// Returns the exit code as a shell does: the command's status, or 128 plus the signal that ended it.
 fn exit_code(status: ExitStatus) -> ExitCode {
     match (status.code(), status.signal()) {
         // The cast is exact: an exit status has eight bits.

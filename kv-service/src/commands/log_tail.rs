@@ -20,7 +20,7 @@ use consensus_api::{Era, LogIndex};
 use crate::engines;
 use crate::store::disk::Inspection;
 
-/// The entries above the applied index, without void ones.
+/// The entries above the applied index, excluding void entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogTail {
     /// The index of the last entry, or the applied index if there are no entries.

@@ -21,7 +21,7 @@ use steps::{MemberChange, Next, Request, Step, Waits};
 
 /// How often the members are read.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The minimum timeout of a request, so that a second node can answer after the first one's timeout.
+/// The minimum timeout of a request, so that a second node can respond after the first node has timed out.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(20);
 /// How often the reason of a wait is repeated in a pipe.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
@@ -52,7 +52,7 @@ pub(crate) async fn run(arguments: MembersArgs, context: &CommandContext) -> Res
         let row = |member: &MemberReply| {
             let is_leader = members.leader_id == Some(member.id);
             let behind = match member.behind {
-                // The answering node is connected to every member that runs, and knows its HTTP address.
+                // The responding node is connected to every member that runs, and knows its HTTP address.
                 _ if member.http.is_none() => paint(BAD, "unreachable"),
                 None => "-".to_owned(),
                 Some(behind) => paint(if steps::has_caught_up(behind) { PLAIN } else { BAD }, behind),
@@ -135,8 +135,8 @@ async fn apply(change: &MemberChange, allowed: Duration, context: &CommandContex
     context.print(&members, || format!("{}; {}", change.result(done.is_some()), summary(&members)))
 }
 
-/// Returns the version by which the step was done, and the members after it as the leader knows them: it alone knows when a
-/// removed node may stop.
+/// Sends a step. Returns the version by which the step was done, and the members after it as the leader knows them:
+/// only the leader knows when a removed node may stop.
 async fn request(
     request: &Request,
     context: &CommandContext,
@@ -172,7 +172,7 @@ fn summary(reply: &MembersReply) -> String {
 }
 
 impl Waits {
-    /// An error that passes by itself is waited for; any other is returned.
+    /// Turns a transient error into a reason to wait, and returns any other error.
     fn after(error: HttpError) -> Result<Waits, HttpError> {
         use ErrorCode::{
             ChangePending, LearnerLags, MembersChanged, NoLeader, NoQuorum, NotLeader, Stopping, TooBusy,

@@ -38,7 +38,7 @@ impl Answer<'_> {
 pub(crate) async fn status(context: &CommandContext) -> Result<(), ServiceError> {
     let head = "endpoint\tnode\trole\tleader\tballot\tcommitted\tapplied\tlast\tsnapshot\tcertificate";
     let answers = ask_all(context).await?;
-    // A node that is cut off may have missed a switch.
+    // A partitioned node may have missed a switch.
     let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
     let first = statuses.min_by_key(|status| Reverse(status.era)).filter(|_| !context.connection.json);
     if let Some(StatusReply { engine, era, cluster_id, members, .. }) = first {
@@ -147,7 +147,7 @@ async fn ask_all(context: &CommandContext) -> Result<Vec<Answer<'_>>, ServiceErr
     Ok(join_all(endpoints.iter().zip(clients).map(|(endpoint, client)| ask(endpoint.as_str(), client))).await)
 }
 
-/// Prints a row for each node, and the endpoints that did not answer. Fails if none did.
+/// Prints a row for each node, and the endpoints that did not respond. Fails if no endpoint responded.
 fn show(
     context: &CommandContext,
     head: &str,

@@ -54,7 +54,7 @@ pub(crate) fn is_terminal() -> bool {
 pub(crate) fn table(rows: impl IntoIterator<Item = String>) -> String {
     let mut aligned = TabWriter::new(Vec::new()).ansi(true);
     for row in rows {
-        // To memory; it does not fail.
+        // Writing to memory cannot fail.
         let _ = writeln!(aligned, "{row}");
     }
     let aligned = aligned.into_inner().unwrap_or_default();

@@ -81,7 +81,7 @@ impl ProcessGroup {
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        // It must not run on without the lock.
+        // The group must not keep running without the lock.
         if !self.has_ended {
             let _ = self.signal(Signal::KILL);
         }
@@ -95,7 +95,7 @@ pub(super) struct Signals {
     terminate: unix::Signal,
     hang_up: unix::Signal,
     quit: unix::Signal,
-    /// Ignored: Ctrl-Z would stop this process, which renews the lock, but not the command.
+    /// This signal is ignored: Ctrl-Z would stop this process, which renews the lock, but not the command.
     _suspend: unix::Signal,
 }
 

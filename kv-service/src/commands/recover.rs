@@ -62,7 +62,8 @@ pub(crate) fn run(arguments: &RecoverArgs) -> Result<(), ServiceError> {
     ))
 }
 
-/// The cluster that the node founds, with one founder; `None` if the node does not know itself as a member.
+/// Returns the cluster that the node bootstraps as its only founder, or `None` if the node does not know itself as a
+/// member.
 fn new_cluster(ident: &StoreIdent, found: &Inspection) -> Option<InitialCluster> {
     if disk::is_between_clusters(ident) {
         return Some(ident.initial.clone());
@@ -71,14 +72,14 @@ fn new_cluster(ident: &StoreIdent, found: &Inspection) -> Option<InitialCluster>
     let founder = ident.initial.founders.iter().find(|(id, _)| *id == node).map(|(_, member)| member);
     let has_changed = !found.membership_entries.is_empty() || found.members.iter().any(|it| it.latest.version > 0);
     if founder.is_some() && ident.initial.founders.len() == 1 && ident.initial.restored_from.is_some() && !has_changed {
-        // The command is repeated. Under yet another id the old members would not recognise their successor.
+        // The command has run before. Under yet another id the old members would not recognise their successor.
         return Some(ident.initial.clone());
     }
     let address = found.own_member().or(founder)?.address.clone();
     Some(successor(ident.cluster?, &ident.initial.options, node, Member { address, store: ident.store, priority: 0 }))
 }
 
-/// What an operator needs to choose among several nodes.
+/// Returns what an operator needs to choose among several nodes.
 fn describe(found: &Inspection, tail: &LogTail) -> String {
     let ballot = found.ballot_ranges().map(|range| range.ballot).max().unwrap_or(found.base.ballot);
     let (last, in_log, holes) = (tail.last, tail.entries, tail.describe_holes());
@@ -86,7 +87,7 @@ fn describe(found: &Inspection, tail: &LogTail) -> String {
     found.damage.iter().fold(summary, |text, damage| format!("{text}\ndamage: {damage}"))
 }
 
-/// The node could not read files that another user, such as root, has made.
+/// Checks the current user. The node could not read files that another user, such as root, has created.
 fn check_user(dir: &Path) -> Result<(), ServiceError> {
     let owner = dir.metadata().map_err(ServiceError::io(format!("cannot look at {}", dir.display())))?.uid();
     if owner == rustix::process::geteuid().as_raw() {

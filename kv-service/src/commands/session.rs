@@ -123,7 +123,7 @@ fn row(session: &SessionInfo) -> String {
     format!("{session}\t{client}\t{} s\t{} s\t{keys}", ttl_ms / 1000, idle_ms / 1000)
 }
 
-/// The first open sessions, at most `limit`.
+/// Returns the first open sessions, at most `limit`.
 async fn list(context: &CommandContext, limit: usize) -> Result<SessionPage, ServiceError> {
     let mut all = SessionPage::default();
     loop {

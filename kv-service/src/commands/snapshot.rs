@@ -156,7 +156,7 @@ async fn fetch(client: &HttpClient, taken: &SnapshotReply, partial: &Path) -> Re
     Ok(())
 }
 
-/// Gives the complete file its name. A link fails if such a file exists by now, a rename would replace it.
+/// Gives the complete file its name. A hard link fails if such a file exists by now, whereas a rename would replace it.
 fn put_in_place(partial: &Path, file: &Path) -> Result<(), ServiceError> {
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match fs::hard_link(partial, file).and_then(|()| File::open(directory)?.sync_all()) {
@@ -177,7 +177,7 @@ fn exists(file: &Path) -> ServiceError {
     ServiceError::Failed(format!("{} exists; choose another name, or remove it", file.display()))
 }
 
-/// The name of a file until it is complete: in the same directory, and used by no other process.
+/// Returns the name of a file until it is complete: in the same directory, and used by no other process.
 fn partial(file: &Path) -> PathBuf {
     let mut name = OsString::from(file);
     name.push(format!(".{}.partial", std::process::id()));

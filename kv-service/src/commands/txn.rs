@@ -27,7 +27,7 @@ use super::keys::InSession;
 use super::words::words;
 use crate::error::ServiceError;
 
-/// More than a node accepts as a transaction.
+/// The limit for standard input, which is more than a node accepts as a transaction.
 const STDIN_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Args, Clone, Debug)]
@@ -155,7 +155,7 @@ fn data(bytes: &[u8]) -> Data {
     bytes.to_vec().into()
 }
 
-/// Which operations were executed, and a line for each with its result.
+/// Returns which operations were executed, and a line for each with its result.
 fn text(request: &Txn, reply: &TxnReply) -> String {
     let (branch, operations) = if reply.succeeded { ("then", &request.then) } else { ("else", &request.otherwise) };
     let mut text = format!("{branch}, revision {}\n", reply.revision);

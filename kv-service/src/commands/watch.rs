@@ -55,7 +55,7 @@ pub(crate) async fn watch(arguments: WatchArgs, context: &CommandContext) -> Res
     Ok(())
 }
 
-/// The next change. Without a node that serves the watch, waits for one.
+/// Returns the next change. If no node serves the watch, waits until a node does.
 async fn next(watch: &mut Watch) -> Result<Change, HttpError> {
     let mut is_reported = false;
     loop {
@@ -70,7 +70,7 @@ async fn next(watch: &mut Watch) -> Result<Change, HttpError> {
     }
 }
 
-/// The change as JSON, with the kind of event.
+/// Returns the change as JSON, with the kind of event.
 fn object(change: Change) -> Result<String, ServiceError> {
     let event = WatchEvent::Change(change);
     let failed = |error: serde_json::Error| ServiceError::io("cannot write the result as JSON")(error.into());

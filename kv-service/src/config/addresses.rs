@@ -79,7 +79,7 @@ impl Addresses {
         Ok(())
     }
 
-    /// The same list may be given to every node. `own` is this node's entry in it.
+    /// Checks the peers. The same list may be given to every node; `own` is this node's entry in it.
     fn check_peers(&self, me: NodeId, own: Option<String>) -> Result<(), ServiceError> {
         let is_here = |address: &str| self.advertise.as_deref() == Some(address) || is_at(address, self.listen);
         if let Some(own) = own.filter(|own| !is_here(own)) {
@@ -95,7 +95,7 @@ impl Addresses {
             .map_or(Ok(()), |(other, address)| clash(me, *other, address))
     }
 
-    /// The members at which the node joins. The same list may be given to every node.
+    /// Returns the members at which the node joins. The same list may be given to every node.
     fn join(&self, settings: &Settings) -> Result<Option<Join>, ServiceError> {
         let (given, learner) = (settings.join.as_deref().unwrap_or_default(), settings.learner.unwrap_or(false));
         if given.is_empty() {
@@ -133,15 +133,15 @@ impl NodeConfig {
         !self.insecure && !address.ip().is_loopback()
     }
 
-    /// The URL at which clients reach etcd's API, which is `bound` to this address.
+    /// Returns the URL at which clients reach etcd's API, which listens on `bound`.
     pub fn advertised_etcd(&self, bound: SocketAddr) -> String {
         let default = || default_http(bound, self.listen, self.advertise.as_deref());
         let scheme = if self.requires_tls_on(bound) { "https" } else { "http" };
         format!("{scheme}://{}", self.advertise_etcd.clone().unwrap_or_else(default))
     }
 
-    /// The address at which others reach the HTTP server, which is bound to `port`: `host:port`, after `https://` if that is
-    /// required.
+    /// Returns the address at which others reach the HTTP server, which is bound to `port`. It is `host:port`, preceded
+    /// by `https://` if HTTPS is required.
     pub fn advertised_http(&self, port: u16) -> String {
         let default = || default_http(SocketAddr::new(self.http.ip(), port), self.listen, self.advertise.as_deref());
         let scheme = if self.requires_https() { "https://" } else { "" };
@@ -149,7 +149,7 @@ impl NodeConfig {
     }
 }
 
-/// The host for peers with the HTTP port, unless HTTP has an interface of its own.
+/// Combines the host for peers with the HTTP port, unless HTTP has its own interface.
 fn default_http(http: SocketAddr, listen: SocketAddr, advertise: Option<&str>) -> String {
     if !http.ip().is_unspecified() && http.ip() != listen.ip() {
         return http.to_string();
@@ -164,7 +164,7 @@ fn host(address: &str) -> Option<&str> {
     Some(address.rsplit_once(':')?.0)
 }
 
-/// A name is not resolved here: it may be known only to others, or only later.
+/// Checks an advertised address. A name is not resolved here: it may be known only to others, or only later.
 fn check_advertised(setting: &str, given: Option<String>, node: NodeId) -> Result<Option<String>, ServiceError> {
     match given.as_deref().map(|address| crate::address::check(node, address)) {
         Some(Err(error)) => usage(format!("--{setting}: {error}")),
@@ -172,7 +172,7 @@ fn check_advertised(setting: &str, given: Option<String>, node: NodeId) -> Resul
     }
 }
 
-/// The given address, or loopback at the node's default port.
+/// Returns the given address, or loopback at the node's default port.
 fn address(setting: &str, given: Option<String>, port_base: u16, node: NodeId) -> Result<SocketAddr, ServiceError> {
     match given {
         Some(given) => resolve(setting, &given),
@@ -196,7 +196,7 @@ fn no_address(setting: &str, found: &str, reason: &str) -> Result<SocketAddr, Se
     usage(format!("'{found}' is not an address for --{setting}: {reason}; write HOST:PORT, for example 127.0.0.1:7001"))
 }
 
-/// The hosts of the listening and advertised addresses, and the names of `--http-name`.
+/// Returns the hosts of the listening and advertised addresses, and the names of `--http-name`.
 fn http_names(settings: &Settings, advertise: &Option<String>) -> Vec<String> {
     let Settings { http, listen, advertise_http, etcd, advertise_etcd, .. } = settings;
     let addresses = [http, listen, advertise, advertise_http, etcd, advertise_etcd].into_iter().flatten();
@@ -241,7 +241,7 @@ fn parse_member<'a>(text: &'a str, settings: &Settings) -> Result<(&'static str,
     }
 }
 
-/// Whether `named`, a number or a name that resolves now, is `address`.
+/// Returns whether `named`, an IP address or a name that resolves now, refers to `address`.
 fn is_at(named: &str, address: SocketAddr) -> bool {
     named == address.to_string() || named.to_socket_addrs().is_ok_and(|mut found| found.any(|found| found == address))
 }

@@ -75,7 +75,7 @@ impl<T: Tables> Admin for EtcdClient<T> {
             let deadline = Instant::now() + service.request_timeout;
             crate::members::change(service, &self.principal, None, deadline, |present, applied| {
                 let target = members::target(change, present, applied)?;
-                // The leader would say so too, but only when most clients have given up.
+                // The leader would reject this too, but only after most clients have given up.
                 if new_voters(present, &target).any(is_absent) { Err(AdminError::LearnerLags) } else { Ok(target) }
             })
             .await?;
@@ -151,7 +151,7 @@ impl From<ApiError> for AdminError {
     }
 }
 
-/// The nearest error of the HTTP API, whose status the audit line has.
+/// Returns the closest error code of the HTTP API. The audit line records its status.
 fn audit_code(error: &AdminError) -> ErrorCode {
     match error {
         AdminError::Common(Error::Unknown(_)) => ErrorCode::UnknownOutcome,

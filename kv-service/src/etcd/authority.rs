@@ -18,7 +18,7 @@ const HEADERS_FRAME: u8 = 1;
 const END_HEADERS_FLAG: u8 = 4;
 /// `http://` and `https://` in the code of RFC 7541, appendix B, with their lengths in bits.
 const SCHEMES: [(u64, u32); 2] = [(0x013a_535d_c618, 41), (0x274a_6b45_c618, 46)];
-/// The code of `://`, exclusive or that of `x--`.
+/// The XOR of the codes of `://` and `x--`.
 const CHANGED_BITS: u64 = 0x5_c618 ^ 0x7_9596;
 
 /// A connection whose first authority is repaired, unless two reads split its first eight bytes.
@@ -34,7 +34,7 @@ impl<S> AuthorityRepair<S> {
     }
 }
 
-/// Repairs `read`, which follows `start`, and appends to that.
+/// Repairs `read`, which follows `start`, and appends to `start`.
 fn repair(start: &mut Vec<u8>, read: &mut [u8]) {
     let before = start.len();
     start.extend(read.iter().take(START_BYTES_MAX - before));

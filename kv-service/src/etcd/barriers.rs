@@ -1,4 +1,4 @@
-//! One read barrier for all reads that wait, so that the engine's thread gets one request instead of hundreds.
+//! Shares one read barrier among all waiting reads, so that the engine's thread gets one request instead of hundreds.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ impl Barriers {
         let barriers = Barriers(sender);
         tokio::spawn(async move {
             let mut waiting = Vec::new();
-            // A read never joins a barrier that has begun: that one may miss a write which was acknowledged since.
+            // A read never joins a barrier that has begun, because that barrier may miss a write which was acknowledged
+            // since.
             while queue.recv_many(&mut waiting, WAITING_MAX).await > 0 {
                 let passed = service.wait_until_consistent(Consistency::Linearizable, service.request_timeout).await;
                 let passed = passed.map_err(errors::of_read);

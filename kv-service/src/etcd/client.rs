@@ -45,7 +45,7 @@ impl<T: Tables> EtcdClient<T> {
             self.store.wait_until_enabled().await?;
             let command = Command::Mvcc(Box::new(command.clone()));
             service.check_space(&command).map_err(|_| Error::NoSpace)?;
-            // Here, so that a put does not fail the deletes and renewals in its batch.
+            // Check this before batching, so that a put does not fail the deletes and renewals in its batch.
             if command.may_create_key() && service.kv.index_bytes() > service.index_bytes_max {
                 return Err(Error::NoSpace);
             }
@@ -57,7 +57,7 @@ impl<T: Tables> EtcdClient<T> {
         Err(errors::of_auth(AuthError::Changing))
     }
 
-    /// A compaction takes history away from all users, so it is administration.
+    /// Compacts the history. That takes history away from all users, so it counts as administration.
     async fn compact(&self, revision: i64) -> Result<mvcc::Reply, Error> {
         let users = self.store.service.kv.auth();
         let mut line = AuditLine::new(&self.principal, &users, format!("compact to revision {revision}"));

@@ -1,4 +1,4 @@
-//! The node's errors as those of etcd's API.
+//! Converts the node's errors to the errors of etcd's API.
 
 use consensus_api::{Rejection, RequestError, Tables};
 use etcd_api::Error;
@@ -21,7 +21,7 @@ pub(super) fn of_auth(error: AuthError) -> Error {
     }
 }
 
-/// For a request that has changed nothing.
+/// Converts the error of a request that has changed nothing.
 pub(super) fn of_read(error: RequestError) -> Error {
     match error {
         RequestError::Rejected(Rejection::NoLeader | Rejection::NotLeader { .. } | Rejection::NoQuorum { .. }) => {
@@ -45,13 +45,13 @@ pub(super) fn of_write(error: SubmitError) -> Error {
     }
 }
 
-/// Also stops the node if its tables are damaged.
+/// Converts an error of the state machine, and stops the node if its tables are damaged.
 pub(super) fn of_kv<T: Tables>(service: &Service<T>, error: KvError) -> Error {
     service.stop_if_broken(&error);
     Error::Unavailable(error.to_string())
 }
 
-/// The outcome in the state machine's reply to an [`mvcc::Command`].
+/// Returns the outcome in the state machine's reply to an [`mvcc::Command`].
 pub(super) fn outcome_in(reply: Reply) -> Result<mvcc::Reply, Error> {
     match reply {
         Reply::Mvcc(outcome) => Ok((*outcome)?),

@@ -1,4 +1,4 @@
-//! Ends the leases whose time is over. Every node runs this, with or without `--etcd`, since any node may lead.
+//! Expires leases. Every node runs this, with or without `--etcd`, since any node may lead.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn run<T: Tables>(service: &Service<T>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        // One entry ends a bounded number of leases.
+        // One entry expires a bounded number of leases.
         while let Some(command) = next_command(service).await {
             if let Err(error) = service.propose_mvcc(Command::Lease(command)).await {
                 tracing::debug!(%error, "cannot end leases; retrying");
@@ -31,7 +31,7 @@ async fn next_command<T: Tables>(service: &Service<T>) -> Option<LeaseCommand> {
     let kv = service.kv.clone();
     // The engine runs on this thread, and must not wait for the state machine.
     let expiry = tokio::task::spawn_blocking(move || kv.lease_expiry()).await.ok()??;
-    // After the read, so that its log time is not that of a later leader.
+    // Get the ballot after the read, so that the read's log time cannot come from a later leader.
     let leader = leading_ballot(service)?;
     (expiry.is_due || expiry.leader != leader).then_some(LeaseCommand::Expire { leader, due_before: expiry.now })
 }

@@ -1,7 +1,7 @@
 //! Reads of single keys that may wait for the disk or for a large revision.
 //!
-//! A connection's thread must not wait. But most of these reads take less time than waking another thread, so those that
-//! are ready together go there together.
+//! A connection's thread must not block. But most of these reads take less time than waking another thread, so reads
+//! that are ready together go to that thread as one batch.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::errors;
 use crate::service::Service;
 
 const WAITING_MAX: usize = 65_536;
-/// Each read may return a megabyte.
+/// The maximum number of reads in a batch. Each read may return a megabyte.
 const BATCH_READS_MAX: usize = 32;
 const BATCHES_MAX: usize = 4;
 

@@ -33,9 +33,10 @@ impl<T: Tables> Leases for EtcdStore<T> {
 }
 
 impl<T: Tables> EtcdClient<T> {
-    /// To renew or revoke a lease, or to attach a key to it, a user needs the role write on all its keys. This covers the
-    /// keys that were attached before the call, not those that are attached while the command is on its way.
-    /// Each of these calls, and a grant, needs that role on some key, or a reader could use up all leases.
+    /// Checks the permissions for the leases of a command. To renew or revoke a lease, or to attach a key to it, a user
+    /// needs the write role on all its keys. This covers the keys that were attached before the call, but not keys
+    /// attached while the command is in flight. Each of these calls, and a grant, needs that role on some key, or a
+    /// reader could use up all leases.
     pub(super) async fn check_lease_keys(&self, command: &Command) -> Result<(), Error> {
         let mut leases = BTreeSet::new();
         match command {
@@ -44,7 +45,7 @@ impl<T: Tables> EtcdClient<T> {
             Command::Lease(LeaseCommand::Grant { .. }) => return Box::pin(self.check_keys_of(leases)).await,
             _ => {}
         }
-        // In a box, to keep the futures of other writes small.
+        // Box this future, to keep the futures of other writes small.
         if leases.is_empty() { Ok(()) } else { Box::pin(self.check_keys_of(leases)).await }
     }
 

@@ -14,10 +14,10 @@ use super::store::EtcdStore;
 use crate::auth::{AuthError, LoginError, Principal};
 use crate::caller::Caller;
 
-/// Makes the sender of the requests with this token. It may verify a signature, so a connection keeps the result.
+/// Identifies the sender of the requests with this token. It may verify a signature, so a connection caches the result.
 pub(super) type Identify = Box<dyn Fn(Caller, Option<&HeaderValue>) -> Arc<dyn Login> + Send + Sync>;
 
-/// gRPC clients use the first name, JSON clients one of the others.
+/// Finds the token in the headers. gRPC clients use the first header name, and JSON clients one of the others.
 pub(super) fn token_in(headers: &HeaderMap) -> Option<&HeaderValue> {
     static NAMES: [HeaderName; 3] =
         [HeaderName::from_static("token"), AUTHORIZATION, HeaderName::from_static("grpc-metadata-token")];

@@ -22,7 +22,7 @@ pub(super) fn list<T: Tables>(service: &Service<T>) -> Vec<MemberInfo> {
     membership.members.iter().map(info).collect()
 }
 
-/// The action for the audit line.
+/// Returns the action for the audit line.
 pub(super) fn describe(change: &MemberChange) -> String {
     match change {
         MemberChange::Add { address } => format!("MemberAdd: {address}"),
@@ -32,7 +32,8 @@ pub(super) fn describe(change: &MemberChange) -> String {
     }
 }
 
-/// The membership after the change. It rejects what etcd has an error for; [`crate::members::change`] checks safety.
+/// Returns the membership after the change. It rejects what etcd has an error for; [`crate::members::change`] checks
+/// safety.
 pub(super) fn target(
     change: MemberChange,
     present: &Membership,
@@ -67,7 +68,7 @@ pub(super) fn target(
     Ok(target)
 }
 
-/// The lowest id that no member has, and no voter has ever had.
+/// Returns the lowest id that no member has, and no voter has ever had.
 fn unused_id(present: &Membership, applied: &AppliedMembership) -> NodeId {
     let mut node = NodeId(1);
     while present.contains(node) || applied.voted.contains_key(&node) {

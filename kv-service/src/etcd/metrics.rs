@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 
 use crate::metrics::{Operation, Outcome};
 
-/// `None` for monitoring, unknown paths, and calls that wait for another client.
+/// Returns the operation of a path, or `None` for monitoring, unknown paths, and calls that wait for another client.
 pub(super) fn operation(path: &str) -> Option<Operation> {
     Some(match etcd_api::method_name(path)? {
         "Range" => Operation::Get,

@@ -28,12 +28,12 @@ use super::errors;
 use crate::auth::{ATTEMPTS_MAX, AuthError};
 use crate::service::{Service, SubmitError};
 
-/// The most batches in progress. Each has a session.
+/// The maximum number of batches in progress. Each batch has a session.
 const BATCHES_MAX: usize = 4;
 const BATCH_WRITES_MAX: usize = 1024;
-/// A single write may be larger.
+/// The maximum size of a batch. A single write may be larger.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// The size of all unanswered writes, which bounds the queue. Each counts [`WRITE_BYTES`] more.
+/// The maximum size of all outstanding writes, which bounds the queue. Each write counts an extra [`WRITE_BYTES`].
 const PENDING_BYTES_MAX: usize = 64 << 20;
 const WRITE_BYTES: usize = 1 << 10;
 
@@ -46,7 +46,7 @@ pub(super) enum Answer {
 
 struct Write {
     command: Command,
-    /// The users who allow it.
+    /// The version of the users that allows the write.
     users: Arc<AuthState>,
     deadline: Instant,
     answer: oneshot::Sender<Answer>,
@@ -73,7 +73,7 @@ impl Proposer {
         Proposer { queue, room: Arc::new(Semaphore::new(PENDING_BYTES_MAX)) }
     }
 
-    /// Answers within twice the timeout: a batch has the deadline of its last write.
+    /// Proposes a write. Returns within twice the timeout, because a batch has the deadline of its last write.
     pub(super) async fn write(&self, command: Command, users: Arc<AuthState>, timeout: Duration) -> Answer {
         let bytes = u32::try_from(WRITE_BYTES + command.bytes()).unwrap_or(u32::MAX);
         let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) else { return Answer::Done(Err(Error::Busy)) };
@@ -96,7 +96,7 @@ async fn run<T: Tables>(service: Arc<Service<T>>, mut queue: mpsc::UnboundedRece
                 None => return,
             },
         }
-        // So that requests which have arrived meanwhile join the batch.
+        // Yield, so that requests which have arrived meanwhile join the batch.
         tokio::task::yield_now().await;
         waiting.extend(std::iter::from_fn(|| queue.try_recv().ok()));
         while batches.len() < BATCHES_MAX && !waiting.is_empty() {
@@ -135,14 +135,14 @@ fn next_batch(waiting: &mut VecDeque<Write>) -> Vec<Write> {
 struct Session {
     id: Option<SessionId>,
     last_number: u64,
-    /// The unanswered writes of the batch, with their numbers.
+    /// The outstanding writes of the batch, with their sequence numbers.
     writes: Vec<(u64, Write)>,
-    /// Whether a copy of them got no answer. From then on no error proves that they were not applied.
+    /// Whether an attempt to propose the writes got no reply. From then on no error proves that they were not applied.
     is_in_doubt: bool,
 }
 
 impl Session {
-    /// Answers all writes.
+    /// Executes the writes, and sends each its result.
     async fn execute<T: Tables>(mut self, service: &Service<T>, writes: Vec<Write>) -> Session {
         let Some((users, deadline)) = writes.last().map(|last| (last.users.clone(), last.deadline)) else {
             return self;
@@ -203,7 +203,7 @@ impl Session {
             }
         }
         match self.id {
-            // Another session would not recognize what the copy without an answer has executed.
+            // Another session would not recognize what the attempt without a reply has executed.
             None if self.is_in_doubt => self.fail(Error::Unknown("the node's session has ended".into())),
             Some(_) if self.writes.len() == count => self.fail(Error::Busy),
             _ => {}
@@ -212,7 +212,7 @@ impl Session {
 
     fn fail(&mut self, error: Error) {
         let is_wrongly_definite = self.is_in_doubt && !matches!(error, Error::Unknown(_));
-        // Without the text of the error, by which a client might take it for definite.
+        // Drop the original message: a client could mistake it for a definite failure.
         let error = if is_wrongly_definite { Error::Unknown("the leader did not answer".into()) } else { error };
         self.answer_all(&Answer::Done(Err(error)));
     }

@@ -35,14 +35,15 @@ use crate::http::{Accepted, Answer, Busy, Connection, HEAD_BYTES_MAX, HostNames,
 use crate::metrics::{Interface, Observed, Timer};
 use crate::service::Service;
 
-/// The most calls on one connection. A client queues further ones.
+/// The maximum number of calls on one connection. A client queues further calls.
 const STREAMS_MAX: u32 = 4096;
-/// The most unread bytes of a connection's requests, and of one request, which thus cannot block the others.
+/// The maximum number of unread request bytes per connection. One request has its own limit, so it cannot block the
+/// others.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// A stream of responses waits while this much of it is not sent.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
-/// A silent HTTP/2 client gets a ping after this time, and has as long to answer it.
+/// A silent HTTP/2 client gets a ping after this time, and has as long to respond.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a closing connection stays open without a call. An idle client may never acknowledge the GOAWAY frame.
 const LINGER: Duration = Duration::from_millis(250);
@@ -150,7 +151,7 @@ async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut st
         unsent: Unsent::default(),
     });
     let (protocols, shared) = (protocols(), state.clone());
-    // In a box, because hyper and tokio move the future several times.
+    // Box the future, because hyper and tokio move it several times.
     let service = service_fn(move |request| Box::pin(shared.clone().answer(request)));
     let mut connection = pin!(protocols.serve_connection(TokioIo::new(CoalescingSocket(stream)), service));
     tokio::select! {
@@ -222,7 +223,7 @@ impl ConnectionState {
     }
 }
 
-/// Does not stop at the first difference: behind a proxy, several users share a connection.
+/// Compares tokens without stopping at the first difference: behind a proxy, several users share a connection.
 fn is_same_token(known: Option<&[u8]>, sent: Option<&[u8]>) -> bool {
     let (Some(known), Some(sent)) = (known, sent) else { return known == sent };
     known.len() == sent.len() && known.iter().zip(sent).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0

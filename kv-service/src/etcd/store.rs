@@ -18,14 +18,15 @@ use super::{errors, publish};
 use crate::service::Service;
 use crate::watch::WatchError;
 
-/// The most ranges that are read at a time, and the most pages of events. Each takes a thread, and may take megabytes.
+/// The maximum number of concurrent range reads, and likewise of event page reads. Each takes a thread, and may take
+/// megabytes.
 const READS_MAX: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct EtcdStore<T: Tables> {
     pub(super) service: Arc<Service<T>>,
     pub(super) proposer: Proposer,
-    /// For renewals of leases, which would otherwise expire behind a backlog of writes.
+    /// A separate proposer for lease renewals. Otherwise leases would expire behind a backlog of writes.
     pub(super) renewals: Proposer,
     barriers: Barriers,
     key_reads: KeyReads,
@@ -51,14 +52,14 @@ impl<T: Tables> EtcdStore<T> {
 
     /// Waits until all members are known to execute the commands of this API.
     pub(super) async fn wait_until_enabled(&self) -> Result<(), Error> {
-        // In a box, to keep the futures of writes small.
+        // Box this future, to keep the futures of writes small.
         if self.service.kv.uses_mvcc() { Ok(()) } else { Box::pin(self.poll_until_enabled()).await }
     }
 
     async fn poll_until_enabled(&self) -> Result<(), Error> {
         let (since, timeout) = (Instant::now(), self.service.request_timeout);
         while !self.service.kv.uses_mvcc() {
-            // Early, because the client may have the same timeout, and would never see the cause.
+            // Fail early, because the client may have the same timeout, and would never see the cause.
             if since.elapsed() >= publish::START_GRACE.min(timeout) {
                 publish::check_members(&self.service)?;
             }
@@ -78,7 +79,7 @@ impl<T: Tables> EtcdStore<T> {
         self.read_blocking(&self.lease_slots, move |kv| Ok(Ok(read(kv)))).await
     }
 
-    /// A hash of the keys as they were at this revision.
+    /// Returns a hash of the keys as they were at this revision.
     pub(super) async fn hash_at(&self, revision: u64) -> Result<u32, Error> {
         let revision = revision.try_into().unwrap_or(i64::MAX);
         // The cast keeps half of a hash.
@@ -122,7 +123,7 @@ impl<T: Tables> Store for EtcdStore<T> {
         }
         self.wait_until_enabled().await?;
         match Box::pin(self.service.propose_mvcc(Command::Op(Op::Txn(Txn::default())))).await {
-            // The client's own request has not begun.
+            // The client's own request has not begun, so its outcome is not unknown.
             Err(Error::Unknown(_)) => Err(Error::NoLeader),
             outcome => outcome.map(drop),
         }

@@ -1,7 +1,7 @@
 //! The threads of etcd's API. A connection stays on one of them, with all its calls.
 //!
-//! Each thread runs its tasks in the order in which they became ready. So all calls of a batch make their answers before
-//! their connection writes, and one system call sends them. tokio's scheduler for several threads runs the connection
+//! Each thread runs its tasks in the order in which they became ready. So all calls of a batch produce their responses
+//! before their connection writes, and one system call sends them. tokio's multi-threaded scheduler runs the connection
 //! right after the first call that wakes it, and wakes another thread for the other calls.
 
 use std::num::NonZeroUsize;
@@ -13,13 +13,13 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// Each takes four open files.
+/// The maximum number of threads. Each runtime uses four file descriptors.
 const THREADS_MAX: usize = 5;
 /// How many tasks run before the thread looks at sockets and timers, and resumes the tasks that have yielded. With tokio's
 /// default of 61, the feed of the watches reads on while most of them still wait, and each response has few events.
 const TASKS_PER_POLL_MAX: u32 = 4096;
 
-/// Dropping it ends all tasks on these threads, without waiting for them.
+/// The threads of etcd's API. Dropping this value cancels all their tasks, without waiting for them.
 pub(super) struct EtcdThreads {
     threads: Vec<Thread>,
     connections: AtomicUsize,
@@ -31,21 +31,22 @@ struct Thread {
 }
 
 impl EtcdThreads {
-    /// Starts one thread for two processors. The others are for the engine, the applier and the disk.
+    /// Starts one thread per two CPUs. The other CPUs are for the engine, the applier and the disk.
     pub(super) fn start(processors: NonZeroUsize) -> io::Result<EtcdThreads> {
         let threads =
             (0..processors.get().div_ceil(2).min(THREADS_MAX)).map(|_| Thread::start()).collect::<io::Result<_>>()?;
         Ok(EtcdThreads { threads, connections: AtomicUsize::new(0) })
     }
 
-    /// For what connections share: it polls all sockets, makes the TLS handshakes, and proposes.
+    /// Returns the first runtime, which does the shared work: it polls all sockets, makes the TLS handshakes, and
+    /// proposes.
     pub(super) fn first(&self) -> &Handle {
         &self.threads[0].runtime
     }
 
     /// Runs a connection on the next thread in turn, until it ends or the result is dropped.
     pub(super) fn run(&self, connection: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        // On the first thread, a large answer would delay all connections.
+        // On the first thread, a large response would delay all connections.
         let threads = if self.threads.len() > 1 { &self.threads[1..] } else { &self.threads };
         let next = self.connections.fetch_add(1, Ordering::Relaxed) % threads.len();
         let mut task = JoinSet::new();

@@ -1,4 +1,5 @@
-//! Finds HTTP/2 clients that do not take their answers. TCP does not notice them, because they go on reading other frames.
+//! Detects HTTP/2 clients that do not accept their responses. TCP does not notice them, because they go on reading
+//! other frames.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -8,13 +9,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::http::STALL_MAX;
 
-/// Smaller parts of answers may wait for ever: they take none of the memory that clients share.
+/// Smaller parts of responses may wait forever: they take none of the memory that clients share.
 const LARGE_BYTES: usize = 16 << 10;
-/// A part has [`STALL_MAX`], and the time that it takes at this rate.
+/// The deadline of a part is [`STALL_MAX`] plus the time that it takes to send at this rate.
 const BYTES_PER_SECOND_MIN: usize = 256 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The large parts of a connection's answers, with their deadlines. The connection drops a part when it has sent it.
+/// The large parts of a connection's responses, with their deadlines. The connection drops a part when it has sent it.
 #[derive(Default)]
 pub(super) struct Unsent(Mutex<Vec<(Weak<Bytes>, Instant)>>);
 

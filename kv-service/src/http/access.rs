@@ -17,7 +17,7 @@ use super::errors::ApiError;
 use crate::auth::{AuditLine, AuthError, Need, Principal};
 use crate::caller::Caller;
 
-/// The caller of a request that has come through no connection, but from this process.
+/// The caller of a request that comes from this process instead of a connection.
 const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certificate: None, is_encrypted: false };
 
 tokio::task_local! {
@@ -30,15 +30,15 @@ tokio::task_local! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     Public,
-    /// For every user. The handler checks the keys.
+    /// Every user has access. The handler checks the keys.
     User,
-    /// Audited. The handler checks which prefix the user must be an admin of.
+    /// The route is audited. The handler checks which prefix the user must be an admin of.
     PrefixAdmin,
-    /// Audited.
+    /// The route is for admins of the cluster, and is audited.
     ClusterAdmin,
 }
 
-/// `path` is as the router sees it: not decoded, and not normalized.
+/// Returns the access rule of a route. `path` is as the router sees it: not decoded, and not normalized.
 fn access_of(method: &Method, path: &str) -> Access {
     let is_get = method == Method::GET || method == Method::HEAD;
     match path {
@@ -61,7 +61,7 @@ pub(super) async fn guard<T: Tables>(State(context): SharedContext<T>, request: 
     }
     let (principal, service) = (Arc::new(principal_of(&request)), &context.service);
     let line = (access != Access::User).then(|| {
-        // Without the query, where a client may have put a secret by mistake.
+        // Omit the query, where a client may have put a secret by mistake.
         AuditLine::new(&principal, &service.kv.auth(), format!("{} {}", request.method(), request.uri().path()))
     });
     let need = if access == Access::ClusterAdmin { Need::CLUSTER_ADMIN } else { Need::User };
@@ -94,7 +94,7 @@ fn principal_of(request: &Request) -> Principal {
     Principal::new(request.extensions().get().cloned().unwrap_or(LOCAL), credentials)
 }
 
-/// The sender of the current request. Fails on a public route.
+/// Returns the sender of the current request. Fails on a public route.
 pub(super) fn principal() -> Result<Arc<Principal>, ApiError> {
     PRINCIPAL.try_with(Arc::clone).map_err(|_| AuthError::Anonymous.into())
 }

@@ -61,7 +61,7 @@ pub(super) async fn transfer<T: Tables>(State(context): SharedContext<T>, reques
     write_answer(&TransferReply { leader_id: context.leader().map(|node| node.0) })
 }
 
-/// `POST /v1/leader/campaign`: starts an election at this node, if enough voters answer.
+/// `POST /v1/leader/campaign`: starts an election at this node, if enough voters respond.
 pub(super) async fn campaign<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     check_election_quorum(&context.service)?;

@@ -9,8 +9,8 @@
 //!   ?expect_version=3    the key has version 3; 0: it does not exist
 //! ```
 //!
-//! All conditions must hold. A single simple one is sent as an [`Expect`]; others become the comparisons of a
-//! transaction.
+//! All conditions must hold. A single simple condition is sent as an [`Expect`]; other conditions become the
+//! comparisons of a transaction.
 //!
 //! `If-Match` may list several tags, of which one must match. Tags are revisions, and a key's revision only grows, so
 //! only the newest tag of the list can still match. It stands for the whole list, which makes the condition a single
@@ -57,7 +57,7 @@ impl Conditions {
         Ok(Conditions(all))
     }
 
-    /// The conditions as an [`Expect`], if they fit into one.
+    /// Returns the conditions as an [`Expect`], if they fit into one.
     pub(super) fn as_expect(&self) -> Option<Expect> {
         match self.0[..] {
             [] => Some(Expect::Any),
@@ -67,8 +67,8 @@ impl Conditions {
         }
     }
 
-    /// A transaction that runs the operation if the conditions hold, and reads the key otherwise. [`normalize_reply`]
-    /// converts its reply.
+    /// Returns a transaction that runs the operation if the conditions hold, and reads the key otherwise.
+    /// [`normalize_reply`] converts its reply.
     pub(super) fn into_txn(self, key: Data, operation: Operation) -> Command {
         let compare = |(target, relation)| Compare { key: key.clone(), target, relation };
         let compare = self.0.into_iter().map(compare).collect();
@@ -76,7 +76,7 @@ impl Conditions {
     }
 }
 
-/// Converts the reply to a guarded operation into that of a simple command. Other replies stay as they are.
+/// Converts the reply to a guarded operation into the reply to a simple command. Other replies stay as they are.
 pub(super) fn normalize_reply(reply: Reply) -> Result<Reply, ApiError> {
     let Reply::Txn { succeeded, revision, results } = reply else { return Ok(reply) };
     match (succeeded, &results[..]) {
@@ -98,7 +98,7 @@ pub(super) enum ReadOutcome {
     Value,
     /// 304: the client has the value.
     NotModified,
-    /// 412: the value is not the one that the client expects.
+    /// 412: the value is not what the client expects.
     Failed,
 }
 

@@ -1,11 +1,10 @@
 //! Limits connections and requests in progress, in total and for each client address.
 //!
-//! A new connection is always accepted. At a limit it evicts an idle one: of the address with the most idle connections,
-//! the one that has been idle longest. A connection is idle until the head of a request is complete, so also during a TLS
-//! handshake.
+//! A new connection is always accepted. At a limit it evicts the longest-idle connection of the address with the most
+//! idle connections. A connection is idle until the head of a request is complete, which includes the TLS handshake.
 //!
-//! Only three quarters of the connections may have a request in progress; further requests get 429. So there always is a
-//! connection to evict. Health checks and metrics are answered beyond that limit, whatever other clients hold.
+//! Only three quarters of the connections may have a request in progress; further requests get 429. So there is always
+//! a connection to evict. Health checks and metrics are served beyond that limit, whatever other clients hold.
 //!
 //! An HTTP/2 connection has many requests at a time. Beyond its first few, they count towards one limit for all.
 
@@ -32,9 +31,9 @@ use tokio::sync::Notify;
 use super::errors::ApiError;
 
 const MONITORING_PATHS: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
-/// The requests in progress that a connection may have whatever other clients hold.
+/// The number of requests in progress that a connection may always have, regardless of other clients.
 const OWN_REQUESTS: usize = 8;
-/// The most further requests in progress, of all connections. One address may have half of them.
+/// The maximum number of further requests in progress, across all connections. One address may have half of them.
 const SHARED_REQUESTS_MAX: usize = 16_384;
 
 /// The open connections of a server.
@@ -63,14 +62,14 @@ struct Address {
     shared_requests: usize,
 }
 
-/// Counts as open until it is evicted or dropped.
+/// A connection, which counts as open until it is evicted or dropped.
 pub(crate) struct Connection {
     all: Arc<Connections>,
     address: IpAddr,
-    /// By [`Table::clock`]. Changed under the table's lock.
+    /// The value of [`Table::clock`] when the connection became idle. It changes only under the table's lock.
     idle_since: AtomicU64,
     eviction: Arc<Notify>,
-    /// The requests in progress. Locked before the table.
+    /// The number of requests in progress. Take this lock before the table's lock.
     requests: Mutex<usize>,
 }
 
@@ -144,7 +143,7 @@ impl Connection {
         self.eviction.notified().await;
     }
 
-    /// Answers a request within the limits.
+    /// Serves a request within the limits.
     pub(super) async fn call(
         self: &Arc<Self>,
         router: &TowerToHyperService<Router>,
@@ -157,7 +156,7 @@ impl Connection {
         Ok(response.map(|body| Answer::new(body, busy)))
     }
 
-    /// Counts a request, or says which limit it exceeds. A request of monitoring always passes.
+    /// Counts a request, or says which limit it exceeds. A monitoring request always passes.
     pub(crate) fn begin_request(self: &Arc<Self>, is_monitoring: bool) -> Result<Option<Busy>, &'static str> {
         if is_monitoring {
             self.touch();
@@ -250,7 +249,7 @@ impl Drop for Busy {
     }
 }
 
-/// The body of an answer. Its request is in progress until the server drops it.
+/// The body of a response. Its request is in progress until the server drops it.
 pub(crate) struct Answer<B> {
     body: B,
     _busy: Option<Busy>,

@@ -22,7 +22,7 @@ use super::query::Query;
 use super::{access, deadline, quorum};
 use crate::service::Service;
 
-/// The most bytes of a rejected body that are read before the connection is closed.
+/// The maximum number of bytes of a rejected body that are read before the connection is closed.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
 
 pub(super) type SharedContext<T> = State<Arc<Context<T>>>;
@@ -31,7 +31,7 @@ pub(super) type ApiResult = Result<Response, ApiError>;
 pub(super) struct Context<T: Tables> {
     pub(super) service: Arc<Service<T>>,
     pub(super) probes: Probes,
-    /// The room for large bodies.
+    /// The memory budget for large bodies.
     pub(super) memory: BodyMemory,
 }
 
@@ -40,12 +40,12 @@ impl<T: Tables> Context<T> {
         Context { service, probes: Probes::default(), memory: BodyMemory::default() }
     }
 
-    /// The leader, as this node knows it.
+    /// Returns the leader, as this node knows it.
     pub(super) fn leader(&self) -> Option<NodeId> {
         self.service.log.status().engine.leader
     }
 
-    /// How long a request may take: the node's timeout, or what the client has left.
+    /// Returns how long a request may take: the node's timeout, or what the client has left.
     pub(super) fn timeout(&self) -> Duration {
         deadline::limit(self.service.request_timeout)
     }
@@ -90,7 +90,7 @@ impl<T: Tables> Context<T> {
         quorum::explain(&self.service, error)
     }
 
-    /// The answer if the tables cannot be read. If they are damaged, the node stops.
+    /// Returns the response for a failed read of the tables. If they are damaged, the node stops.
     pub(super) fn failed_read(&self, error: KvError) -> ApiError {
         self.service.stop_if_broken(&error);
         ApiError::from(error)
@@ -104,7 +104,7 @@ impl<T: Tables> Context<T> {
         error
     }
 
-    /// Reads the whole body, up to a size and a time limit. Keep it until the request is answered.
+    /// Reads the whole body, up to a size and a time limit. Keep the body until the request has its response.
     pub(super) async fn body(&self, request: Request, bytes_max: usize) -> Result<HeldBody, ApiError> {
         let announced = hyper::body::Body::size_hint(request.body()).lower();
         let expects_continue = request.headers().contains_key(EXPECT);
@@ -126,7 +126,7 @@ impl<T: Tables> Context<T> {
     }
 
     /// Reads and discards the rest of a rejected body, within limits. If the connection closed while the client is
-    /// still sending, the client would see a broken pipe instead of the answer, and the outcome of its write would be
+    /// still sending, the client would see a broken pipe instead of the response, and the outcome of its write would be
     /// unknown.
     async fn discard(&self, body: Body) {
         let rest = async {
@@ -139,12 +139,12 @@ impl<T: Tables> Context<T> {
                 }
             }
         };
-        // On a timeout, answer anyway.
+        // On a timeout, respond anyway.
         let _ = tokio::time::timeout(self.service.request_timeout, rest).await;
     }
 }
 
-/// A 200 with this JSON text.
+/// Builds a 200 response with this JSON text.
 pub(super) fn json(text: impl Into<Body>) -> Response {
     let mut response = Response::new(text.into());
     *response.status_mut() = StatusCode::OK;
@@ -152,13 +152,13 @@ pub(super) fn json(text: impl Into<Body>) -> Response {
     response
 }
 
-/// A 200 with this value as JSON, after a read.
+/// Builds a 200 response with this value as JSON, after a read.
 pub(super) fn read_answer(value: &impl Serialize) -> Result<Response, ApiError> {
     let text = serde_json::to_vec(value);
     text.map(json).map_err(|error| ApiError::internal(format!("the answer cannot be encoded: {error}")))
 }
 
-/// A 200 with this value as JSON, after a write. If encoding fails, the write was still applied.
+/// Builds a 200 response with this value as JSON, after a write. If encoding fails, the write was still applied.
 pub(super) fn write_answer(value: &impl Serialize) -> Result<Response, ApiError> {
     let text = serde_json::to_vec(value);
     text.map(json).map_err(|error| {

@@ -1,4 +1,4 @@
-//! `Quorate-Timeout-Ms`: how long the client waits for the answer.
+//! `Quorate-Timeout-Ms`: how long the client waits for the response.
 //!
 //! Without it, a node could still be waiting for a leader when the client gives up. The client would then not know whether
 //! its write was applied, although the node does.
@@ -24,14 +24,14 @@ pub(super) async fn read(request: Request, next: Next) -> Response {
         Ok(timeout_ms) => timeout_ms,
         Err(error) => return error.into_response(),
     };
-    // A deadline beyond the range of the clock is none.
+    // A deadline beyond the range of the clock counts as no deadline.
     match timeout_ms.and_then(|millis| Instant::now().checked_add(Duration::from_millis(millis))) {
         Some(deadline) => DEADLINE.scope(deadline, next.run(request)).await,
         None => next.run(request).await,
     }
 }
 
-/// `timeout`, or the time that is left until the client gives up, if that is less.
+/// Returns `timeout`, or the time left until the client gives up if that is shorter.
 pub(super) fn limit(timeout: Duration) -> Duration {
     let left = DEADLINE.try_with(|deadline| deadline.saturating_duration_since(Instant::now()));
     left.map_or(timeout, |left| left.min(timeout))

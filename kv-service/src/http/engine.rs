@@ -5,8 +5,8 @@
 //!                                     └ not with force                  └ not in a dry run
 //! ```
 //!
-//! The check protects availability, not safety: the new engine begins with an election, and a cluster that lacks a member
-//! has less reserve for it.
+//! The check protects availability, not safety: the new engine begins with an election, and a cluster that lacks a
+//! member tolerates fewer failures during it.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ pub(super) async fn switch<T: Tables>(State(context): SharedContext<T>, request:
     let deadline = Instant::now() + context.timeout();
     let left = || deadline.saturating_duration_since(Instant::now());
 
-    // The entry also makes sure that this node knows the present era.
+    // The entry also makes sure that this node knows the current era.
     let appended = log.read_barrier(ReadMode::Log, left()).await;
     let index = appended.map_err(|error| context.explain(ApiError::for_read(&error, context.leader())))?;
     context.authorize(Need::CLUSTER_ADMIN).await?;
@@ -94,7 +94,7 @@ async fn read_request<T: Tables>(context: &Context<T>, request: Request) -> Resu
     })
 }
 
-/// The engine of this name, if a cluster that began with `first` can switch to it.
+/// Returns the engine of this name, if a cluster that began with `first` can switch to it.
 fn target(first: EngineName, name: &str) -> Result<EngineName, ApiError> {
     let to = engines::parse(name).map_err(|_| {
         ApiError::bad_input(format!("there is no engine '{}'; use one of: {}", name.escape_debug(), engines::known()))
@@ -127,7 +127,8 @@ async fn readiness<T: Tables>(context: &Context<T>, index: LogIndex, deadline: I
     }
 }
 
-/// The members with their progress, which only the leader knows. `None` at the leader, and if it does not answer.
+/// Asks the leader for the members and their progress, which only the leader knows. Returns `None` if this node leads,
+/// or if the leader does not respond.
 async fn ask_leader<T: Tables>(context: &Context<T>) -> Option<Vec<MemberReply>> {
     let identity = context.service.identity;
     let leader = context.leader().filter(|leader| *leader != identity.node)?;

@@ -1,4 +1,4 @@
-//! The error answers. The client protocol over QUIC uses the same codes.
+//! The error responses. The client protocol over QUIC uses the same codes.
 //!
 //! | status | code | meaning |
 //! | --- | --- | --- |
@@ -50,7 +50,7 @@ use crate::space::NoSpace;
 /// The value of `Retry-After`, in seconds.
 const RETRY_AFTER_SECONDS: u64 = 1;
 
-/// An error answer.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
     status: StatusCode,
@@ -133,13 +133,13 @@ impl ApiError {
         Err(ApiError::new(code, message))
     }
 
-    /// An ephemeral write without a session.
+    /// Returns the error for an ephemeral write without a session.
     pub(super) fn session_needed() -> ApiError {
         ApiError::bad_input("an ephemeral key needs a session; send the headers Quorate-Session and Quorate-Request")
     }
 
-    /// The reply does not fit the command. In a session the client has used a number for two different requests, and
-    /// this is the reply to the first. Without a session this is a bug.
+    /// Returns the error for a reply that does not fit the command. In a session, the client has used one number for
+    /// two different requests, and this is the reply to the first. Without a session this is a bug.
     pub(super) fn unexpected_reply(reply: &Reply, session: Option<SessionTag>) -> ApiError {
         if let Some(tag) = session {
             let message =
@@ -153,12 +153,13 @@ impl ApiError {
         )
     }
 
-    /// The node cannot serve the request, for example because its disk is full. Nothing changed.
+    /// Returns the error for a request that the node cannot serve, for example because its disk is full. Nothing
+    /// changed.
     pub(crate) fn internal(message: impl Into<String>) -> ApiError {
         ApiError::new(ErrorCode::Internal, message)
     }
 
-    /// The answer to a failed write. [`SubmitError::is_definite`] decides whether its outcome is unknown.
+    /// Returns the response to a failed write. [`SubmitError::is_definite`] decides whether its outcome is unknown.
     pub(crate) fn for_write(error: impl Into<SubmitError>, leader: Option<NodeId>) -> ApiError {
         let error = error.into();
         let code = match &error {
@@ -172,7 +173,7 @@ impl ApiError {
         ApiError::new(code, error.to_string()).with_leader(leader)
     }
 
-    /// The answer to a failed read. A read has no unknown outcome.
+    /// Returns the response to a failed read. A read has no unknown outcome.
     pub(crate) fn for_read(error: &RequestError, leader: Option<NodeId>) -> ApiError {
         let answer = match error {
             RequestError::Rejected(rejection) => return ApiError::for_rejection(rejection, leader),
@@ -264,7 +265,7 @@ impl IntoResponse for ApiError {
             response.headers_mut().insert(LOCATION, location);
         }
         if self.status == StatusCode::UNAUTHORIZED {
-            // Without `Basic`: a browser would ask for a password, and then send it by itself.
+            // Do not offer `Basic`: a browser would ask for a password, and then send it by itself.
             response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"quorate\""));
         }
         if self.status == StatusCode::TOO_MANY_REQUESTS {

@@ -5,7 +5,7 @@ use hyper::HeaderMap;
 
 use super::errors::ApiError;
 
-/// The text of a header.
+/// Returns the text of a header.
 pub(super) fn single<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, ApiError> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {

@@ -62,7 +62,7 @@ pub(super) async fn ready<T: Tables>(State(context): SharedContext<T>) -> Respon
     }
 }
 
-/// The error says why the node is not ready.
+/// Checks that the node is ready. The error says why it is not.
 async fn check_ready<T: Tables>(context: &Context<T>) -> Result<(), String> {
     let service = &context.service;
     let status = service.log.status();
@@ -83,7 +83,7 @@ async fn check_ready<T: Tables>(context: &Context<T>) -> Result<(), String> {
     Err(reason.unwrap_or_else(|| context.explain(ApiError::for_read(&error, None)).message))
 }
 
-/// What has been busy for at least this long.
+/// Returns what has been busy for at least this long.
 fn stall(stalls: Stalls, min: Duration) -> Option<String> {
     let Stalls { engine: _, disk, applier } = stalls;
     if disk >= min {
@@ -114,7 +114,8 @@ struct Probe {
 }
 
 impl Probes {
-    /// The outcome of a probe that is in progress or that began within the last second; otherwise of a new one.
+    /// Returns the outcome of a probe that is in progress or began within the last second; otherwise starts a new
+    /// probe.
     async fn share(&self, log: &Arc<dyn ReplicatedLog>) -> Outcome {
         let mut outcome = self.latest(log);
         match outcome.wait_for(Option::is_some).await.as_deref() {
@@ -134,7 +135,7 @@ impl Probes {
         }
         let (sender, outcome) = watch::channel(None);
         let log = log.clone();
-        // A task of its own: clients that give up early must not cause more probes.
+        // Spawn a separate task: clients that give up early must not cause more probes.
         tokio::spawn(async move {
             let written = log.read_barrier(ReadMode::Log, PROBE_TIMEOUT).await;
             sender.send_replace(Some(written.map(drop)));

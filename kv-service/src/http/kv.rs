@@ -102,7 +102,8 @@ pub(super) async fn delete<T: Tables>(State(context): SharedContext<T>, request:
     }
 }
 
-/// The 405 of any path. The router would allow `POST` for every key, because appends share their route.
+/// Builds the 405 response for any path. The router would allow `POST` for every key, because appends share their
+/// route.
 pub(super) fn method_not_allowed(uri: &Uri) -> Response {
     let error = ApiError::method_not_allowed("the path does not support this method; use one from the Allow header");
     (is_key_without_verb(uri).then_some([(ALLOW, KEY_METHODS)]), error).into_response()
@@ -147,7 +148,7 @@ fn parse_target<T: Tables>(
     Ok((Target { key, conditions, session }, query))
 }
 
-/// The key in the path, without `verb` at the end.
+/// Returns the key in the path, without `verb` at the end.
 fn key(uri: &Uri, verb: &str) -> Result<Bytes, ApiError> {
     let rest = uri.path().strip_prefix(PREFIX).ok_or_else(ApiError::no_such_path)?;
     let text = rest.strip_suffix(verb).ok_or_else(ApiError::no_such_path)?;
@@ -166,7 +167,8 @@ fn written(reply: Reply, session: Option<SessionTag>) -> Result<Response, ApiErr
     }
 }
 
-/// The value, with its version and revisions in headers. If `unchanged`, a 304 with the headers only.
+/// Builds the response with the value, and its version and revisions in headers. If `unchanged`, it is a 304 with the
+/// headers only.
 fn value_answer(item: Item, revision: u64, unchanged: bool) -> Response {
     let mut response = Response::new(Body::empty());
     if unchanged {
@@ -186,7 +188,7 @@ fn value_answer(item: Item, revision: u64, unchanged: bool) -> Response {
     response
 }
 
-/// The revision is the entity tag. A version would repeat after a delete.
+/// Builds the entity tag from the revision. A version would repeat after a delete.
 fn etag(revision: u64) -> HeaderValue {
     // Quoted digits are a valid header value.
     HeaderValue::try_from(format!("\"{revision}\"")).unwrap_or_else(|_| HeaderValue::from_static("\"\""))

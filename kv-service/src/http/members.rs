@@ -1,6 +1,6 @@
 //! Reads and changes the membership.
 //!
-//! A request describes the wanted membership, not a step, so it can be repeated if the answer is lost.
+//! A request describes the wanted membership, not a step, so it can be retried if the response is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,8 +84,8 @@ pub(super) async fn remove<T: Tables>(
     write_answer(&reply(&context))
 }
 
-/// The members and their progress, as this node knows them. A node that was removed is not among them, even if it has not
-/// received that change.
+/// Returns the members and their progress, as this node knows them. A node that was removed is not among them, even if
+/// it has not received that change.
 pub(super) fn members_of<T: Tables>(service: &Service<T>, status: &EngineStatus) -> Vec<MemberReply> {
     let EngineStatus { membership, progress, commit_index, last_index, leader, .. } = status;
     let member = |(node, member): (&NodeId, &Member)| {
@@ -119,7 +119,7 @@ fn reply<T: Tables>(context: &Context<T>) -> MembersReply {
     }
 }
 
-/// The deadline of the change.
+/// Returns the deadline of the change.
 fn deadline<T: Tables>(context: &Arc<Context<T>>, request: &Request) -> Result<Instant, ApiError> {
     let query = Query::parse(request.uri(), &[TIMEOUT_PARAMETER, REDIRECT_PARAMETER])?;
     redirect::unless_leader(context, request, &query)?;

@@ -1,12 +1,13 @@
-//! Limits the memory of all bodies together, so that many clients cannot take more than one.
+//! A memory budget shared by the bodies of all HTTP clients.
 //!
 //! ```text
 //!   request ─ reserve bytes as they arrive ─▶ handler ─▶ answered: release
 //!   answer  ─ reserve its length ───────────▶ client ──▶ read: release
 //! ```
 //!
-//! The first [`FREE_BYTES`] of each body need no room: the number of connections limits them. Without room a request is
-//! rejected with 429 before it changes anything. The server disconnects clients that do not read, which makes room again.
+//! The first [`FREE_BYTES`] of each body need no reservation: the number of connections limits them. If the budget is
+//! exhausted, a request is rejected with 429 before it changes anything. The server disconnects clients that do not
+//! read, which frees memory again.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ const FREE_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(super) struct BodyMemory(Arc<Semaphore>);
 
-/// The body of a request. It must live until the request is answered.
+/// The body of a request. It must live until the request has its response.
 #[derive(Debug)]
 pub(super) struct HeldBody {
     bytes: Bytes,
@@ -78,13 +79,13 @@ impl BodyMemory {
         Ok(HeldBody { bytes: bytes.freeze(), _room: room })
     }
 
-    /// Waits for room for an answer of up to `bytes_max`. For answers that may be large and are made after this.
+    /// Waits for memory for a response of up to `bytes_max`. Call it before building a response that may be large.
     pub(super) async fn wait(&self, bytes_max: usize, timeout: Duration) -> Result<OwnedSemaphorePermit, ApiError> {
         let room = self.0.clone().acquire_many_owned(permits(bytes_max));
         tokio::time::timeout(timeout, room).await.ok().and_then(Result::ok).ok_or_else(no_room)
     }
 
-    /// Reserves room for an answer that exists, until the client has read it.
+    /// Reserves memory for an existing response, until the client has read it.
     pub(super) fn hold(&self, response: Response) -> Result<Response, ApiError> {
         let bytes = length(&response);
         if bytes <= FREE_BYTES { Ok(response) } else { Ok(held(response, self.reserve(bytes)?)) }
@@ -95,7 +96,7 @@ impl BodyMemory {
     }
 }
 
-/// Keeps `room` until the client has read the answer, as far as the answer needs it.
+/// Keeps as much of `room` as the response needs, until the client has read the response.
 pub(super) fn hold(response: Response, mut room: OwnedSemaphorePermit) -> Response {
     let needed = length(&response);
     drop(room.split(room.num_permits().saturating_sub(needed)));
@@ -124,7 +125,7 @@ fn held(response: Response, room: OwnedSemaphorePermit) -> Response {
     response.map(|body| Body::new(HeldAnswer { body, _room: room }))
 }
 
-/// An answer's body with its room.
+/// A response body with its memory reservation.
 struct HeldAnswer {
     body: Body,
     _room: OwnedSemaphorePermit,
@@ -138,8 +139,8 @@ impl hyper::body::Body for HeldAnswer {
         Pin::new(&mut self.body).poll_frame(cx)
     }
 
-    /// Never true. Otherwise the server would drop the body as soon as it has the last bytes, and not when it has sent
-    /// them.
+    /// Always returns false. Otherwise the server would drop the body as soon as it has the last bytes, and not when it
+    /// has sent them.
     fn is_end_stream(&self) -> bool {
         false
     }

@@ -23,7 +23,7 @@ pub(super) async fn metrics<T: Tables>(State(context): SharedContext<T>, request
     Ok(([(CONTENT_TYPE, format.content_type()), (VARY, "accept")], text).into_response())
 }
 
-/// Middleware that records the time until the head of the answer is ready.
+/// Middleware that records the time until the head of the response is ready.
 pub(super) async fn measure(State(observed): State<Arc<Observed>>, request: Request, next: Next) -> Response {
     let Some(operation) = operation(request.method(), request.uri().path()) else { return next.run(request).await };
     let timer = Timer::start(&observed, Interface::Http, operation);
@@ -33,7 +33,7 @@ pub(super) async fn measure(State(observed): State<Arc<Observed>>, request: Requ
     response
 }
 
-/// `None` for the requests of monitoring itself.
+/// Returns the operation of a request, or `None` for monitoring requests.
 fn operation(method: &Method, path: &str) -> Option<Operation> {
     let path = path.strip_prefix("/v1/")?;
     Some(match (path.split('/').next()?, method.as_str()) {

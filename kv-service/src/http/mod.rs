@@ -70,7 +70,7 @@ pub use threads::HttpThreads;
 pub(crate) use tls::HTTPS_REQUIRED;
 pub(crate) use web_pages::HostNames;
 
-/// The routes of a running node.
+/// Returns the routes of a running node.
 pub fn router<T: Tables>(service: Arc<Service<T>>) -> Router {
     let context = Arc::new(Context::new(service.clone()));
     routes::routes::<T>()
@@ -85,7 +85,8 @@ pub fn router<T: Tables>(service: Arc<Service<T>>) -> Router {
         .with_state(context)
 }
 
-/// The routes of a node without a cluster: everything but the page and `/health/live` is a 503 that says what the node waits for.
+/// Returns the routes of a node without a cluster: everything but the page and `/health/live` is a 503 that says what
+/// the node waits for.
 pub fn waiting_router(waiting_for: tokio::sync::watch::Receiver<String>) -> Router {
     let waiting = move || async move { ApiError::new(ErrorCode::NoLeader, waiting_for.borrow().clone()) };
     Router::new()

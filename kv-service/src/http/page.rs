@@ -1,4 +1,4 @@
-//! `GET /`: the node's web page, in one answer. It shows [`super::overview`] and changes nothing.
+//! `GET /`: the node's web page, in one response. It shows [`super::overview`] and changes nothing.
 //!
 //! Its content security policy allows only its own script and style, and requests to this node. Trusted Types make the
 //! browser reject every attempt to turn a string into markup.

@@ -53,7 +53,7 @@ impl Query {
         number.map(Some).ok_or_else(|| ApiError::bad_input(format!("invalid parameter '{name}'; use a whole number")))
     }
 
-    /// Whether the parameter is `1`.
+    /// Returns whether the parameter is `1`.
     pub(super) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.bytes(name).as_deref() {
             None | Some(b"0") => Ok(false),

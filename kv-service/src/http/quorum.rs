@@ -7,7 +7,7 @@ use super::errors::ApiError;
 use super::members::members_of;
 use crate::service::Service;
 
-/// The quorums of this many voters.
+/// Returns the quorums of this many voters.
 pub(super) fn quorums_of(write_quorum: WriteQuorum, voters: usize) -> QuorumsReply {
     let quorum = |size| QuorumReply { size, failures_tolerated: voters.saturating_sub(size) };
     QuorumsReply {
@@ -34,7 +34,8 @@ pub(super) fn check_election_quorum<T: Tables>(service: &Service<T>) -> Result<(
     cause.map_or(Ok(()), |cause| Err(ApiError::new(ErrorCode::NoQuorum, cause)))
 }
 
-/// Replaces the reason of a request that was rejected without a leader or a quorum by its cause, if this node sees one.
+/// If a request was rejected for lack of a leader or a quorum, replaces the reason with the underlying cause, if this
+/// node sees it.
 pub(crate) fn explain<T: Tables>(service: &Service<T>, error: ApiError) -> ApiError {
     if !matches!(error.code, ErrorCode::NoLeader | ErrorCode::NoQuorum) {
         return error;
@@ -53,7 +54,8 @@ pub(crate) fn explain<T: Tables>(service: &Service<T>, error: ApiError) -> ApiEr
     }
 }
 
-/// Names the voters to start if too few run to elect a leader and to commit. `answers`: which nodes run for certain.
+/// Names the voters to start if too few run to elect a leader and to commit. `answers` says which nodes are known to
+/// run.
 pub(crate) fn missing_quorum(
     members: &[MemberReply],
     quorums: QuorumsReply,

@@ -1,4 +1,4 @@
-//! `X-Request-Id`: the client's id for a request, or a new one. It is in the answer and in all log lines of the
+//! `X-Request-Id`: the client's id for a request, or a new id. It is in the response and in all log lines of the
 //! request.
 
 use std::sync::LazyLock;
@@ -13,7 +13,7 @@ use kv_client::protocol::REQUEST_ID_HEADER;
 use tracing::Instrument;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static(REQUEST_ID_HEADER);
-/// A longer id is replaced.
+/// The maximum length of a client's id. A longer id is replaced.
 const ID_BYTES_MAX: usize = 128;
 
 /// Middleware that assigns the request id.
@@ -31,14 +31,14 @@ pub(super) async fn assign(request: Request, next: Next) -> Response {
     response
 }
 
-/// The client's id, if it is safe to log.
+/// Returns the client's id, if it is safe to log.
 fn client_id(headers: &HeaderMap) -> Option<HeaderValue> {
     let id = headers.get(REQUEST_ID)?;
     let fits = (1..=ID_BYTES_MAX).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic);
     fits.then(|| id.clone())
 }
 
-/// A new id: a random number of this process, and a counter.
+/// Creates a new id from a random number of this process, and a counter.
 fn new_id() -> HeaderValue {
     static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
     static NEXT: AtomicU64 = AtomicU64::new(1);

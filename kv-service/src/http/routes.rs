@@ -16,7 +16,7 @@ use super::{
 pub(super) struct Operation<T: Tables> {
     #[cfg(test)]
     pub(super) method: Method,
-    /// As in the OpenAPI document.
+    /// The path as it appears in the OpenAPI document.
     pub(super) path: &'static str,
     handler: MethodRouter<Arc<Context<T>>>,
 }
@@ -96,7 +96,8 @@ pub(super) fn routes<T: Tables>() -> Router<Arc<Context<T>>> {
     operations().into_iter().fold(Router::new(), add)
 }
 
-/// A key may contain slashes. The handler of a `POST` removes the verb at the end.
+/// Returns the router's pattern for a path. A key may contain slashes. The handler of a `POST` removes the verb at the
+/// end.
 fn pattern(path: &'static str) -> &'static str {
     if path.starts_with("/v1/kv/{key}") { "/v1/kv/{*key}" } else { path }
 }

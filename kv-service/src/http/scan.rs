@@ -1,6 +1,6 @@
 //! `GET /v1/kv?prefix=&start=&end=&limit=`: reads a range, one page at a time.
 //!
-//! The next page starts at the last key of this one plus a zero byte (`%00`).
+//! The next page starts at the last key of the current page plus a zero byte (`%00`).
 
 use axum::extract::{Request, State};
 use bytes::Bytes;
@@ -20,9 +20,9 @@ use crate::auth::Need;
 const PARAMETERS: [&str; 6] =
     [PREFIX_PARAMETER, START_PARAMETER, END_PARAMETER, LIMIT_PARAMETER, CONSISTENCY_PARAMETER, REDIRECT_PARAMETER];
 
-/// The largest page.
+/// The maximum number of items in a page.
 const ITEMS_MAX: u64 = 1000;
-/// The page size without a limit.
+/// The page size if the request has no limit.
 const ITEMS_DEFAULT: u64 = 100;
 
 pub(super) async fn scan<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
@@ -48,7 +48,7 @@ pub(super) async fn scan<T: Tables>(State(context): SharedContext<T>, request: R
     Ok(hold(read_answer(&page.map_err(|error| context.failed_read(error))?)?, room))
 }
 
-/// The keys with the prefix, from `start` on, before `end`.
+/// Returns the keys with the prefix, from `start` on, before `end`.
 fn range(prefix: Option<Bytes>, start: Option<Bytes>, end: Option<Bytes>) -> KeyRange {
     let of_prefix = KeyRange::prefix(prefix.unwrap_or_default());
     let ends = of_prefix.end.into_iter().map(|end| end.0).chain(end);

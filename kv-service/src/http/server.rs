@@ -25,17 +25,18 @@ use crate::certificates::Certificates;
 use crate::error::ServiceError;
 use crate::file_limit;
 
-/// The most connections, if the limit of open files allows them. Further ones evict idle ones.
+/// The maximum number of connections, if the limit of open files allows them. Further connections evict idle
+/// connections.
 const CONNECTIONS_MAX: usize = 4096;
 /// The time limit for the first byte of a connection and its TLS handshake.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// The time limit for a request's head, and for an idle connection. Clients usually close theirs earlier: if a node did, it
-/// could meet a write that was just sent, whose outcome would be unknown.
+/// The time limit for a request's head, and for an idle connection. Clients usually close idle connections earlier. If
+/// the node closed first, it could race with a write that was just sent, whose outcome would be unknown.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
-/// A client that reads nothing of its answer for this long is disconnected.
+/// A client that reads nothing of its response for this long is disconnected.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(30);
-/// The longest head of a request: three percent-encoded keys of the greatest length, and headers. A longer head gets
-/// 431, a longer path 414.
+/// The maximum size of a request's head: three percent-encoded keys of maximum length, and headers. A longer head gets
+/// 431, and a longer path 414.
 pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long requests in progress may take once the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -54,7 +55,7 @@ pub(crate) struct Accepted {
 /// Serves a connection until it ends.
 pub(crate) type Handler = Arc<dyn Fn(Accepted) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// For all TCP ports of a node together.
+/// The limits that all TCP ports of a node share.
 #[derive(Clone, Debug)]
 struct Limits {
     /// One permit for each socket that is served.
@@ -95,13 +96,14 @@ impl HttpServer {
         })
     }
 
-    /// Serves HTTPS as well; if it `is_required`, nothing else.
+    /// Serves HTTPS as well. If `is_required` is set, serves only HTTPS.
     pub fn with_tls(self, certificates: Certificates, is_required: bool) -> HttpServer {
         warn_if_exposed(self.address, is_required);
         HttpServer { tls: TlsPolicy { certificates: Some(certificates), is_required, offers_http2: false }, ..self }
     }
 
-    /// A server on a further port, whose TLS offers HTTP/2. It shares certificates, names and limits with this one.
+    /// Creates a server on a further port, whose TLS offers HTTP/2. It shares certificates, names and limits with this
+    /// server.
     pub(crate) fn with_http2_port(&self, listener: TcpListener, requires_tls: bool) -> std::io::Result<HttpServer> {
         let address = listener.local_addr()?;
         warn_if_exposed(address, requires_tls);
@@ -113,17 +115,18 @@ impl HttpServer {
         &self.names
     }
 
-    /// Accepts requests for these host names. Numbers, names without a dot and this machine's name are always accepted.
+    /// Accepts requests for these host names. IP addresses, names without a dot and this machine's name are always
+    /// accepted.
     pub fn with_names(self, names: &[String]) -> HttpServer {
         HttpServer { names: HostNames::new(names), ..self }
     }
 
-    /// Limits the connections from one IP address; `None`: to half of all.
+    /// Limits the connections from one IP address. `None` means half of all connections.
     pub fn with_address_limit(self, per_address_max: Option<usize>) -> HttpServer {
         HttpServer { limits: Limits::new(per_address_max), ..self }
     }
 
-    /// The bound address, with the actual port if port 0 was requested.
+    /// Returns the bound address, with the actual port if port 0 was requested.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
     }
@@ -200,7 +203,7 @@ async fn serve_connection(
     tls: TlsPolicy,
     mut stopped: watch::Receiver<()>,
 ) {
-    // Send small answers at once. An error means that the connection is gone.
+    // Send small responses at once. An error means that the connection is gone.
     let _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, STALL_MAX.as_millis() as u32);

@@ -30,12 +30,12 @@ use super::redirect;
 use crate::caller::Caller;
 
 const BODY_BYTES_MAX: usize = 4 << 10;
-/// The largest page of the list, and its default size.
+/// The maximum and default size of a page of the list.
 const LIST_MAX: u64 = 1000;
 /// A rejected session is logged at most this often.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The session and number of a write, if it has them.
+/// Returns the session and number of a write, if it has them.
 pub(super) fn tag(headers: &HeaderMap) -> Result<Option<SessionTag>, ApiError> {
     let session = single(headers, SESSION_HEADER)?;
     let request = number(headers, REQUEST_HEADER)?;
@@ -93,7 +93,7 @@ pub(super) async fn open<T: Tables>(State(context): SharedContext<T>, request: R
     }
 }
 
-/// Logs that a client cannot open a session: its user may not see the answer, and another client may be the cause.
+/// Logs that a client cannot open a session: its user may not see the response, and another client may be the cause.
 pub(crate) fn log_rejected_session(client: IpAddr, reason: &str) {
     static LOGGED: Mutex<Option<Instant>> = Mutex::new(None);
     let now = Instant::now();

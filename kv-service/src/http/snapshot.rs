@@ -1,6 +1,6 @@
 //! Backups: takes a snapshot, and sends it as a file.
 //!
-//! If a download fails, the connection breaks off, so that the client does not take a part for the whole file.
+//! If a download fails, the connection is aborted, so that the client does not mistake a part for the whole file.
 
 use axum::body::Body;
 use axum::extract::{Request, State};

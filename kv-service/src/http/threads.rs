@@ -1,17 +1,18 @@
 //! The threads of the HTTP server.
 //!
-//! The engine, the connections to peers and those of Rust clients share the node's main thread, so that a request changes
-//! threads only for the disk. HTTP requests are parsed and encoded elsewhere, because a large one takes milliseconds.
+//! The engine and the connections to peers and Rust clients share the node's main thread, so that a request changes
+//! threads only for the disk. HTTP requests are parsed and encoded elsewhere, because a large request takes
+//! milliseconds.
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::error::ServiceError;
 
-/// Dropping it ends all tasks on these threads, without waiting for them.
+/// The threads of the HTTP server. Dropping this value cancels all their tasks, without waiting for them.
 pub struct HttpThreads(Option<Runtime>);
 
 impl HttpThreads {
-    /// Starts one thread for each processor.
+    /// Starts one thread per CPU.
     pub fn start() -> Result<HttpThreads, ServiceError> {
         let runtime = Builder::new_multi_thread().thread_name("http").enable_all().build();
         Ok(HttpThreads(Some(runtime.map_err(ServiceError::io("cannot start the threads of the HTTP server"))?)))

@@ -14,7 +14,7 @@ use transport_quic::CertificateName;
 use crate::caller::Caller;
 use crate::certificates::Certificates;
 
-/// The answer to plain HTTP where it is not served.
+/// The response to plain HTTP where only HTTPS is served.
 pub(crate) const HTTPS_REQUIRED: &str =
     "this node requires HTTPS; add --tls-dir DIR, or use https:// with the cluster's ca.pem";
 /// The first byte of a TLS connection (RFC 8446 §5.1). No HTTP request begins with it.
@@ -27,7 +27,7 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// The default is plain HTTP alone.
+/// Which protocols a port serves. The default is plain HTTP alone.
 #[derive(Clone, Default)]
 pub(super) struct TlsPolicy {
     pub(super) certificates: Option<Certificates>,
@@ -57,7 +57,7 @@ impl TlsPolicy {
             _ => return Some((Box::new(stream), Caller { address, certificate: None, is_encrypted: false })),
         };
         let acceptor = if self.offers_http2 { &loaded.http2_acceptor } else { &loaded.acceptor };
-        // Boxed, so that plain connections do not pay for its size.
+        // Box the handshake, so that plain connections do not pay for its size.
         match Box::pin(acceptor.accept(stream).into_fallible()).await {
             Ok(stream) => {
                 let verified = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);

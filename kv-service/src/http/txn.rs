@@ -14,8 +14,8 @@ use super::memory::hold;
 use super::query::Query;
 use super::{redirect, sessions};
 
-/// The largest body. Base64 leaves less than 6 MiB of keys and values, so a transaction fits into a message between
-/// nodes.
+/// The maximum size of the body. Base64 leaves less than 6 MiB of keys and values, so a transaction fits into a message
+/// between nodes.
 const BODY_BYTES_MAX: usize = 8 << 20;
 
 pub(super) async fn txn<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
@@ -27,7 +27,8 @@ pub(super) async fn txn<T: Tables>(State(context): SharedContext<T>, request: Re
     let txn: Txn =
         super::json_body::parse(&body).map_err(|error| ApiError::bad_input(format!("invalid transaction: {error}")))?;
     let command = Command::Txn(txn);
-    // Reserved before the transaction is applied, because its answer cannot be rejected. Base64 makes four bytes out of three.
+    // Reserve memory before the transaction is applied, because its response cannot be rejected. Base64 makes four
+    // bytes out of three.
     let room = context.memory.wait(command.result_bytes_max() / 3 * 4, context.timeout()).await?;
     match context.write(command, session).await? {
         Reply::Txn { succeeded, revision, results } => {

@@ -53,7 +53,7 @@ pub(super) async fn change<T: Tables>(State(context): SharedContext<T>, request:
     write_answer(&changed.map_err(|error| context.explain(ApiError::for_write(error, context.leader())))?)
 }
 
-/// The request without its secrets.
+/// Describes the request without its secrets.
 fn describe(request: &AuthRequest) -> String {
     let on = |roles: &[UserRole], prefix: &Data| {
         let roles: Vec<String> = roles.iter().map(UserRole::to_string).collect();

@@ -72,7 +72,7 @@ impl From<WatchError> for ApiError {
     }
 }
 
-/// The response body of a watch: its start, the changes, and why it ended.
+/// Returns the response body of a watch: its start, the changes, and why it ended.
 fn event_stream<T: Tables>(watcher: Watcher<T>) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
     stream::unfold((Some(watcher), true), |(watcher, is_start)| async move {
         let mut watcher = watcher?;

@@ -58,7 +58,7 @@ impl HostNames {
     }
 }
 
-/// Middleware that answers 403 to requests that a foreign web page can cause.
+/// Middleware that responds with 403 to requests that a foreign web page can cause.
 pub(super) async fn reject(mut request: Request, next: Next) -> Response {
     // Any site may link to the node's page, which changes nothing. The linking site cannot read it.
     if request.uri().path() == "/" && request.headers().get("sec-fetch-dest").is_some_and(|to| to == "document") {

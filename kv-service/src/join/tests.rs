@@ -121,7 +121,7 @@ fn a_restored_data_directory_cannot_join() {
     assert!(error.contains("blank directory") && !error.contains('\n'), "{error}");
 }
 
-/// A member that sends these answers, one for each request.
+/// A member that sends these responses, one for each request.
 async fn member(answers: Vec<(u16, String)>) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

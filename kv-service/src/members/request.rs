@@ -42,7 +42,7 @@ impl MemberChange {
         })
     }
 
-    /// The new membership.
+    /// Returns the new membership.
     pub(crate) fn target(&self, present: &Membership, applied: &AppliedMembership) -> Result<Membership, ApiError> {
         let node = self.node;
         let member = self.member(present, applied)?;
@@ -68,7 +68,7 @@ impl MemberChange {
         Ok(target)
     }
 
-    /// The member with its address and store, which must be the one that it has always had, if any.
+    /// Returns the member with its address and store. A node that has had a store must keep that store.
     fn member(&self, present: &Membership, applied: &AppliedMembership) -> Result<Member, ApiError> {
         let node = self.node;
         let known = present.members.get(&node);

@@ -122,7 +122,7 @@ fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64
     encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
 }
 
-/// A gauge for each value of one label.
+/// Returns a gauge for each value of one label.
 fn gauges_by(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,

@@ -18,7 +18,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLES_MAX: usize = 300;
 const EVENTS_MAX: usize = 100;
 
-/// The interval that ends at `at_ms`. All times count from the node's start, so steps of the clock do not matter.
+/// A sample of the interval that ends at `at_ms`. All times count from the node's start, so steps of the clock do not
+/// matter.
 #[derive(Clone, Debug, Serialize)]
 struct Sample {
     at_ms: u128,

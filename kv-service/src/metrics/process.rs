@@ -1,4 +1,4 @@
-//! The resources that the process uses. `None` where the system does not tell.
+//! The resources that the process uses. A value is `None` if the system does not report it.
 
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};

@@ -17,7 +17,7 @@ use crate::service::Service;
 pub struct Observed {
     pub(crate) requests: RequestDurations,
     pub(crate) history: History,
-    /// The last known number. A reading must not wait for the state machine, whose disk may hang.
+    /// The last known number of sessions. A reading must not wait for the state machine, whose disk may hang.
     sessions: AtomicU64,
     start_unix_s: u64,
 }
@@ -60,12 +60,12 @@ impl Reading {
         }
     }
 
-    /// The other members.
+    /// Returns the other members.
     pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
         self.status.engine.membership.members.keys().copied().filter(|node| *node != self.status.node)
     }
 
-    /// Whether there is a connection in each direction.
+    /// Returns whether there is a connection in each direction.
     pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.counts.peers.get(&peer).is_some_and(|peer| peer.sending && peer.receiving)
     }
@@ -74,13 +74,13 @@ impl Reading {
         self.counts.peers.get(&peer)?.round_trip
     }
 
-    /// The committed entries that a peer has not confirmed. Only a leader knows them.
+    /// Returns the committed entries that a peer has not confirmed. Only a leader knows them.
     pub(crate) fn lag_entries(&self, peer: NodeId) -> Option<u64> {
         let engine = &self.status.engine;
         Some(engine.commit_index.0.saturating_sub(engine.progress.get(&peer)?.0))
     }
 
-    /// The committed entries that this node has yet to apply.
+    /// Returns the committed entries that this node has yet to apply.
     pub(crate) fn unapplied_entries(&self) -> u64 {
         self.status.engine.commit_index.0.saturating_sub(self.status.applied_index.0)
     }

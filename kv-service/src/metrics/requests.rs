@@ -40,12 +40,12 @@ pub(crate) enum Outcome {
     Unavailable,
     Unknown,
     Error,
-    /// The client left before the answer.
+    /// The client left before the response.
     Cancelled,
 }
 
 impl Outcome {
-    /// The outcome of an HTTP status. The error codes of the client protocol have one too.
+    /// Returns the outcome of an HTTP status. The error codes of the client protocol also have a status.
     pub(crate) fn of_status(status: u16) -> Outcome {
         match status {
             ..400 => Outcome::Ok,
@@ -57,7 +57,7 @@ impl Outcome {
         }
     }
 
-    /// Whether the service is the cause, and not the client.
+    /// Returns whether the service is the cause, and not the client.
     pub(crate) fn is_failure(self) -> bool {
         !matches!(self, Outcome::Ok | Outcome::Rejected | Outcome::Cancelled)
     }
@@ -70,7 +70,7 @@ pub(crate) type Series = (Interface, Operation, Outcome);
 pub(crate) struct RequestDurations(Mutex<BTreeMap<Series, Histogram>>);
 
 impl Default for RequestDurations {
-    /// The most common series exist from the start, the others from their first request.
+    /// Creates the most common series at once. The other series appear with their first request.
     fn default() -> RequestDurations {
         let common = |interface| [Operation::Get, Operation::Put].map(|operation| (interface, operation, Outcome::Ok));
         let series = [Interface::Http, Interface::Quic].into_iter().flat_map(common);
@@ -79,7 +79,7 @@ impl Default for RequestDurations {
 }
 
 impl RequestDurations {
-    /// Takes the lock once for all of these requests.
+    /// Records these requests, and takes the lock only once for all of them.
     pub(crate) fn record(&self, requests: impl IntoIterator<Item = (Series, Duration)>) {
         let mut histograms = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (series, duration) in requests {

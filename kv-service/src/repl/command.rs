@@ -33,7 +33,7 @@ pub(super) enum PromptCommand {
     Exit,
 }
 
-/// The command of a line; `None` for an empty one, and for one that asks for help.
+/// Parses a line. Returns `None` if the line is empty or asks for help.
 pub(super) fn parse(line: &str) -> Result<Option<PromptCommand>, ServiceError> {
     let words = words(line).map_err(ServiceError::Usage)?;
     if words.is_empty() {
@@ -49,7 +49,7 @@ pub(super) fn parse(line: &str) -> Result<Option<PromptCommand>, ServiceError> {
     }
 }
 
-/// Every command, followed by its subcommands: `members`, `members add`, …
+/// Returns every command, followed by its subcommands: `members`, `members add`, …
 fn every_command() -> Vec<(String, clap::Command)> {
     let mut all = Vec::new();
     for command in Line::command().get_subcommands() {
@@ -60,7 +60,7 @@ fn every_command() -> Vec<(String, clap::Command)> {
     all
 }
 
-/// Every command with its arguments, as in `("put", "KEY VALUE")`.
+/// Returns every command with its arguments, as in `("put", "KEY VALUE")`.
 pub(super) fn usages() -> Vec<(String, String)> {
     every_command().into_iter().map(|(name, command)| (name, usage(&command))).collect()
 }

@@ -29,11 +29,11 @@ use crate::commands::words::{quoted, words};
 use crate::error::ServiceError;
 
 const HISTORY_LINES_MAX: usize = 1000;
-/// The most keys that a completion lists.
+/// The maximum number of keys that a completion lists.
 const KEYS_MAX: u32 = 50;
 /// Completion must not make the user wait.
 const KEYS_TIMEOUT: Duration = Duration::from_millis(300);
-/// The client spends half of it on the leader, then asks any node.
+/// The timeout for completing members. The client spends half of it on the leader, then asks any node.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(600);
 
 /// The commands whose first argument is a key or a prefix.
@@ -46,7 +46,7 @@ pub(super) struct LineEditor {
 }
 
 impl LineEditor {
-    /// Keys and members are completed by asking this client.
+    /// Creates an editor that asks this client to complete keys and members.
     pub(super) fn new(client: HttpClient) -> Result<LineEditor, ServiceError> {
         let config = Config::builder().max_history_size(HISTORY_LINES_MAX);
         let config = config.and_then(|config| config.history_ignore_dups(true)).map_err(terminal_failed)?;
@@ -56,17 +56,17 @@ impl LineEditor {
         editor.set_helper(Some(Assistant { client, runtime: Handle::current(), usages: usages() }));
         let history = history_file();
         if let Some(history) = &history {
-            // The first time it does not exist.
+            // The history file does not exist on the first run.
             let _ = editor.load_history(history);
         }
         Ok(LineEditor { editor, history })
     }
 
-    /// The next line: empty after Ctrl-C, `None` after Ctrl-D.
+    /// Returns the next line: empty after Ctrl-C, `None` after Ctrl-D.
     pub(super) fn read(&mut self, plain: &str, styled: &str) -> Result<Option<String>, ServiceError> {
         match self.editor.readline(&(plain, styled)) {
             Ok(line) => {
-                // A line that cannot be stored is executed all the same.
+                // A line that cannot be stored is still executed.
                 let _ = self.editor.add_history_entry(line.as_str());
                 Ok(Some(line))
             }
@@ -104,7 +104,7 @@ struct Assistant {
 }
 
 impl Assistant {
-    /// Keys with this prefix; none if the node does not answer quickly.
+    /// Returns the keys with this prefix, or nothing if the node does not respond quickly.
     fn keys(&self, prefix: Vec<u8>) -> Vec<String> {
         let request = ScanRequest { prefix: Some(prefix.into()), limit: Some(KEYS_MAX), ..ScanRequest::default() };
         let options = ReadOptions { consistency: Consistency::Stale, timeout: KEYS_TIMEOUT };
@@ -130,7 +130,7 @@ impl Assistant {
     }
 }
 
-/// Which members the next word may name; `None` if it is not a member.
+/// Returns which members the next word may name, or `None` if it is not a member.
 fn accepted_members(before: &str) -> Option<fn(&MemberReply) -> bool> {
     match before.split_whitespace().collect::<Vec<_>>()[..] {
         ["transfer"] | ["members", "demote" | "priority"] => Some(|member| member.voter),

@@ -62,7 +62,7 @@ async fn execute(line: &str, context: &CommandContext, interrupt: Option<&mut Si
     Ok(true)
 }
 
-/// An earlier Ctrl-C must not interrupt the next command.
+/// Discards an earlier Ctrl-C, which must not interrupt the next command.
 fn discard_earlier(interrupt: &mut Signal) {
     while let Some(Some(())) = interrupt.recv().now_or_never() {}
 }
@@ -106,7 +106,8 @@ async fn run_pipe(context: &CommandContext) -> Result<(), ServiceError> {
     Err(ServiceError::Failed(format!("{failed} of {read} lines failed, see above; correct and repeat them")))
 }
 
-/// The lines of standard input. A separate thread reads them, so that the wait does not delay the session's renewal.
+/// Returns the lines of standard input. A separate thread reads them, so that the wait does not delay the session's
+/// renewal.
 fn lines_of_stdin() -> mpsc::Receiver<io::Result<String>> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
@@ -136,7 +137,7 @@ fn banner(context: &CommandContext, status: Result<StatusReply, HttpError>) -> S
     format!("{cluster}\n'help' lists the commands, Tab completes them, Ctrl-D leaves")
 }
 
-/// Shows the engine, the node that answers, and the leader.
+/// Shows the engine, the responding node, and the leader.
 fn prompt(status: Result<StatusReply, HttpError>) -> String {
     let Ok(StatusReply { engine, node_id, leader_id, .. }) = status else { return "no answer> ".to_owned() };
     match leader_id {

@@ -1,5 +1,5 @@
-//! Gets disk space back. A deleted value stays in the log, the change log, the snapshots and the tables' files until later
-//! writes displace it, and on a full disk there are none.
+//! Reclaims disk space. A deleted value stays in the log, the change log, the snapshots and the tables' files until
+//! later writes displace it, and a full disk accepts no such writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,16 +16,17 @@ use crate::store::{Disk, DiskSpace};
 /// The shortest time between two rounds.
 const PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// The same between two compactions, unless the items have shrunk by [`DELETED_BYTES_MIN`].
+/// The shortest time between two compactions, unless the items have shrunk by [`DELETED_BYTES_MIN`].
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 const DELETED_BYTES_MIN: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a leader keeps entries for a member. Afterwards that needs a snapshot, for which its disk may have no room.
+/// How long a leader keeps entries for a member. Afterwards the member needs a snapshot, for which its disk may have no
+/// space.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
-/// What a snapshot needs, or rewriting one file of values.
+/// The free space needed for a snapshot, or to rewrite one file of values.
 const ROOM_BYTES_MIN: u64 = 48 << 20;
-/// The most steps in which one round rewrites values.
+/// The maximum number of steps in which one round rewrites values.
 const STEPS_MAX: usize = 1000;
 
 /// The members that a leader has waited for in vain, with their progress at that time.
@@ -101,7 +102,7 @@ async fn compact<T: Tables>(
         on_disk(disk, |disk| disk.release_reserve()).await?;
     }
     service.kv.request_purge();
-    // This needs a quorum and room for a snapshot. The rest may make that room for the next round.
+    // Trimming needs a quorum and space for a snapshot. The other steps may free that space for the next round.
     let trimmed = trim_log(&*service.log, disk, lagging).await;
     compact_tables(disk, service.kv.items_bytes()).await?;
     trimmed?;
@@ -110,7 +111,7 @@ async fn compact<T: Tables>(
     Ok(())
 }
 
-/// Deletes the snapshots too.
+/// Compacts the tables, and deletes the snapshots.
 pub(super) async fn compact_tables(disk: &Arc<dyn Disk>, live_bytes: u64) -> Result<(), ServiceError> {
     on_disk(disk, move |disk| disk.compact_tables(live_bytes)).await?;
     for _ in 0..STEPS_MAX {
@@ -121,7 +122,7 @@ pub(super) async fn compact_tables(disk: &Arc<dyn Disk>, live_bytes: u64) -> Res
     Ok(())
 }
 
-/// The log keeps nothing that the older of two snapshots covers.
+/// Trims the log. It keeps nothing that the older of two snapshots covers.
 async fn trim_log(log: &dyn ReplicatedLog, disk: &Arc<dyn Disk>, lagging: &mut Lagging) -> Result<(), ServiceError> {
     let older = new_snapshot(log).await?;
     let is_awaited = |(node, held): (&NodeId, &LogIndex)| *held < older && lagging.get(node) != Some(held);
@@ -133,7 +134,7 @@ async fn trim_log(log: &dyn ReplicatedLog, disk: &Arc<dyn Disk>, lagging: &mut L
     on_disk(disk, |disk| disk.compact_log()).await
 }
 
-/// Appends an empty entry first: a store takes only one snapshot at each index.
+/// Takes a new snapshot. Appends an empty entry first, because a store takes only one snapshot at each index.
 async fn new_snapshot(log: &dyn ReplicatedLog) -> Result<LogIndex, ServiceError> {
     log.read_barrier(ReadMode::Log, TIMEOUT).await?;
     Ok(log.snapshot().await?)

@@ -1,8 +1,8 @@
 //! Finds out whether a node still gets the cluster's writes.
 //!
-//! A node that is cut off applies nothing, which looks the same as a cluster without writes. The node's role tells too
-//! little: a learner does not notice that its leader is gone, and a node whose disk hangs may still follow one. So a
-//! quiet node makes a linearizable read, which waits until it has applied every write that was acknowledged before.
+//! A partitioned node applies nothing, which looks the same as a cluster without writes. The node's role tells too
+//! little: a learner does not notice that its leader is gone, and a node whose disk hangs may still follow a leader. So
+//! a quiet node makes a linearizable read, which waits until it has applied every write that was acknowledged before.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 use crate::service::Service;
 
-/// The limits of the time between two reads, which is two election timeouts in between.
+/// The bounds of the time between two reads. Within these bounds, it is two election timeouts.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// A read waits for at least this long, so that a busy node does not count as cut off.
+/// A read waits at least this long, so that a busy node does not count as partitioned.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -31,13 +31,13 @@ impl Contact {
         Contact { election_timeout, last: Mutex::default() }
     }
 
-    /// How often to check a node that has no new revisions.
+    /// Returns how often to check a node that has no new revisions.
     pub(super) fn interval(&self) -> Duration {
         (2 * self.election_timeout).clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
-    /// Waits until this node has applied every write that was acknowledged before the call. The time is enough for the
-    /// election of another leader.
+    /// Waits until this node has applied every write that was acknowledged before the call. The timeout is long enough
+    /// to elect another leader.
     pub(super) async fn read<T: Tables>(&self, service: &Service<T>) -> Result<(), RequestError> {
         let timeout = TIMEOUT_MIN.max(4 * self.election_timeout);
         service.wait_until_consistent(Consistency::Linearizable, timeout).await
@@ -53,7 +53,7 @@ impl Contact {
             return outcome.clone();
         }
         let outcome = match self.read(service).await {
-            // The node has too much to do, which is no lack of contact.
+            // The node is overloaded, which does not mean that it has lost contact.
             Err(RequestError::Rejected(Rejection::Busy)) => Ok(()),
             outcome => outcome,
         };

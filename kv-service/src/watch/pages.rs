@@ -5,8 +5,8 @@
 //!   client has taken it.
 //! - A page has at most [`PAGE_BYTES_MAX`], and the number of watchers is limited. So slow readers of small changes never
 //!   keep others from reading.
-//! - A single larger change is a page of its own, and all such pages share [`LARGE_BYTES_MAX`]. A watcher waits for room
-//!   before it reads such a change. The servers disconnect clients that take nothing, which makes room again.
+//! - A single larger change is a page of its own, and all such pages share [`LARGE_BYTES_MAX`]. A watcher waits for
+//!   memory before it reads such a change. The servers disconnect clients that read nothing, which frees memory again.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -27,8 +27,8 @@ pub(super) const LARGE_BYTES_MAX: usize = 64 << 20;
 /// A large change takes up to this many times its size while it is encoded: the value, its base64, and two buffers that
 /// double as they grow.
 const ENCODING_FACTOR: usize = 6;
-/// How long to wait for room before the client is sent to another node. Longer than the servers wait for a client that takes
-/// nothing (30 s), so that such clients are disconnected first.
+/// How long to wait for memory before the client is sent to another node. It is longer than the servers wait for a
+/// client that reads nothing (30 s), so that such clients are disconnected first.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(40);
 /// The table of pages is searched for dropped ones when it has grown to this size, or to twice the pages in use.
 const PURGE_MIN: usize = 1024;
@@ -79,8 +79,8 @@ enum NoPage {
 }
 
 impl Pages {
-    /// The changes after a position, or `None` if there is no newer revision. If another watcher is reading or sending
-    /// that page, returns the same one, which may end before the newest revision.
+    /// Returns the changes after a position, or `None` if there is no newer revision. If another watcher is reading or
+    /// sending that page, returns the same page, which may end before the newest revision.
     pub(super) async fn get<T: Tables>(
         &self,
         kv: &KvReader<T>,
@@ -120,7 +120,7 @@ impl Pages {
                     return Ok(Page { _room: room.map(|room| shrink(room, page.encoded.len())), ..page });
                 }
                 Read::TooLarge { bytes } => {
-                    // Release the room of an attempt before, or two watchers could wait for each other.
+                    // Release the memory of the previous attempt, or two watchers could wait for each other.
                     drop(room.take());
                     (bytes_max, room) = (bytes, Some(self.reserve(bytes * ENCODING_FACTOR).await?));
                 }
@@ -136,7 +136,7 @@ impl Pages {
     }
 }
 
-/// Releases the room beyond `bytes`.
+/// Releases the reserved memory beyond `bytes`.
 fn shrink(mut room: OwnedSemaphorePermit, bytes: usize) -> OwnedSemaphorePermit {
     drop(room.split(room.num_permits().saturating_sub(bytes)));
     room
@@ -180,7 +180,7 @@ impl SharedPage {
         self.0.get().unwrap_or_else(|| unreachable!("only read pages are shared"))
     }
 
-    /// Whether the range did not change up to [`SharedPage::next`].
+    /// Returns whether the range did not change up to [`SharedPage::next`].
     pub(super) fn is_empty(&self) -> bool {
         self.page().encoded.is_empty()
     }
@@ -189,7 +189,7 @@ impl SharedPage {
         self.page().next
     }
 
-    /// Whether more changes can be read at once.
+    /// Returns whether more changes can be read at once.
     pub(super) fn has_more(&self) -> bool {
         self.page().more
     }
@@ -198,7 +198,7 @@ impl SharedPage {
         self.page().log_bytes
     }
 
-    /// The encoded changes. The page lives until the last copy of these bytes is dropped.
+    /// Returns the encoded changes. The page lives until the last copy of these bytes is dropped.
     pub(super) fn into_bytes(self) -> Bytes {
         Bytes::from_owner(self)
     }

@@ -90,7 +90,7 @@ async fn pages_for_clients_that_do_not_read_stay_within_the_limit_of_the_node() 
                 let bytes: usize = held.iter().map(Bytes::len).sum();
                 assert!(bytes <= LARGE_BYTES_MAX, "{bytes} bytes wait for clients");
             }
-            // The other watchers wait for room. All clients read.
+            // The other watchers wait for memory. All clients read.
             Err(_) => held.clear(),
         }
     }
@@ -101,7 +101,7 @@ async fn watchers_at_the_same_position_share_their_page() {
     let node = Node::new();
     node.put("k", LARGE).await;
     let mut pages = Vec::new();
-    // Without sharing, the others would wait for room.
+    // Without sharing, the others would wait for memory.
     for _ in 0..200 {
         let mut watcher = timeout(STEP_TIMEOUT, node.watch("k", WatchPosition::before(1))).await.unwrap().unwrap();
         pages.push(watcher.next().await.unwrap());

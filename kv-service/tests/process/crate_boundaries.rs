@@ -53,7 +53,16 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (
         "simulator",
-        &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "kv-machine", "linearizability", "replica", "storage-memory"],
+        &[
+            "consensus-api",
+            "engine-core",
+            "engine-raft",
+            "engine-multipaxos",
+            "kv-machine",
+            "linearizability",
+            "replica",
+            "storage-memory",
+        ],
         &["rocksdb", "quinn"],
     ),
     (

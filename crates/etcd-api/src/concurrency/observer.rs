@@ -21,10 +21,10 @@ pub(super) struct Observer {
     queues: Queues,
     client: Arc<dyn Client>,
     queue: KeyRange,
-    /// The leader's key and its mod revision, before `next_revision`.
+    /// The leader's key and its mod revision, as of just before `next_revision`.
     leader: Option<(Data, u64)>,
     next_revision: u64,
-    /// From at most one page of events, each with the revision for its header.
+    /// Values from at most one page of events, each with the revision for its header.
     unsent: VecDeque<(u64, ScanItem)>,
     _slot: OwnedSemaphorePermit,
 }
@@ -59,7 +59,7 @@ impl Observer {
         }
     }
 
-    /// Continues at the present revision.
+    /// Reads the leader, and continues at the current revision.
     async fn read_leader(&mut self) -> Result<(), Error> {
         let reply = self.queues.store.read(&Op::Range(first_of(self.queue.clone()))).await?;
         let revision = reply.revision;

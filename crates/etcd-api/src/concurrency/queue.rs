@@ -15,7 +15,7 @@ use tonic::Status;
 use crate::convert::signed;
 use crate::{Client, Error, Need, Store, lease};
 
-/// The most calls that wait in one service of a node.
+/// The maximum number of waiting calls in one service of a node.
 pub(super) const WAITERS_MAX: usize = 4096;
 /// After changes of other keys, a call pauses this long for each call that waits. So together they look at the store at
 /// most 10,000 times per second, however many writes there are.
@@ -50,12 +50,12 @@ impl Queues {
 
     /// See [`PAUSE_PER_WAITER`].
     pub(super) async fn pause(&self) {
-        // The cast is exact: at most a small constant.
+        // The cast is exact: the value is at most a small constant.
         tokio::time::sleep(PAUSE_PER_WAITER * (WAITERS_MAX - self.slots.available_permits()) as u32).await;
     }
 
-    /// Puts the lease's key, and waits until it is the first. A key that exists keeps its place. If the call fails or is
-    /// dropped, the key is removed; see [`Waiter::removal`].
+    /// Puts the lease's key, and waits until it is first in the queue. An existing key keeps its place. If the call
+    /// fails or is dropped, the key is removed; see [`Waiter::removal`].
     pub(super) async fn acquire(
         &self,
         client: Arc<dyn Client>,
@@ -67,7 +67,7 @@ impl Queues {
         client.authorize(Need::Read(&queue)).await?;
         let slot = self.reserve()?;
         let lease = if lease == 0 { lease::grant(&*client, 0, TTL_S_DEFAULT).await?.0 } else { LeaseId(lease) };
-        // In a task: a put that outlasts the call must still be undone.
+        // Spawn a task, because a put that outlasts the call must still be undone.
         let joined = tokio::spawn(Waiter::join(client, queue, lease, value, slot)).await;
         let mut waiter = joined.map_err(|error| Error::Unknown(error.to_string()))?.map_err(status_of)?;
         let revision = self.wait_until_first(&waiter).await?;
@@ -92,7 +92,7 @@ impl Queues {
             };
             let Some(before) = only_item(replies.remove(0)) else { return Ok(revision) };
             self.wait_for_deletion([own, (&before.key, before.item.create_revision)], revision).await?;
-            // This node may lag, and the lease may have ended long ago.
+            // This node may lag, and the lease may have expired long ago.
             self.store.read_barrier().await?;
         }
     }
@@ -135,7 +135,7 @@ impl Waiter {
         value: Data,
         slot: OwnedSemaphorePermit,
     ) -> Result<Waiter, Error> {
-        // As Go formats a signed number.
+        // Format the id as Go formats a signed number.
         let suffix = format!("{}{:x}", if lease.0 < 0 { "-" } else { "" }, lease.0.unsigned_abs());
         let key = Data::from([&queue.start[..], suffix.as_bytes()].concat());
         let put =
@@ -146,8 +146,9 @@ impl Waiter {
         Ok(Waiter { client, queue, key, create_revision, mod_revision: revision, slot: Some(slot) })
     }
 
-    /// Deletes the key, unless another call with the same lease may have got the lock through it. A client that retries at
-    /// another node makes such calls. A later one has written the key again; an earlier one matters if the key is first.
+    /// Returns an operation that deletes the key, unless another call with the same lease may have got the lock through
+    /// it. A client that retries at another node makes such calls. A later call has written the key again; an earlier
+    /// call matters if the key is first.
     fn removal(&self) -> Op {
         let mut op = delete(self.key.clone());
         if self.create_revision != self.mod_revision {
@@ -173,8 +174,9 @@ impl Drop for Waiter {
     }
 }
 
-/// Repeats a [`Waiter::removal`] until the cluster answers. A waiter fails when its node is cut off, and so does the first
-/// attempt. Its lease may outlast that, and its key would then hold the lock for a client that was told otherwise.
+/// Retries a [`Waiter::removal`] until the cluster responds. A waiter fails when its node is partitioned, and so does
+/// the first attempt. The lease may outlast the partition, and the key would then hold the lock for a client that was
+/// told otherwise.
 async fn remove(client: &dyn Client, removal: Op) -> Result<Reply, Error> {
     loop {
         match client.write(Command::Op(removal.clone())).await {
@@ -201,7 +203,7 @@ pub(super) fn first_of(queue: KeyRange) -> Range {
     Range { limit: Some(1), sort_by: SortBy::CreateRevision, ..Range::new(queue) }
 }
 
-/// The result of a range with at most one item.
+/// Returns the result of a range with at most one item.
 pub(super) fn only_item(reply: Reply) -> Option<ScanItem> {
     let Outcome::Range { mut items, .. } = reply.outcome else { unreachable!("a range returned {reply:?}") };
     items.pop()

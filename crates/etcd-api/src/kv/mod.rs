@@ -35,7 +35,7 @@ impl KvService {
         client: &dyn Client,
         mut request: proto::RangeRequest,
     ) -> Result<proto::RangeResponse, Error> {
-        // Only within a transaction is a negative revision an error.
+        // A negative revision is an error only within a transaction.
         request.revision = request.revision.max(0);
         let is_serializable = request.serializable;
         let reply = self.read(client, &requests::range(request)?, is_serializable).await?;
@@ -64,7 +64,7 @@ impl KvService {
     async fn read(&self, client: &dyn Client, op: &Op, is_serializable: bool) -> Result<Reply, Error> {
         self.prepare_read(client, op, is_serializable).await?;
         let reply = self.store.read(op).await?;
-        // Again, so that no change which follows a revocation is sent.
+        // Authorize again, so that no change which follows a revocation is sent.
         client.authorize(Need::Op(op)).await?;
         Ok(reply)
     }
@@ -82,7 +82,8 @@ impl KvService {
         Ok(reply)
     }
 
-    /// A range that cannot be read gets a revision that fails the transaction alike, but only if its branch is taken.
+    /// Reads the ranges at older revisions. A range that cannot be read gets a revision that fails the transaction in
+    /// the same way, but only if its branch is taken.
     async fn read_old_ranges(&self, txn: &mut Op) -> Result<OldRanges, Error> {
         let (mut old, mut bytes) = (OldRanges::new(), 0);
         let ranges = old_ranges_in(txn);

@@ -32,7 +32,7 @@ pub(super) fn range(request: proto::RangeRequest) -> Result<Op, Error> {
     }))
 }
 
-/// Zero is no bound, and no key is below a negative one.
+/// Converts revision bounds to a range. Zero means no bound, and no key is below a negative bound.
 fn revisions(min: i64, max: i64) -> RangeInclusive<u64> {
     min.try_into().unwrap_or(0)..=if max == 0 { u64::MAX } else { max.try_into().unwrap_or(0) }
 }
@@ -67,7 +67,8 @@ pub(super) fn txn(request: proto::TxnRequest) -> Result<Op, Error> {
     }))
 }
 
-/// Whether the transaction has operations, and all are serializable ranges. Comparisons alone have not asked for stale data.
+/// Returns whether the transaction has operations, and all are serializable ranges. A transaction with only comparisons
+/// has not asked for stale data.
 pub(super) fn is_serializable(request: &proto::TxnRequest) -> bool {
     let mut ops = request.success.iter().chain(&request.failure).peekable();
     ops.peek().is_some()

@@ -25,7 +25,7 @@ pub(super) fn response(header: Option<ResponseHeader>, outcome: Outcome) -> Resp
     }
 }
 
-/// Its header has only the revision, and that of a nested transaction is empty.
+/// Converts a reply within a transaction. The header has only the revision, and is empty for a nested transaction.
 fn within_txn(Reply { revision, outcome }: Reply) -> ResponseOp {
     let revision = if matches!(outcome, Outcome::Txn { .. }) { 0 } else { signed(revision) };
     ResponseOp { response: Some(response(Some(ResponseHeader { revision, ..Default::default() }), outcome)) }

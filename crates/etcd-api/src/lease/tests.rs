@@ -43,7 +43,7 @@ impl Client for SlowClient {
     }
 }
 
-/// Returns the id and the time to live of each answer.
+/// Returns the id and the time to live of each response.
 async fn renew_all(service: &LeaseService, client: Arc<dyn Client>, ids: Vec<i64>) -> Result<Vec<(i64, i64)>, Status> {
     let requests = stream::iter(ids).map(|id| Ok(LeaseKeepAliveRequest { id })).boxed();
     service.keep_alive(client, requests).map_ok(|answer| (answer.id, answer.ttl)).try_collect().await

@@ -34,7 +34,7 @@ impl Trailer {
         self.backup_bytes
     }
 
-    /// Everything that follows the backup.
+    /// Returns all bytes that follow the backup.
     pub(super) fn finish(self) -> Vec<u8> {
         let unpadded = self.backup_bytes + FIELDS_BYTES;
         let mut trailer: Vec<u8> = (unpadded..unpadded.next_multiple_of(BLOCK_BYTES)).map(|_| 0).collect();
@@ -46,7 +46,7 @@ impl Trailer {
     }
 }
 
-/// The length of the backup in a file of `file_bytes`; `None` if it has no trailer. Leaves the file at its start.
+/// Returns the length of the backup in a file of `file_bytes`, or `None` if it has no trailer. Rewinds the file.
 ///
 /// # Errors
 /// If the file cannot be read, or does not match its trailer.

@@ -1,4 +1,4 @@
-//! The body of a gRPC answer, which ends early if the node stops, loses its leader or has no room.
+//! The body of a gRPC response. It ends early if the node stops, loses its leader or runs out of buffer memory.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Put and Range without tonic's generated server, which treats each message as a stream with its own buffers.
 //!
-//! Only a body with exactly one valid message comes this way, so tonic makes all errors about encodings.
+//! Only a body with exactly one valid message takes this path, so tonic produces all encoding errors.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -16,7 +16,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::PREFIX_BYTES;
 
-/// `None` unless the body is one uncompressed message of this type.
+/// Decodes the body. Returns `None` unless it is one uncompressed message of this type.
 pub(super) fn decode<M: Message + Default>(body: &Bytes) -> Option<M> {
     let (&[0, ref length @ ..], message) = body.split_first_chunk::<PREFIX_BYTES>()? else { return None };
     if u32::try_from(message.len()) != Ok(u32::from_be_bytes(*length)) {
@@ -25,7 +25,7 @@ pub(super) fn decode<M: Message + Default>(body: &Bytes) -> Option<M> {
     M::decode(body.slice(PREFIX_BYTES..)).ok()
 }
 
-/// A message with its prefix.
+/// Encodes a message with its prefix.
 pub(super) fn encode(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
@@ -35,7 +35,7 @@ pub(super) fn encode(message: &impl Message) -> Bytes {
     bytes.into()
 }
 
-/// The answer with this encoded message.
+/// Builds a successful response with this encoded message.
 pub(super) fn success(message: Bytes) -> Response<Body> {
     let mut response = Response::new(Body::new(Success { message: Some(message), has_ended: false }));
     *response.headers_mut() = HeaderMap::from_iter([(CONTENT_TYPE, GRPC_CONTENT_TYPE)]);

@@ -21,7 +21,7 @@ use super::methods::{self, Kind, Method};
 use super::{HAS_LEADER, STREAMED_BYTES_MAX, Server};
 use crate::{ETCD_VERSION, Error, Login, REQUEST_BYTES_MAX};
 
-/// Room for the largest request in base64, and the names of its fields.
+/// The maximum size of a JSON request: the largest request in base64, plus the names of its fields.
 const JSON_BYTES_MAX: usize = REQUEST_BYTES_MAX * 3 / 2;
 const JSON: &str = "application/json";
 
@@ -92,7 +92,7 @@ impl Server {
     }
 }
 
-/// The JSON values in `body` as gRPC messages, each as soon as it is complete.
+/// Converts the JSON values in `body` to gRPC messages, each as soon as it is complete.
 fn request_stream(descriptor: MessageDescriptor, body: Body) -> Body {
     let frames = stream::try_unfold((descriptor, body, BytesMut::new()), |(descriptor, mut body, mut text)| async {
         let Some(request) = next_value(&mut body, &mut text).await? else { return Ok::<_, Status>(None) };
@@ -101,7 +101,7 @@ fn request_stream(descriptor: MessageDescriptor, body: Body) -> Body {
     Body::new(StreamBody::new(frames))
 }
 
-/// `text` has what was read of `body` and not yet parsed.
+/// Parses the next JSON value. `text` holds what was read from `body` and not yet parsed.
 async fn next_value(body: &mut Body, text: &mut BytesMut) -> Result<Option<Value>, Status> {
     loop {
         let mut values = Deserializer::from_slice(text).into_iter::<Value>();

@@ -28,7 +28,7 @@ impl Health {
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         latest.take_if(|(began, _)| began.elapsed() >= PROBE_INTERVAL);
         let (_, probe) = latest.get_or_insert_with(|| {
-            // In a task: other reads may wait for this barrier, also after the client has left.
+            // Spawn a task, because other reads may wait for this barrier even after the client has left.
             let barrier = tokio::spawn(async move { store.read_barrier().await });
             (Instant::now(), barrier.map(|outcome| outcome.unwrap_or(Err(Error::Stopping))).boxed().shared())
         });

@@ -28,7 +28,7 @@ pub(super) fn invalid(reason: impl Display) -> Error {
     Error::Invalid(format!("invalid JSON request: {:.200}; correct it", reason.to_string()))
 }
 
-/// A request as a gRPC message with its prefix. `null` is the empty message.
+/// Converts a request to a gRPC message with its prefix. `null` is the empty message.
 pub(super) fn to_grpc(descriptor: &MessageDescriptor, mut request: Value) -> Result<Bytes, Error> {
     remove_unknown_fields(descriptor, &mut request);
     let message = match request {
@@ -47,8 +47,8 @@ pub(super) fn to_grpc(descriptor: &MessageDescriptor, mut request: Value) -> Res
     Ok(bytes.into())
 }
 
-/// etcd ignores unknown fields, but rejects unknown names of enum values. prost-reflect has one option for both, with which
-/// a misspelt `NOT_EQUAL` would mean `EQUAL`. serde_json limits the depth.
+/// Removes unknown fields. etcd ignores them, but rejects unknown names of enum values. prost-reflect has one option
+/// for both, with which a misspelt `NOT_EQUAL` would mean `EQUAL`. serde_json limits the depth.
 fn remove_unknown_fields(descriptor: &MessageDescriptor, value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| remove_unknown_fields(descriptor, item)),
@@ -84,12 +84,12 @@ impl Decoder for ToJson {
     }
 }
 
-/// Older clients read `error`, newer ones `message`.
+/// Formats an error as JSON. Older clients read `error`, and newer clients read `message`.
 pub(super) fn error(status: &Status) -> String {
     json!({ "error": status.message(), "message": status.message(), "code": status.code() as i32 }).to_string()
 }
 
-/// The last line of a stream that has failed.
+/// Returns the last line of a stream that has failed.
 pub(super) fn stream_error(status: &Status) -> String {
     let (code, http) = (status.code() as i32, http_status(status.code()));
     let error = json!({
@@ -102,7 +102,7 @@ pub(super) fn stream_error(status: &Status) -> String {
     format!("{{\"error\":{error}}}\n")
 }
 
-/// As in etcd 3.5.
+/// Maps a gRPC code to an HTTP status, as etcd 3.5 does.
 pub(super) fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

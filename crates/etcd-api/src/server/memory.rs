@@ -1,4 +1,4 @@
-//! Limits the memory of all large requests and answers together. The number of calls limits that of the small ones.
+//! Limits the total memory of large requests and responses. The limit on calls bounds the memory of small messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use super::methods::Kind;
 use crate::{Client, Error, Need};
 
 const BYTES_MAX: usize = 256 << 20;
-/// A request, or a part of an answer, needs no room up to this size.
+/// A request, or a part of a response, needs no reservation up to this size.
 const FREE_BYTES: usize = 16 << 10;
 /// The time limit for a body with one message.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reserved until it is dropped.
+/// A memory reservation, which is released on drop.
 type Room = Option<OwnedSemaphorePermit>;
 
 /// One permit per byte.
@@ -35,8 +35,8 @@ impl Memory {
         Memory(Arc::new(Semaphore::new(bytes_max)))
     }
 
-    /// Reads a request's whole body. Keep the room until the request is answered. Only users get room, or an
-    /// anonymous client could take all of it.
+    /// Reads a request's whole body. Keep the reservation until the request has its response. Only users can reserve
+    /// memory, or an anonymous client could take all of it.
     pub(super) async fn read(
         &self,
         mut body: Body,
@@ -76,7 +76,7 @@ impl Memory {
         Ok((bytes.freeze(), room))
     }
 
-    /// Reserves room for a part of an answer, until the connection has sent and dropped it.
+    /// Reserves memory for a part of a response, until the connection has sent and dropped it.
     pub(super) fn hold(&self, bytes: Bytes, kind: Kind) -> Result<Bytes, Error> {
         const NO_ROOM: &str = "the node has too many large answers in memory";
         if bytes.len() <= FREE_BYTES {

@@ -103,13 +103,13 @@ fn without_version(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
-/// The name of the method that only etcd has at this JSON path.
+/// Returns the name of the method that only etcd has at this JSON path.
 pub(super) fn unsupported_at(path: &str) -> Option<&'static str> {
     let wanted = without_version(path)?;
     UNSUPPORTED.iter().find(|(_, path, _)| *path == wanted).map(|(name, ..)| *name)
 }
 
-/// `method` is a name or a gRPC path.
+/// Returns the error for an unsupported method. `method` is a name or a gRPC path.
 pub(super) fn unimplemented(method: &str) -> Error {
     Error::Unimplemented(match UNSUPPORTED.iter().find(|(name, ..)| method.rsplit('/').next() == Some(name)) {
         Some((name, _, command)) => format!("{name} is not supported; use 'kv-service {command}'"),

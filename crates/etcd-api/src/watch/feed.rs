@@ -57,7 +57,7 @@ pub(super) struct Turn {
 }
 
 impl Feed {
-    /// Reads the events after the store's present revision, until it is dropped or the store fails.
+    /// Starts a feed that reads the events after the store's current revision, until it is dropped or the store fails.
     pub(super) fn start(store: Arc<dyn Store>) -> Arc<Feed> {
         let revision = store.revision();
         let state = Arc::new(Mutex::new(State {
@@ -99,7 +99,7 @@ async fn run(store: Arc<dyn Store>, state: Arc<Mutex<State>>) {
     let failure = loop {
         match read_next(&*store, &state).await {
             Ok(()) => {}
-            // For example after a snapshot. Another node may still have the events.
+            // This happens after a snapshot, for example. Another node may still have the events.
             Err(Error::Rejected(Rejection::Compacted { .. })) => {
                 break Error::Unavailable("this node has skipped revisions".into());
             }
@@ -123,7 +123,7 @@ async fn read_next(store: &dyn Store, state: &Mutex<State>) -> Result<(), Error>
         bytes_max: READ_BYTES_MAX,
     };
     let page = match store.live_events(query.clone()).await {
-        // Previous items may be too large, or removed. That must not end the watches that do not want them.
+        // Previous items may be too large, or removed. That must not cancel the watches that do not want them.
         Err(Error::Rejected(_)) if with_previous => {
             query.with_previous = false;
             store.live_events(query.clone()).await?
@@ -178,7 +178,7 @@ impl Subscription {
         lock(&self.feed.state)
     }
 
-    /// Takes a watch that is new or has had its turn.
+    /// Queues the watch if it has unsent events; otherwise parks it in the index.
     pub(super) fn schedule(&self, id: i64, watcher: &Watcher) {
         let mut state = self.state();
         state.with_previous |= watcher.with_previous;
@@ -212,7 +212,7 @@ impl Subscription {
         self.state().queues.remove(&self.stream);
     }
 
-    /// The watch that has been ready for the longest time, or the error that has ended the feed.
+    /// Returns the watch that has been ready the longest, or the error that has ended the feed.
     pub(super) fn next_turn(&self) -> Result<Option<Turn>, Error> {
         let mut state = self.state();
         match &state.failure {
@@ -226,7 +226,7 @@ impl Subscription {
         self.state().recent.read(watcher)
     }
 
-    /// The feed's revision, if all watches of the stream are in step with it.
+    /// Returns the feed's revision if all watches of the stream have caught up with it.
     pub(super) fn synced_revision(&self) -> Option<u64> {
         let mut state = self.state();
         state.queue(self.stream).turns.is_empty().then(|| state.recent.next_revision() - 1)

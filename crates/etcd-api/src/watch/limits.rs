@@ -15,7 +15,8 @@ pub(super) const STREAMS_MAX: usize = 4096;
 pub(super) const LARGE_BYTES_MAX: usize = 128 << 20;
 /// How long to wait for that memory before the client is sent to another node.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(40);
-/// Concurrent reads of lagging watches. They are few, so that the feed does not queue behind them in the store.
+/// The maximum number of concurrent reads by lagging watches. It is low, so that the feed does not queue behind them in
+/// the store.
 const READS_MAX: usize = 2;
 
 pub(super) struct Limits {
@@ -48,7 +49,8 @@ impl Limits {
     }
 }
 
-/// No revision takes more than a quarter, so that a single slow client leaves memory for the others.
+/// Returns the permits for a revision of this size. No revision takes more than a quarter of the memory, so that a
+/// single slow client leaves memory for the others.
 fn permits(bytes: usize) -> u32 {
     // The cast is exact.
     bytes.min(LARGE_BYTES_MAX / 4) as u32

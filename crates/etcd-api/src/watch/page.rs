@@ -5,33 +5,34 @@ use prost::Message;
 
 use crate::REQUEST_BYTES_MAX;
 
-/// Only a page with a single revision exceeds this limit, which is etcd's, or the next.
+/// The maximum number of events in a page, as in etcd. Only a page with a single revision exceeds this limit or the
+/// page's byte limit.
 pub(super) const PAGE_EVENTS_MAX: usize = 1000;
 pub(super) const PAGE_BYTES_MAX: usize = 64 << 10;
 /// Leaves space for the other fields of a response.
 const FRAGMENT_BYTES_MAX: usize = REQUEST_BYTES_MAX - 128;
-/// The most bytes for the tag and the length of an event.
+/// The maximum size of the tag and the length of an event.
 const EVENT_PREFIX_BYTES: usize = 5;
 
-/// The events of a watch from its position up to, but without, `next_revision`.
+/// The events of a watch from its position up to, but excluding, `next_revision`.
 pub(super) struct Page {
     pub(super) events: Vec<Event>,
     pub(super) next_revision: u64,
 }
 
 impl Page {
-    /// The memory that the events take.
+    /// Returns the memory that the events take.
     pub(super) fn bytes(&self) -> usize {
         payload_bytes(&self.events) + size_of_val(&*self.events)
     }
 
-    /// Whether the page is a revision that exceeds the limits.
+    /// Returns whether the page is a revision that exceeds the limits.
     pub(super) fn is_large(&self) -> bool {
         self.events.len() > PAGE_EVENTS_MAX || payload_bytes(&self.events) > PAGE_BYTES_MAX
     }
 }
 
-/// The size of the keys and values.
+/// Returns the size of the keys and values.
 pub(super) fn payload_bytes(events: &[Event]) -> usize {
     let bytes = |Event { kv, prev_kv, .. }: &Event| {
         kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len()) + prev_kv.as_ref().map_or(0, |kv| kv.value.len())

@@ -12,7 +12,7 @@ type Ranges<T> = HashMap<KeyRange, BTreeSet<T>>;
 
 #[derive(Default)]
 pub(super) struct RangeIndex<T> {
-    /// By the prefix's length, then by the prefix. No inner collection is empty.
+    /// The ranges, indexed by prefix length and then by prefix. No inner collection is empty.
     lengths: BTreeMap<usize, HashMap<Bytes, Ranges<T>>>,
 }
 
@@ -61,7 +61,7 @@ impl<T: Ord> RangeIndex<T> {
     }
 }
 
-/// All keys of the range begin with this many bytes of its start.
+/// Returns the length of the prefix that all keys of the range share with its start.
 fn prefix_length(keys: &KeyRange) -> usize {
     let Some(end) = &keys.end else { return 0 };
     let common = keys.start.iter().zip(end.iter()).take_while(|(left, right)| left == right).count();

@@ -8,11 +8,11 @@ use super::page::{PAGE_BYTES_MAX, PAGE_EVENTS_MAX, Page, payload_bytes};
 use super::watcher::Watcher;
 
 const RECENT_BYTES_MAX: usize = 8 << 20;
-/// A read ends with the revision in which it has looked at this many events. It holds the feed's lock.
+/// A read stops after the revision in which it has scanned this many events, because it holds the feed's lock.
 const SCANNED_MAX: usize = 4096;
 
 pub(super) struct Recent {
-    /// Complete from `first_revision` up to, but without, `next_revision`.
+    /// All events from `first_revision` up to, but excluding, `next_revision`.
     events: VecDeque<Event>,
     bytes: usize,
     first_revision: u64,
@@ -53,7 +53,7 @@ impl Recent {
         }
     }
 
-    /// The next page of a watch, or `None` if it must ask the store.
+    /// Returns the next page of a watch, or `None` if it must ask the store.
     pub(super) fn read(&self, watcher: &Watcher) -> Option<Page> {
         let from = watcher.next_revision;
         if watcher.may_be_compacted

@@ -22,7 +22,7 @@ use crate::{Client, Error, Need, Store};
 
 /// How often a quiet watch with `progress_notify` sends its revision.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// A client that is no user gets its rejections, as in etcd, but keeps its stream only this long.
+/// An unauthenticated client gets its rejections, as in etcd, but keeps its stream only this long.
 pub(super) const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The id in a response that belongs to no single watch.
 const NO_WATCH: i64 = -1;
@@ -34,7 +34,7 @@ const BATCH_TURNS_MAX: usize = 128;
 struct Batch {
     responses: Vec<WatchResponse>,
     bytes: usize,
-    /// For a large page, which ends the batch.
+    /// The memory reserved for a large page, which ends the batch.
     memory: Option<OwnedSemaphorePermit>,
 }
 
@@ -47,10 +47,10 @@ pub(super) struct WatchStream {
     requires_leader: bool,
     watchers: HashMap<i64, Watcher>,
     next_id: i64,
-    /// The lowest revision that can answer the pending progress request.
+    /// The lowest revision that can satisfy the pending progress request.
     progress_revision: Option<u64>,
     batch: Batch,
-    /// Made once for all responses of a batch.
+    /// The header, which is built once for all responses of a batch.
     header: Option<ResponseHeader>,
     slot: Option<OwnedSemaphorePermit>,
 }
@@ -163,7 +163,7 @@ impl WatchStream {
         let slot = self.reserve_watch()?;
         let id = self.choose_id(request.watch_id)?;
         self.store.initialize().await?;
-        // Also for a client that comes from a node further ahead: an older header would make it resume too early.
+        // Catch up also if the client comes from a node further ahead: an older header would make it resume too early.
         if request.start_revision == 0 || request.start_revision > signed(self.store.revision() + 1) {
             self.store.read_barrier().await?;
         }
@@ -212,7 +212,7 @@ impl WatchStream {
         }
     }
 
-    /// The response for a watch that was not created, unless the error concerns the whole stream.
+    /// Returns the response for a watch that was not created, unless the error concerns the whole stream.
     fn rejection(&self, error: Error) -> Result<WatchResponse, Error> {
         let cancel_reason = match error {
             Error::Invalid(reason) => reason,
@@ -258,7 +258,7 @@ impl WatchStream {
         Ok(())
     }
 
-    /// The next page, and the memory for it if it is large.
+    /// Returns the next page, and the memory for it if it is large.
     async fn read_within_limits(&self, watcher: &Watcher) -> Result<(Page, Option<OwnedSemaphorePermit>), Error> {
         let page = self.read(watcher).await?;
         if !page.is_large() {
@@ -286,7 +286,7 @@ impl WatchStream {
                 Page { events, next_revision: page.next_revision }
             }
         };
-        // After the read, so that no event which follows a revocation is sent.
+        // Authorize after the read, so that no event which follows a revocation is sent.
         self.client.authorize(Need::Read(&watcher.keys)).await?;
         Ok(page)
     }
@@ -323,7 +323,8 @@ impl WatchStream {
         }
     }
 
-    /// The client moves all its watches to the revision of the answer, so none may be behind it or ahead of it.
+    /// Responds to the pending progress request. The client moves all its watches to the revision of the response, so
+    /// no watch may be behind or ahead of that revision.
     fn answer_progress_request(&mut self) {
         let Some(lowest) = self.progress_revision else { return };
         let Some(revision) = self.feed.synced_revision().filter(|revision| *revision >= lowest) else { return };
@@ -342,12 +343,13 @@ impl Drop for WatchStream {
     }
 }
 
-/// A status as Go prints it. Go's client compares this text to decide whether to log in again.
+/// Formats a status as Go prints it. Go's client compares this text to decide whether to log in again.
 fn denial_reason(error: &Error) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code())
 }
 
-/// Clients resume after `Unavailable`, and log in again if they must. Go's gives up if the text is etcd's "no leader".
+/// Chooses the error that ends the stream. Clients resume after `Unavailable`, and log in again if they must. Go's
+/// client gives up if the text is etcd's "no leader".
 fn final_error(error: Error, requires_leader: bool) -> Error {
     match error {
         Error::NoLeader if requires_leader => error,

@@ -30,7 +30,7 @@ pub(super) struct Watcher {
     _slot: OwnedSemaphorePermit,
 }
 
-/// The keys of a request, if it is valid.
+/// Validates a request and returns its keys.
 pub(super) fn checked_keys(request: &WatchCreateRequest) -> Result<KeyRange, Error> {
     let bytes = request.key.len().max(request.range_end.len());
     if bytes > BOUND_BYTES_MAX {
@@ -42,13 +42,13 @@ pub(super) fn checked_keys(request: &WatchCreateRequest) -> Result<KeyRange, Err
         return Err(Error::Invalid(Error::from(Rejection::Compacted { first_revision: 1 }).to_string()));
     }
     let key: &[u8] = if request.key.is_empty() { &[0] } else { &request.key };
-    // Copies, so that the watch does not keep the request's buffer.
+    // Copy the keys, so that the watch does not keep the request's buffer.
     let keys = key_range(Bytes::copy_from_slice(key), Bytes::copy_from_slice(&request.range_end));
     if keys.is_empty() { Err(Error::Invalid("mvcc: watcher range is empty".into())) } else { Ok(keys) }
 }
 
 impl Watcher {
-    /// `revision` is the store's. Unknown filters are ignored, as in etcd.
+    /// Creates a watch. `revision` is the store's current revision. Unknown filters are ignored, as in etcd.
     pub(super) fn new(
         request: &WatchCreateRequest,
         keys: KeyRange,
@@ -72,7 +72,7 @@ impl Watcher {
         }
     }
 
-    /// The query for the next page.
+    /// Returns the query for the next page.
     pub(super) fn query(&self) -> EventQuery {
         EventQuery {
             keys: self.keys.clone(),
@@ -83,7 +83,7 @@ impl Watcher {
         }
     }
 
-    /// The event as this watch sends it, if it does.
+    /// Returns the event as this watch sends it, or `None` if the watch skips it.
     pub(super) fn select(&self, event: &mvcc::Event) -> Option<Event> {
         let Change { revision, key, item } = &event.change;
         let is_skipped = if item.is_some() { self.skips_puts } else { self.skips_deletes };

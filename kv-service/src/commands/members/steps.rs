@@ -90,7 +90,7 @@ pub(super) enum Waits {
     /// The change is not in force yet.
     Change,
     OtherChange,
-    /// An error that may pass.
+    /// An error that may be transient.
     Trouble(String),
 }
 
@@ -142,7 +142,7 @@ impl MemberChange {
         }
     }
 
-    /// The next step, as the members are now.
+    /// Returns the next step for the current members.
     pub(super) fn next(&self, now: &MembersReply) -> Result<Next, ServiceError> {
         let member = |id: u64| now.members.iter().find(|member| member.id == id);
         Ok(match self {
@@ -193,7 +193,7 @@ impl MemberChange {
         })
     }
 
-    /// The result. `changed`: whether this command has changed anything.
+    /// Describes the result. `changed` says whether this command has changed anything.
     pub(super) fn result(&self, changed: bool) -> String {
         let already = if changed { "" } else { " already" };
         match self {
@@ -207,7 +207,7 @@ impl MemberChange {
     }
 }
 
-/// Whether a learner with this lag may become a voter.
+/// Returns whether a learner with this lag may become a voter.
 pub(super) fn has_caught_up(behind: u64) -> bool {
     behind <= LEARNER_LAG_MAX
 }
@@ -231,8 +231,9 @@ fn add_learner(id: u64, address: Option<&String>, store: Option<&String>) -> Nex
     add(request, format!("node {id} is a learner"), None)
 }
 
-/// Waits for a learner that is far behind, or that the leader has not heard from: such a voter would count for every majority
-/// and help none. A node other than the leader does not know the learner's progress; then the leader decides.
+/// Returns the next step of a promotion. It waits for a learner that is far behind, or that the leader has not heard
+/// from: such a voter would count for every majority and help none. Only the leader knows the learner's progress; if
+/// another node was asked, the leader decides.
 fn promote(now: &MembersReply, found: &MemberReply, replaces: Option<u64>) -> Next {
     let id = found.id;
     let is_from_leader =

@@ -31,7 +31,8 @@ pub(super) fn apply_log(
             let (ballot, log_time) = (entry.ballot, LogTime::default());
             while last < entry.index {
                 last = last.next();
-                // A StopSign may not be committed. Applied, it would make the rest void for the attempt after a crash.
+                // A StopSign may not be committed. If it were applied, it would make the remaining entries void for a
+                // retry after a crash.
                 let is_noop = last < entry.index || matches!(entry.payload, Payload::StopSign { .. });
                 let noop = || Arc::new(Entry { index: last, ballot, log_time, payload: Payload::Noop });
                 machine.apply(&[if is_noop { noop() } else { entry.clone() }])?;

@@ -1,4 +1,4 @@
-//! Compares the OpenAPI document with the routes, the handlers' parameters and their answers.
+//! Compares the OpenAPI document with the routes, the handlers' parameters and their responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -214,7 +214,7 @@ async fn writes_of_a_session_may_arrive_in_any_order() {
 #[tokio::test]
 async fn a_full_session_rejects_writes_until_answers_are_acknowledged() {
     let node = node().await;
-    // Fill the session with unacknowledged answers.
+    // Fill the session with unacknowledged replies.
     let session: kv_machine::SessionId = node.session.parse().unwrap();
     let delete = Command::Delete { key: "absent".into(), expect: Default::default() };
     let request = |number| {
