@@ -1,7 +1,7 @@
-//! The state machine alone: committed entries applied, over tables in memory and over RocksDB's. The tables' batches
-//! are not synced, as in service: the log is.
+//! Measures the state machine alone: it applies committed entries to tables in memory and to tables in RocksDB. As in
+//! production, the tables' batches are not synced, because the log is.
 //!
-//! `entries`: so many entries in one step, each with one request. `requests`: one entry with as many.
+//! `entries` applies N entries in one step, each with one request. `requests` applies one entry with N requests.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 
@@ -24,7 +24,7 @@ use tempfile::TempDir;
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
-/// Opened by the first request of the first entry.
+/// The session that the first request of the first entry opens.
 const SESSION: SessionId = SessionId((Batch::REQUESTS_MAX as u128) << 64);
 const HOUR_MS: u64 = 3_600_000;
 
@@ -62,12 +62,12 @@ impl<T: Tables> World<T> {
         entry
     }
 
-    /// This many entries, each with one request from `make`.
+    /// Returns `count` entries, each with one request from `make`.
     fn entries(&mut self, count: u64, make: fn(u64) -> Request) -> Vec<SharedEntry> {
         (0..count).map(|_| self.entry(vec![make(self.next)])).collect()
     }
 
-    /// One entry with this many requests.
+    /// Returns one entry with `count` requests.
     fn packed(&mut self, count: u64, make: fn(u64) -> Request) -> Vec<SharedEntry> {
         let requests = (0..count).map(|place| make(self.next * count + place)).collect();
         vec![self.entry(requests)]
@@ -105,7 +105,7 @@ fn txn(number: u64) -> Request {
     Command::Txn(Txn { compare, then: both(), otherwise: both() }).into()
 }
 
-/// The reply to the previous put has arrived.
+/// Returns a put in the session, which confirms that the reply to the previous put has arrived.
 fn put_in_session(number: u64) -> Request {
     let tag = SessionTag { session: SESSION, number, acked_below: number };
     Request { session: Some(tag), ..put(number) }

@@ -17,7 +17,7 @@ use kv_client::wire::{
 use kv_machine::{Command, Expect, Reply, SessionId, SessionTag};
 
 const BALLOT: Ballot = Ballot { round: 3, node: NodeId(1) };
-/// Entries, or requests, in a message.
+/// The number of entries or requests in one message.
 const TOGETHER: u64 = 64;
 const VALUE_BYTES: usize = 256;
 
@@ -33,7 +33,7 @@ fn both_ways<T: Encode + Decode<()>>(criterion: &mut Criterion, name: &str, valu
     group.finish();
 }
 
-/// In a frame of the client protocol, read from a stream.
+/// Measures a value in a frame of the client protocol, read from a stream.
 fn framed<T: Encode + Decode<()>>(criterion: &mut Criterion, name: &str, value: &T) {
     let mut group = criterion.benchmark_group(format!("codec/{name}"));
     let mut frame = Vec::new();

@@ -1,8 +1,8 @@
-//! Replacing a leader that left an open tail: entries that the others have accepted and that are not known to be committed.
-//! Without I/O and timeouts, from the start of a campaign.
+//! Measures replacing a leader that left an open tail: entries that the others have accepted and that are not known to
+//! be committed. The time counts from the start of a campaign, without I/O and timeouts.
 //!
-//! `leads`: until the candidate leads. In Raft its last entry proves that its log is complete; in Multi-Paxos it receives the
-//! accepted entries. `applied`: until the new leader has applied the whole tail.
+//! `leads`: until the candidate leads. In Raft its last entry proves that its log is complete; in Multi-Paxos it
+//! receives the accepted entries. `applied`: until the new leader has applied the whole tail.
 //!
 //! The limit of open entries ([`Limits`](consensus_api::Limits), 4,096 by default) is raised here.
 

@@ -1,4 +1,5 @@
-//! Engines of this and other projects without I/O: the time from a proposal until every replica has applied it.
+//! Measures the engines of this and other projects without I/O: the time from a proposal until every replica has
+//! applied it.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 

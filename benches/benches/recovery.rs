@@ -1,5 +1,5 @@
-//! Starting an engine from its log: the state is checked, and recent entries are taken into memory. `storage` measures the
-//! reading.
+//! Measures starting an engine from its log, which checks the state and caches recent entries. The `storage` bench
+//! measures reading the log.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 
@@ -13,10 +13,10 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, 
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 
-/// The last entries are not applied.
+/// The number of entries at the end of the log that are not applied.
 const UNAPPLIED: u64 = 64;
 
-/// A log with this many entries of 256 B, written by one leader.
+/// Returns a log with this many entries of 256 B, written by one leader.
 fn recovered(entries: u64) -> Recovered {
     let ballot = Ballot::new(3, NodeId(1));
     let (tail, applied) = (commands(1, entries, 256), LogIndex(entries - UNAPPLIED));

@@ -1,5 +1,5 @@
-//! Whole replicas, three of each engine in this process: QUIC with mutual TLS between them, RocksDB with synced logs, the
-//! state machine; no HTTP and no client protocol.
+//! Measures whole replicas, three per engine in this process, with QUIC and mutual TLS between them, RocksDB with
+//! synced logs, and the state machine. HTTP and the client protocol are not included.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 
@@ -72,7 +72,7 @@ fn puts(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Reads at the same time share a round of heartbeats.
+/// Concurrent reads share a round of heartbeats.
 fn reads(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("replica/read-barriers");
     for engine in ENGINES {

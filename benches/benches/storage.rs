@@ -1,5 +1,5 @@
-//! The log on the disk beneath the target folder: appending by batch, with one sync each and without, reading back,
-//! trimming.
+//! Measures the log on the disk that holds the target folder: appending batches with and without a sync each, reading
+//! back, and trimming.
 
 #![allow(missing_docs, clippy::unwrap_used)]
 

@@ -23,7 +23,7 @@ const LANES: [(&str, Lane); 4] = [
     ("bulk", Lane::Bulk),
 ];
 
-/// Times the work, with a timeout: a transport may drop messages, and then no answer comes.
+/// Times the work, with a timeout: a transport may drop messages, and then no response arrives.
 fn took(runtime: &Runtime, work: impl Future<Output = ()>) -> Duration {
     runtime.block_on(async {
         let since = Instant::now();

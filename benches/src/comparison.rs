@@ -1,4 +1,4 @@
-//! What the programs `compare`, `compare-etcd` and `measure` share.
+//! Code shared by the programs `compare`, `compare-etcd` and `measure`.
 
 pub mod closed_loop;
 mod conditions;

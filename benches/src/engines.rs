@@ -31,7 +31,7 @@ struct Node<E: Engine> {
     applied_bytes: u64,
 }
 
-/// The configuration with the voters 1 to `voters`.
+/// Returns the configuration with the voters 1 to `voters`.
 pub fn founders(voters: u64) -> Membership {
     let member =
         |node| (NodeId(node), Member { address: format!("node{node}:1"), store: StoreId(node.into()), priority: 0 });
@@ -107,7 +107,7 @@ impl<E: Engine> Cluster<E> {
         self.node(node).core.engine().status().role == Role::Leader
     }
 
-    /// The bytes of commands that each node has applied.
+    /// Returns the bytes of commands that each node has applied.
     pub fn applied_bytes(&self) -> Vec<u64> {
         self.nodes.iter().map(|node| node.applied_bytes).collect()
     }
@@ -141,7 +141,8 @@ impl<E: Engine> Cluster<E> {
     fn propose(&mut self, count: u64, data: &[u8]) {
         for _ in 0..count {
             self.sequence += 1;
-            // A client of another node, so that all nodes learn at once of the commit: no time passes here.
+            // The request comes from a client of another node, so that all nodes learn of the commit at once: no time
+            // passes here.
             let id = RequestId { origin: NodeId(2), boot: 1, sequence: self.sequence };
             let (now, data) = (self.now, Data(Bytes::copy_from_slice(data)));
             self.node_mut(FIRST).core.step(now, Input::Propose { id, data });

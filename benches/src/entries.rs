@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::{Ballot, Data, Entry, LogIndex, LogTime, NodeId, Payload, RequestId, SharedEntry};
 
-/// An entry with this command, under the third ballot.
+/// Returns an entry with this command, under the third ballot.
 pub fn command(index: u64, data: Bytes) -> SharedEntry {
     Arc::new(Entry {
         index: LogIndex(index),
@@ -15,7 +15,7 @@ pub fn command(index: u64, data: Bytes) -> SharedEntry {
     })
 }
 
-/// `count` entries from this index on, with `value_bytes` bytes per command.
+/// Returns `count` entries from this index on, with `value_bytes` bytes per command.
 pub fn commands(first: u64, count: u64, value_bytes: usize) -> Vec<SharedEntry> {
     (first..first + count).map(|index| command(index, vec![7; value_bytes].into())).collect()
 }

@@ -28,11 +28,11 @@ use udp_fault_proxy::{LinkName, Links, Relay, RelayConfig, RouteConfig};
 
 use crate::BoxError;
 
-/// The timeout for any change of the cluster. A new node may need gigabytes.
+/// The timeout for any change of the cluster. A new node may need to receive gigabytes.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The most attempts to transfer leadership to a node.
+/// The maximum number of attempts to transfer leadership to a node.
 const TRANSFERS_MAX: u32 = 20;
 
 #[derive(Clone, Debug)]
@@ -43,23 +43,23 @@ pub struct ClusterConfig {
     pub nodes: u64,
     /// Flags of every node.
     pub flags: Vec<String>,
-    /// What differs by node.
+    /// The settings that differ between nodes.
     pub node_settings: BTreeMap<u64, NodeSettings>,
-    /// The seed of the relay between the nodes. Without it they are connected directly.
+    /// The seed of the relay between the nodes. If it is `None`, the nodes are connected directly.
     pub relay_seed: Option<u64>,
 }
 
-/// What only one node has.
+/// The settings that apply to only one node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeSettings {
-    /// Flags in addition to those of every node.
+    /// Flags in addition to the flags of every node.
     pub flags: Vec<String>,
     pub environment: Vec<(OsString, OsString)>,
-    /// By default a directory of the cluster's.
+    /// The node's data directory. By default it is inside the cluster's directory.
     pub data_dir: Option<PathBuf>,
 }
 
-/// Kills the processes when dropped.
+/// A cluster of `kv-service` processes. Dropping it kills the processes.
 pub struct ProcessCluster {
     config: ClusterConfig,
     directory: PathBuf,
@@ -77,7 +77,7 @@ struct Node {
 }
 
 impl Node {
-    /// A node that is not started yet. `flags` say how it finds its cluster.
+    /// Creates a node without starting it. `flags` tell the node how to find its cluster.
     fn new(default_data_dir: PathBuf, settings: NodeSettings, flags: Vec<String>) -> Result<Node, BoxError> {
         Ok(Node {
             port: free_port()?,
@@ -133,7 +133,7 @@ impl ProcessCluster {
         self.start_with_stderr(id, log.into())
     }
 
-    /// Starts a stopped node whose log lines do not go to its file.
+    /// Starts a stopped node, and sends its log lines to `stderr` instead of its log file.
     pub fn start_with_stderr(&mut self, id: u64, stderr: Stdio) -> Result<(), BoxError> {
         let (mut command, log) = (self.command(), self.open_log(id)?);
         let node = self.nodes.get_mut(&id).ok_or_else(|| format!("there is no node {id}"))?;
@@ -150,7 +150,7 @@ impl ProcessCluster {
         Ok(File::options().create(true).append(true).open(self.log(id))?)
     }
 
-    /// A command with this cluster's certificates and without settings from the environment.
+    /// Returns a command with this cluster's certificates and without settings from the environment.
     pub fn command(&self) -> Command {
         let mut command = Command::new(&self.config.program);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
@@ -160,7 +160,7 @@ impl ProcessCluster {
         command
     }
 
-    /// The `XDG_STATE_HOME` of the nodes, with their certificates.
+    /// Returns the `XDG_STATE_HOME` of the nodes, with their certificates.
     pub fn state_dir(&self) -> PathBuf {
         self.directory.join("state")
     }
@@ -174,12 +174,12 @@ impl ProcessCluster {
         self.start(id)
     }
 
-    /// Sets what only this node has. It must not have joined yet.
+    /// Sets the settings of one node, which must not have joined yet.
     pub fn configure(&mut self, id: u64, settings: NodeSettings) {
         self.config.node_settings.insert(id, settings);
     }
 
-    /// `kill -9`.
+    /// Kills a node, like `kill -9`.
     pub fn kill(&mut self, id: u64) -> Result<(), BoxError> {
         if let Some(mut child) = self.nodes.get_mut(&id).and_then(|node| node.child.take()) {
             child.kill()?;
@@ -188,7 +188,7 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// `SIGSTOP` to pause a node, `SIGCONT` to resume it.
+    /// Sends a signal to a node: `SIGSTOP` pauses it, and `SIGCONT` resumes it.
     pub fn signal(&self, id: u64, signal: Signal) -> Result<(), BoxError> {
         let pid = self.pid(id).and_then(|pid| Pid::from_raw(pid.cast_signed()));
         Ok(kill_process(pid.ok_or_else(|| format!("node {id} does not run"))?, signal)?)
@@ -201,7 +201,7 @@ impl ProcessCluster {
         Ok(fs::remove_dir_all(node.data_dir)?)
     }
 
-    /// The file with a node's log lines.
+    /// Returns the file with a node's log lines.
     pub fn log(&self, id: u64) -> PathBuf {
         self.directory.join(format!("node{id}.log"))
     }
@@ -210,7 +210,7 @@ impl ProcessCluster {
         self.nodes.get(&id)?.child.as_ref().map(Child::id)
     }
 
-    /// The links between the nodes, if they go through a relay.
+    /// Returns the links between the nodes, if they go through a relay.
     pub fn links(&self) -> Option<&Links> {
         self.relay.as_ref().map(Relay::links)
     }
@@ -223,23 +223,23 @@ impl ProcessCluster {
         self.nodes.get(&id).map(|node| loopback(node.http_port).to_string()).unwrap_or_default()
     }
 
-    /// The running nodes, by id.
+    /// Returns the running nodes, by id.
     pub fn running(&self) -> impl Iterator<Item = u64> + '_ {
         self.nodes.iter().filter(|(_, node)| node.child.is_some()).map(|(id, _)| *id)
     }
 
-    /// A client of all nodes with up to this many requests in flight.
+    /// Returns a client of all nodes with up to this many requests in flight.
     pub async fn client(&self, window: usize) -> Result<Client, BoxError> {
         Ok(self.client_builder().window(window).request_timeout(REQUEST_TIMEOUT).connect().await?)
     }
 
-    /// The settings of a client of all nodes.
+    /// Returns the settings of a client of all nodes.
     pub fn client_builder(&self) -> ClientBuilder {
         let endpoints = self.nodes.values().map(|node| loopback(node.port).to_string());
         Client::builder().endpoints(endpoints).tls(TlsFiles::in_dir(self.state_dir().join("quorate")))
     }
 
-    /// Returns a node's status, or `None` without an answer.
+    /// Returns a node's status, or `None` if the node does not respond.
     pub async fn status(&self, id: u64) -> Option<StatusReply> {
         let client = HttpClient::new([self.http(id)]).ok()?;
         client.status(Duration::from_secs(1)).await.ok()
@@ -281,7 +281,7 @@ impl ProcessCluster {
             if leader == id {
                 break;
             }
-            // Refused while the node is behind: try again.
+            // The transfer is refused while the node is behind, so try again.
             if self.transfer(leader, id).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -370,8 +370,8 @@ impl ProcessCluster {
         Err(format!("{problem}; read the logs in {}", self.directory.display()).into())
     }
 
-    /// Whether a node has ended by itself: its process is a zombie. The state follows the name, which can contain any
-    /// character.
+    /// Returns whether a node has exited by itself, which leaves its process a zombie. In `/proc`, the state follows
+    /// the name, which can contain any character.
     pub fn has_ended(&self, id: u64) -> bool {
         let stat = self.pid(id).and_then(|pid| fs::read_to_string(format!("/proc/{pid}/stat")).ok());
         stat.is_some_and(|stat| stat.rsplit(") ").next().is_some_and(|state| state.starts_with('Z')))
@@ -381,14 +381,14 @@ impl ProcessCluster {
 impl Drop for ProcessCluster {
     fn drop(&mut self) {
         for child in self.nodes.values_mut().filter_map(|node| node.child.as_mut()) {
-            // Fails where the process has ended already.
+            // This fails if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 }
 
-/// A relay with a port for every ordered pair of nodes.
+/// Starts a relay with a port for every ordered pair of nodes.
 async fn start_relay(ports: &BTreeMap<u64, u16>, seed: u64) -> Result<Relay, BoxError> {
     let ids: Vec<u64> = ports.keys().copied().collect();
     let route =
@@ -406,7 +406,7 @@ fn loopback(port: u16) -> SocketAddr {
 pub fn free_port() -> Result<u16, BoxError> {
     const FIRST: u32 = 30_000;
     const COUNT: u32 = 2_700;
-    /// Keeps processes that run at the same time apart.
+    /// The distance between the first ports of consecutive process ids, which keeps concurrent processes apart.
     const PORTS_PER_PROCESS: u32 = 60;
     static NEXT: AtomicU16 = AtomicU16::new(0);
     for _ in 0..COUNT {

@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Puts {
     /// The number of distinct keys.
     pub keys: u64,
-    /// Values are random, so that they do not compress.
+    /// The size of each value. Values are random, so that they do not compress.
     pub value_bytes: usize,
     pub in_flight: u64,
 }
@@ -30,7 +30,7 @@ pub struct PutStats {
 }
 
 impl PutStats {
-    /// Puts per second.
+    /// Returns the number of puts per second.
     pub fn rate(&self) -> f64 {
         self.latency_us.len() as f64 / self.took.as_secs_f64()
     }
@@ -56,7 +56,7 @@ impl Puts {
     ) -> Result<(PutStats, T), BoxError> {
         // The writers stop when the sender is gone.
         let (running, ended) = tokio::sync::watch::channel(());
-        // Other keys with each call: those of the last one are in caches.
+        // Use different keys in each call, because the previous call's keys are cached.
         let seed = log.status().applied_index.0;
         let next = move |number| ended.has_changed().is_ok().then(|| SeededRandom::new(seed + number).below(u64::MAX));
         let (stats, output) = tokio::join!(self.drive(log, next), async {

@@ -32,7 +32,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The service's defaults.
+    /// Returns the service's defaults.
     pub fn of(engine: &str) -> Result<Settings, BoxError> {
         let engine = kv_service::engines::parse(engine)?;
         Ok(Settings { engine, snapshots: SnapshotSettings::default(), timing: Timing::default() })
@@ -50,7 +50,7 @@ pub struct Replicas {
 pub struct Node {
     pub replica: Arc<Replica>,
     pub transport: Arc<QuicTransport>,
-    /// Must outlive the replica.
+    /// The node's store, which must outlive the replica.
     pub store: RocksStore,
     pub kv: KvReader<RocksTables>,
 }
@@ -125,7 +125,7 @@ impl Replicas {
         wait(&format!("the directory of {node} stays in use"), is_free).await
     }
 
-    /// The messages and bytes sent between the running replicas.
+    /// Returns the messages and bytes sent between the running replicas.
     pub fn sent(&self) -> (u64, u64) {
         let lanes = self.nodes.values().flat_map(|node| node.transport.counts().lanes);
         lanes.fold((0, 0), |(messages, bytes), lane| (messages + lane.sent_messages, bytes + lane.sent_bytes))
@@ -145,13 +145,13 @@ impl Replicas {
         wait("no replica leads", || self.nodes.keys().find(leads).copied()).await
     }
 
-    /// The leader's log.
+    /// Returns the leader's log.
     pub async fn leader_log(&self) -> Result<Arc<dyn ReplicatedLog>, BoxError> {
         Ok(self.nodes[&self.leader().await?].replica.clone())
     }
 }
 
-/// Two connected transports, of nodes 1 and 2, without replicas.
+/// Creates two connected transports for nodes 1 and 2, without replicas.
 pub async fn transport_pair() -> Result<(QuicTransport, QuicTransport), BoxError> {
     let mut members = BTreeMap::new();
     for node in 1..=2 {

@@ -12,10 +12,10 @@ use crate::BoxError;
 
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
-/// The most payloads in flight: fewer than any lane queues for a peer, so that none is dropped.
+/// The maximum payload bytes in flight. This is less than any lane queues for a peer, so no payload is dropped.
 const IN_FLIGHT_BYTES_MAX: u64 = 2 << 20;
 
-/// Payloads from the first transport to the second.
+/// Sends payloads from the first transport to the second.
 pub struct OneWay {
     sender: QuicTransport,
     sent_bytes: u64,
@@ -68,7 +68,7 @@ impl Drop for OneWay {
     }
 }
 
-/// Payloads to the second transport and back.
+/// Sends payloads to the second transport and back.
 pub struct Echo {
     near: QuicTransport,
     echoing: JoinHandle<()>,

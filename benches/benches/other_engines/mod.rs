@@ -33,7 +33,7 @@ pub(crate) mod raft_rs;
 mod single_thread;
 
 pub(crate) trait Replicas: Sized {
-    /// The name in the figures.
+    /// Returns the name in the figures.
     fn name() -> String;
 
     /// Creates this many replicas. The first one leads.
@@ -42,7 +42,7 @@ pub(crate) trait Replicas: Sized {
     /// Commits `count` copies of `data`, and waits until all replicas have applied them.
     fn commit(&mut self, count: u64, data: &[u8]);
 
-    /// Bytes of commands that each replica has applied.
+    /// Returns the number of command bytes that each replica has applied.
     fn applied_bytes(&self) -> Vec<u64>;
 }
 

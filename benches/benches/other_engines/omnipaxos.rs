@@ -14,7 +14,7 @@ use super::single_thread::{Node, SingleThread};
 
 pub(crate) type OmniPaxosReplicas = SingleThread<OmniPaxosNode>;
 
-/// A command, opaque.
+/// An opaque command.
 #[derive(Clone, Debug)]
 pub(crate) struct Command(Bytes);
 

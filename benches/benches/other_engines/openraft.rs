@@ -34,7 +34,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::Replicas;
 
 openraft::declare_raft_types!(
-    /// Commands are bytes, and have no answer.
+    /// Commands are bytes, and have no reply.
     pub Types:
         D = Bytes,
         R = (),

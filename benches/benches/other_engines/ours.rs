@@ -7,7 +7,7 @@ use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use super::{Failover, Replicas};
 
 const SECOND: NodeId = NodeId(2);
-/// The largest open tail. In service a leader has at most 4,096 open entries.
+/// The maximum length of the open tail. In production a leader has at most 4,096 open entries.
 const OPEN_MAX: u64 = 1 << 18;
 
 impl<E: Engine> Replicas for Cluster<E> {

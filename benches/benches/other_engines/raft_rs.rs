@@ -1,8 +1,9 @@
 //! raft-rs, TiKV's Raft: `RawNode` over its own `MemStorage`, driven as its examples drive it.
 //!
-//! Entries that wait for the same follower are put into one message (`batch_append`), as TiKV has it. Such a message has no
-//! bound of its own, and takes a place in flight for each proposal in it: fewer and larger messages than ours. The option is
-//! safe only because no message is lost here (`findings/raft-rs-batch-append.sh`).
+//! Entries that wait for the same follower are put into one message (`batch_append`), as in TiKV. Such a message has no
+//! bound of its own, and takes one in-flight slot for each proposal in it, so raft-rs sends fewer and larger messages
+//! than this project's engines. The option is safe only because no message is lost here
+//! (`findings/raft-rs-batch-append.sh`).
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};
@@ -53,7 +54,8 @@ impl Node for RaftRsNode {
         self.raw.propose(Vec::new(), data.to_vec()).unwrap();
     }
 
-    /// Many entries in a proposal: without answers it sends one message for each, and not more than 1,024 in all.
+    /// Puts many entries in each proposal: without responses, raft-rs sends one message per proposal and at most 1,024
+    /// in total.
     fn propose_open(&mut self, count: u64, data: &[u8]) -> u64 {
         let together = count.min(PROPOSED_TOGETHER);
         let entry = || Entry { data: Bytes::copy_from_slice(data), ..Entry::default() };
@@ -98,7 +100,7 @@ impl Node for RaftRsNode {
         self.raw.step(message).unwrap();
     }
 
-    /// Without the leader's first entry, which is empty.
+    /// Excludes the leader's first entry, which is empty.
     fn accepted(&self) -> u64 {
         self.raw.raft.raft_log.last_index() - 1
     }

@@ -8,7 +8,7 @@ pub(crate) trait Node: Sized {
     const NAME: &'static str;
     type Message;
 
-    /// A replica among those from 1 to `voters`.
+    /// Creates replica `id` of a cluster with the voters 1 to `voters`.
     fn new(id: u64, voters: u64) -> Self;
 
     fn campaign(&mut self);
@@ -20,14 +20,14 @@ pub(crate) trait Node: Sized {
     /// Proposes entries whose acceptance this leader never learns. Returns how many: at most `count`, and at least one.
     fn propose_open(&mut self, count: u64, data: &[u8]) -> u64;
 
-    /// Writes, applies and sends what is due. Returns whether there was anything.
+    /// Writes, applies and sends what is due. Returns whether there was any work.
     fn run(&mut self, in_flight: &mut Vec<Self::Message>) -> bool;
 
     fn receiver(message: &Self::Message) -> u64;
 
     fn receive(&mut self, message: Self::Message);
 
-    /// The number of commands in the log.
+    /// Returns the number of commands in the log.
     fn accepted(&self) -> u64;
 
     fn applied_bytes(&self) -> u64;

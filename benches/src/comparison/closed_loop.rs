@@ -1,4 +1,5 @@
-//! A closed loop on a cluster that does not change: each client starts its next operation when the last one has ended.
+//! A closed loop on a cluster that does not change: each client starts its next operation when its previous operation
+//! has completed.
 
 use std::path::Path;
 
@@ -18,12 +19,12 @@ pub const HISTORY_KEYS: u64 = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Workload {
     pub gets: bool,
-    /// Each has one operation in flight.
+    /// The number of clients. Each client has one operation in flight.
     pub clients: u64,
     pub value_bytes: u64,
 }
 
-/// What all workloads of a comparison share.
+/// The settings that all workloads of a comparison share.
 #[derive(Clone, Copy, Debug)]
 pub struct ClosedLoop {
     /// The number of different keys.
@@ -35,7 +36,7 @@ pub struct ClosedLoop {
 
 impl ClosedLoop {
     /// Runs `kv-service bench`, and returns the load with the nodes' costs, and the number of operations in the file
-    /// `history`. Fails unless these are shown to be linearizable.
+    /// `history`. Fails unless those operations are shown to be linearizable.
     pub async fn run(
         &self,
         workload: Workload,

@@ -14,7 +14,7 @@ use crate::BoxError;
 const SYNCS: usize = 200;
 const SYNC_BYTES: usize = 4096;
 
-/// The current time in UTC, as in RFC 3339.
+/// Returns the current time in UTC, as in RFC 3339.
 fn now() -> String {
     humantime::format_rfc3339_seconds(SystemTime::now()).to_string()
 }
@@ -38,7 +38,7 @@ impl Conditions {
     }
 }
 
-/// The commit of the program's checkout, with `+` if there are uncommitted changes.
+/// Returns the commit of the program's checkout, with `+` if there are uncommitted changes.
 fn commit(program: &Path) -> String {
     let Some(place) = program.parent() else { return "unknown".to_owned() };
     let git = |arguments: &[&str]| output_of(Command::new("git").arg("-C").arg(place).args(arguments));
@@ -57,7 +57,7 @@ fn digest(path: &Path) -> Option<String> {
     Some(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// The output of a successful command.
+/// Returns the output of a successful command.
 fn output_of(command: &mut Command) -> Option<String> {
     let output = command.output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
@@ -67,7 +67,7 @@ fn line(path: &str) -> String {
     fs::read_to_string(path).map_or_else(|_| "unknown".to_owned(), |text| text.trim().to_owned())
 }
 
-/// The value of a line `name : value`.
+/// Returns the value of a line `name : value`.
 fn field(path: &str, name: &str) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     text.lines().find_map(|line| {
@@ -76,19 +76,19 @@ fn field(path: &str, name: &str) -> Option<String> {
     })
 }
 
-/// A number before `kB`.
+/// Parses the number before `kB`.
 fn kib(text: &str) -> u64 {
     text.split_whitespace().next().and_then(|number| number.parse().ok()).unwrap_or_default()
 }
 
-/// File system and device of the directory.
+/// Returns the file system and the device of the directory.
 fn disk(directory: &Path) -> String {
     let directory = fs::canonicalize(directory).unwrap_or_else(|_| directory.to_owned());
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     mount_of(&mounts, &directory).unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// Lines such as `/dev/vda / ext4 rw 0 0`.
+/// Finds the directory's mount among lines such as `/dev/vda / ext4 rw 0 0`.
 fn mount_of(mounts: &str, directory: &Path) -> Option<String> {
     let mounts = mounts.lines().filter_map(|line| {
         let mut words = line.split(' ');
@@ -98,7 +98,7 @@ fn mount_of(mounts: &str, directory: &Path) -> Option<String> {
     above.max_by_key(|(_, at, _)| at.len()).map(|(device, _, kind)| format!("{kind} on {device}"))
 }
 
-/// The median time of an fsync of 4 KiB.
+/// Returns the median time of an fsync of 4 KiB.
 fn fsync(directory: &Path) -> Result<Duration, BoxError> {
     let path = directory.join("fsync");
     let mut file = File::create(&path)?;

@@ -12,7 +12,7 @@ use super::results::History;
 use crate::BoxError;
 
 const LIMITS: Limits = Limits { states_max: 2_000_000, time_max: Some(Duration::from_secs(10)) };
-/// The length at which an explanation is cut.
+/// The length at which an explanation is truncated.
 const WHY_CHARS_MAX: usize = 2_000;
 
 /// Checks a history written by the load generator.

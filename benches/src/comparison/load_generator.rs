@@ -1,4 +1,4 @@
-//! Runs `kv-service bench` as a child process, so that its processor time is measured separately.
+//! Runs `kv-service bench` as a child process, so that its CPU time is measured separately.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -11,13 +11,13 @@ use super::results::{Latency, Load};
 use crate::BoxError;
 use crate::process_cluster::ProcessCluster;
 
-/// The time for connecting before the measurement and for the last answers after it.
+/// The time allowed for connecting before the measurement and for the last responses after it.
 const OVERTIME_MAX: Duration = Duration::from_secs(120);
 /// The lowest expected rate of writing keys before a measurement, per second.
 const PRELOAD_RATE_MIN: u64 = 100;
 
 pub(super) struct GeneratedLoad {
-    /// Without the nodes' costs.
+    /// The load, without the nodes' costs.
     pub load: Load,
     /// The measured time.
     pub from: Instant,
@@ -61,7 +61,7 @@ struct Times {
     cdf: Vec<(f64, f64)>,
 }
 
-/// `kv-service bench` on the running nodes.
+/// Returns the command that runs `kv-service bench` against the running nodes.
 pub(super) fn command(cluster: &ProcessCluster) -> Command {
     let mut command = Command::from(cluster.command());
     let endpoints: Vec<String> = cluster.running().map(|id| cluster.http(id)).collect();
@@ -90,7 +90,7 @@ pub async fn preload(cluster: &ProcessCluster, keys: u64, value_bytes: u64) -> R
     Ok(())
 }
 
-/// The longest run of a generator that writes so many keys before its load.
+/// Returns the time limit for a generator that writes `keys` keys before its load.
 fn time_max(load_s: u32, keys: u64) -> Duration {
     OVERTIME_MAX + Duration::from_secs(u64::from(load_s) + keys / PRELOAD_RATE_MIN)
 }
@@ -105,12 +105,12 @@ async fn output(child: Child, time_max: Duration) -> Result<Vec<u8>, BoxError> {
 }
 
 impl LoadGenerator {
-    /// Starts the command, whose load takes so many seconds after it has written so many keys.
+    /// Starts the command, which writes `keys` keys and then runs its load for `load_s` seconds.
     pub(super) fn start(mut command: Command, load_s: u32, keys: u64) -> Result<LoadGenerator, BoxError> {
         Ok(LoadGenerator { child: command.spawn()?, time_max: time_max(load_s, keys) })
     }
 
-    /// Waits until it exits.
+    /// Waits until the generator exits.
     pub(super) async fn finish(self) -> Result<GeneratedLoad, BoxError> {
         let report = output(self.child, self.time_max).await?;
         let (ended, ended_wall) = (Instant::now(), SystemTime::now());

@@ -1,4 +1,4 @@
-//! Processor time and memory of the machine and of processes, from `/proc`. Processor time is counted in ticks of 10 ms.
+//! Reads the CPU time and memory of the machine and of processes from `/proc`. CPU time is counted in ticks of 10 ms.
 
 use std::fs;
 use std::time::Duration;
@@ -21,7 +21,7 @@ impl MachineTime {
         parse_machine(&fs::read_to_string("/proc/stat")?).ok_or_else(|| "/proc/stat has no line of all cores".into())
     }
 
-    /// The busy share since an earlier reading; 1.0 means all cores.
+    /// Returns the busy share since an earlier reading; 1.0 means all cores.
     pub fn share_since(self, earlier: MachineTime) -> f64 {
         let total = self.total.saturating_sub(earlier.total);
         if total == 0 { 0.0 } else { self.busy.saturating_sub(earlier.busy) as f64 / total as f64 }
@@ -36,16 +36,16 @@ impl MachineTime {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ProcessUse {
-    /// Since its start.
+    /// The CPU time since the process started, in seconds.
     pub cpu_s: f64,
-    /// Resident.
+    /// The resident memory.
     pub memory_bytes: u64,
-    /// Written to disk since its start; zero if the kernel does not count that.
+    /// The bytes written to disk since the process started, or zero if the kernel does not count them.
     pub written_bytes: u64,
 }
 
 impl ProcessUse {
-    /// `self` names this process.
+    /// Reads the usage of a process. The `pid` `self` means this process.
     pub fn read(pid: &str) -> Result<ProcessUse, BoxError> {
         let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         let used = parse_process(&text).ok_or_else(|| format!("/proc/{pid}/stat is not of the known form"))?;

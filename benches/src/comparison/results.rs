@@ -13,7 +13,7 @@ pub struct Conditions {
     pub commit: String,
     /// The measured program and its version.
     pub program: String,
-    /// The SHA-256 of its file, in hexadecimal.
+    /// The SHA-256 of the program's file, in hexadecimal.
     #[serde(default)]
     pub program_digest: String,
     pub processor: String,
@@ -22,7 +22,7 @@ pub struct Conditions {
     pub kernel: String,
     /// File system and device of the data directories.
     pub disk: String,
-    /// The median of an fsync of 4 KiB there, before the first point.
+    /// The median time of a 4 KiB fsync on that disk, measured before the first point.
     pub fsync_us: u64,
 }
 
@@ -40,7 +40,7 @@ pub enum History {
     },
     /// The search reached a limit.
     Undecided {
-        /// The limit.
+        /// The limit that was reached.
         why: String,
     },
     NotRecorded,
@@ -50,19 +50,20 @@ pub enum History {
 pub struct Load {
     /// The measured time.
     pub seconds: f64,
-    /// Operations that ended within it.
+    /// The number of operations that completed within the measured time.
     pub operations: u64,
     pub rate_per_s: f64,
-    /// Operations that were due within that time and had not begun at its end. They are in no latency.
+    /// The number of operations that were due within the measured time but had not started by its end. No latency
+    /// includes them.
     #[serde(default)]
     pub not_started: u64,
     /// Failed operations by kind of error.
     pub errors: BTreeMap<String, u64>,
-    /// Latency from the intended start.
+    /// The latency of all operations, counted from their intended start.
     pub all: Latency,
-    /// The same by kind of operation.
+    /// The latency for each kind of operation.
     pub kinds: BTreeMap<String, Latency>,
-    /// By node.
+    /// The costs of each node.
     pub costs: BTreeMap<u64, Cost>,
     pub generator_cpu_s: f64,
     /// The longest delay by the generator itself in starting an operation.
@@ -79,7 +80,8 @@ pub struct Latency {
     pub p99_us: u64,
     pub p999_us: u64,
     pub max_us: u64,
-    /// Microseconds, and the share of operations that took at most this long. At most 200 points.
+    /// The CDF, with at most 200 points. Each point is a time in microseconds and the share of operations that took at
+    /// most that long.
     pub cdf: Vec<(u64, f64)>,
 }
 
@@ -89,7 +91,7 @@ pub struct Cost {
     pub cpu_s: f64,
     /// Resident memory at the end.
     pub memory_bytes: u64,
-    /// Written to disk.
+    /// The bytes written to disk.
     #[serde(default)]
     pub written_bytes: u64,
 }

@@ -20,7 +20,7 @@ use crate::BoxError;
 
 /// The interval between readings.
 const BETWEEN: Duration = Duration::from_millis(200);
-/// The most readings. Above it, the older half is dropped.
+/// The maximum number of readings. When it is exceeded, the older half is dropped.
 const READINGS_MAX: usize = 20_000;
 
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ impl Sampling {
     }
 
     pub async fn finish(self) -> Result<Readings, BoxError> {
-        // Fails where the task has failed, which then says why.
+        // This fails only if the task has failed, and the task's result then says why.
         let _ = self.stop.send(());
         self.task.await?
     }
@@ -71,7 +71,7 @@ async fn sample(places: Vec<NodePlace>, mut stopped: oneshot::Receiver<()>) -> R
 fn read(places: &[NodePlace]) -> Result<Reading, BoxError> {
     let mut nodes = BTreeMap::new();
     for (id, pid) in places {
-        // A node that has ended costs nothing any more.
+        // A node that has exited has no further cost.
         let used = ProcessUse::read(&pid.to_string()).unwrap_or_default();
         nodes.insert(*id, used);
     }
@@ -80,7 +80,7 @@ fn read(places: &[NodePlace]) -> Result<Reading, BoxError> {
 }
 
 impl Readings {
-    /// Processor time of this process.
+    /// Returns the CPU time of this process between two times, in seconds.
     pub fn runner_cpu_s(&self, from: Instant, to: Instant) -> f64 {
         self.difference(from, to, &|reading| Some(reading.runner_cpu_s))
     }
@@ -102,7 +102,7 @@ impl Readings {
         last.nodes.iter().map(|(id, latest)| (*id, cost(id, latest))).collect()
     }
 
-    /// The growth of a counter between two times.
+    /// Returns the growth of a counter between two times.
     fn difference(&self, from: Instant, to: Instant, figure: &dyn Fn(&Reading) -> Option<f64>) -> f64 {
         let points: Vec<(Instant, f64)> =
             self.0.iter().filter_map(|reading| Some((reading.at, figure(reading)?))).collect();
@@ -110,7 +110,7 @@ impl Readings {
     }
 }
 
-/// The value at a time: interpolated between readings, constant outside them.
+/// Returns the value at a time: interpolated between readings, constant outside them.
 fn at(points: &[(Instant, f64)], moment: Instant) -> f64 {
     let next = points.partition_point(|(at, _)| *at < moment);
     match (next.checked_sub(1).and_then(|last| points.get(last)), points.get(next)) {

@@ -1,6 +1,6 @@
 //! Medians, ranges and quantiles.
 
-/// A figure over the valid rounds of one subject. An event without an end counts as infinite.
+/// A figure over the valid rounds of one subject. An event that never ends counts as infinite.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
     pub median: f64,
@@ -10,14 +10,14 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// `None` without any value.
+    /// Computes the spread of the values. Returns `None` if there are no values.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Option<Spread> {
         let values = sorted(values);
         Some(Spread { median: middle(&values)?, min: *values.first()?, max: *values.last()?, rounds: values.len() })
     }
 }
 
-/// The least value that at least this share of all values does not exceed.
+/// Returns the smallest value that at least this share of all values does not exceed.
 pub fn quantile(values: impl IntoIterator<Item = f64>, share: f64) -> Option<f64> {
     let values = sorted(values);
     let rank = (share * values.len() as f64).ceil() as usize;

@@ -2,7 +2,7 @@
 
 use super::stats::Spread;
 
-/// Times are in microseconds.
+/// The unit of a figure. Times are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     Time,
@@ -17,7 +17,7 @@ impl Unit {
         digits(value / divisor) + suffix
     }
 
-    /// Both ends, in the unit of the upper one.
+    /// Formats both ends of a range in the unit of the upper end.
     pub fn range(self, spread: &Spread) -> String {
         let (divisor, suffix) = self.scale(if spread.max.is_finite() { spread.max } else { spread.min });
         format!("{}–{}{suffix}", digits(spread.min / divisor), digits(spread.max / divisor))
@@ -26,7 +26,7 @@ impl Unit {
     fn scale(self, value: f64) -> (f64, &'static str) {
         let steps: &[(f64, f64, &str)] = match self {
             Unit::Time if value.is_infinite() => &[],
-            // From where three digits round up to the next unit.
+            // Each threshold is the value at which three digits round up to the next unit.
             Unit::Time => &[(999_500.0, 1e6, " s"), (999.5, 1e3, " ms"), (0.0, 1.0, " µs")],
             Unit::Bytes => {
                 const KIB: f64 = 1024.0;
@@ -45,7 +45,7 @@ impl Unit {
     }
 }
 
-/// Three significant digits, with thousands separators.
+/// Formats three significant digits, with thousands separators.
 fn digits(value: f64) -> String {
     if !value.is_finite() {
         return if value.is_nan() { "–" } else { "never" }.to_owned();
@@ -59,7 +59,7 @@ fn digits(value: f64) -> String {
     format!("{value_of_three:.*}", (2 - exponent).clamp(0, 6) as usize)
 }
 
-/// A whole number in full, with thousands separators.
+/// Formats a whole number in full, with thousands separators.
 pub fn whole(value: u64) -> String {
     let plain = value.to_string();
     let mut grouped = String::new();

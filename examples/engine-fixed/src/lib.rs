@@ -28,9 +28,9 @@ pub type FixedLeader = ProtocolEngine<FixedLeaderProtocol>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Message {
-    /// From the leader: consecutive entries that its disk holds, and its commit index. A heartbeat has no entries.
+    /// The leader sends consecutive entries that its disk holds, and its commit index. A heartbeat has no entries.
     Append { ballot: Ballot, entries: Entries, commit: LogIndex },
-    /// To the leader: this node's disk holds everything up to `through`.
+    /// A follower tells the leader that its disk holds everything up to `through`.
     Ack { ballot: Ballot, through: LogIndex },
 }
 
@@ -62,14 +62,14 @@ pub struct FixedLeaderProtocol {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Peer {
     acked: LogIndex,
-    /// The next entry to send; `None` until the peer has answered a heartbeat.
+    /// The next entry to send; `None` until the peer has responded to a heartbeat.
     next: Option<LogIndex>,
     /// When the oldest entry in flight was sent, or the last new acknowledgement arrived.
     progress_at: MonoTime,
     pending_read: Option<LogReadId>,
 }
 
-/// The most entries in flight to one peer.
+/// The maximum number of entries in flight to one peer.
 const IN_FLIGHT_MAX: u64 = 1024;
 
 impl Protocol for FixedLeaderProtocol {
@@ -129,7 +129,7 @@ impl Protocol for FixedLeaderProtocol {
             ProtocolInput::Message { from, message: Message::Ack { ballot, through } } => {
                 self.on_ack(from, ballot, through)
             }
-            // No other node commits anything, so the leader asks none.
+            // No other node commits anything, so the leader does not need to ask its peers.
             ProtocolInput::ReadIndex { context, .. } => {
                 let index = self.commit.max(self.recovered_through);
                 self.output.read_states.push(ReadState { context, index });
@@ -165,7 +165,7 @@ impl Protocol for FixedLeaderProtocol {
         if self.leads() {
             self.replicate();
         } else if std::mem::take(&mut self.ack_pending) {
-            // The answer waits for the latest write, which makes everything up to `last` durable.
+            // The acknowledgement waits for the latest write, which makes everything up to `last` durable.
             let (after, ack) = (self.writer.dependency(), Message::Ack { ballot: self.ballot, through: self.last });
             self.output.messages.push(Outgoing { to: self.leader, lane: Lane::Replication, after, message: ack });
         }
@@ -218,7 +218,8 @@ impl Protocol for FixedLeaderProtocol {
 }
 
 impl FixedLeaderProtocol {
-    /// Whether this node leads. Not with another disk than the members know: that would lack entries that it has sent.
+    /// Returns whether this node leads. It must not lead with a different disk than the members know, because that disk
+    /// would lack entries that it has sent.
     fn leads(&self) -> bool {
         self.config.node == self.leader && self.config.is_voter_in(&self.membership)
     }
@@ -290,7 +291,7 @@ impl FixedLeaderProtocol {
         if peer.next.is_none_or(|next| next == peer.acked.next()) {
             peer.progress_at = self.now;
         } else if self.now.since(peer.progress_at) >= self.config.timing.election_timeout {
-            // The entries in flight are lost. The next answer shows where to continue.
+            // The entries in flight are lost. The next acknowledgement shows where to continue.
             (peer.next, peer.pending_read) = (None, None);
         }
         let Some(next) = peer.next.filter(|next| *next <= durable && peer.pending_read.is_none()) else { return };

@@ -1,4 +1,4 @@
-//! Brings two nodes to the same decided index, when a suffix from one does not fit the log of the other.
+//! Brings two nodes to the same decided index, when a suffix from one node does not fit the other node's log.
 //!
 //! ```text
 //!   behind ──Fetch──▶ ahead ──Page, or a snapshot──▶ behind: writes it, restarts the library, fetches the next page
@@ -12,7 +12,7 @@ use consensus_api::{Entries, LogIndex, LogRead, LogReadId, NodeId, SendSnapshot,
 use crate::{Message, OmniPaxosProtocol};
 
 impl OmniPaxosProtocol {
-    /// Does nothing if a fetch was sent within a heartbeat interval.
+    /// Sends a fetch to `peer`, unless a fetch was sent within the last heartbeat interval.
     pub(crate) fn start_fetch(&mut self, peer: NodeId) {
         if self.fetched_at.is_none_or(|at| self.now.since(at) >= self.config.timing.heartbeat_interval) {
             self.fetch(peer);
@@ -55,7 +55,7 @@ impl OmniPaxosProtocol {
         }
     }
 
-    /// Returns whether all undecided entries are cached. Otherwise reads the next ones.
+    /// Returns whether all undecided entries are cached. Otherwise reads the next entries from the log.
     pub(crate) fn load_undecided(&mut self) -> bool {
         let last = self.log.last().index;
         let missing = (self.log.commit().0 + 1..=last.0).map(LogIndex).find(|at| self.log.cache().get(*at).is_none());

@@ -1,4 +1,5 @@
-//! Passes messages to the library, if they fit this node's log. To the library the others are lost.
+//! Passes messages to the library, if they fit this node's log. Other messages are dropped, which the library treats as
+//! message loss.
 
 use consensus_api::{Ballot, LogId, LogIndex, NodeId, SharedEntry};
 use omnipaxos::messages::Message as LibraryMessage;
@@ -86,7 +87,7 @@ impl OmniPaxosProtocol {
     }
 
     fn on_accept_sync(&mut self, ballot: Ballot, seq_num: SequenceNumber, decided: LogIndex, suffix: &Suffix) {
-        // For a late copy the library would remove entries that it has acknowledged to the same leader.
+        // A late duplicate would make the library remove entries that it has acknowledged to the same leader.
         let last = self.log.last();
         let is_late = last.ballot == ballot && suffix.prev.index.0 + (suffix.entries.len() as u64) < last.index.0;
         if is_late || ballot != self.log.ballot() || self.is_accepting() {
@@ -97,8 +98,8 @@ impl OmniPaxosProtocol {
         self.deliver(ballot.node, PaxosMsg::AcceptSync(AcceptSync { n, seq_num, decided_idx, log_sync }));
     }
 
-    /// The change that turns this log into the sender's. `None` if entries before the suffix are missing here, or if the
-    /// sender lacks decided ones.
+    /// Returns the change that turns this log into the sender's log. Returns `None` if this node lacks entries before
+    /// the suffix, or if the sender lacks decided entries.
     fn fit(&self, suffix: &Suffix) -> Option<LogSync<Value>> {
         let known = self.log.commit().0.saturating_sub(suffix.prev.index.0) as usize;
         let (decided, rest) = suffix.entries.split_at_checked(known)?;

@@ -1,15 +1,16 @@
-//! What a leader does beside the library: it waits for its disk, and sends heartbeats.
+//! Leader duties that the library does not cover: the leader waits for its disk, and sends heartbeats.
 //!
 //! ```text
 //!   append ─┬─▶ write ═══════════durable═══════════╗
 //!           └─▶ AcceptDecide ─▶ follower ─▶ Accepted ─▶ the lower of the two indexes ─▶ library ─▶ decided
 //! ```
 //!
-//! The library decides only on an acknowledgement, and counts the leader's copy with it. Both disks work at the same time,
-//! so the wait adds no sync. But the leader's disk is part of every quorum: faster followers cannot decide without it.
+//! The library decides only on an acknowledgement, and counts the leader's copy with it. Both disks work at the same
+//! time, so the wait adds no sync. But the leader's disk is part of every quorum: faster followers cannot decide
+//! without it.
 //!
-//! Heartbeats confirm reads (Raft thesis §6.4). They follow the entries on their lane, so they also show a follower that
-//! it has missed the last ones, and the reply repeats its acknowledgement.
+//! Heartbeats confirm reads (Raft thesis §6.4). They follow the entries on their lane, so they also show a follower
+//! that it has missed the last entries, and its response repeats its acknowledgement.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(crate) struct Leader {
 #[derive(Default)]
 struct Peer {
     accepted: LogIndex,
-    /// How much of that the library knows.
+    /// The part of the acknowledgement that has been passed to the library.
     counted: LogIndex,
     answered_at: MonoTime,
 }
@@ -125,7 +126,7 @@ impl OmniPaxosProtocol {
         }
     }
 
-    /// Schedules a heartbeat, and steps down without a quorum. The library's leader never does.
+    /// Schedules a heartbeat, and steps down without a quorum. The library's leader never steps down by itself.
     pub(crate) fn tick_leader(&mut self) {
         let Some(leader) = &mut self.leader else { return };
         leader.is_heartbeat_due = true;

@@ -1,7 +1,7 @@
 //! [OmniPaxos](https://omnipaxos.com) (Ng, Haridi and Carbone, EuroSys 2023) as a [`Protocol`], for experiments.
 //!
-//! The library elects (Ballot Leader Election), replicates and decides (Sequence Paxos). It expects more of its
-//! surroundings than an engine gets, and this crate makes up the difference:
+//! The library elects (Ballot Leader Election), replicates and decides (Sequence Paxos). It expects more from its
+//! environment than an engine is given, and this crate fills the gaps:
 //!
 //! | the library | this crate | in |
 //! | --- | --- | --- |
@@ -51,7 +51,7 @@ pub struct OmniPaxosProtocol {
     membership: Arc<Membership>,
     voters: Voters,
     log: SequentialLog,
-    // `None` until the undecided entries are cached, at a node that does not vote, and at a single voter.
+    // This is `None` until the undecided entries are cached, on a non-voter, and on a single voter.
     library: Option<Library>,
     leader: Option<Leader>,
     // The last heartbeat from a leader.
@@ -184,7 +184,8 @@ impl Protocol for OmniPaxosProtocol {
 }
 
 impl OmniPaxosProtocol {
-    /// A tick is one heartbeat interval. Ticks that a paused process has missed are left out.
+    /// Advances the library's clock. A tick is one heartbeat interval. Ticks that a paused process has missed are
+    /// skipped.
     fn tick(&mut self) {
         let timing = &self.config.timing;
         self.tick_at = (self.tick_at + timing.heartbeat_interval).max(self.now + timing.heartbeat_interval / 2);
@@ -197,7 +198,7 @@ impl OmniPaxosProtocol {
     }
 }
 
-/// The library has no `Debug`.
+/// Implemented by hand, because the library's types do not implement `Debug`.
 impl fmt::Debug for OmniPaxosProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OmniPaxosProtocol")

@@ -1,4 +1,4 @@
-//! The messages between nodes: the library's in this project's types, and four of this crate.
+//! The messages between nodes: the library's messages in this project's types, and four messages that this crate adds.
 
 use bincode::{Decode, Encode};
 use consensus_api::{Ballot, Entries, LogId, LogIndex, NodeId};
@@ -7,7 +7,8 @@ use omnipaxos::ballot_leader_election::Ballot as LibraryBallot;
 /// The members never change, so there is one configuration.
 pub(crate) const CONFIGURATION: u32 = 1;
 
-/// A `sequence` is the library's session and counter, by which a follower notices lost messages.
+/// A message between nodes. A `sequence` holds the library's session and counter, which let a follower detect lost
+/// messages.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Message {
     // Ballot Leader Election.
@@ -30,7 +31,7 @@ pub enum Message {
     Page { entries: Entries, decided: LogIndex },
 }
 
-/// How recent the sender's log is.
+/// Describes how recent the sender's log is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct LogState {
     pub accepted: Ballot,
@@ -45,11 +46,12 @@ pub struct Suffix {
     pub entries: Entries,
 }
 
-/// The voters in order of id. The library allocates arrays as long as its highest id, so it gets their ranks, from 1.
+/// The voters in order of id. The library allocates arrays as long as its highest id, so it is given the voters' ranks,
+/// starting at 1.
 pub(crate) struct Voters(pub(crate) Vec<NodeId>);
 
 impl Voters {
-    /// Zero for a node that is no voter.
+    /// Returns the node's id in the library, or zero if the node is not a voter.
     pub(crate) fn pid(&self, node: NodeId) -> u64 {
         self.0.binary_search(&node).map_or(0, |rank| rank as u64 + 1)
     }

@@ -28,8 +28,8 @@ impl OmniPaxosProtocol {
         self.output.messages.push(Outgoing { to, lane, after, message });
     }
 
-    /// The library merges the entries for a peer until this call. A promise or an AcceptSync gets its suffix here, so it
-    /// must be sent before the log changes.
+    /// Sends the library's queued messages. Until this call, the library merges the entries for each peer. A promise or
+    /// an AcceptSync gets its suffix here, so it must be sent before the log changes.
     pub(crate) fn send_library_messages(&mut self) {
         let Some(library) = &mut self.library else { return };
         let mut messages = Vec::new();
@@ -90,7 +90,8 @@ impl OmniPaxosProtocol {
         }
     }
 
-    /// The entries after `prev`. If they are too many or not cached, only the undecided ones: the peer fetches the rest.
+    /// Returns the entries after `prev`. If there are too many or they are not cached, returns only the undecided
+    /// entries, and the peer fetches the rest.
     fn suffix(&self, prev: LogIndex) -> Suffix {
         let last = self.log.last().index;
         let after = |prev: LogIndex, bytes_max| {

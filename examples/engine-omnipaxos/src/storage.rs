@@ -1,4 +1,5 @@
-//! Starts the library, and copies its changes into the log. It reads its state once, and afterwards only writes.
+//! Starts the library, and copies its changes into the log. The library reads its state once, and afterwards only
+//! writes.
 //!
 //! The accepted round is not stored: after a restart it is the ballot of the last entry. That is lower only if the
 //! leader's no-op is missing, and an acknowledgement without the no-op decides nothing (as in the Raft paper, §5.4.2).
@@ -33,8 +34,8 @@ pub(crate) struct Library {
 }
 
 impl OmniPaxosProtocol {
-    /// Starts the library from the log, as after a crash. It has no other way to step down, or to learn of entries that it
-    /// has not written.
+    /// Starts the library from the log, as after a crash. The library has no other way to step down, or to learn of
+    /// entries that it has not written.
     pub(crate) fn restart(&mut self) {
         (self.library, self.leader) = (None, None);
         self.log.set_ballot(self.log.ballot().max(self.log.last().ballot));
@@ -72,7 +73,7 @@ impl OmniPaxosProtocol {
         let cluster = ClusterConfig { configuration_id: CONFIGURATION, nodes, flexible_quorum: None };
         match cluster.build_for_server(server, storage) {
             Ok(paxos) => {
-                // It writes the promise that it has just read.
+                // The library writes the promise that it has just read.
                 changes.try_iter().for_each(drop);
                 Library { paxos, changes }
             }
@@ -96,7 +97,7 @@ impl OmniPaxosProtocol {
         }
     }
 
-    /// Whether the library is in its accept phase: the log is a prefix of that of the promised leader.
+    /// Returns whether the library is in its accept phase: the log is a prefix of that of the promised leader.
     pub(crate) fn is_accepting(&self) -> bool {
         matches!(self.library.as_ref().and_then(|library| library.paxos.get_current_leader()), Some((_, true)))
     }

@@ -1,4 +1,4 @@
-//! The conformance suite, and tests of this engine alone.
+//! The conformance suite, and tests specific to this engine.
 
 mod guards;
 #[cfg(feature = "simulation")]

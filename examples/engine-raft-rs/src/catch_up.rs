@@ -54,7 +54,8 @@ impl RaftRsProtocol {
         self.node.mut_store().log.trim(base);
     }
 
-    /// The library may refuse a snapshot, but this one is installed already. So it starts again, as after a crash.
+    /// Restarts the library as after a crash, because the library might refuse the snapshot, which is already
+    /// installed.
     pub(crate) fn on_snapshot_installed(&mut self, base: LogId, membership: AppliedMembership) {
         self.process_readies();
         let mut storage = self.node.store().clone();

@@ -16,13 +16,14 @@ pub(crate) fn election_ticks(timing: &Timing) -> usize {
 }
 
 impl RaftRsProtocol {
-    /// The library elects a single voter before its term is durable. After a crash it would lead that term again.
+    /// Returns whether this node leads. The library's role is not enough: it elects a single voter before the term is
+    /// durable, so after a crash the node would lead that term again.
     pub(crate) fn leads(&self) -> bool {
         let log = self.log();
         self.node.raft.state == StateRole::Leader && log.ballot() == self.ballot() && log.is_durable(log.ballot_write())
     }
 
-    /// The library requires that a new leader's log is durable.
+    /// Returns whether this node may campaign. The library requires that a new leader's log is durable.
     pub(crate) fn may_campaign(&self) -> bool {
         let is_durable = self.readies.is_empty() && self.node.raft.raft_log.unstable_entries().is_empty();
         is_durable && self.is_voter() && !self.is_disk_stalled
@@ -30,7 +31,7 @@ impl RaftRsProtocol {
 
     pub(crate) fn tick(&mut self) {
         let interval = self.config.timing.heartbeat_interval;
-        // Ticks that a paused process has missed are left out.
+        // Ticks that a paused process has missed are skipped.
         self.tick_at = (self.tick_at + interval).max(self.now + interval / 2);
         let may_campaign = self.may_campaign();
         let raft = &mut self.node.raft;
@@ -45,7 +46,7 @@ impl RaftRsProtocol {
         }
     }
 
-    /// Campaigns as after a transfer, so that voters with an active leader answer too.
+    /// Campaigns as after a transfer, so that voters with an active leader respond too.
     pub(crate) fn campaign(&mut self) {
         let raft = &self.node.raft;
         let knows_members = raft.raft_log.applied == raft.raft_log.committed;

@@ -47,7 +47,7 @@ pub struct RaftRsProtocol {
     tick_at: MonoTime,
     timeout_ticks: usize,
     is_disk_stalled: bool,
-    // When each peer last answered this leader.
+    // When each peer last responded to this leader.
     answered_at: BTreeMap<NodeId, MonoTime>,
     // Writes in flight, each with the number of the last `Ready` that it completes.
     readies: VecDeque<(WriteId, u64)>,
@@ -207,8 +207,8 @@ impl RaftRsProtocol {
         &self.node.store().log
     }
 
-    /// Appends without sending, so that all entries of one output share a message. `RawNode::propose` would send one
-    /// message for each.
+    /// Appends without sending, so that all entries of one output share a message. `RawNode::propose` would send a
+    /// message for each entry.
     fn append_entry(&mut self, payload: Payload, log_time: LogTime) {
         let index = LogIndex(self.node.raft.raft_log.last_index() + 1);
         let entry = message::to_library(&Entry { index, ballot: self.ballot(), log_time, payload });
@@ -218,7 +218,7 @@ impl RaftRsProtocol {
     }
 }
 
-/// `RawNode` has no `Debug`.
+/// Implemented by hand, because `RawNode` does not implement `Debug`.
 impl fmt::Debug for RaftRsProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RaftRsProtocol")

@@ -1,7 +1,8 @@
 //! Membership changes. In raft-rs, as in etcd, a configuration takes effect when its entry is applied, not when it is
 //! appended. A change of more than one voter goes through a joint configuration (Raft thesis §4.3).
 //!
-//! The library requires a leader to be a member. So a node that is not one, or no longer, is a learner to its own library.
+//! The library requires a leader to be a member. So a node that is not a member, or no longer one, tells its own
+//! library that it is a learner.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, Conf
 use crate::RaftRsProtocol;
 
 impl RaftRsProtocol {
-    /// The members in effect.
+    /// Returns the members in effect.
     pub(crate) fn members(&self) -> &Arc<Membership> {
         &self.node.store().configs.committed().latest
     }
@@ -32,8 +33,8 @@ impl RaftRsProtocol {
         self.append_config(id, next, log_time);
     }
 
-    /// Appends the final configuration once the joint one is in effect. The library's own entry for this would lack the
-    /// members.
+    /// Appends the final configuration once the joint configuration is in effect. The library's own entry for this
+    /// would lack the members.
     pub(crate) fn leave_joint_config(&mut self) {
         let raft = &self.node.raft;
         let is_due = self.members().is_joint() && self.leads() && raft.apply_to_current_term();
@@ -73,8 +74,8 @@ impl RaftRsProtocol {
         }
     }
 
-    /// Reports the members in effect, those of later entries, and the previous ones. A removed node may have to vote once
-    /// more, for a node that does not know yet that the removal is committed.
+    /// Reports the members in effect, the members in later entries, and the previous members. A removed node may have
+    /// to vote once more, for a node that does not know yet that the removal is committed.
     pub(crate) fn report_peers(&mut self) {
         let (configs, mut peers) = (&self.node.store().configs, Membership::clone(self.members()));
         for (node, member) in configs.iter().chain(&configs.committed().previous).flat_map(|config| &config.members) {
@@ -107,7 +108,8 @@ pub(crate) fn conf_state(members: &Membership, me: NodeId) -> ConfState {
     }
 }
 
-/// The steps between two consecutive configurations. A learner with a new store is removed first, to reset its progress.
+/// Returns the steps between two consecutive configurations. A learner with a new store is removed first, to reset its
+/// progress.
 fn conf_changes(before: &Membership, after: &Membership, me: NodeId) -> Vec<ConfChangeV2> {
     // An empty change leaves a joint configuration.
     if before.is_joint() {
@@ -124,6 +126,6 @@ fn conf_changes(before: &Membership, after: &Membership, me: NodeId) -> Vec<Conf
         let transition = ConfChangeTransition::Explicit;
         return vec![ConfChangeV2 { transition, changes: steps.collect(), ..ConfChangeV2::default() }];
     }
-    // The library takes several steps in one change for a joint one. At most one of these changes the voters.
+    // The library treats a change with several steps as a joint change. At most one of these steps changes the voters.
     steps.map(|step| ConfChangeV2 { changes: vec![step].into(), ..ConfChangeV2::default() }).collect()
 }

@@ -8,7 +8,7 @@ use raft::eraftpb::{self, EntryType, MessageType};
 
 use crate::RaftRsProtocol;
 
-/// The message types that cross the network. Proposals, reads and snapshots take the same way as with every engine.
+/// The message types that cross the network. Proposals, reads and snapshots take the same path as with every engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Kind {
     Append,
@@ -22,7 +22,7 @@ pub enum Kind {
     TimeoutNow,
 }
 
-/// In the order of [`Kind`].
+/// The library's type for each [`Kind`], in the same order.
 const KINDS: [(Kind, MessageType); 9] = [
     (Kind::Append, MessageType::MsgAppend),
     (Kind::AppendResponse, MessageType::MsgAppendResponse),
@@ -41,7 +41,7 @@ pub struct Message {
     pub kind: Kind,
     pub term: u64,
     pub index: u64,
-    /// As in the library; in an acknowledgement, the term of the entry at `index`.
+    /// Has the same meaning as in the library. In an acknowledgement, it is the term of the entry at `index`.
     pub log_term: u64,
     pub entries: Entries,
     pub commit: u64,
@@ -80,7 +80,7 @@ impl RaftRsProtocol {
             log_term = log_term.max(1);
         }
         let queued = self.node.raft.msgs.len();
-        // The only error is an answer from a node that is no longer a member.
+        // The only error is a response from a node that is no longer a member.
         let _ = self.node.step(eraftpb::Message {
             msg_type: KINDS[kind as usize].1,
             from: from.0,
@@ -104,16 +104,16 @@ impl RaftRsProtocol {
         }
     }
 
-    /// Whether the library must not see this message.
+    /// Returns whether this message must be hidden from the library.
     fn is_stale(&self, message: &Message) -> bool {
         let log = &self.node.raft.raft_log;
         match message.kind {
             // A follower acknowledges its commit index without comparing entries. A snapshot arrives without a term
-            // here, so the follower may have one from a later leader, with other entries than this leader's.
+            // here, so the follower may have a snapshot from a later leader, whose entries differ from this leader's.
             Kind::AppendResponse if !message.reject && message.term == self.node.raft.term => {
                 message.index > log.committed && !log.match_term(message.index, message.log_term)
             }
-            // It was meant for an earlier disk of this node.
+            // The heartbeat was meant for an earlier disk of this node.
             Kind::Heartbeat => message.commit > log.last_index(),
             Kind::TimeoutNow => !self.may_campaign(),
             _ => false,
@@ -121,7 +121,7 @@ impl RaftRsProtocol {
     }
 }
 
-/// The library's `data` is the command, and its `context` the rest of the entry.
+/// Converts an entry for the library: `data` holds the command, and `context` holds the rest of the entry.
 pub(crate) fn to_library(entry: &Entry) -> eraftpb::Entry {
     let mut rest = entry.clone();
     let (entry_type, data) = match &mut rest.payload {
@@ -136,7 +136,8 @@ pub(crate) fn to_library(entry: &Entry) -> eraftpb::Entry {
     eraftpb::Entry { entry_type, index, term, data: data.0, context: context.into(), ..eraftpb::Entry::default() }
 }
 
-/// An entry without a context is the no-op that the library of node `me` appends when it is elected.
+/// Converts an entry from the library. An entry without a context is the no-op that the library of node `me` appends
+/// when it is elected.
 pub(crate) fn from_library(entry: &eraftpb::Entry, me: NodeId) -> SharedEntry {
     if entry.context.is_empty() {
         let (index, ballot) = (LogIndex(entry.index), Ballot::new(entry.term, me));

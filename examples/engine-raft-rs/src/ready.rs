@@ -75,8 +75,9 @@ impl RaftRsProtocol {
         }
     }
 
-    /// The library drops reads until the leader has committed an entry of its term. With one voter it answers without
-    /// asking, even at a removed leader, which is not that voter.
+    /// Passes waiting reads to the library once that is safe. The library drops reads until the leader has committed an
+    /// entry of its term. With one voter it confirms a read without asking any peer, even at a removed leader, which is
+    /// not that voter.
     fn start_reads(&mut self) {
         if !self.leads() {
             self.waiting_reads.clear();

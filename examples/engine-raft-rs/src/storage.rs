@@ -18,9 +18,9 @@ use crate::message::to_library;
 pub(crate) struct Storage {
     me: NodeId,
     pub(crate) log: SequentialLog,
-    /// Its committed members are those that the library has applied.
+    /// The configurations in the log. The committed configuration is the one that the library has applied.
     pub(crate) configs: MembershipLog,
-    /// The answer to a log read, while the library sends it.
+    /// The result of a log read, kept while the library sends it.
     pub(crate) fetched: EntryCache,
     /// The first index of each range that the library wanted to send and is not cached.
     pub(crate) missing: RefCell<BTreeSet<LogIndex>>,
@@ -71,7 +71,7 @@ impl Storage {
             .map_err(|error| EngineError::Log { reason: format!("raft-rs does not start with it: {error}") })
     }
 
-    /// An entry without its content.
+    /// Returns an entry without its content.
     fn header(&self, index: u64) -> raft::Result<Entry> {
         let is_change = self.configs.uncommitted().any(|change| change.0 == index);
         let entry_type = if is_change { EntryType::EntryConfChangeV2 } else { EntryType::EntryNormal };
@@ -122,7 +122,7 @@ impl raft::Storage for Storage {
         Ok(self.log.last().index.0)
     }
 
-    /// The driver sends snapshots. The library would wait for the one that it has sent, which may never arrive.
+    /// The driver sends snapshots. The library would wait for a snapshot that it has sent, which may never arrive.
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
         self.lagging.borrow_mut().insert(NodeId(to));
         Err(StorageError::SnapshotTemporarilyUnavailable.into())

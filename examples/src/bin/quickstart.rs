@@ -28,7 +28,8 @@ fn sentence(members: &Membership) -> MemoryMachine<impl FnMut(&[u8]) -> Bytes + 
     })
 }
 
-/// A node is an engine with four parts. For persistent data use a log on disk, and for several machines a real network.
+/// Starts a node, which is an engine with four parts. To persist data, use a log on disk. To run on several machines,
+/// use a real network.
 fn start(node: NodeId, members: &Membership, network: &MemoryNetwork) -> Result<Replica, Box<dyn Error>> {
     let parts = Parts {
         log: Arc::new(MemoryLog::default()),
@@ -53,7 +54,7 @@ fn start(node: NodeId, members: &Membership, network: &MemoryNetwork) -> Result<
         requests_max: 1024,
         snapshots: SnapshotSettings::on_demand(),
     };
-    // Or `engine_multipaxos::MultiPaxos`. Nothing else changes.
+    // To use Multi-Paxos, write `engine_multipaxos::MultiPaxos` here. Nothing else changes.
     Ok(replica::start::<Raft, _, _, _, _>(config, parts)?)
 }
 
@@ -73,12 +74,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("entry {}: {}", applied.index, String::from_utf8_lossy(&applied.reply));
     }
 
-    // Two of three are a majority: without the leader they elect another one.
+    // Two of three nodes are a majority, so they elect a new leader when the old leader stops.
     let leader = nodes[0].status().engine.leader;
     let at = members.voters.iter().position(|node| Some(*node) == leader).ok_or("no leader is known")?;
     nodes.remove(at).shutdown().await;
     // A command that is sent to the old leader would have an unknown outcome. A read can be repeated, so it waits for
-    // the new one.
+    // the new leader.
     nodes[0].read_barrier(ReadMode::Index, TIMEOUT).await?;
     let applied = nodes[0].propose(Bytes::from("still"), TIMEOUT).await?;
     println!("entry {}: {}", applied.index, String::from_utf8_lossy(&applied.reply));

@@ -1,8 +1,9 @@
-//! Finds a small part of a history that no order explains.
+//! Finds a small part of a history that has no valid order.
 //!
-//! First the shortest beginning of the history without an order, then as few constraints as possible: reads are removed,
-//! and writes may take effect at any time or never. Each change only allows more orders, so a part without an order proves
-//! that the whole has none. Writes are not simply removed: a read of their value would then look wrong.
+//! The search first finds the shortest prefix of the history that has no valid order. It then drops as many constraints
+//! as possible: reads are removed, and writes may take effect at any time or never. Each change only allows more
+//! orders, so a part without an order proves that the whole history has none. Writes are not simply removed: a read of
+//! their value would then look wrong.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -12,10 +13,10 @@ use super::search::{SearchLimits, SearchResult, search};
 use super::states::{State, States};
 use super::{Action, Operation, quoted};
 
-/// The limits of all searches for a smaller part together.
+/// The maximum number of states for all searches for a smaller part together.
 const STATES_MAX: usize = 500_000;
 const SEARCHES_MAX: usize = 4_000;
-/// The limit of one search.
+/// The maximum number of states for a single search.
 const SEARCH_STATES_MAX: usize = 20_000;
 const POSSIBLE_VALUES_MAX: usize = 8;
 
@@ -23,19 +24,20 @@ const POSSIBLE_VALUES_MAX: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counterexample {
     pub key: String,
-    /// Indexes in the history, in the order of their calls.
+    /// The indexes of the operations in the history, in call order.
     pub operations: Vec<usize>,
-    /// Those of them that may take effect at any time after their call, or never: there is still no order.
+    /// The subset of `operations` that may take effect at any time after their call, or never, and still leave no valid
+    /// order.
     pub unconstrained: Vec<usize>,
-    /// The operation at whose return the history breaks. Up to just before it there is an order.
+    /// The operation at whose return the history stops being linearizable.
     pub breaks_at: usize,
-    /// If that operation reads: values that it could have seen instead, not necessarily all.
+    /// If `breaks_at` is a read, some of the values that it could have seen instead.
     pub possible_values: Vec<Option<String>>,
-    /// Whether no operation had begun by then to write what that operation saw.
+    /// Whether the value that `breaks_at` saw is not written by any operation that had begun by then.
     pub is_never_written: bool,
 }
 
-/// Finds a small part without an order in the steps of a key, which have none.
+/// Finds a small counterexample among the steps of a key. The steps must have no valid order.
 pub(super) fn find(key: &str, steps: &[Step], states: &mut States, limits: SearchLimits) -> Counterexample {
     let mut minimizer = Minimizer { states, limits, searches_left: SEARCHES_MAX, states_left: STATES_MAX };
     let beginning = minimizer.shortest_beginning(steps);
@@ -121,7 +123,7 @@ impl Minimizer<'_> {
     fn possible_values(&mut self, steps: &[Step], read: &Step) -> Vec<Option<String>> {
         let (Effect::Read(seen), Some(end)) = (read.effect, read.deadline) else { return Vec::new() };
         let others = steps.iter().filter(|step| step.call <= end && step.operation != read.operation);
-        // What others saw later may depend on writes that are not called yet.
+        // Values that other steps saw later may depend on writes that have not been called yet.
         let observes = |step: &Step| matches!(step.effect, Effect::Read(_) | Effect::Cas { .. });
         let known = |step: &Step| if step.deadline > Some(end) && observes(step) { relax(step) } else { Some(*step) };
         let others: Vec<Step> = others.filter_map(known).collect();
@@ -151,11 +153,11 @@ fn simplify(steps: Vec<Step>, states: &States) -> Vec<Step> {
     steps
 }
 
-/// Removes optional steps of which there are more of a kind than can be of use.
+/// Removes surplus optional steps: those beyond the number of their kind that an order can use.
 ///
 /// Between two steps with a deadline, everything before the last put or delete has no effect, and neither do steps that
-/// lead from a state back to it. So no such step is needed twice there, and those that were called first serve as well as
-/// any. Appends are different: each makes the value longer.
+/// lead from a state back to itself. So no such step is needed twice there, and the earliest calls serve as well as any
+/// others. Appends are different: each append makes the value longer.
 fn remove_surplus(steps: &mut Vec<Step>) {
     let mandatory = steps.iter().filter(|step| step.deadline.is_some()).count();
     steps.sort_by_key(|step| (step.call, step.operation));
@@ -170,7 +172,7 @@ fn remove_surplus(steps: &mut Vec<Step>) {
     });
 }
 
-/// The steps as they are known at the time `end`: what has not returned yet may take effect later or never.
+/// Returns the steps as known at time `end`. A step that has not returned yet may take effect later or never.
 fn beginning(steps: &[Step], end: u64) -> Vec<Step> {
     let called = steps.iter().filter(|step| step.call <= end);
     called.filter_map(|step| if step.deadline > Some(end) { relax(step) } else { Some(*step) }).collect()
@@ -181,7 +183,7 @@ fn relax_range(steps: &[Step], range: Range<usize>) -> Vec<Step> {
     steps.filter_map(|(index, step)| if range.contains(&index) { relax(step) } else { Some(*step) }).collect()
 }
 
-/// Makes the step optional. An optional read is nothing.
+/// Makes the step optional. Returns `None` for a read, because an optional read constrains nothing.
 fn relax(step: &Step) -> Option<Step> {
     let is_read = matches!(step.effect, Effect::Read(_));
     (!is_read).then_some(Step { deadline: None, ..*step })

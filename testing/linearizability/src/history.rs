@@ -17,10 +17,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::{Action, Model, Operation, Outcome};
 
 pub const OPERATIONS_MAX: usize = 1_000_000;
-/// The longest line in bytes: two values at the service's limit with every byte escaped.
+/// The maximum line length in bytes. It fits two values at the service's limit with every byte escaped.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 
-/// Lines are counted from 1.
+/// An error in reading a history. Line numbers start at 1.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     #[error("{line}: {problem}")]

@@ -7,7 +7,7 @@
 //!                                                        limit reached: unknown
 //! ```
 //!
-//! A history is linearizable exactly if the part of each key is (their locality theorem).
+//! A history is linearizable if and only if each key's subhistory is (their locality theorem).
 //!
 //! - `ok`: the operation took effect between its call and its return. Operations that share one nanosecond overlap.
 //! - `unknown`, or no return: it takes effect at any time after its call, or never. A get says nothing.
@@ -36,13 +36,13 @@ use plan::steps_of;
 use search::{SearchLimits, SearchResult, search};
 use states::States;
 
-/// An operation of a client. Times are in nanoseconds, of one clock for the whole history.
+/// A client's operation. Times are in nanoseconds, on one clock for the whole history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     pub client: u64,
     pub action: Action,
     pub call: u64,
-    /// `None` if the client never got an answer.
+    /// The return time, or `None` if the client never got a response.
     pub returned: Option<u64>,
     pub outcome: Outcome,
 }
@@ -68,7 +68,7 @@ pub enum Action {
     Delete {
         key: String,
     },
-    /// Compare-and-set. One that failed says nothing about the value: it may have been refused for another reason.
+    /// Compare-and-set. A failure says nothing about the value: the request may have been refused for another reason.
     Cas {
         key: String,
         from: Option<String>,
@@ -88,9 +88,9 @@ pub enum Action {
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
     Ok,
-    /// It had no effect.
+    /// The operation had no effect.
     Fail,
-    /// It took effect, or will, or never does.
+    /// The operation may have taken effect, may do so later, or may never do so.
     Unknown,
 }
 
@@ -102,12 +102,12 @@ pub enum Model {
     Register,
 }
 
-/// When the search gives up. With `states_max` alone the verdict is the same on every machine.
+/// The limits at which the search gives up. With `states_max` alone, the result is the same on every machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most states to visit for one key; each takes some 300 bytes.
+    /// The maximum number of states to visit for one key. Each state takes about 300 bytes.
     pub states_max: usize,
-    /// The longest time for the whole check.
+    /// The time limit for the whole check.
     pub time_max: Option<Duration>,
 }
 
@@ -136,8 +136,8 @@ pub enum UnknownReason {
 
 /// Checks a history in which no key exists at first.
 ///
-/// The search is complete, so it can take exponential time where many overlapping writes have the same effect. Then the
-/// limits end it.
+/// The search is complete, so it can take exponential time if many overlapping writes have the same effect. It then
+/// stops at `limits`.
 pub fn check(history: &[Operation], model: Model, limits: &Limits) -> CheckResult {
     if let Some(operation) = history.iter().position(|operation| !model.has(&operation.action)) {
         return CheckResult::Unknown(UnknownReason::NotInModel { operation });
@@ -180,7 +180,7 @@ impl Model {
 }
 
 impl Operation {
-    /// The time by which it took effect, or read its value, if that is certain.
+    /// Returns the time by which the operation took effect or read its value, if that is certain.
     pub(crate) fn deadline(&self) -> Option<u64> {
         let expected = if matches!(self.action, Action::CasRefused { .. }) { Outcome::Fail } else { Outcome::Ok };
         self.returned.filter(|_| self.outcome == expected)

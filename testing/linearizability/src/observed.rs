@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::plan::{Effect, Step};
 use super::states::{State, States};
 
-/// The most bytes to search for the pieces of appends. Above it every append counts as observable.
+/// The maximum number of bytes to search for appended pieces. Above this limit, every append counts as observable.
 const SEARCHED_BYTES_MAX: usize = 1 << 30;
 
 /// All observed values, sorted; an absent key sorts first. A value's rank is its place in this order.
@@ -15,7 +15,7 @@ const SEARCHED_BYTES_MAX: usize = 1 << 30;
 pub(super) struct Observed {
     values: Vec<Option<Arc<str>>>,
     ranks: HashMap<State, usize>,
-    /// The values that are no prefix of another.
+    /// The values that are not a prefix of another value.
     longest: Vec<Arc<str>>,
     has_appends: bool,
     searches_pieces: bool,
@@ -50,7 +50,7 @@ impl Observed {
         self.ranks.get(&state).copied()
     }
 
-    /// The ranks of the observed values that are this state or that appends can make of it.
+    /// Returns the ranks of the observed values that equal this state or can be reached from it by appends.
     pub(super) fn reachable_from(&self, state: State, states: &States) -> Range<usize> {
         if state == State::ABSENT {
             let absent = self.values.partition_point(Option::is_none);
@@ -72,7 +72,7 @@ impl Observed {
             Effect::Read(_) => true,
             Effect::Write(state) | Effect::Cas { to: state, .. } => !self.reachable_from(state, states).is_empty(),
             Effect::Append(piece) => match states.text(piece) {
-                // An append of nothing creates an absent key.
+                // An empty append creates the key if it is absent.
                 Some(piece) if self.searches_pieces && !piece.is_empty() => {
                     self.longest.iter().any(|text| text.contains(&*piece))
                 }

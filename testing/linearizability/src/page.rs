@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use super::{CheckResult, Operation, Outcome};
 
 const OPERATIONS_MAX: usize = 2_000;
-/// Of a longer history only the key of the counterexample is drawn.
+/// If a history has more operations than this, only the counterexample's key is drawn.
 const ALL_KEYS_MAX: usize = 400;
 
-/// Draws a history and its verdict. Of a long history the page shows the operations around the counterexample, and says so.
+/// Draws a history and its check result. For a long history, the page shows only the operations around the
+/// counterexample, and says so.
 pub fn page(history: &[Operation], verdict: &CheckResult, title: &str) -> String {
     let (class, headline, summary, details) = match verdict {
         CheckResult::Linearizable => {
@@ -73,7 +74,7 @@ pub fn page(history: &[Operation], verdict: &CheckResult, title: &str) -> String
     )
 }
 
-/// The latest time at which it can have taken effect.
+/// Returns the latest time at which the operation can have taken effect.
 fn end(operation: &Operation) -> Option<u64> {
     operation.returned.filter(|_| operation.outcome != Outcome::Unknown)
 }
@@ -87,7 +88,8 @@ fn drawn(history: &[Operation], verdict: &CheckResult) -> Vec<usize> {
     {
         drawn.retain(|index| history[*index].action.key() == found.key);
         if drawn.len() > OPERATIONS_MAX {
-            // The last operations before the history breaks, and as many of the counterexample's as there is room for.
+            // Draw the last operations before the history breaks, and as many of the counterexample's operations as
+            // fit.
             let breaks_at = history[found.breaks_at].returned;
             let end = drawn.partition_point(|index| Some(history[*index].call) <= breaks_at);
             let involved = found.operations.iter().rev().take(OPERATIONS_MAX / 2).copied();

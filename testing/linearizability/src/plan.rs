@@ -37,7 +37,7 @@ pub(super) struct Step {
     /// Its index in the history.
     pub(super) operation: usize,
     pub(super) call: u64,
-    /// The latest time at which it takes effect. An optional step has none: it may never take effect.
+    /// The latest time at which the step takes effect. An optional step has no deadline: it may never take effect.
     pub(super) deadline: Option<u64>,
     pub(super) effect: Effect,
 }
@@ -84,14 +84,14 @@ pub(super) fn remove_unobservable(mut steps: Vec<Step>, states: &States) -> Vec<
 pub(super) struct Facts {
     /// The state that must precede the step.
     pub(super) needs: Option<State>,
-    /// The state that the step must produce, if only it can.
+    /// The state that the step must produce because no other step can.
     pub(super) must_produce: Option<State>,
     /// The needed states that the step can produce.
     pub(super) produces: Vec<State>,
     pub(super) is_observable: bool,
     /// The rank of the value that the step observes.
     pub(super) observes: Option<usize>,
-    /// For an optional step, the optional step before it with the same effect.
+    /// For an optional step, the previous optional step with the same effect.
     pub(super) same_before: Option<usize>,
 }
 
@@ -103,12 +103,13 @@ pub(super) struct Plan {
     /// The number of steps with a deadline.
     pub(super) mandatory: usize,
     pub(super) by_call: Vec<usize>,
-    /// For each step with a deadline: all steps with a deadline that are called by then have a lower id than this.
+    /// For each step with a deadline, an exclusive upper bound on the ids of the mandatory steps called by that
+    /// deadline.
     pub(super) reach: Vec<usize>,
     pub(super) facts: Vec<Facts>,
-    /// By the state's slot, the steps that need the state, in the order of their ids.
+    /// The steps that need each state, in id order. Indexed by the state's slot.
     pub(super) needed_by: Vec<Vec<usize>>,
-    /// By the state's slot, the steps that can produce the state, in the order of their calls.
+    /// The steps that can produce each state, in call order. Indexed by the state's slot.
     pub(super) producers: Vec<Vec<usize>>,
     /// The steps with a deadline that replace the whole value.
     pub(super) replacing: Vec<usize>,
@@ -177,7 +178,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Notes that the step must produce the state. Returns the state that it needs for that.
+    /// Records that the step must produce the state. Returns the state that must then precede the step.
     fn require(&mut self, id: usize, state: State, states: &mut States) -> Result<Option<State>, Contradiction> {
         let facts = &mut self.facts[id];
         match self.steps[id].effect {
@@ -228,7 +229,7 @@ fn reach(steps: &[Step], mandatory: usize, by_call: &[usize]) -> Vec<usize> {
     steps[..mandatory].iter().map(reach_of).collect()
 }
 
-/// The steps by what they can produce.
+/// An index of the steps by the states that they can produce.
 struct Producers {
     by_value: HashMap<State, Vec<usize>>,
     by_piece: HashMap<Arc<str>, Vec<usize>>,

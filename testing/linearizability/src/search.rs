@@ -1,8 +1,9 @@
-//! Searches an order of one key's steps: Wing & Gong's algorithm with Lowe's refinements ("Testing for linearizability",
-//! 2017).
+//! Searches for a valid order of one key's steps, using Wing & Gong's algorithm with Lowe's refinements ("Testing for
+//! linearizability", 2017).
 //!
-//! The search goes from return to return. If the operation that returns has not taken effect yet, either it or another
-//! that was called by then takes effect now. Later is early enough for all others (just-in-time linearization).
+//! The search goes from return to return. If the returning operation has not taken effect yet, then either it or
+//! another operation that was called by then takes effect now. All other operations can wait (just-in-time
+//! linearization).
 //!
 //! These rules prune the search and lose no order:
 //!
@@ -25,7 +26,7 @@ use super::states::{State, States};
 
 /// The clock is read once per this many states.
 const CLOCK_INTERVAL: usize = 256;
-/// The most explored sets of optional steps that a new one is compared with.
+/// The maximum number of explored sets of optional steps that a new set is compared with.
 const COMPARED_SETS_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +44,7 @@ pub(super) enum SearchResult {
     TimeLimit,
 }
 
-/// Searches an order of the steps of one key, which is absent at first.
+/// Searches for a valid order of the steps of one key. The key is initially absent.
 pub(super) fn search(steps: &[Step], states: &mut States, limits: SearchLimits) -> SearchResult {
     match Plan::new(steps, states) {
         Ok(plan) => Search::new(&plan, states).run(limits),
@@ -69,10 +70,10 @@ struct Search<'a> {
     state: State,
     /// The remaining step with the earliest deadline.
     due: usize,
-    /// By the state's slot, the number of remaining steps that need the state.
+    /// The number of remaining steps that need each state. Indexed by the state's slot.
     needed: Vec<u32>,
     reachable: HashMap<State, Range<usize>>,
-    /// By everything else in a position, the sets of optional steps that were taken.
+    /// The sets of optional steps that were taken, keyed by the rest of the position.
     explored: HashMap<Box<[u64]>, BTreeSet<Box<[u64]>>>,
 }
 
@@ -151,16 +152,16 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The remaining steps that are called before the due one returns. Of optional steps with the same effect only the
-    /// first is among them.
+    /// Returns the remaining steps that are called before the due step returns. Among optional steps with the same
+    /// effect, only the first is included.
     fn called(&self) -> Vec<usize> {
         let deadline = self.plan.steps[self.due].deadline;
         let called = self.remaining.iter().take_while(|id| Some(self.plan.steps[*id].call) <= deadline);
         called.filter(|id| self.plan.facts[*id].same_before.is_none_or(|before| self.is_taken[before])).collect()
     }
 
-    /// The steps that can take effect next: the due one first, then those that produce the state that it needs, then the
-    /// others by their deadlines.
+    /// Lists the steps that can take effect next: first the due step, then the steps that produce the state it needs,
+    /// then the others by deadline.
     fn branch(&mut self) -> Branch {
         let mut called = self.called();
         called.sort_unstable();
@@ -185,7 +186,7 @@ impl<'a> Search<'a> {
         Branch { candidates, next: 0, state: self.state, due: self.due, taken: self.order.len() }
     }
 
-    /// The state after the step, or `None` if the step cannot take effect now.
+    /// Returns the state after the step, or `None` if the step cannot take effect now.
     fn result_of(&mut self, id: usize) -> Option<State> {
         let facts = &self.plan.facts[id];
         let result = match self.plan.steps[id].effect {
@@ -200,7 +201,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Lets the step take effect. Returns false if no order can begin like this, or if it need not.
+    /// Applies the step. Returns false if no valid order can begin this way, or if the branch need not be explored.
     fn take(&mut self, id: usize) -> bool {
         let before = self.state;
         let Some(result) = self.result_of(id) else { return false };
@@ -275,10 +276,10 @@ impl<'a> Search<'a> {
         (self.state, self.due) = (state, due);
     }
 
-    /// Notes the position. Returns false if it cannot lead further than an explored one: the same state and the same steps
-    /// with a deadline, and no optional step that was not taken there too.
+    /// Records the position. Returns false if an explored position subsumes it: both have the same state and have taken
+    /// the same mandatory steps, and the explored position has taken a subset of the optional steps.
     fn is_new_position(&mut self) -> bool {
-        // All steps below the due one are taken, and none above its reach is.
+        // All steps below the due step are taken, and no step above its reach is.
         let window = &self.is_taken[self.due..self.plan.reach[self.due]];
         let position = [self.due as u64, self.state.slot() as u64].into_iter().chain(words(window)).collect();
         let optional = &self.is_taken[self.plan.mandatory..];
@@ -291,7 +292,7 @@ impl<'a> Search<'a> {
         !explored.iter().take(COMPARED_SETS_MAX).any(|fewer| is_subset(fewer)) && explored.insert(optional)
     }
 
-    /// Replays the order. Whatever the search skipped, an accepted history is linearizable.
+    /// Replays the order, so that an accepted history is linearizable regardless of what the search skipped.
     fn replay(&mut self) -> Vec<(Step, State)> {
         let mut state = State::ABSENT;
         let mut latest_call = 0;

@@ -1,4 +1,4 @@
-//! Interned values of a key: two states are equal exactly if their numbers are.
+//! Interns the values of a key: two states are equal if and only if their numbers are.
 //!
 //! A thousand appends make values of kilobytes, and the search meets each of them many times. A value made by an append
 //! is therefore stored as the value before and the appended piece. Lookups compare length and rolling hash first, and
@@ -67,12 +67,12 @@ impl States {
         known.unwrap_or_else(|| self.add(Form::Text(text.into()), bytes, hash))
     }
 
-    /// The state of a key with this value; `None` means that the key does not exist.
+    /// Returns the state of a key with this value; `None` means that the key does not exist.
     pub(crate) fn of_value(&mut self, value: Option<&str>) -> State {
         value.map_or(State::ABSENT, |text| self.of_text(text))
     }
 
-    /// The state after `piece` is appended to `before`. An append to an absent key is a put.
+    /// Returns the state after `piece` is appended to `before`. An append to an absent key is a put.
     pub(crate) fn append(&mut self, before: State, piece: State) -> State {
         match before {
             State::ABSENT => return piece,
@@ -95,7 +95,7 @@ impl States {
         state
     }
 
-    /// The value; `None` for the three constants of [`State`].
+    /// Returns the state's value, or `None` for the three constants of [`State`].
     pub(crate) fn text(&self, state: State) -> Option<Arc<str>> {
         let mut pieces: Vec<&Arc<str>> = Vec::new();
         let mut rest = vec![state];

@@ -31,7 +31,7 @@ pub(crate) struct Mutant {
 pub(crate) enum Engine {
     Raft,
     Paxos,
-    /// Both in turn.
+    /// Both engines in turn.
     Switch,
 }
 
@@ -64,9 +64,9 @@ impl From<String> for FoundBy {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Edit {
-    /// Relative to the workspace.
+    /// The file's path, relative to the workspace.
     pub(crate) file: String,
-    /// An expression, or whole statements; occurs once in the file.
+    /// The expression or whole statements to replace. The text must occur once in the file.
     pub(crate) from: String,
     /// A longer text that contains `from` and occurs once in the file, if `from` alone occurs more often.
     pub(crate) within: Option<String>,

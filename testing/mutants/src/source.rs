@@ -18,7 +18,7 @@ use walkdir::WalkDir;
 use crate::Result;
 use crate::catalogue::{Edit, Mutant};
 
-/// Added to each file that has mutants.
+/// The code that is added to each file that has mutants.
 const SWITCH: &str = r#"
 fn mutant_is_active(name: &str) -> bool {
     static ACTIVE: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| std::env::var("MUTANT").ok());
@@ -103,7 +103,7 @@ struct Placed<'a> {
 
 fn mutated(text: &str, edits: &[(&str, &Edit)]) -> Result<String> {
     let mut placed = edits.iter().map(|(mutant, edit)| place(text, mutant, edit)).collect::<Result<Vec<_>>>()?;
-    // An edit inside another one comes after it.
+    // An edit inside another edit comes after it.
     placed.sort_by_key(|placed| (placed.at.start, std::cmp::Reverse(placed.at.end)));
     render(text, 0..text.len(), &placed)
 }

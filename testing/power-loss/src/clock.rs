@@ -13,7 +13,7 @@ use std::{fs, io, mem};
 use libc::{c_int, c_void, clockid_t, pthread_cond_t, pthread_mutex_t, timespec, timeval};
 
 const LINK: &CStr = c"POWER_LOSS_CLOCK";
-/// A later deadline is one of the wall clock: no machine has been up for 30 years.
+/// A later deadline must refer to the wall clock, because no machine has been up for 30 years.
 const UPTIME_SECONDS_MAX: i64 = 1_000_000_000;
 
 /// The wall clock of the processes that are started with its [`environment`](Clock::environment) and the library.
@@ -23,7 +23,8 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that keeps its offset at the absolute path `link`. It is right while nothing is there.
+    /// Creates a clock that stores its offset at the absolute path `link`. The offset is zero while the link does not
+    /// exist.
     pub fn at(link: PathBuf) -> Clock {
         Clock { link }
     }
@@ -32,7 +33,7 @@ impl Clock {
         (OsStr::from_bytes(LINK.to_bytes()).into(), self.link.clone().into())
     }
 
-    /// Sets the clock so far ahead of the machine's, also in running processes.
+    /// Sets the clock `seconds` ahead of the machine's clock. This also affects running processes.
     pub fn set_offset(&self, seconds: i64) -> io::Result<()> {
         let next = self.link.with_extension("new");
         std::os::unix::fs::symlink(seconds.to_string(), &next)?;
@@ -56,7 +57,7 @@ fn offset_seconds() -> i64 {
     usize::try_from(length).ok().and_then(|length| str::from_utf8(&text[..length]).ok()?.parse().ok()).unwrap_or(0)
 }
 
-/// The C library's own function. The caller guarantees that `F` is its type.
+/// Returns the C library's original function. The caller guarantees that `F` is its type.
 unsafe fn original<F: Copy>(cached: &OnceLock<F>, name: &CStr) -> F {
     *cached.get_or_init(|| {
         // SAFETY: the name is null-terminated.

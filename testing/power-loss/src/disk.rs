@@ -17,20 +17,20 @@ const BLOCK_BYTES: usize = 4096;
 /// What a power failure does to bytes that were not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnsyncedData {
-    /// All of them are lost.
+    /// All unsynced bytes are lost.
     Lost,
-    /// Some of them survive, chosen at random for each file with this seed.
+    /// Some unsynced bytes survive, chosen at random for each file with this seed.
     Torn(u64),
 }
 
 /// The effect of a power failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// Lost bytes at the ends of files, and bytes of lost files.
+    /// The number of bytes lost, at the ends of files and in lost files.
     pub bytes: u64,
-    /// Lost file names.
+    /// The number of file names lost.
     pub names: usize,
-    /// File names that reappeared because their removal was not durable.
+    /// The number of file names that reappeared because their removal was not durable.
     pub returned: usize,
 }
 
@@ -57,7 +57,7 @@ impl Disk {
         &self.root
     }
 
-    /// The environment variables for a process on this disk. `library` is the result of [`library_beside`].
+    /// Returns the environment variables for a process on this disk. `library` is the result of [`library_beside`].
     pub fn environment(&self, library: &Path) -> [(&'static str, OsString); 3] {
         [
             ("LD_PRELOAD", library.into()),
@@ -96,7 +96,7 @@ impl Disk {
         self.shadow.arm_sync_failure()
     }
 
-    /// Whether that sync has failed.
+    /// Returns whether the sync requested by [`fail_next_sync`](Disk::fail_next_sync) has failed.
     pub fn has_sync_failed(&self) -> bool {
         self.shadow.has_sync_failed()
     }
@@ -130,7 +130,7 @@ impl Disk {
         self.shadow.delay_syncs(delay)
     }
 
-    /// Lets syncs pass at once again, also those that hang. Changes nothing if there is no delay.
+    /// Removes the sync delay and releases hanging syncs. Does nothing if there is no delay.
     pub fn end_sync_delay(&self) -> io::Result<()> {
         self.shadow.end_sync_delay()
     }
@@ -154,7 +154,7 @@ impl Disk {
         self.shadow.make_room()
     }
 
-    /// Resets the shadow: all present files are durable.
+    /// Resets the shadow: all existing files are durable.
     fn reset_shadow(&self) -> io::Result<()> {
         clear(self.shadow.directory())?;
         let mut waiting = vec![self.root.clone()];
@@ -172,7 +172,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Checks that no synced bytes were overwritten. Impossible after a failed sync, which leaves zeros.
+    /// Checks that no synced bytes were overwritten. The check is impossible after a failed sync, which leaves zeros.
     fn check_append_only(&self) -> io::Result<()> {
         if self.shadow.has_sync_failed() {
             return Ok(());
@@ -271,7 +271,7 @@ fn tear(bytes: &mut Vec<u8>, live: &[u8], rng: &mut Rng) {
 struct Rng(u64);
 
 impl Rng {
-    /// A random number below `bound`, which must not be zero. Slightly biased.
+    /// Returns a random number below `bound`, which must not be zero. Slightly biased.
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;
@@ -291,7 +291,7 @@ fn read_if_exists(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// All files below `root` with their lengths.
+/// Returns all files below `root` with their lengths.
 fn sizes(root: &Path) -> io::Result<BTreeMap<PathBuf, u64>> {
     let mut found = BTreeMap::new();
     let mut waiting = vec![root.to_owned()];

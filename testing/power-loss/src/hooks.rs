@@ -33,14 +33,14 @@ struct ProcessDisk {
     kill_at: Option<u64>,
 }
 
-/// The file or directory to sync, in its present state.
+/// The file or directory to sync, in its current state.
 enum SyncTarget {
     Bytes { inode: Inode, length: u64 },
     Names { inode: Inode, names: Vec<Name> },
 }
 
 impl ProcessDisk {
-    /// `None` in a process that was not started on a disk, such as the test itself.
+    /// Returns this process's disk, or `None` if the process was not started on a disk, like the test itself.
     fn get() -> Option<&'static ProcessDisk> {
         static DISK: OnceLock<Option<ProcessDisk>> = OnceLock::new();
         let disk = DISK.get_or_init(|| {
@@ -54,7 +54,7 @@ impl ProcessDisk {
         disk.as_ref()
     }
 
-    /// The path of an open file or directory, if it is below the root.
+    /// Returns the path of an open file or directory, if it is below the root.
     fn path(&self, fd: c_int) -> Option<PathBuf> {
         fs::read_link(format!("/proc/self/fd/{fd}")).ok().filter(|path| path.starts_with(&self.root))
     }
@@ -100,7 +100,7 @@ impl ProcessDisk {
     }
 }
 
-/// Aborts the process: without the record, the test would take durable data for lost.
+/// Aborts the process: without the record, the test would treat durable data as lost.
 fn abort(doing: &str, error: &io::Error) -> ! {
     eprintln!("power-loss: cannot {doing}: {error}");
     std::process::abort()
@@ -210,7 +210,7 @@ extern "C" fn fallocate(fd: c_int, mode: c_int, offset: off_t, length: off_t) ->
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fstatvfs(fd: c_int, found: *mut libc::statvfs) -> c_int {
     type Function = unsafe extern "C" fn(c_int, *mut libc::statvfs) -> c_int;
-    // It is no system call, so the C library's own function is called.
+    // This is not a system call, so the C library's own function is called.
     // SAFETY: the name is null-terminated.
     let next = unsafe { libc::dlsym(libc::RTLD_NEXT, c"fstatvfs".as_ptr()) };
     if next.is_null() {

@@ -59,12 +59,12 @@ impl Shadow {
         &self.directory
     }
 
-    /// The hard link to the file.
+    /// Returns the hard link to the file.
     pub(crate) fn live(&self, inode: Inode) -> PathBuf {
         self.directory.join(format!("{inode}.live"))
     }
 
-    /// The copy of its durable bytes.
+    /// Returns the path of the copy of the file's durable bytes.
     pub(crate) fn durable(&self, inode: Inode) -> PathBuf {
         self.directory.join(format!("{inode}.durable"))
     }
@@ -149,7 +149,7 @@ impl Shadow {
         fs::rename(written, self.names(directory))
     }
 
-    /// The durable names of a directory; none if it was never synced.
+    /// Returns the durable names of a directory; none if it was never synced.
     pub(crate) fn durable_names(&self, directory: Inode) -> io::Result<Vec<Name>> {
         let text = match fs::read_to_string(self.names(directory)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -186,7 +186,7 @@ impl Shadow {
         self.create_flag(FAIL_NEXT_SYNC)
     }
 
-    /// Whether this sync must fail. The rename succeeds for one caller only.
+    /// Returns whether this sync must fail. The rename succeeds for only one caller.
     pub(crate) fn take_sync_failure(&self) -> bool {
         fs::rename(self.directory.join(FAIL_NEXT_SYNC), self.directory.join(SYNC_FAILED)).is_ok()
     }
@@ -199,12 +199,12 @@ impl Shadow {
         fs::write(self.directory.join(KILL_AT_SYNC), sync.to_string())
     }
 
-    /// The sync at which to kill the process, counted from 1.
+    /// Returns the sync at which to kill the process, counted from 1.
     pub(crate) fn kill_at_sync(&self) -> Option<u64> {
         fs::read_to_string(self.directory.join(KILL_AT_SYNC)).ok()?.parse().ok()
     }
 
-    /// Delays every sync, also those that wait already.
+    /// Delays every sync, including syncs that are already waiting.
     pub(crate) fn delay_syncs(&self, delay: Duration) -> io::Result<()> {
         let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
         self.replace_flag(SYNC_DELAY, delay_ms.to_string().as_bytes())
@@ -214,7 +214,7 @@ impl Shadow {
         self.remove_flag(SYNC_DELAY)
     }
 
-    /// Waits for as long as syncs are delayed at present.
+    /// Waits until the current sync delay has passed.
     pub(crate) fn wait_for_sync_delay(&self) {
         let since = Instant::now();
         while self.sync_delay().is_some_and(|delay| since.elapsed() < delay) {
@@ -254,7 +254,7 @@ impl Shadow {
         fs::remove_file(self.directory.join(FULL))
     }
 
-    /// The path below which the disk is full.
+    /// Returns the path below which the disk is full.
     pub(crate) fn full(&self) -> Option<PathBuf> {
         let path = fs::read(self.directory.join(FULL)).ok()?;
         Some(PathBuf::from(OsString::from_vec(path)))
@@ -264,7 +264,7 @@ impl Shadow {
         File::create(self.directory.join(flag)).map(drop)
     }
 
-    /// Changes nothing if there is no such flag.
+    /// Removes a flag, if it exists.
     fn remove_flag(&self, flag: &str) -> io::Result<()> {
         match fs::remove_file(self.directory.join(flag)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -272,7 +272,7 @@ impl Shadow {
         }
     }
 
-    /// In one step, so that no process reads half of it.
+    /// Replaces a flag atomically, so that no process reads half of it.
     fn replace_flag(&self, flag: &str, content: &[u8]) -> io::Result<()> {
         let written = self.directory.join(format!("{flag}.new"));
         fs::write(&written, content)?;

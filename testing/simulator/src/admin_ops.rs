@@ -37,12 +37,12 @@ impl<P: Protocol> World<P> {
         Ok(Some(id))
     }
 
-    /// The era after the last StopSign that is chosen.
+    /// Returns the era that follows the last chosen StopSign.
     pub fn era(&self) -> Era {
         self.checks.configurations().era_at(LogIndex(u64::MAX))
     }
 
-    /// The configuration of these voters and learners, each with its current disk.
+    /// Returns a configuration of these voters and learners, each with its current disk.
     pub fn members(
         &self,
         version: u64,
@@ -57,7 +57,7 @@ impl<P: Protocol> World<P> {
         Membership { version, ..members }
     }
 
-    /// The latest configuration that is chosen.
+    /// Returns the latest chosen configuration.
     pub fn chosen_membership(&self) -> Arc<Membership> {
         self.checks.configurations().latest_chosen().1.clone()
     }
@@ -66,8 +66,8 @@ impl<P: Protocol> World<P> {
         self.chosen_membership().version
     }
 
-    /// The configurations whose quorums matter, the oldest first: those that may still decide an index, and those that
-    /// alone hold decided entries on their disks. An older one drops out once a quorum of its successor holds
+    /// Returns the configurations whose quorums matter, oldest first. A configuration matters if it may still decide an
+    /// index, or if only its disks hold some decided entries. It drops out once a quorum of its successor holds
     /// everything that it decided.
     pub fn active_configurations(&self) -> Vec<Arc<Membership>> {
         let configurations = self.checks.configurations();
@@ -127,7 +127,8 @@ impl<P: Protocol> World<P> {
         (disk.base().index.0 + 1..=through.0).all(is_chosen)
     }
 
-    /// A smallest set of recoverable nodes with a quorum of every active configuration; `None` if there is none.
+    /// Returns a smallest set of recoverable nodes that contains a quorum of every active configuration, if there is
+    /// such a set.
     pub fn majority_to_repair(&mut self, seed: u64) -> Option<BTreeSet<NodeId>> {
         self.update_atlas();
         self.atlas.majority_to_repair(seed)

@@ -1,4 +1,4 @@
-//! Reads, and the answers to clients.
+//! Serves reads and collects the responses to clients.
 
 use bytes::Bytes;
 use consensus_api::{Input, LogIndex, NodeId, ReadMode, Rejection, RequestId};
@@ -11,7 +11,7 @@ use crate::world::World;
 
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRead {
-    /// `None`: the client asks for the read index alone.
+    /// The key to read, or `None` if the client asks only for the read index.
     key: Option<Vec<u8>>,
     pub(crate) mode: ReadMode,
     messages_received: u64,
@@ -26,7 +26,7 @@ pub enum ReadPath {
     Lease,
     /// The read was an entry of the log.
     Log,
-    /// A quorum answered, without a leader.
+    /// A quorum responded, and no leader was involved.
     Quorum,
 }
 
@@ -80,13 +80,13 @@ impl<P: Protocol> World<P> {
         Ok(Some(id))
     }
 
-    /// A stale read: the value in the node's tables.
+    /// Performs a stale read: returns the value in the node's tables.
     pub fn read_stale(&mut self, node: NodeId, key: &[u8]) -> Result<Option<Item>, Violation> {
         self.record(Event::StaleRead(node));
         self.peek(node, key)
     }
 
-    /// The value in a node's tables, whether or not a client may read it.
+    /// Returns the value in a node's tables, whether or not a client may read it.
     pub fn peek(&self, node: NodeId, key: &[u8]) -> Result<Option<Item>, Violation> {
         let Some(found) = self.nodes.get(&node).map(|node| node.peek(key)) else { return Ok(None) };
         found.map_err(|error| Violation::engine(node, error))
@@ -96,7 +96,7 @@ impl<P: Protocol> World<P> {
         self.answers = Some(Vec::new());
     }
 
-    /// The answers since the last call.
+    /// Takes the responses collected since the last call.
     pub fn take_answers(&mut self) -> Vec<Answer> {
         self.answers.as_mut().map(std::mem::take).unwrap_or_default()
     }
@@ -107,7 +107,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Answers a read with the value in the node's tables.
+    /// Responds to a read with the value in the node's tables.
     pub(crate) fn serve_read(&mut self, node: NodeId, id: RequestId) -> Result<(), Violation> {
         let applied = self.applied(node).unwrap_or_default();
         self.serve_read_at(node, id, applied)
@@ -126,7 +126,8 @@ impl<P: Protocol> World<P> {
         Ok(())
     }
 
-    /// A node in a cluster of several that has received no message since the request must have used a lease.
+    /// Infers how the read was confirmed. In a multi-node cluster, a node that has received no message since the
+    /// request must have used a lease.
     fn read_path(&self, node: NodeId, pending_reads: &PendingRead) -> ReadPath {
         let is_alone = self.status(node).is_none_or(|status| status.membership.all_voters().count() == 1);
         let messages_received = self.process(node).map_or(0, |process| process.messages_received);

@@ -1,5 +1,5 @@
-//! Replaces the driver's applier thread: applies committed entries in batches, answers clients and installs snapshots,
-//! one job at a time.
+//! Replaces the driver's applier thread: applies committed entries in batches, responds to clients and installs
+//! snapshots, one job at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const DIGEST_EVERY: u64 = 8;
 #[derive(Clone, Debug)]
 pub(crate) enum Job {
     Apply {
-        /// The number of installations that the engine knew of when it committed the entries.
+        /// The number of snapshot installations that the engine knew of when it committed the entries.
         epoch: u64,
         entries: Vec<SharedEntry>,
     },
@@ -148,8 +148,8 @@ impl<P: Protocol> World<P> {
         self.checks.check_table_membership(id, &state)
     }
 
-    /// Answers the clients before the engine hears of the batch, as the applier does. Returns true if the node has
-    /// crashed in between.
+    /// Responds to the clients before the engine is told of the batch, as the applier does. Returns true if the node
+    /// has crashed in between.
     fn answer_clients(&mut self, id: NodeId, entries: &[SharedEntry], replies: Vec<Bytes>) -> Result<bool, Violation> {
         let Some(boot) = self.nodes.get(&id).map(|node| node.boot) else { return Ok(true) };
         let through = entries.last().map(|entry| entry.index).unwrap_or_default();

@@ -16,7 +16,7 @@ use crate::protocol::Protocol;
 use crate::world::World;
 
 impl<P: Protocol> World<P> {
-    /// The time in which all of these nodes can apply every entry that any node has logged.
+    /// Returns the time that these nodes need to apply every entry that any node has logged.
     pub(crate) fn catch_up_time(&self, nodes: &[NodeId]) -> Duration {
         let applied = nodes.iter().map(|node| self.applied(*node).unwrap_or_default()).min().unwrap_or_default();
         let (entries, bytes) = self.logged_after(applied);
@@ -29,14 +29,14 @@ impl<P: Protocol> World<P> {
         (round_trips + transmission + self.config.cpu.of(entries, bytes) + queued.unwrap_or_default()) * 2
     }
 
-    /// The size of the committed entries that this node has neither applied nor stored.
+    /// Returns the total size of the committed entries that this node has neither applied nor stored.
     pub(crate) fn missing_committed_bytes(&self, node: NodeId) -> usize {
         let unapplied = (self.applied(node).unwrap_or_default().0 + 1..=self.last_committed().0).map(LogIndex);
         let missing = unapplied.filter(|index| self.disk(node).is_none_or(|disk| disk.durable_entry(*index).is_none()));
         missing.filter_map(|index| self.checks.chosen_at(index)).map(|entry| entry.size_bytes()).sum()
     }
 
-    /// The number and the size of the entries after this index, including those that wait for a sync.
+    /// Returns the number and total size of the entries after this index, including entries that wait for a sync.
     fn logged_after(&self, index: LogIndex) -> (u64, u64) {
         let last = self.nodes.values().filter_map(|node| node.status()).map(|status| status.last_index).max();
         let last = last.unwrap_or_default().max(self.last_committed());

@@ -1,6 +1,6 @@
 //! The invariants. Each file checks one, after every event that could break it.
 //!
-//! The checks read every disk, also those of stopped nodes, and every answer to a client.
+//! The checks see every disk, including the disks of stopped nodes, and every response to a client.
 
 mod accepted_slots;
 mod agreement;
@@ -77,7 +77,7 @@ pub(crate) fn same_value(a: &Entry, b: &Entry) -> bool {
     a.payload == b.payload && a.log_time == b.log_time
 }
 
-/// What limited a trim at the time of its request.
+/// The limits that applied to a trim when it was requested.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retention {
     pub(crate) newest: LogIndex,
@@ -91,7 +91,7 @@ pub(crate) struct Retention {
 #[derive(Debug)]
 pub(crate) struct LogTrim {
     pub(crate) base: LogId,
-    /// `None` if an installed snapshot replaced the log.
+    /// The limits of the trim, or `None` if an installed snapshot replaced the log.
     pub(crate) retention: Option<Retention>,
     pub(crate) old_entries: Vec<SharedEntry>,
     pub(crate) hard_state: Option<Bytes>,
@@ -144,7 +144,7 @@ pub(crate) type Identity = (NodeId, StoreId);
 pub(crate) type IdentifiedDisk<'a> = (Identity, &'a Disk);
 
 impl Checks {
-    /// `window` is the number of slots that Multi-Paxos may have open.
+    /// Creates the checks. `window` is the number of slots that Multi-Paxos may have open.
     pub(crate) fn new(epochs: Epochs, founders: Membership, window: u64) -> Checks {
         Checks {
             muted: false,
@@ -169,7 +169,7 @@ impl Checks {
         }
     }
 
-    /// Call this before the first event. The default is a majority.
+    /// Sets the write quorum, which defaults to a majority. Call this before the first event.
     pub(crate) fn set_write_quorum(&mut self, write_quorum: WriteQuorum) {
         self.configurations.write_quorum = write_quorum;
     }
@@ -179,7 +179,7 @@ impl Checks {
         self.configurations.immediate_changes = is_on;
     }
 
-    /// Reports no more violations, so that only the clients' history can fail a run.
+    /// Stops reporting violations, so that only the clients' history can fail a run.
     pub(crate) fn mute(&mut self) {
         self.muted = true;
     }
@@ -195,7 +195,7 @@ impl Checks {
         if self.muted || is_skipped { Ok(()) } else { found }
     }
 
-    /// Restarts a node: it keeps what it has written, and nothing else.
+    /// Records a node's restart. The node keeps only what it has written.
     pub(crate) fn started(
         &mut self,
         (node, disk): NodeDisk<'_>,
@@ -210,7 +210,8 @@ impl Checks {
         self.report(order.and(ballots).and(recovered))
     }
 
-    /// Recovery keeps the entries above the base, as after an installation: the crash may have interrupted one.
+    /// Checks that recovery keeps the entries above the base, as after a snapshot installation: the crash may have
+    /// interrupted an installation.
     fn check_recovered_log(&mut self, (node, disk): NodeDisk<'_>, status: &EngineStatus) -> Result<(), Violation> {
         let base = disk.base();
         let entries = disk.durable_entries();
@@ -269,8 +270,8 @@ impl Checks {
         self.report(self.configurations.voted(voter))
     }
 
-    /// The engine issues a write. If it changes a Raft leader's voters, entries that it has sent before may be chosen
-    /// by that.
+    /// Records a write that the engine issues. If the write changes a Raft leader's voters, entries that the leader
+    /// sent earlier may become chosen.
     pub(crate) fn write_issued(
         &mut self,
         (node, _): Identity,
@@ -312,7 +313,7 @@ impl Checks {
         durability::written(write, self.agreement.committed(), (&self.configurations, disks))
     }
 
-    /// `commit` is the sender's commit index.
+    /// Checks an outgoing message. `commit` is the sender's commit index.
     pub(crate) fn sent(
         &mut self,
         node_disk: NodeDisk<'_>,
@@ -404,7 +405,8 @@ impl Checks {
         self.report(found)
     }
 
-    /// The engine processes the installation that its log was trimmed for; `next` is its next write.
+    /// Records that the engine has processed the installation for which its log was trimmed. `next` is the engine's
+    /// next write.
     pub(crate) fn install_reported(&mut self, node: NodeId, next: WriteId, state: &AppliedState) {
         self.log_matching.install_reported(node, next);
         self.configurations.installed(node, state);

@@ -4,9 +4,9 @@
 //! ```text
 //!            ┌──────────── think ◀────────────┐
 //!            ▼                                │ done · rejected too often · given up
-//!   draw an operation ──▶ send to a node ──▶ wait for the answer
+//!   draw an operation ──▶ send to a node ──▶ wait for a response
 //!                           ▲                 │
-//!                           └─────────────────┘ rejected, or (in a session) no answer: retry at another node
+//!                           └─────────────────┘ rejected, or (in a session) no response: retry at another node
 //! ```
 //!
 //! - A rejected request had no effect. The client may retry it, and all attempts are one operation of the history.
@@ -48,11 +48,11 @@ struct Client {
     wakes_at: MonoTime,
     op: Option<PendingOperation>,
     request: Option<RequestId>,
-    /// The session that `request` opens, if it does.
+    /// The session that `request` opens, if any.
     opens: Option<SessionId>,
-    /// The last value that it read under each key.
+    /// The last value that the client read for each key.
     seen: BTreeMap<String, Option<Item>>,
-    /// Whether it keeps to this node until it has its answer.
+    /// Whether the client stays with this node until it gets a response.
     pinned: bool,
     session: Option<usize>,
     reads: ReadMode,
@@ -78,7 +78,7 @@ impl Client {
 struct PendingOperation {
     op: ClientOp,
     history_index: usize,
-    /// Its session and number there, once assigned.
+    /// The request's session and its number in that session, once assigned.
     request_number: Option<(SessionId, u64)>,
     tries: u32,
     retries: u32,
@@ -95,7 +95,7 @@ pub struct Clients {
     sessions: Vec<Session>,
     keep_alive: Option<KeepAlive>,
     watchers: Vec<Watcher>,
-    /// The clients that wait for each request.
+    /// The client that waits for each request.
     requests: BTreeMap<RequestId, usize>,
     history: Vec<Operation>,
     duplicates: DuplicateDetector,
@@ -225,7 +225,7 @@ impl Clients {
             {
                 continue;
             }
-            // Ignores answers after a timeout, and those to sleeping clients.
+            // Ignore responses that arrive after a timeout or for a sleeping client.
             let Some(at) = self.requests.remove(&answer.id()) else { continue };
             if self.sleeps_until(at).is_some_and(|until| until > now) {
                 continue;
@@ -249,7 +249,7 @@ fn nanoseconds(time: MonoTime) -> u64 {
     u64::try_from(time.since(MonoTime::default()).as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A client found an error of the system under test.
+/// An error in the system under test that a client detected.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     #[error(transparent)]

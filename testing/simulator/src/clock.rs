@@ -13,14 +13,14 @@ pub(crate) struct Clock {
     local: MonoTime,
     ppm: i64,
     base_ppm: i64,
-    /// The last answer of [`Clock::world`], which is called repeatedly with the same deadline.
+    /// The cached result of [`Clock::world`], which is called repeatedly with the same deadline.
     last_lookup: Cell<(MonoTime, MonoTime)>,
 }
 
 pub(crate) const PPM_MAX: i64 = 500_000;
 
 impl Clock {
-    /// A clock that is `offset` ahead of the world's and gains `ppm` microseconds per second.
+    /// Creates a clock that is `offset` ahead of world time and gains `ppm` microseconds per second.
     pub(crate) fn new(offset: Duration, ppm: i64) -> Clock {
         let (world, local) = (MonoTime::default(), MonoTime::default() + offset);
         let mut clock = Clock { world, local, ppm: 0, base_ppm: 0, last_lookup: Cell::new((local, world)) };
@@ -40,13 +40,13 @@ impl Clock {
         self.set_rate(now, self.base_ppm);
     }
 
-    /// The clock's reading at the world's time `now`.
+    /// Returns the clock's reading at world time `now`.
     pub(crate) fn local(&self, now: MonoTime) -> MonoTime {
         let elapsed = now.micros.saturating_sub(self.world.micros);
         self.local + Duration::from_micros(elapsed.saturating_mul(self.rate()) / PARTS)
     }
 
-    /// The first moment of the world's time at which this clock reads `local` or more.
+    /// Returns the earliest world time at which this clock reads `local` or later.
     pub(crate) fn world(&self, local: MonoTime) -> MonoTime {
         let (last_lookup, answer) = self.last_lookup.get();
         if last_lookup == local {

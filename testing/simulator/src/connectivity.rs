@@ -1,4 +1,4 @@
-//! Which nodes are connected. This follows the transport's rules for peers:
+//! Decides which nodes are connected, following the transport's rules for peers:
 //!
 //! | the peer | connection |
 //! | --- | --- |
@@ -56,8 +56,8 @@ fn stores(members: &Membership) -> BTreeMap<NodeId, StoreId> {
 }
 
 impl<P: Protocol> World<P> {
-    /// Whether two nodes are connected: one knows the other, and neither rejects the other. If one is down, the other
-    /// decides.
+    /// Returns whether two nodes are connected: at least one knows the other, and neither rejects the other. If one
+    /// node is down, the other node's view decides.
     pub(crate) fn is_connected(&self, from: NodeId, to: NodeId) -> bool {
         let Some((from_store, to_store)) = self.store(from).zip(self.store(to)) else { return false };
         let connectivity = |id| self.process(id).map(|process| &process.connectivity);

@@ -55,7 +55,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// When the effects of a node's current step leave it.
+    /// Returns the time at which the effects of a node's current step leave the node.
     pub(crate) fn step_ends_at(&self, id: NodeId) -> MonoTime {
         let busy = self.process(id).and_then(|process| process.busy.as_ref());
         busy.map_or(self.now, |busy| busy.until.max(self.now))

@@ -41,11 +41,11 @@ pub enum DiskFault {
 /// Damage to a synced record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Damage {
-    /// Its checksum is wrong.
+    /// The record's checksum is wrong.
     Corrupt,
-    /// Its checksum is right, but it belongs to another index or group.
+    /// The record's checksum is right, but the record belongs to another index or group.
     Misplaced,
-    /// It is gone.
+    /// The record is missing.
     Lost,
 }
 
@@ -64,7 +64,7 @@ struct State {
     /// Recovery reads damaged records even if they were overwritten.
     damage: BTreeMap<LogIndex, DiskError>,
     hard_state_damage: Option<DiskError>,
-    /// The number of a lost record. A log that was open before still reads it, like an unlinked file.
+    /// The number of a lost record. A log that was already open can still read the record, as with an unlinked file.
     lost_record: Option<u64>,
     /// Whether the files were replaced by an earlier copy, and the store notices that.
     is_old_copy: bool,
@@ -98,7 +98,7 @@ impl State {
         }
     }
 
-    /// Checks that no record is missing that a later one marks as synced.
+    /// Checks that no record is missing if a later record marks it as synced.
     fn check_record_numbers(&self) -> Result<(), DiskError> {
         let Some(lost_record) = self.lost_record else { return Ok(()) };
         let behind = lost_record + 1..=self.last;
@@ -157,14 +157,14 @@ impl Disk {
         Disk::default()
     }
 
-    /// A copy of the files, as `cp` makes it.
+    /// Returns a copy of the files, like `cp`.
     #[must_use]
     pub fn copy(&self) -> Disk {
         Disk { state: Arc::new(Mutex::new(self.state().clone())) }
     }
 
-    /// Replaces the files by an earlier copy. A store that notices it refuses to start. Then the old contents stay, so
-    /// that the checks still count the entries that this disk has held.
+    /// Replaces the files with an earlier copy. A store that detects this refuses to start. In that case the old
+    /// contents stay, so that the checks still count the entries that this disk has held.
     pub fn go_back(&self, copy: &Disk, is_noticed: bool) {
         if is_noticed {
             self.state().is_old_copy = true;
@@ -174,8 +174,8 @@ impl Disk {
         }
     }
 
-    /// Power fails while these groups of writes are being written, each as one record with the given outcome. Returns
-    /// how many groups, from the oldest, are recovered. The others are cut off.
+    /// Simulates a power failure while these groups of writes are in progress. Each group is one record with the given
+    /// outcome. Returns how many groups, oldest first, are recovered. The other groups are truncated.
     pub fn lose_power(&self, groups: &[&[Write]], outcomes: &[WriteOutcome]) -> Result<usize, DiskError> {
         let mut state = self.state();
         let synced = state.last;
@@ -242,12 +242,12 @@ impl Disk {
         self.state().contents.hard_state.clone()
     }
 
-    /// The entry on disk, damaged or not.
+    /// Returns the entry on disk, even if it is damaged.
     pub fn durable_entry(&self, index: LogIndex) -> Option<SharedEntry> {
         self.state().contents.entries.get(&index).cloned()
     }
 
-    /// All entries on disk, in order.
+    /// Returns all entries on disk, in order.
     pub fn durable_entries(&self) -> Vec<SharedEntry> {
         self.state().contents.entries.values().cloned().collect()
     }

@@ -146,7 +146,7 @@ impl<P: Protocol> World<P> {
         Ok(())
     }
 
-    /// The size of a message on a link with a rate; zero on other links.
+    /// Returns the size of a message if its link has a rate, and zero otherwise.
     pub(crate) fn wire_bytes(
         &self,
         (from, to): (NodeId, NodeId),
@@ -155,7 +155,7 @@ impl<P: Protocol> World<P> {
         self.network.rate(from, to).and_then(|_| size().ok()).unwrap_or(0)
     }
 
-    /// Counts the copies of entries that a leader sends over a link without losses.
+    /// Counts the copies of entries that a leader sends over a lossless link.
     fn count_copies(&mut self, packet: &Packet<P::Message>, arrives: bool) {
         let link = (packet.from, packet.to);
         if !arrives || !self.network.faults().in_order {
@@ -297,7 +297,7 @@ impl<P: Protocol> World<P> {
     pub fn compare_digest(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(process) = self.process_mut(id) else { return Ok(()) };
         let (index, digest) = process.digest().map_err(|error| Violation::engine(id, error))?;
-        // The digest covers the items by a hash from memory. This compares it with the tables.
+        // The digest covers the items through an in-memory hash. Compare that hash with the tables.
         if let Some(node) = self.nodes.get(&id) {
             KvMachine::open(node.tables.clone()).map_err(|error| Violation::engine(id, error))?;
         }

@@ -68,7 +68,7 @@ impl<M> Task<M> {
         }
     }
 
-    /// Whether it involves neither a link nor the log's disk.
+    /// Whether the task involves neither a link nor the log's disk.
     fn is_internal(&self) -> bool {
         !matches!(self, Task::Deliver(_) | Task::DeliverTransfer(_) | Task::Sync { .. })
     }
@@ -77,7 +77,7 @@ impl<M> Task<M> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Everything,
-    /// Those without links and the log's disk.
+    /// Only tasks that involve neither a link nor the log's disk.
     Internal,
 }
 

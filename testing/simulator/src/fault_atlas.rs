@@ -1,5 +1,5 @@
-//! The fault atlas: the nodes that are lost for good and those that are down. It keeps a run from breaking more than
-//! the protocols tolerate, and tells whether a cluster without progress had a quorum.
+//! The fault atlas tracks which nodes are permanently lost and which are down. It keeps a run from breaking more than
+//! the protocols tolerate, and tells whether a stalled cluster had a quorum.
 //!
 //! Both protocols tolerate crashes of all nodes, and the loss of a minority's disks in each active configuration. A
 //! node with a wiped or damaged disk has lost its promises and must not vote again.
@@ -49,7 +49,7 @@ impl FaultAtlas {
         self.has_quorum_without(|node| !nodes.contains(&node))
     }
 
-    /// Whether these nodes are a write quorum of every configuration.
+    /// Returns whether these nodes are a write quorum of every configuration.
     pub(crate) fn is_write_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let reaches = |members: &Arc<Membership>| {
             members.quorums().for_writes(self.write_quorum).reached(|node| nodes.contains(&node))
@@ -65,12 +65,12 @@ impl FaultAtlas {
         self.voters().contains(&node)
     }
 
-    /// Whether every configuration would keep a quorum of recoverable nodes without this one.
+    /// Returns whether every configuration would keep a quorum of recoverable nodes without this node.
     pub fn can_lose(&self, node: NodeId) -> bool {
         self.is_lost(node) || self.has_quorum_without(|other| other == node || self.is_lost(other))
     }
 
-    /// Marks a disk as lost for good.
+    /// Marks a disk as permanently lost.
     ///
     /// # Panics
     /// If that leaves no quorum. Check [`FaultAtlas::can_lose`] first.
@@ -105,8 +105,8 @@ impl FaultAtlas {
         self.voters().into_iter().filter(|node| !self.is_lost(*node)).collect()
     }
 
-    /// A smallest set of recoverable nodes with a quorum of every configuration, chosen by the seed; `None` if there is
-    /// none.
+    /// Returns a smallest set of recoverable nodes that contains a quorum of every configuration, if there is such a
+    /// set. The seed selects the set.
     pub fn majority_to_repair(&self, seed: u64) -> Option<BTreeSet<NodeId>> {
         let mut random = SeededRandom::new(seed);
         let mut undecided = self.recoverable_voters();

@@ -9,7 +9,7 @@
 //! faulty disk is accessed. If a required fault still cannot occur, it stays active until it does.
 //!
 //! A stopped node restarts when the last fault that keeps it down is removed. Only one fault at a time may stop a node:
-//! another one picks a different node or is skipped. A required fault instead removes the earlier one first.
+//! a second fault picks a different node or is skipped. A required fault instead removes the earlier fault first.
 
 mod inject;
 mod repair;
@@ -43,7 +43,7 @@ struct ActiveFault {
     links: BTreeSet<(NodeId, NodeId)>,
     random: SeededRandom,
     has_occurred: bool,
-    /// Whether its duration is over and it stays until it occurs.
+    /// Whether the fault's duration has elapsed. The fault then stays active until it occurs.
     overdue: bool,
 }
 
@@ -86,7 +86,7 @@ impl ActiveFaults {
         of_node.filter(matches).map(|active| active.planned.number).next()
     }
 
-    /// The value from the latest active fault of the node that has one.
+    /// Returns the value that `matches` extracts from the node's latest matching active fault.
     fn latest<T>(&self, node: NodeId, matches: impl Fn(&Fault) -> Option<T>) -> Option<T> {
         let of_node = self.active.values().filter(|active| active.node == Some(node));
         of_node.filter_map(|active| matches(&active.planned.fault)).last()
@@ -157,7 +157,7 @@ impl<P: Protocol> World<P> {
 }
 
 impl<P: Protocol> World<P> {
-    /// The nodes that the fault may hit: the target, then the others.
+    /// Returns the nodes that the fault may hit: first the target, then the others.
     fn candidates(&self, planned: &PlannedFault, target: Target) -> Vec<NodeId> {
         let fault = &planned.fault;
         let first = self.resolve(target, planned.seed);
@@ -165,7 +165,8 @@ impl<P: Protocol> World<P> {
         let after = ids.iter().filter(|id| **id > first).chain(ids.iter().filter(|id| **id < first)).copied();
         let all: Vec<NodeId> = std::iter::once(first).chain(after).filter(|id| !self.atlas.is_lost(*id)).collect();
         let all = match fault {
-            // Damage may be overwritten before any node reads it. Its disk still counts as lost, so it is the only one to wipe.
+            // Damage may be overwritten before any node reads it. The disk still counts as lost, so no other disk may
+            // be wiped.
             Fault::Wipe(_) if planned.required && !all.iter().any(|id| self.atlas.can_lose(*id)) => {
                 ids.iter().copied().filter(|id| self.atlas.is_damaged(*id)).collect()
             }
@@ -180,7 +181,7 @@ impl<P: Protocol> World<P> {
         if planned.required { fit.into_iter().chain(unfit).collect() } else { fit }
     }
 
-    /// Falls back to the seed's choice if there is no leader or no follower.
+    /// Resolves a target to a node. The seed picks the node if there is no leader or no follower.
     fn resolve(&self, target: Target, seed: u64) -> NodeId {
         let ids = self.ids();
         let any = ids[(seed % ids.len() as u64) as usize];
@@ -198,7 +199,7 @@ impl<P: Protocol> World<P> {
         self.is_up(node) && !self.faults.has_stopping_fault(node)
     }
 
-    /// Removes the faults that keep this node from running, to make room for a required one.
+    /// Removes the faults that keep this node from running, so that a required fault can hit it.
     fn free_for_fault(&mut self, id: NodeId) -> Result<(), Violation> {
         let may_stop_node = |active: &ActiveFault| active.node == Some(id) && active.planned.fault.may_stop_node();
         let stopping: Vec<PlannedFault> =

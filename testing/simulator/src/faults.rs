@@ -26,7 +26,7 @@ pub struct PacketFilter {
     pub from: Option<NodeId>,
     pub to: Option<NodeId>,
     pub kind: Option<String>,
-    /// Only the nth match, from 1, in the order of sending.
+    /// Selects only the nth match in send order, counted from 1.
     pub nth: Option<usize>,
 }
 
@@ -70,7 +70,7 @@ impl<P: Protocol> World<P> {
         Ok(())
     }
 
-    /// The unsynced data that a crash of the node could lose now.
+    /// Returns the unsynced data that the node could lose if it crashed now.
     pub fn unsynced_data(&self, id: NodeId) -> Survivors {
         let Some(node) = self.nodes.get(&id) else { return Survivors::default() };
         let writes = node.process.as_ref().map_or(0, |process| process.writes.len());
@@ -184,7 +184,7 @@ impl<P: Protocol> World<P> {
         self.deliver(packet)
     }
 
-    /// The number of matching packets in flight, without held ones.
+    /// Counts the matching packets in flight, excluding held packets.
     pub fn in_flight(&self, filter: &PacketFilter) -> usize {
         self.keys(filter).len()
     }
@@ -209,7 +209,7 @@ impl<P: Protocol> World<P> {
         taken.filter_map(|task| if let Task::Deliver(packet) = task { Some(packet) } else { None }).collect()
     }
 
-    /// Flushes a running node's tables to its disk. If that fails, the process ends.
+    /// Flushes a running node's tables to its disk. If the flush fails, the process exits.
     pub fn flush_tables(&mut self, id: NodeId) -> Result<(), Violation> {
         let waits = |node: &&Node<P>| node.process.is_some() && node.tables.unflushed() > 0;
         let Some(node) = self.nodes.get(&id).filter(waits).filter(|_| !self.faults.is_disk_hung(id)) else {

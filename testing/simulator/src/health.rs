@@ -1,4 +1,4 @@
-//! Which nodes must serve. A *healthy quorum* is a set of nodes for which all of this holds:
+//! Decides which nodes must serve. A *healthy quorum* is a set of nodes that meets all of these conditions:
 //!
 //! - Each node runs, is not paused, has no fault of its process or its disk, and needs no snapshot.
 //! - The links among them are neither cut, clogged nor slower than the other links. They lose at most 5 % of the packets,
@@ -24,7 +24,8 @@ impl<P: Protocol> World<P> {
         self.is_running(id) && !self.atlas.is_lost(id) && !self.faults.excuse(id) && !self.needs_snapshot(id)
     }
 
-    /// Whether another node has trimmed entries that this one lacks. It counts towards no quorum before it has a snapshot.
+    /// Whether another node has trimmed entries that this node lacks. The node counts towards no quorum until it has a
+    /// snapshot.
     fn needs_snapshot(&self, id: NodeId) -> bool {
         let trimmed = self.ids().into_iter().filter_map(|other| self.status(other)).map(|other| other.base_index).max();
         self.status(id).is_some_and(|own| Some(own.last_index) < trimmed)
@@ -78,7 +79,8 @@ impl<P: Protocol> World<P> {
             && !self.may_be_disturbed(nodes)
     }
 
-    /// A healthy quorum of the nodes that have applied the most, so that a lagging node is an excuse only if it is needed.
+    /// Returns a healthy quorum of the most up-to-date nodes, so that a lagging node excuses a delay only if the quorum
+    /// needs it.
     pub(crate) fn best_healthy_quorum(&self, irreplaceable_leader: Option<NodeId>) -> Option<BTreeSet<NodeId>> {
         let mut healthy: Vec<NodeId> = self.ids().into_iter().filter(|id| self.is_healthy(*id)).collect();
         healthy.sort_by_key(|id| std::cmp::Reverse(self.applied(*id)));
@@ -94,7 +96,8 @@ impl<P: Protocol> World<P> {
         healthy.iter().map(grown_from).find(|nodes| self.is_healthy_quorum(nodes, irreplaceable_leader))
     }
 
-    /// The leader and its ballot, if too few nodes run to elect another leader, and none of them has a higher ballot.
+    /// Returns the leader and its ballot if too few nodes are running to elect another leader, and no running node has
+    /// a higher ballot.
     pub(crate) fn leader_without_election_quorum(&self) -> Option<(NodeId, Ballot)> {
         let running: BTreeSet<NodeId> = self.ids().into_iter().filter(|id| self.is_running(*id)).collect();
         let leader = self.leader().filter(|_| !self.atlas.is_quorum(&running))?;
@@ -103,7 +106,8 @@ impl<P: Protocol> World<P> {
         is_highest.then_some((leader, ballot))
     }
 
-    /// An election and write quorum of healthy, connected nodes that contains this node, if there is one.
+    /// Returns a set of healthy, connected nodes that contains this node and is both an election and a write quorum, if
+    /// there is such a set.
     pub(crate) fn healthy_quorum_with(&self, id: NodeId) -> Option<BTreeSet<NodeId>> {
         let mut nodes = BTreeSet::new();
         for id in std::iter::once(id).chain(self.ids()) {
@@ -117,7 +121,7 @@ impl<P: Protocol> World<P> {
         (nodes.contains(&id) && self.atlas.is_quorum(&nodes)).then_some(nodes)
     }
 
-    /// The leader, if it waits for a hung disk and reaches a healthy quorum, which could go on without it.
+    /// Returns the leader if it waits for a hung disk and reaches a healthy quorum that could continue without it.
     pub(crate) fn replaceable_hung_leader(&self) -> Option<NodeId> {
         let waits = |id: &NodeId| self.status(*id).is_some_and(|status| self.applied(*id) < Some(status.commit_index));
         let leader = self.leader().filter(|id| self.is_up(*id) && self.faults.is_disk_hung(*id) && waits(id))?;
@@ -125,14 +129,14 @@ impl<P: Protocol> World<P> {
         quorums.any(|nodes| nodes.iter().all(|node| self.are_linked(leader, *node))).then_some(leader)
     }
 
-    /// The reads of running processes that wait for a quorum and need no leader.
+    /// Returns the reads at running processes that wait for a quorum and need no leader.
     pub(crate) fn waiting_quorum_reads(&self) -> impl Iterator<Item = RequestId> {
         let runs = |id: &RequestId| self.nodes.get(&id.origin).is_some_and(|node| node.boot == id.boot);
         let waiting = self.pending_reads.iter().filter(move |(id, read)| read.mode == ReadMode::Quorum && runs(id));
         waiting.map(|(id, _)| *id)
     }
 
-    /// The least duration of a sync at every node.
+    /// Returns the minimum duration of a sync, which applies to every node.
     pub(crate) fn sync_min(&self) -> Duration {
         self.faults.sync_min()
     }

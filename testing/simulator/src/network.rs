@@ -16,7 +16,7 @@ pub use delay::SpanUs;
 use engine_core::random::SeededRandom;
 pub use shapes::Shape;
 
-/// The maximal delay: a real transport would have closed the connection by then.
+/// The maximum delay: a real transport would have closed the connection by then.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -26,14 +26,14 @@ pub struct LinkFaults {
     pub delay: SpanUs,
     /// The mean of an exponentially distributed extra delay, in microseconds.
     pub tail_mean_us: u64,
-    /// Packets that take 10 to 100 times as long.
+    /// The share of packets that take 10 to 100 times as long, in permille.
     pub spikes_permille: u64,
     /// Whether packets of one link and lane stay in order, as on one stream of the transport.
     pub in_order: bool,
     /// The capacity of a lane of a link. Further packets are lost.
     pub in_flight_max: u32,
-    /// The rate of each link. A packet occupies its link for as long as its bytes take; those of more urgent lanes go
-    /// first. `None`: packets take no time.
+    /// The rate of each link. A packet occupies its link for its transmission time, and packets of more urgent lanes go
+    /// first. With `None`, transmission takes no time.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -73,14 +73,14 @@ struct Link {
 struct LaneState {
     in_flight: u32,
     latest_arrival: MonoTime,
-    /// When its last packet will have left, on a link with a rate.
+    /// The time at which the last packet will have left, if the link has a rate.
     busy_until: MonoTime,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     nodes: u64,
-    /// In rows by sender.
+    /// The matrix of links, with one row for each sender.
     links: Vec<Link>,
     faults: LinkFaults,
     /// Temporary link faults, by the number of the planned fault. The last one applies.
@@ -159,7 +159,7 @@ impl Network {
         self.link_mut((from, to)).rates.push(bytes_per_second);
     }
 
-    /// Removes one limit of a link. Packets that wait keep their times.
+    /// Removes one rate limit from a link. Queued packets keep their times.
     pub(crate) fn lift_rate(&mut self, from: NodeId, to: NodeId, bytes_per_second: u64) {
         let rates = &mut self.link_mut((from, to)).rates;
         if let Some(place) = rates.iter().position(|rate| *rate == bytes_per_second) {
@@ -172,12 +172,12 @@ impl Network {
         !self.links[self.place((from, to))].rates.is_empty()
     }
 
-    /// The rate of a link in bytes per second; `None` if packets take no time.
+    /// Returns a link's rate in bytes per second, or `None` if transmission takes no time.
     pub(crate) fn rate(&self, from: NodeId, to: NodeId) -> Option<u64> {
         self.links[self.place((from, to))].rates.iter().copied().chain(self.faults().bytes_per_second).min()
     }
 
-    /// When the last packet that was sent on this link will have left the sender.
+    /// Returns the time at which the last packet sent on this link will have left the sender.
     pub(crate) fn drains_at(&self, from: NodeId, to: NodeId) -> MonoTime {
         self.links[self.place((from, to))].lanes.iter().map(|lane| lane.busy_until).max().unwrap_or_default()
     }
@@ -193,7 +193,7 @@ impl Network {
         for link in &mut self.links {
             (link.cuts, link.clogs) = (0, 0);
             link.rates.clear();
-            // New packets need not wait for late ones.
+            // New packets need not wait for delayed packets.
             for lane in &mut link.lanes {
                 (lane.latest_arrival, lane.busy_until) = (MonoTime::default(), MonoTime::default());
             }

@@ -33,11 +33,11 @@ pub(crate) struct Node<P: Protocol> {
     pub(crate) disk: Disk,
     pub(crate) tables: Arc<MemoryTables>,
     pub(crate) snapshots: Arc<MemorySnapshots>,
-    /// The id of its disk. A replacement has a new one.
+    /// The id of the node's disk. A replacement disk has a new id.
     pub(crate) store: StoreId,
     /// Replaced disks: entries that they accepted still count.
     pub(crate) replaced_disks: Vec<(StoreId, Disk)>,
-    /// A copy of its log and tables, with which it may restart.
+    /// A copy of the node's log and tables, from which it may restart.
     copy: Option<(Disk, Arc<MemoryTables>)>,
     pub(crate) clock: Clock,
     pub(crate) slowness: Slowness,
@@ -85,18 +85,19 @@ pub(crate) struct Process<P: Protocol> {
     pub(crate) epoch: u64,
     pub(crate) snapshots: SnapshotState,
     pub(crate) log_reads: VecDeque<LogRead>,
-    /// Whether it is suspended, as by SIGSTOP.
+    /// Whether the process is suspended, as by SIGSTOP.
     pub(crate) paused: bool,
-    /// Events that wait until it resumes.
+    /// Events that wait until the process resumes.
     pub(crate) held: Vec<Task<P::Message>>,
     pub(crate) busy: Option<Busy<P::Message>>,
-    /// Writes that wait until its hung disk answers.
+    /// Writes that wait until the hung disk responds.
     pub(crate) held_by_disk: Vec<Task<P::Message>>,
     pub(crate) connectivity: Connectivity,
     pub(crate) reported: (Role, Option<NodeId>),
 }
 
-/// How much of its changes a state machine keeps out of its tables and in memory: by chance nothing, little or everything.
+/// Draws how much of its changes a state machine keeps only in memory, not in its tables: nothing, a little or
+/// everything.
 fn memory_of(seed: u64) -> (usize, usize) {
     let bytes = |choice| [0, 300, 3_000, 1 << 20][choice as usize % 4];
     (bytes(seed), bytes(seed / 4))
@@ -136,8 +137,7 @@ impl<P: Protocol> Node<P> {
         self.copy = Some((self.disk.copy(), Arc::new(self.tables.checkpoint())));
     }
 
-    /// Replaces its files by the copy that was made before. Whether the store notices that, and refuses to start,
-    /// depends on the guard.
+    /// Replaces the node's files with the earlier copy. If `is_noticed`, the store detects this and refuses to start.
     pub(crate) fn go_back(&mut self, is_noticed: bool) {
         assert!(self.process.is_none(), "the files of node {} are replaced under its process", self.id);
         let Some((disk, tables)) = self.copy.take() else { return };
@@ -158,8 +158,8 @@ impl<P: Protocol> Node<P> {
         self.clock.local(now)
     }
 
-    /// When the engine's next timer expires, by the world's clock. `None` while effects are pending: the driver checks
-    /// its timers only after it has dispatched them.
+    /// Returns the world time at which the engine's next timer expires. Returns `None` while effects are pending: the
+    /// driver checks its timers only after it has dispatched them.
     pub(crate) fn timer_expires_at(&self) -> Option<MonoTime> {
         let process = self.process.as_ref().filter(|process| !process.paused && !process.has_pending_effects)?;
         let deadline = process.core.engine().deadline();
@@ -182,7 +182,7 @@ impl<P: Protocol> Node<P> {
         self.process.as_ref().map(|process| process.core.engine().status())
     }
 
-    /// The value of a key, as its process sees it, or else as its tables have it.
+    /// Returns a key's value as the node's process sees it, or else as stored in the node's tables.
     pub(crate) fn peek(&self, key: &[u8]) -> Result<Option<Item>, KvError> {
         match &self.process {
             Some(process) => process.machine.reader().get(key),
@@ -251,7 +251,7 @@ impl<P: Protocol> Process<P> {
         RequestId { origin, boot, sequence: self.requests }
     }
 
-    /// Takes the oldest `count` writes, and returns the id of the last one too.
+    /// Takes the oldest `count` writes, and returns them with the id of the last write.
     pub(crate) fn take_writes(&mut self, count: usize) -> Option<(Vec<Write>, WriteId)> {
         let count = count.min(self.writes.len());
         let group: Vec<Write> = self.writes.drain(..count).collect();
@@ -275,7 +275,7 @@ impl<P: Protocol> Process<P> {
         WriteId(self.last_write.0 + 1)
     }
 
-    /// The log's entry at `index`, with pending writes applied to the `durable` one.
+    /// Returns the log's entry at `index`, after applying the pending writes to the `durable` entry.
     pub(crate) fn entry_at(&self, index: LogIndex, durable: Option<&SharedEntry>) -> Option<SharedEntry> {
         self.writes.iter().fold(durable.cloned(), |entry, write| {
             let entry = entry.filter(|_| write.remove_from.is_none_or(|from| from > index));
@@ -283,13 +283,13 @@ impl<P: Protocol> Process<P> {
         })
     }
 
-    /// How many of the oldest `count` writes come before the next trim.
+    /// Returns how many of the oldest `count` writes come before the next trim.
     pub(crate) fn group_len(&self, count: usize) -> usize {
         let after = self.trims.front().map(|(after, _)| *after);
         self.writes.iter().take(count).take_while(|write| after.is_none_or(|after| write.id <= after)).count()
     }
 
-    /// The next trim, if all writes before it are done.
+    /// Returns the next trim if all writes before it are done.
     pub(crate) fn next_trim(&mut self) -> Option<TrimRequest> {
         let first = self.writes.front().map(|write| write.id);
         self.trims.front().filter(|(after, _)| first.is_none_or(|first| first > *after))?;

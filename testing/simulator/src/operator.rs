@@ -5,10 +5,10 @@
 //!          ▼                                                   │ reached · given up
 //!   draw a goal ──▶ read a node's configuration ──▶ request the next step
 //!                          ▲                                   │
-//!                          └── done · rejected · no answer ◀───┘
+//!                          └── done · rejected · no response ◀─┘
 //! ```
 //!
-//! It only requests configurations that have a quorum of intact disks.
+//! The operator requests only configurations that have a quorum of intact disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 
-/// Attempts before it gives a goal up.
+/// The maximum number of attempts before the operator abandons a goal.
 const TRIES_MAX: u32 = 25;
 const LEARNERS_MAX: usize = 2;
 
@@ -73,7 +73,7 @@ impl Operator {
         self.wakes_at
     }
 
-    /// Stops it. A change in progress stays as it is.
+    /// Stops the operator. A change in progress stays as it is.
     pub fn stop(&mut self) {
         self.wakes_at = MonoTime::NEVER;
     }
@@ -179,7 +179,7 @@ impl Operator {
             world.record(Event::Transferred(world.leader().unwrap_or(NodeId::NONE)));
             return Ok(true);
         }
-        // Transfers may fail, so it does not insist.
+        // Transfers may fail, so the operator gives up early.
         if self.tries > 3 {
             return Ok(true);
         }

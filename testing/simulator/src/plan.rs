@@ -7,8 +7,9 @@
 //!                               World::inject        World::remove_fault
 //! ```
 //!
-//! Targets such as the leader are resolved when the fault begins, with the fault's own seed. Each profile requires some
-//! kinds of faults. They have separate time slots, and a run in which one of them does not occur fails as vacuous.
+//! Targets such as the leader are resolved when the fault begins, using the fault's own seed. Each profile requires
+//! some kinds of faults. Required faults have separate time slots, and a run that misses a required fault fails as
+//! vacuous.
 
 mod draw;
 mod failover;
@@ -32,7 +33,7 @@ pub const FAULTS: Duration = Duration::from_secs(6);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Target {
     Node(NodeId),
-    /// The leader; without one, a node that the fault's seed picks.
+    /// The leader or, if there is no leader, a node that the fault's seed picks.
     Leader,
     /// The nth other node, counted cyclically from 0.
     Follower(u64),
@@ -43,23 +44,23 @@ pub enum CrashPoint {
     Now,
     /// After the node has sent a message.
     AfterSend,
-    /// After it has issued a write to its disk.
+    /// After the node has issued a write to its disk.
     AfterWriteBegun,
-    /// After a sync, before the engine hears of it.
+    /// After a sync, before the engine is notified.
     AfterSync,
-    /// After it was elected.
+    /// After the node was elected.
     AfterElected,
-    /// After it has applied entries, before the engine and the clients hear of it.
+    /// After the node has applied entries, before the engine and the clients are notified.
     AfterApply,
-    /// After its answer to one client, before the other clients and the engine hear of the batch.
+    /// After the response to one client, before the other clients and the engine are told of the batch.
     AfterAnswer,
-    /// After it has taken a snapshot, before any other effect of it.
+    /// After the node has taken a snapshot, before the snapshot has any other effect.
     AfterSnapshotTaken,
-    /// After its log was trimmed, before the engine hears of it.
+    /// After the log was trimmed, before the engine is notified.
     AfterTrim,
-    /// After it has sent a chunk of a snapshot.
+    /// After the node has sent a snapshot chunk.
     AfterChunkSent,
-    /// After it has stored a chunk of a snapshot.
+    /// After the node has stored a snapshot chunk.
     AfterChunkReceived,
     /// Before a snapshot replaces its tables.
     BeforeInstall,
@@ -70,7 +71,7 @@ pub enum CrashPoint {
 }
 
 impl CrashPoint {
-    /// The crash points without snapshots, and those that need one.
+    /// Returns the crash points that need no snapshot, and the crash points that do.
     pub fn all() -> (&'static [CrashPoint], &'static [CrashPoint]) {
         CrashPoint::value_variants().split_at(CrashPoint::AfterSnapshotTaken as usize)
     }
@@ -99,17 +100,17 @@ pub enum Fault {
     SlowDisks(Duration),
     /// The disk performs no write and reports no error. `None`: the disks of all nodes.
     HungDisk(Option<Target>),
-    /// Its disk has no space for snapshots. The node keeps running.
+    /// The node's disk has no space for snapshots. The node keeps running.
     NoSnapshotSpace(Target),
     CorruptSnapshot(Target),
-    /// Its disk fails. The node stops, and restarts when the fault ends.
+    /// The node's disk fails. The node stops, and restarts when the fault ends.
     Disk(Target, DiskFault),
-    /// A synced record is damaged or lost. The node stops for good when it detects that.
+    /// A synced record is damaged or lost. The node stops permanently when it detects the damage.
     Damage(Target, Damage),
     /// The node restarts with an empty disk under its old id.
     Wipe(Target),
-    /// The files of the node are copied. When the fault ends, the node restarts with this copy, which lacks everything
-    /// that it has promised since. Its store must refuse the copy.
+    /// The node's files are copied. When the fault ends, the node restarts with this copy, which lacks everything that
+    /// the node has promised since. Its store must refuse the copy.
     OldCopy(Target),
     /// Nobody reads the log output of the nodes. It must be dropped, or the next line blocks its node.
     BlockedOutput,
@@ -201,7 +202,7 @@ impl Fault {
         }
     }
 
-    /// `None` if the fault affects all nodes.
+    /// Returns the fault's target, or `None` if the fault affects all nodes.
     pub fn target(&self) -> Option<Target> {
         match self {
             Fault::Crash(target, _)
@@ -227,7 +228,7 @@ impl Fault {
         }
     }
 
-    /// Whether it may stop a node. Such faults exclude each other at a node.
+    /// Returns whether the fault may stop a node. A node has at most one such fault at a time.
     pub fn may_stop_node(&self) -> bool {
         use Fault::{Crash, CrashAll, Damage, Disk, OldCopy, Pause, TornWrite, Wipe};
         matches!(
@@ -240,18 +241,18 @@ impl Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PlannedFault {
     pub number: u64,
-    /// Relative to the beginning of the plan.
+    /// The start time, relative to the beginning of the plan.
     pub at: Duration,
     pub duration: Duration,
     pub fault: Fault,
     pub seed: u64,
-    /// Whether the profile requires it. Then it may replace another fault.
+    /// Whether the profile requires this fault. A required fault may replace another fault.
     pub required: bool,
 }
 
 display_by_name!(FaultKind, CrashPoint);
 
-/// Kinds of which at least one must occur in every run.
+/// A set of fault kinds, at least one of which must occur in every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequiredFault(pub &'static [FaultKind]);
 
@@ -271,7 +272,7 @@ impl RequiredFault {
 pub struct FaultPlan {
     pub profile: Profile,
     pub nodes: u64,
-    /// When the last fault ends, but at least [`FAULTS`].
+    /// The time until the last fault ends, but at least [`FAULTS`].
     pub duration: Duration,
     pub faults: Vec<PlannedFault>,
 }

@@ -36,7 +36,8 @@ impl Epochs {
         self.even || self.odd
     }
 
-    /// The scope of one leader: a ballot, or in Raft every ballot of a round.
+    /// Returns the ballot's epoch, which has at most one leader. An epoch is a single ballot, or in Raft all ballots of
+    /// a round.
     pub(crate) fn of(self, ballot: Ballot) -> Ballot {
         if self.are_rounds(ballot.era()) { Ballot { round: ballot.round, ..Ballot::ZERO } } else { ballot }
     }
@@ -44,7 +45,8 @@ impl Epochs {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DurableClaims {
-    /// The sender has voted in, promised or accepted this ballot. In Raft without a node: the term alone.
+    /// The sender has voted in, promised or accepted this ballot. In Raft, a ballot without a node claims only the
+    /// term.
     pub ballot: Option<Ballot>,
     pub entries: Vec<EntryClaim>,
     pub promised_slots: Option<PromisedSlots>,
@@ -66,11 +68,11 @@ pub struct EntryClaim {
     pub ballot: ClaimedBallot,
 }
 
-/// The slots that a page of a promise covers, without those that the candidate learns to be chosen.
+/// The slots that a page of a promise covers, excluding slots that the candidate learns are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PromisedSlots {
     pub first: LogIndex,
-    /// The first slot behind them; `None` if there is no end.
+    /// The first slot after the range, or `None` if the range is unbounded.
     pub end: Option<LogIndex>,
     /// Values accepted under this ballot or a higher one came after the promise.
     pub below: Ballot,
@@ -96,32 +98,33 @@ impl fmt::Display for ClaimedBallot {
 pub struct CarriedEntries<'a> {
     /// The leader's ballot, if a leader sends entries of its own log.
     pub ballot: Option<Ballot>,
-    /// The entry before the first one, in Raft.
+    /// In Raft, the entry that precedes the first carried entry.
     pub prev: Option<LogId>,
     pub entries: &'a [SharedEntry],
 }
 
 /// An engine that the simulator can run, check and describe.
 pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
-    /// The invariants that do not hold for this engine by design, by the name with which their violations begin.
+    /// The invariants that this engine does not satisfy by design. Each is given by the name that starts its violation
+    /// message.
     const SKIPPED_CHECKS: &'static [&'static str] = &[];
 
     /// Whether all ballots of a round are one epoch, as in Raft. In Paxos each ballot is an epoch.
     const ROUND_IS_EPOCH: bool;
 
-    /// The same for each era.
+    /// The value of `ROUND_IS_EPOCH` for each era.
     const EPOCHS: Epochs = Epochs::always(Self::ROUND_IS_EPOCH);
 
-    /// A short description. Its first word is the message's name.
+    /// Returns a short description of the message. The first word is the message's name.
     fn describe(message: &Self::Message) -> String;
 
-    /// What must be on the sender's disk before the message leaves.
+    /// Returns what must be on the sender's disk before the message is sent.
     fn claims(message: &Self::Message) -> DurableClaims;
 
-    /// Whether it is a vote or a promise, which only voters may give.
+    /// Returns whether the message is a vote or a promise, which only voters may give.
     fn is_vote(message: &Self::Message) -> bool;
 
-    /// The log entries in the message. They may not be durable anywhere yet.
+    /// Returns the log entries in the message. They may not be durable anywhere yet.
     fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>>;
 
     fn can_switch() -> bool {
@@ -143,7 +146,7 @@ pub trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash>
     const SKIPPED_CHECKS: &'static [&'static str] = &[];
     const ROUND_IS_EPOCH: bool;
 
-    /// The same for each era.
+    /// The value of `ROUND_IS_EPOCH` for each era.
     const EPOCHS: Epochs = Epochs::always(Self::ROUND_IS_EPOCH);
 
     fn describe(message: &Self::Message) -> String;

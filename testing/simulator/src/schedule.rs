@@ -36,7 +36,7 @@ const REPLAYED_EVENTS_MAX: usize = 5_000_000;
 pub struct Case {
     pub seed: u64,
     pub profile: Profile,
-    /// `None`: the seed decides.
+    /// The number of nodes. With `None`, the seed decides.
     pub nodes: Option<u64>,
     /// Removes the guards outside the engines: see [`WorldConfig::unguarded`](crate::WorldConfig::unguarded).
     pub unguarded: bool,
@@ -44,7 +44,7 @@ pub struct Case {
 
 impl Case {
     pub fn of_seed(seed: u64) -> Case {
-        // The profiles take turns.
+        // The profiles rotate with the seed.
         const TURNS: [Profile; 8] = [
             Profile::Swarm,
             Profile::Disk,

@@ -205,7 +205,7 @@ fn section(heading: &str, lines: &[String]) -> String {
     lines.iter().fold(format!("{heading}:\n"), |text, line| text + "  " + line + "\n")
 }
 
-/// Shows equal transcripts once, and different ones one after the other.
+/// Combines two transcripts. Equal transcripts are shown once, and different transcripts one after the other.
 fn combine_transcripts(raft: &[String], paxos: &[String]) -> String {
     match (raft == paxos, raft.is_empty()) {
         (true, true) => String::new(),

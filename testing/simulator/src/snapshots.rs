@@ -1,4 +1,4 @@
-//! Snapshots, in place of the driver's two snapshot threads.
+//! Simulates the driver's two snapshot threads.
 //!
 //! ```text
 //!   policy ──▶ take a snapshot ──▶ trim the log, after the pending writes ──▶ engine hears of it
@@ -6,8 +6,8 @@
 //!   SendSnapshot ──▶ transfer over the bulk lane ──▶ replace the tables ──▶ trim the log ──▶ engine hears of it
 //! ```
 //!
-//! The driver's own code decides when to take a snapshot, how far to trim, how transfers proceed and what the engine
-//! hears. Each thread's reports arrive a little later, in order.
+//! The driver's own code decides when to take a snapshot, how far to trim, how transfers proceed and what the engine is
+//! told. Each thread's reports arrive a little later, in order.
 
 mod install;
 mod take;
@@ -33,7 +33,7 @@ pub(crate) struct SnapshotState {
     pub(crate) policy: SnapshotPolicy,
     pub(crate) installations: Installations,
     pub(crate) manager: TransferManager<MemorySnapshots>,
-    /// The reason for a snapshot that is requested and not begun.
+    /// The reason for a snapshot that has been requested but not started.
     requested: Option<SnapshotReason>,
     is_scheduled: bool,
     reports: VecDeque<SnapshotReport>,
@@ -47,7 +47,7 @@ enum SnapshotReason {
     Requested,
 }
 
-/// A log trim, and what limits it; `None` after an installation.
+/// A request to trim the log, with its limits. A trim after an installation has no limits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TrimRequest {
     pub(crate) base: LogId,
@@ -57,7 +57,7 @@ pub(crate) struct TrimRequest {
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotReport {
     Taken(LogIndex),
-    /// It would remove a snapshot that is being sent.
+    /// Taking the snapshot would remove a snapshot that is being sent.
     Postponed,
     Failed,
     /// Tables and snapshots allow this trim.
@@ -84,7 +84,7 @@ fn stored(store: &MemorySnapshots) -> Vec<Arc<SnapshotManifest>> {
     store.list().unwrap_or_default()
 }
 
-/// The last index of each stored snapshot, from the newest.
+/// Returns the last index of each stored snapshot, newest first.
 fn covered_indexes(store: &MemorySnapshots) -> Vec<LogIndex> {
     stored(store).iter().map(|manifest| manifest.position.index).collect()
 }

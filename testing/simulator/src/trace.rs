@@ -51,7 +51,7 @@ pub enum Event<M> {
     MembershipRequested(RequestId, Arc<Membership>),
     TransferRequested(RequestId, Option<NodeId>),
     SwitchRequested(RequestId, EngineName),
-    /// A configuration is chosen; so many of its voters were learners before.
+    /// A configuration is chosen. The number counts its voters that were learners before.
     MembershipChosen(Arc<Membership>, usize),
     /// A member has crashed during a membership change.
     ChangeInterrupted(NodeId),
@@ -63,9 +63,9 @@ pub enum Event<M> {
     Synced(NodeId, WriteId),
     Applied(NodeId, LogIndex),
     EntriesRead(NodeId, usize),
-    /// The engine hears that its log was trimmed.
+    /// The engine is told that its log was trimmed.
     Trimmed(NodeId, LogIndex),
-    /// The engine hears that a snapshot was installed.
+    /// The engine is told that a snapshot was installed.
     InstallReported(NodeId, LogIndex),
     LogTrimmed {
         node: NodeId,
@@ -95,7 +95,7 @@ pub enum Event<M> {
     DiskFailed(NodeId, DiskError),
     StartFailed(NodeId, DiskError),
     ResidualFault(NodeId, ResidualFault),
-    /// Recovery has cut off unsynced records after a crash.
+    /// Recovery has truncated unsynced records after a crash.
     TailTruncated {
         node: NodeId,
         found: usize,
@@ -141,7 +141,7 @@ macro_rules! counts {
                 }
             }
 
-            /// Descriptions and counts, with the faults at the end.
+            /// Returns each count with its description. The faults come last.
             pub fn table(&self) -> Vec<(String, u64)> {
                 let mut table = vec![$(($what.to_owned(), self.$name),)+];
                 table.extend(self.faults.iter().map(|(kind, count)| (format!("faults: {kind}"), *count)));
@@ -356,7 +356,7 @@ impl<M: Hash> Trace<M> {
         &self.counts
     }
 
-    /// Equal for equal runs.
+    /// Returns the fingerprint of all events. Identical runs have equal fingerprints.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint.finish()
     }

@@ -21,7 +21,7 @@ use crate::trace::{DropReason, Event, Packet};
 
 const ENTRIES_LISTED_MAX: usize = 5;
 
-/// A command is shown as its key.
+/// Formats a command as its key.
 pub fn command(data: &[u8]) -> String {
     match Batch::decode(data) {
         Ok(batch) => batch.requests.iter().map(|request| key(&request.command)).collect::<Vec<_>>().join("+"),
@@ -53,7 +53,8 @@ pub fn payload(payload: &Payload) -> String {
     }
 }
 
-/// `v2 1,2,3>2,3,4+5` is version 2: joint consensus from voters 1,2,3 to 2,3,4, with learner 5.
+/// Formats a configuration. `v2 1,2,3>2,3,4+5` is version 2: joint consensus from voters 1,2,3 to 2,3,4, with learner
+/// 5.
 pub fn members(membership: &Membership) -> String {
     let list = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",");
     let Membership { version, voters, outgoing, learners, .. } = membership;
@@ -66,7 +67,7 @@ fn entry(entry: &Entry) -> String {
     format!("{}@{} {}", entry.index, entry.ballot, payload(&entry.payload))
 }
 
-/// Entries as `index@ballot value`.
+/// Formats entries as `index@ballot value`.
 pub fn entries(entries: &[SharedEntry]) -> String {
     match entries {
         [first, .., last] if entries.len() > ENTRIES_LISTED_MAX => {
@@ -93,7 +94,7 @@ fn write(write: &Write) -> String {
     format!("writes {}: {}", write.id, parts.join("; "))
 }
 
-/// A node's role, as a verb.
+/// Formats a node's role as a verb.
 pub fn role_text(role: Role, leader: Option<NodeId>) -> String {
     match (role, leader) {
         (Role::Leader, _) => "leads".into(),
@@ -253,7 +254,7 @@ fn effect<P: Protocol>(event: &Event<P::Message>) -> String {
     }
 }
 
-/// One line for each event, without ticks and applied entries that have no effect.
+/// Returns one line for each event, omitting ticks and applied entries that have no effect.
 pub fn lines<P: Protocol>(events: &[(MonoTime, Event<P::Message>)]) -> Vec<String> {
     let mut lines = Vec::new();
     let mut events = events.iter().map(|(_, event)| event).peekable();
@@ -272,7 +273,7 @@ pub fn lines<P: Protocol>(events: &[(MonoTime, Event<P::Message>)]) -> Vec<Strin
     lines
 }
 
-/// One line for each event, with its time.
+/// Returns one line for each event, with its time.
 pub fn timed_lines<P: Protocol>(events: &[(MonoTime, Event<P::Message>)]) -> Vec<String> {
     let line = |(at, event): &(MonoTime, Event<P::Message>)| match cause::<P>(event) {
         Some(cause) => format!("{at} {cause}"),

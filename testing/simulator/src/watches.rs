@@ -8,7 +8,7 @@ use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
 
-/// Holds all changes of a batch.
+/// Scan limits that admit all changes of a batch.
 const NO_LIMITS: ScanLimits = ScanLimits { items_max: usize::MAX, bytes_max: usize::MAX };
 
 impl<P: Protocol> World<P> {
@@ -45,7 +45,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Adds the changes that a node is the first to have applied to the history of all changes.
+    /// Adds changes to the global history if this node is the first to apply them.
     pub(crate) fn record_changes(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(process) = self.process(id) else { return Ok(()) };
         let (reader, revision) = (process.machine.reader(), process.machine.revision());

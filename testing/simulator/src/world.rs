@@ -39,9 +39,9 @@ use crate::trace::{Counts, Event, Trace};
 
 #[derive(Clone, Debug)]
 pub struct WorldConfig {
-    /// The initial voters, with ids from 1.
+    /// The number of initial voters. Their ids start at 1.
     pub nodes: u64,
-    /// Additional nodes that are not members yet.
+    /// The number of additional nodes that are not members yet.
     pub spare_nodes: u64,
     pub seed: u64,
     pub timing: Timing,
@@ -53,17 +53,17 @@ pub struct WorldConfig {
     /// The duration of internal work: applying entries, reading the log, gathering a batch.
     pub local: SpanUs,
     pub cpu: CpuCost,
-    /// Inputs after which a node waits for more before it dispatches its effects.
+    /// The share of inputs, in permille, after which a node waits for more input before it dispatches its effects.
     pub batching_permille: u64,
     pub clock_offset_max: Duration,
-    /// The maximal clock drift. With leases it is limited to their bound.
+    /// The maximum clock drift, in parts per million. With leases, the drift is limited to their bound.
     pub drift_ppm_max: u64,
     pub snapshots: SnapshotSettings,
-    /// Recent changes that state machines keep for watches. Snapshots contain them.
+    /// The bytes of recent changes that state machines keep for watches. Snapshots contain these changes.
     pub history_bytes: u64,
-    /// State machines write their tables later than they apply, each with limits of its own.
+    /// Whether state machines delay writing applied changes to their tables, each with its own limits.
     pub tables_lag: bool,
-    /// Snapshot chunks that are corrupted in transit.
+    /// The share of snapshot chunks that are corrupted in transit, in permille.
     pub corrupt_chunks_permille: u64,
     /// Removes the guards outside the engines: a store starts on an old copy of its files, and log output that nobody
     /// reads blocks its node.
@@ -72,7 +72,7 @@ pub struct WorldConfig {
 }
 
 impl Default for WorldConfig {
-    /// Three nodes without delays or faults.
+    /// Returns a configuration of three nodes without delays or faults.
     fn default() -> WorldConfig {
         WorldConfig {
             nodes: 3,
@@ -146,7 +146,7 @@ pub struct World<P: Protocol> {
     pub(crate) faults: ActiveFaults,
     pub(crate) pending_reads: BTreeMap<RequestId, PendingRead>,
     pub(crate) requested_memberships: Vec<Arc<Membership>>,
-    /// The number of chosen membership changes that are traced.
+    /// The number of chosen membership changes that have been traced.
     pub(crate) memberships_traced: usize,
     pub(crate) answers: Option<Vec<Answer>>,
     events_this_instant: u32,
@@ -246,7 +246,7 @@ impl<P: Protocol> World<P> {
         (node, self.store(node).unwrap_or_default())
     }
 
-    /// The disks of both ends, or ids that match no disk if the nodes are not connected.
+    /// Returns the store ids of both ends, or ids that match no disk if the nodes are not connected.
     pub(crate) fn connection_stores(&self, from: NodeId, to: NodeId) -> (StoreId, StoreId) {
         if self.is_connected(from, to) { self.stores(from, to) } else { (StoreId::default(), StoreId::default()) }
     }
@@ -287,7 +287,7 @@ impl<P: Protocol> World<P> {
         self.checks.last_committed()
     }
 
-    /// The running leader with the highest ballot.
+    /// Returns the running leader with the highest ballot.
     pub fn leader(&self) -> Option<NodeId> {
         let leads = |node: &Node<P>| node.status().filter(|status| status.role == Role::Leader);
         self.nodes.values().filter_map(|node| Some((leads(node)?.ballot, node.id))).max().map(|(_, id)| id)
@@ -318,7 +318,7 @@ impl<P: Protocol> World<P> {
         Ok(())
     }
 
-    /// As [`World::run_until`], but stops at the first answer to a client.
+    /// Like [`World::run_until`], but stops at the first response to a client.
     pub fn run_until_answered(&mut self, until: MonoTime) -> Result<(), Violation> {
         while self.answers.as_ref().is_none_or(Vec::is_empty) {
             if !self.run_next(until, Scope::Everything)? {
@@ -329,7 +329,7 @@ impl<P: Protocol> World<P> {
         Ok(())
     }
 
-    /// Lets time pass for the nodes' timers alone. Packets stay in flight.
+    /// Advances time for the nodes' timers only. Packets stay in flight.
     pub fn elapse(&mut self, span: Duration) -> Result<(), Violation> {
         let until = self.now + span;
         while self.run_next(until, Scope::Internal)? {}

@@ -43,7 +43,7 @@ pub(crate) struct Clients {
 struct Shared {
     access: Access,
     findings: Arc<Findings>,
-    /// All pauses are so many times longer.
+    /// The factor by which all pauses are lengthened.
     throttle: u32,
     stop: AtomicBool,
     values: AtomicU64,
@@ -54,7 +54,7 @@ struct Shared {
 /// What the clients did.
 pub(crate) struct Recorded {
     pub(crate) history: Vec<Operation>,
-    /// The operations by interface.
+    /// The number of operations for each interface.
     pub(crate) counts: BTreeMap<&'static str, u64>,
 }
 
@@ -134,7 +134,7 @@ impl Shared {
         self.findings.started.elapsed().as_nanos() as u64
     }
 
-    /// One of the keys that are in use now.
+    /// Returns one of the keys that are in use now.
     fn key(&self, number: u64) -> String {
         format!("{PREFIX}{number}-{}", self.findings.started.elapsed().as_millis() / KEY_LIFETIME.as_millis())
     }
@@ -221,7 +221,7 @@ async fn write_pairs(shared: Arc<Shared>) {
             shared.pause(RETRY_PAUSE / 4).await;
             shared.count("transactions");
             let write = PAIR.iter().fold(Txn::new(), |txn, key| txn.then(TxnOperation::put(*key, number.to_string())));
-            // Whatever the outcome is, both keys have it.
+            // Whatever the outcome is, it is the same for both keys.
             let _ = client.txn(write).await;
             let read = PAIR.iter().fold(Txn::new(), |txn, key| txn.then(TxnOperation::get(*key)));
             let Ok(reply) = client.txn(read).await else { continue };

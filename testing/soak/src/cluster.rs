@@ -1,7 +1,7 @@
 //! A cluster whose nodes have disks that can fail, and links that can be cut.
 //!
-//! It begins with three or five founders. The nodes in [`PERMANENT`] stay members, so that clients always know some; others come and go.
-//! Founders reach each other through a relay, later nodes are connected directly.
+//! It begins with three or five initial members. The nodes in [`PERMANENT`] stay members, so that clients always know
+//! some; others come and go. The initial members reach each other through a relay; later nodes are connected directly.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,7 @@ use tokio::net::unix::pipe;
 use crate::schedule::Profile;
 
 pub(crate) const PERMANENT: [u64; 2] = [1, 2];
-/// Snapshots are so frequent that new nodes and those that were down need one.
+/// These flags make snapshots so frequent that new nodes and nodes that were down need a snapshot.
 const FLAGS: [&str; 4] = ["--snapshot-entries", "5000", "--log-tail-entries", "1000"];
 /// With so little memory the caches are full after some minutes, also under a light load.
 const LONG_FLAGS: [&str; 2] = ["--memory-mb", "16"];
@@ -36,14 +36,14 @@ pub(crate) struct Cluster {
     pub(crate) profile: Profile,
     pub(crate) founders: Vec<u64>,
     pub(crate) disks: BTreeMap<u64, Disk>,
-    /// The standard errors that nobody reads, by node.
+    /// The unread stderr pipe of each node.
     unread: BTreeMap<u64, PipeReader>,
     directory: PathBuf,
     library: PathBuf,
     last_id: u64,
 }
 
-/// Repeats an attempt until it succeeds; `None` if it does not within the limit.
+/// Repeats an attempt until it succeeds. Returns `None` if the time limit passes first.
 pub(crate) async fn within<T>(limit: Duration, mut attempt: impl AsyncFnMut() -> Option<T>) -> Option<T> {
     let repeated = async {
         loop {
@@ -62,7 +62,7 @@ fn node_settings(disk: &Disk, library: &Path) -> NodeSettings {
     NodeSettings { flags: Vec::new(), environment, data_dir: Some(disk.root().join("data")) }
 }
 
-/// The wall clock of the node on this disk.
+/// Returns the wall clock of the node on this disk.
 pub(crate) fn clock_beside(disk: &Disk) -> Clock {
     Clock::at(disk.root().with_file_name("clock"))
 }
@@ -112,7 +112,7 @@ impl Cluster {
         })
     }
 
-    /// The ids of all members, in order. A node that is down is one too.
+    /// Returns the ids of all members, in order. Members that are down are included.
     pub(crate) fn members(&self) -> Vec<u64> {
         self.disks.keys().copied().collect()
     }
@@ -138,7 +138,7 @@ impl Cluster {
         Ok(written.await.map(|_| since.elapsed()))
     }
 
-    /// Waits until all members are ready. Returns those that are not in time.
+    /// Waits until all members are ready. Returns the members that are not ready in time.
     pub(crate) async fn not_ready(&self, limit: Duration) -> Result<Vec<u64>, BoxError> {
         let deadline = Instant::now() + limit;
         let mut missing = Vec::new();
@@ -146,7 +146,7 @@ impl Cluster {
             let client = self.client(&[id])?;
             let is_ready =
                 async || client.call::<(), Value>(Method::GET, "/health/ready", None, READY_TIMEOUT).await.ok();
-            // A ready node has time to answer even if another one has used up the limit.
+            // A ready node has time to respond even if another node has used up the limit.
             let left = deadline.saturating_duration_since(Instant::now()).max(READY_TIMEOUT);
             if within(left, is_ready).await.is_none() {
                 missing.push(id);
@@ -155,7 +155,7 @@ impl Cluster {
         Ok(missing)
     }
 
-    /// The digests of all members, once they have the same applied index.
+    /// Returns the digests of all members, once they have the same applied index.
     pub(crate) async fn digests(&self, limit: Duration) -> Result<Option<BTreeMap<u64, String>>, BoxError> {
         let clients: Vec<(u64, HttpClient)> =
             self.members().into_iter().map(|id| Ok((id, self.client(&[id])?))).collect::<Result<_, BoxError>>()?;
@@ -196,11 +196,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Reads what nobody has read, and all that follows, into the logs.
+    /// Copies the unread stderr output, and all later output, into the logs.
     pub(crate) fn read_output(&mut self) -> Result<(), BoxError> {
         for (id, mut output) in std::mem::take(&mut self.unread) {
             let mut log = self.processes.open_log(id)?;
-            // Ends with the node.
+            // The thread ends when the node exits.
             std::thread::spawn(move || std::io::copy(&mut output, &mut log));
         }
         Ok(())
@@ -212,7 +212,7 @@ impl Cluster {
         let id = self.last_id;
         let disk = Disk::new(&disk_dir(&self.directory, id))?;
         self.processes.configure(id, node_settings(&disk, &self.library));
-        // It waits for a leader.
+        // Joining waits for a leader.
         match tokio::time::timeout(limit, self.processes.join(id, learner)).await {
             Ok(joined) => joined?,
             Err(_) => return Ok(None),

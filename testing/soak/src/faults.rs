@@ -1,4 +1,4 @@
-//! Makes the steps of a schedule happen, and checks after each that the cluster served and that every node recovered.
+//! Performs the steps of a schedule, and checks after each step that the cluster served and that every node recovered.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use crate::schedule::{Fault, Profile, Step};
 /// A healthy majority must serve within this time after a fault, and all nodes after a repair. Forty election timeouts: an
 /// election takes one or two, and the rest is reserve for slow links, slow disks and a busy machine.
 pub(crate) const SERVICE_LIMIT: Duration = Duration::from_secs(20);
-/// All nodes must be ready this long after a repair, and members changed after the request.
+/// The time limit for all nodes to be ready after a repair, and for a membership change to complete.
 pub(crate) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 /// Between these lines of its log a node's disk is full.
 pub(crate) const DISK_FULL: &str = "soak: the disk is full";
@@ -47,7 +47,8 @@ pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findi
     Ok(served.unwrap_or(SERVICE_LIMIT))
 }
 
-/// The leader or another member. A removal spares the permanent members, and cut links need one that has some.
+/// Chooses the leader or another member as the target. A removal spares the permanent members, and cutting links needs
+/// an initial member, whose links use the relay.
 async fn choose_target(cluster: &Cluster, step: &Step) -> u64 {
     let mut candidates = cluster.members();
     match step.fault {
@@ -86,7 +87,7 @@ fn worsen_conditions(cluster: &Cluster, step: &Step) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Returns the nodes that must serve.
+/// Injects the fault, and returns the nodes that must keep serving.
 async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Findings) -> Result<Vec<u64>, BoxError> {
     let unsynced =
         |id: u64| if step.number.is_multiple_of(2) { UnsyncedData::Lost } else { UnsyncedData::Torn(step.number ^ id) };
@@ -182,7 +183,7 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
     }
 }
 
-/// A node that ended by itself is a finding. It is started again, so that the run can go on.
+/// Reports each node that exited by itself as a finding, and restarts it so that the run can continue.
 fn restart_ended(cluster: &mut Cluster, findings: &Findings) -> Result<(), BoxError> {
     for id in cluster.members() {
         if cluster.processes.has_ended(id) {

@@ -1,14 +1,14 @@
-//! What is wrong, and when it was found.
+//! Records the problems that a run finds, and when each was found.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The most findings of one cluster; later ones are dropped.
+/// The maximum number of findings for one cluster. Later findings are dropped.
 const FINDINGS_MAX: usize = 100;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Finding {
-    /// Since the cluster's start.
+    /// The time since the cluster started.
     pub(crate) at: Duration,
     pub(crate) what: String,
 }

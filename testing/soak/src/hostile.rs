@@ -1,5 +1,5 @@
-//! Clients that take what they can: idle connections, slow senders, slow readers and garbage. Each connects again after
-//! the node has closed its connection.
+//! Hostile clients that try to exhaust a node's resources: idle connections, slow senders, slow readers and garbage.
+//! Each connects again after the node has closed its connection.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,9 +20,9 @@ use crate::cluster::within;
 pub(crate) const LARGE_KEY: &str = "large";
 /// The number of slow clients of each of three kinds.
 const SLOW_CLIENTS: usize = 50;
-/// From 127.0.0.2 on. Together they may exceed a node's total limit.
+/// The number of source addresses, starting at 127.0.0.2. Together they may exceed a node's total limit.
 const ADDRESSES: usize = 4;
-/// Between two bytes of a slow sender, and on average before a client connects again.
+/// The pause between two bytes of a slow sender, and the average pause before a client reconnects.
 const PAUSE: Duration = Duration::from_secs(1);
 const DATAGRAM_INTERVAL: Duration = Duration::from_millis(2);
 const GARBAGE_CONNECTION_INTERVAL: Duration = Duration::from_millis(20);
@@ -43,7 +43,7 @@ pub(crate) struct Ports {
     pub(crate) quic: SocketAddr,
 }
 
-/// Runs on a thread of its own until it is dropped, which needs a runtime with several threads.
+/// The hostile clients run on their own thread until this value is dropped, which needs a multi-threaded runtime.
 pub(crate) struct HostileClients(Option<Runtime>);
 
 impl HostileClients {
@@ -109,7 +109,7 @@ async fn behave(behavior: Behavior, mut stream: TcpStream) -> io::Result<()> {
         Behavior::SlowBody => {
             "PUT /v1/kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n".to_owned()
         }
-        // More than the kernel's buffers hold.
+        // The responses are larger than the kernel's buffers.
         Behavior::SlowReader => format!("GET /v1/kv/{LARGE_KEY} HTTP/1.1\r\nHost: localhost\r\n\r\n").repeat(16),
     };
     stream.write_all(start.as_bytes()).await?;

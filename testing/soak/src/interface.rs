@@ -14,7 +14,7 @@ use kv_client::{
 use linearizability::Outcome;
 use tokio::process::Command;
 
-/// Longer than an election, so that most operations succeed and some time out.
+/// The timeout is longer than an election, so that most operations succeed and some time out.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const SESSION_TTL: Duration = Duration::from_secs(60);
 
@@ -53,7 +53,8 @@ impl Access {
         Access { rust, http, program: program.to_owned() }
     }
 
-    /// An HTTP client that begins with another node for each `number`, so that followers forward most requests.
+    /// Returns an HTTP client that starts at a different node for each `number`, so that followers forward most
+    /// requests.
     pub(crate) fn http_client(&self, number: u64) -> Result<HttpClient, HttpError> {
         let mut endpoints = self.http.clone();
         endpoints.rotate_left(number as usize % self.http.len().max(1));
@@ -118,7 +119,7 @@ impl Interface {
                 let found = client.get(key.as_bytes(), options).await.ok()?;
                 Some(found.map(|found| text(&found.value)))
             }
-            // It fails for a missing key as well.
+            // The command fails for a missing key as well.
             Interface::CommandLine(access) => Some(Some(text(&access.command(&["get", key]).await?))),
         }
     }
@@ -159,7 +160,7 @@ impl Interface {
                     Write::Cas { from: Some(from), to } => &["cas", key, from, to],
                     Write::Cas { from: None, to } => &["put", key, to, "--if-absent"],
                 };
-                // Its exit status does not say why it failed.
+                // The exit status does not say why the command failed.
                 if access.command(arguments).await.is_some() { Outcome::Ok } else { Outcome::Unknown }
             }
         }
@@ -182,7 +183,7 @@ fn of_cas<E>(result: Result<TxnReply, E>, outcome_of: impl Fn(Result<TxnReply, E
     }
 }
 
-/// After any other error the write was not applied.
+/// Converts a result of the Rust client. An error means that the write was not applied, unless its outcome is unknown.
 fn of_client<T>(result: Result<T, ClientError>) -> Outcome {
     match result {
         Ok(_) => Outcome::Ok,
@@ -191,7 +192,7 @@ fn of_client<T>(result: Result<T, ClientError>) -> Outcome {
     }
 }
 
-/// As for the Rust client.
+/// Converts a result of the HTTP client, in the same way as `of_client`.
 fn of_http<T>(result: Result<T, HttpError>) -> Outcome {
     match result {
         Ok(_) => Outcome::Ok,

@@ -7,8 +7,8 @@
 //!                        service?    errors? equal tables?              linearizable? gaps?   ──▶ findings, summary
 //! ```
 //!
-//! A cluster lives for up to two minutes. Then the next one begins, with the other engine or the next seed. `long` keeps
-//! one cluster for the whole time, and `overload` measures what hostile clients do to others.
+//! A cluster lives for up to two minutes. Then the next cluster begins, with the other engine or the next seed. `long`
+//! keeps one cluster for the whole time, and `overload` measures what hostile clients do to others.
 
 mod clients;
 mod cluster;
@@ -88,7 +88,7 @@ impl Engine {
     }
 }
 
-/// The clusters to run one after the other, all for the same time. Both engines get the same seeds.
+/// Returns the clusters to run one after the other, all for the same time. Both engines get the same seeds.
 fn runs(minutes: f64, first_seed: u64, engine: Engine) -> Vec<Run> {
     let (seconds, engines) = (minutes * 60.0, engine.names());
     let seeds = (seconds / CLUSTER_SECONDS_MAX / engines.len() as f64).ceil().max(1.0);
@@ -138,7 +138,8 @@ async fn soak(arguments: Arguments) -> Result<bool, BoxError> {
     execute(groups, &program, &out).await
 }
 
-/// Runs one group after the other, and the clusters of each at the same time. Returns whether nothing was found.
+/// Runs the groups one after another, and the clusters of each group concurrently. Returns whether there were no
+/// findings.
 async fn execute(groups: Vec<Vec<Run>>, program: &Path, out: &Path) -> Result<bool, BoxError> {
     let mut summary = Summary::default();
     for group in groups {

@@ -1,4 +1,4 @@
-//! Measures the latency of ordinary clients without and with [hostile ones](crate::hostile), twice in turn.
+//! Measures the latency of ordinary clients without and with [hostile clients](crate::hostile), alternating twice.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use crate::resources::Usage;
 use crate::run::scan_logs;
 
 const OPERATIONS: [&str; 4] = ["HTTP put", "HTTP get", "Rust client put", "Rust client get"];
-/// Between two operations of a client.
+/// The pause between two operations of a client.
 const PAUSE: Duration = Duration::from_millis(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -88,7 +88,7 @@ impl Overload {
         Ok(phases)
     }
 
-    /// With new connections, which a full node must let in.
+    /// Measures one phase on new connections, which a full node must still accept.
     async fn measure(&self, cluster: &ProcessCluster, leader: u64) -> Result<Phase, BoxError> {
         let (rust, http) = (cluster.client(2).await?, HttpClient::new([cluster.http(leader)])?);
         let session = http.open_session(TIMEOUT, TIMEOUT).await?;
@@ -118,7 +118,7 @@ impl Overload {
         Ok(latencies)
     }
 
-    /// The factor compares all requests of the two hostile phases with those of the two calm ones.
+    /// The factor compares all requests of the two hostile phases with those of the two calm phases.
     fn report(&self, phases: &[Phase], findings: &Findings) {
         println!("p99 in ms            calm  hostile     calm  hostile   factor requests");
         for (at, name) in OPERATIONS.into_iter().enumerate() {
@@ -138,7 +138,7 @@ impl Overload {
     }
 }
 
-/// One request on a new connection, without a retry.
+/// Sends one request on a new connection, without retrying.
 async fn check_answers(node: &str, path: &str) -> Result<(), BoxError> {
     let (mut stream, mut answer) = (TcpStream::connect(node).await?, String::new());
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {node}\r\n\r\n").as_bytes()).await?;

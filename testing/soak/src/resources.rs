@@ -1,14 +1,14 @@
 //! Checks that the memory and the descriptors of a process stay flat.
 //!
-//! Caches fill in the first third of a run. The median of the last third is compared with that of the second, so peaks
-//! during faults do not count.
+//! Caches fill in the first third of a run. The median of the last third is compared with the median of the second
+//! third, so peaks during faults do not count.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use crate::findings::Findings;
 
-/// The growth that passes: a write buffer fills and is flushed, and connections come and go.
+/// The maximum growth allowed: a write buffer fills and is flushed, and connections come and go.
 const GROWTH_MAX: Usage = Usage { resident_mb: 8, descriptors: 16 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// `None` if the process has ended.
+    /// Returns the usage of a process, or `None` if it has exited.
     pub(crate) fn of(pid: u32) -> Option<Usage> {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

@@ -20,7 +20,7 @@ use crate::schedule::{Profile, steps};
 use crate::watches::Watches;
 
 const CHECK_LIMITS: Limits = Limits { states_max: 2_000_000, time_max: Some(Duration::from_secs(60)) };
-/// The most lines of a log that become findings.
+/// The maximum number of lines of a log that become findings.
 const LOG_FINDINGS_MAX: usize = 5;
 
 /// One cluster to run.
@@ -30,15 +30,15 @@ pub(crate) struct Run {
     pub(crate) seed: u64,
     pub(crate) duration: Duration,
     pub(crate) profile: Profile,
-    /// The clients pause so many times longer.
+    /// The factor by which the clients' pauses are lengthened.
     pub(crate) throttle: u32,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// By kind.
+    /// The number of faults of each kind.
     pub(crate) faults: BTreeMap<String, u64>,
-    /// By interface.
+    /// The number of operations for each interface.
     pub(crate) operations: BTreeMap<&'static str, u64>,
     /// The longest time from a fault until a write succeeded.
     pub(crate) longest_outage: Duration,
@@ -115,7 +115,7 @@ impl Run {
         report.undecided = check_history(history, directory, findings).await?;
         if self.profile == Profile::Long {
             report.resources = resources.check(findings);
-            // It is the only history.
+            // This run has only one history, so an undecided result is a finding.
             report.undecided.iter().for_each(|reason| findings.add(format!("the history is undecided: {reason}")));
         }
         outcome?;
@@ -123,7 +123,7 @@ impl Run {
     }
 }
 
-/// Without faults all watches arrive at the last change, and all members have the same tables.
+/// Checks that, once the faults have stopped, all watches reach the last change and all members have the same tables.
 async fn check_end(cluster: &Cluster, watches: &mut Watches, findings: &Findings) -> Result<(), BoxError> {
     let client = cluster.client(&cluster.members())?;
     let written = client.put(format!("{PREFIX}last").as_bytes(), "last".into(), Default::default()).await?;
@@ -138,7 +138,7 @@ async fn check_end(cluster: &Cluster, watches: &mut Watches, findings: &Findings
     Ok(())
 }
 
-/// Returns the reason if the history is undecided within the limits.
+/// Checks the history. Returns the reason if the check cannot decide within its limits.
 async fn check_history(
     history: Vec<Operation>,
     directory: &Path,
@@ -160,7 +160,7 @@ async fn check_history(
     Ok(None)
 }
 
-/// No node may panic, log an error, or end with one.
+/// Checks that no node panicked, logged an error, or exited with an error.
 pub(crate) fn scan_logs(directory: &Path, findings: &Findings) -> Result<(), BoxError> {
     for item in fs::read_dir(directory)? {
         let path = item?.path();
@@ -176,7 +176,7 @@ pub(crate) fn scan_logs(directory: &Path, findings: &Findings) -> Result<(), Box
     Ok(())
 }
 
-/// While its disk is full, a node may log errors and end, but not panic.
+/// Returns the unexpected errors in a log. While its disk is full, a node may log errors and exit, but not panic.
 fn unexpected_errors(log: &str) -> impl Iterator<Item = &str> {
     let mut is_full = false;
     log.lines().filter(move |line| {

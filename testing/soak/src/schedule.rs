@@ -1,7 +1,7 @@
 //! What happens to a cluster, step by step. The seed determines all of it.
 //!
-//! A step names its node as the leader or by its place among the members, because the ids of both depend on what happened
-//! before.
+//! A step names its node as the leader or by its position among the members, because the ids of both depend on what
+//! happened before.
 
 use std::time::Duration;
 use std::{fmt, iter};
@@ -11,15 +11,15 @@ use udp_fault_proxy::{Change, Share};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
-    /// `kill -9`.
+    /// The node is killed with `kill -9`.
     Kill,
     /// The node is killed, and loses what it has not synced.
     PowerLoss,
     /// All nodes lose power at once.
     PowerLossEverywhere,
-    /// `SIGSTOP`.
+    /// The node is paused with `SIGSTOP`.
     Pause,
-    /// No sync of the node's disk returns, or no write either.
+    /// The node's disk hangs, either on syncs only or on writes too.
     HungDisk,
     /// The links from or to the node are cut, or both.
     CutLinks,
@@ -36,7 +36,7 @@ pub(crate) enum Fault {
     SwitchEngine,
     /// Each sync of the node's disk takes up to a second longer.
     SlowDisk,
-    /// Every write to the node's disk fails. The node stops, and is started again once there is room.
+    /// Every write to the node's disk fails. The node stops, and is started again once there is free space.
     FullDisk,
     /// The node's wall clock steps by up to a day in either direction, and then back.
     ClockStep,
@@ -45,13 +45,13 @@ pub(crate) enum Fault {
 /// The kind of cluster, and its faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Profile {
-    /// Three founders; the members and the engine change.
+    /// The cluster starts with three members, and the members and the engine change.
     Changing,
     /// Five nodes and one engine. Two nodes are never restarted, so that a leak shows.
     Long,
 }
 
-/// Fewer voters are not enough for a fault, more need too many processes.
+/// Fewer voters cannot tolerate a fault, and more voters need too many processes.
 const VOTERS_MIN: usize = 3;
 const VOTERS_MAX: usize = 5;
 
@@ -99,23 +99,24 @@ impl fmt::Display for Fault {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) fault: Fault,
-    /// Whether it hits the leader.
+    /// Whether the fault hits the leader.
     pub(crate) at_leader: bool,
-    /// Otherwise the member at this place, modulo their number. Also decides the details of a fault.
+    /// Selects the member to hit if `at_leader` is false, modulo the number of members. It also decides the details of
+    /// the fault.
     pub(crate) number: u64,
-    /// The time without faults before.
+    /// The fault-free time before this step.
     pub(crate) pause: Duration,
-    /// The shortest duration.
+    /// The minimum duration of the fault.
     pub(crate) duration: Duration,
-    /// The faults of all links meanwhile.
+    /// The faults of all links during this step.
     pub(crate) links: Option<Change>,
-    /// How much longer every sync of every node takes meanwhile.
+    /// How much longer every sync of every node takes during this step.
     pub(crate) sync_delay: Option<Duration>,
 }
 
 impl Step {
-    /// The step for a cluster with this many voters: the smallest adds a member instead of removing one, and the largest removes
-    /// one instead of adding it.
+    /// Adapts the step to a cluster with `count` voters: the smallest cluster adds a member instead of removing one,
+    /// and the largest cluster removes a member instead of adding one.
     pub(crate) fn for_voters(mut self, count: usize) -> Step {
         match self.fault {
             Fault::RemoveMember if count <= VOTERS_MIN => self.fault = Fault::AddMember,
@@ -138,7 +139,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// The steps of a seed, without an end. Every fault comes once before any comes again.
+/// Returns the endless sequence of steps for a seed. Every fault occurs once before any fault repeats.
 pub(crate) fn steps(seed: u64, profile: Profile) -> impl Iterator<Item = Step> {
     let mut random = SeededRandom::new(seed);
     let mut left = Vec::new();

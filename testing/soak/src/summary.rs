@@ -78,7 +78,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// A line such as `12 faults: kill 5, pause 7`.
+/// Writes a line such as `12 faults: kill 5, pause 7`.
 fn counts(f: &mut fmt::Formatter<'_>, what: &str, counts: &BTreeMap<impl fmt::Display, u64>) -> fmt::Result {
     let parts: Vec<String> = counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
     writeln!(f, "{} {what}: {}", counts.values().sum::<u64>(), parts.join(", "))

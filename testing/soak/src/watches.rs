@@ -1,8 +1,8 @@
-//! Watches that run for the whole life of a cluster, one of each client. None may miss, repeat or reorder a change.
+//! Watches that run for the whole life of a cluster, one for each client. No watch may miss, repeat or reorder a
+//! change.
 //!
-//! A key's changes are numbered: each write raises its version by one, and a key that is created again begins at 1 with another
-//! creation revision. So a gap shows without knowing what was written,
-//! unless the key is deleted next.
+//! A key's changes are numbered: each write raises its version by one, and a key that is created again begins at 1 with
+//! another creation revision. So a gap shows without knowing what was written, unless the key is deleted next.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ impl Watches {
         Ok(Watches { seen: vec![("the Rust client's watch", rust), ("the watch over HTTP", over_http)], _tasks: tasks })
     }
 
-    /// Waits until all watches have seen this revision. Returns those that have not in time.
+    /// Waits until all watches have seen this revision. Returns the watches that have not seen it in time.
     pub(crate) async fn missing(&mut self, revision: u64, limit: Duration) -> Vec<String> {
         let deadline = tokio::time::Instant::now() + limit;
         let mut missing = Vec::new();
@@ -94,7 +94,8 @@ impl ChangeOrder {
         (ChangeOrder { name, keys: HashMap::new(), seen, findings }, receiver)
     }
 
-    /// Whether this is the next change of its key. If not, that is a finding, and the watch is of no further use.
+    /// Returns whether this is the next change of its key. If it is not, records a finding; the watch is then of no
+    /// further use.
     fn follows(&mut self, change: &Change) -> bool {
         let (revision, last) = (change.revision, *self.seen.borrow());
         let before = self.keys.get(&change.key.0).copied();

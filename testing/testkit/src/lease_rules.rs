@@ -1,7 +1,7 @@
-//! The rules of leases ([`lease`](engine_core::lease)), as tests for any protocol whose leaders may hold them.
+//! Tests for the rules of leases ([`lease`](engine_core::lease)), for any protocol whose leaders may hold a lease.
 //!
-//! [`lease_rules!`](crate::lease_rules) makes a test of each rule. There are three voters with an election timeout of 100 ms,
-//! and clocks drift by up to 1 %, so a lease lasts 98 ms.
+//! [`lease_rules!`](crate::lease_rules) generates a test for each rule. There are three voters with an election timeout
+//! of 100 ms, and clocks drift by up to 1 %, so a lease lasts 98 ms.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use consensus_api::{
 use super::node::{Disk, ballot, config, entry, request, voters};
 use super::protocol_rules::{LEADER, Node, ProtocolMessages, elect, leader_with, node_with, read_rounds, votes_for};
 
-/// Makes a test of every rule: `lease_rules!(RaftMessages)`.
+/// Generates a test for every rule: `lease_rules!(RaftMessages)`.
 #[macro_export]
 macro_rules! lease_rules {
     ($messages:ty) => {
@@ -61,7 +61,7 @@ fn leader<M: ProtocolMessages>() -> Node<M> {
     leader_with::<M>(leasing(1))
 }
 
-/// Node 2 or 3 has the leader's first entry, and has just granted it a lease.
+/// Returns node 2 or 3 as a follower that has the leader's first entry and has just granted a lease.
 fn follower<M: ProtocolMessages>(id: u64) -> Node<M> {
     let mut node = node_with::<M>(leasing(id));
     node.receive(1, M::replicate_first(LEADER));
@@ -71,7 +71,7 @@ fn follower<M: ProtocolMessages>(id: u64) -> Node<M> {
     node
 }
 
-/// The leader receives a lease grant.
+/// Delivers a lease grant to the leader.
 fn grant<M: ProtocolMessages>(node: &mut Node<M>, from: u64, round: u64) {
     node.receive(from, M::heartbeat_reply(node.ballot(), round, GRANT));
 }
@@ -80,13 +80,14 @@ fn read<M: ProtocolMessages>(node: &mut Node<M>, sequence: u64, mode: ReadMode) 
     node.step(Input::Read { id: request(1, sequence), mode });
 }
 
-/// Whether a new read is served at once.
+/// Returns whether a new read is served at once.
 fn is_served<M: ProtocolMessages>(node: &mut Node<M>, sequence: u64, mode: ReadMode) -> bool {
     read::<M>(node, sequence, mode);
     node.reads_ready.iter().any(|ready| ready.id == request(1, sequence))
 }
 
-/// The rounds after the first that were begun since the last call. The leader may also send a commit index meanwhile.
+/// Returns the rounds that began since the last call. Round 1 is left out, since the leader may repeat it when it sends
+/// a commit index.
 fn new_rounds<M: ProtocolMessages>(node: &mut Node<M>) -> Vec<u64> {
     read_rounds::<M>(node).into_iter().filter(|round| *round > 1).collect()
 }
@@ -198,7 +199,7 @@ pub fn a_single_voter_has_a_lease_at_once_even_after_a_restart<M: ProtocolMessag
     }
 }
 
-/// Even without check-quorum: after the lease has expired it would only delay the reads that rely on it.
+/// This holds even without check-quorum: once its lease has expired, the leader would only delay the lease reads.
 pub fn a_leader_with_leases_steps_down_without_a_quorum<M: ProtocolMessages>() {
     let mut config = leasing(1);
     config.timing.check_quorum = false;
@@ -321,7 +322,7 @@ pub fn a_forced_election_replaces_the_leader_once_the_grants_have_expired<M: Pro
     assert!(waited >= 100);
 }
 
-/// Candidate 3 is cut off from leader 1, which continues to send heartbeats.
+/// Candidate 3 is partitioned from leader 1, which continues to send heartbeats.
 pub fn a_forced_election_succeeds_although_the_leader_does_not_know_of_it<M: ProtocolMessages>() {
     let mut node = follower::<M>(2);
     for round in 2..12 {
@@ -381,7 +382,7 @@ pub fn a_restarted_voter_without_a_grant_votes_at_once<M: ProtocolMessages>() {
 
 // Leadership transfer.
 
-/// Whether a voter that granted `granted_to` a lease votes for a candidate to which `transferred_from` gave its leadership.
+/// Returns whether a voter that granted a lease to `granted_to` votes for the successor of `transferred_from`.
 fn votes_after_transfer<M: ProtocolMessages>(granted_to: Ballot, transferred_from: Option<Ballot>) -> bool {
     let mut node = node_with::<M>(leasing(3));
     node.receive(granted_to.node.0, M::heartbeat(granted_to, 1));
@@ -394,7 +395,7 @@ pub fn a_transfer_releases_the_grants_to_the_old_leader_alone<M: ProtocolMessage
     assert!(!votes_after_transfer::<M>(LEADER, None));
 }
 
-/// The old leader may have been elected again since, and rely on the new grants.
+/// The old leader may have been elected again since the transfer, and may rely on the new grants.
 pub fn a_transfer_does_not_release_grants_of_a_later_ballot<M: ProtocolMessages>() {
     assert!(!votes_after_transfer::<M>(ballot(2, 1), Some(LEADER)));
     assert!(votes_after_transfer::<M>(ballot(2, 1), Some(ballot(2, 1))));

@@ -19,18 +19,18 @@ use consensus_api::{
     RecoveredLog, RequestId, SharedEntry, StoreId, Write, WriteId,
 };
 
-/// More than any test writes.
+/// A size limit above anything that a test writes.
 const UNLIMITED_BYTES: usize = 1 << 20;
 
 /// How much of a write reached the disk before the power failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WrittenPart {
     Nothing,
-    /// The first half of its bytes.
+    /// The first half of the write's bytes reached the disk.
     FirstHalf,
-    /// All of its bytes, but with a corrupt second half.
+    /// All bytes reached the disk, but the second half is corrupt.
     Garbled,
-    /// All of it, although `write` did not return.
+    /// The whole write reached the disk, although `write` did not return.
     Everything,
 }
 
@@ -88,7 +88,7 @@ pub fn run_all<F: LogStoreFactory>(mut blank: impl FnMut() -> F) {
     }
 }
 
-/// A command.
+/// Returns a command entry.
 pub fn entry(index: u64, round: u64, text: &'static str) -> SharedEntry {
     let id = RequestId { origin: NodeId(1), boot: 1, sequence: index };
     with_payload(index, round, Payload::Command { id, data: Data::from(text) })
@@ -161,7 +161,7 @@ pub fn content_survives_a_restart<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(recovered(&store).hard_state, hard_state);
 }
 
-/// A write without a hard state leaves the present one.
+/// A write without a hard state keeps the current hard state.
 pub fn the_last_hard_state_wins<F: LogStoreFactory>(factory: &mut F) {
     let says = |id, text: &'static str| Write { hard_state: Some(Bytes::from_static(text.as_bytes())), ..put(id, []) };
     let store = factory.open().expect("opens");

@@ -37,7 +37,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// A disk with these entries and an encoded ballot as its hard state.
+    /// Creates a disk with these entries, and with the encoded ballot as its hard state.
     pub fn of(entries: impl IntoIterator<Item = SharedEntry>, promised: Ballot, commit: u64) -> Disk {
         let entries = entries.into_iter().map(|entry| (entry.index, entry)).collect();
         Disk { hard_state: Some(encode_ballot(promised)), entries, commit: LogIndex(commit), ..Disk::default() }
@@ -58,7 +58,7 @@ impl Disk {
         self.base = base;
     }
 
-    /// The recovered state for an engine that starts from this disk.
+    /// Returns the recovered state for an engine that starts from this disk.
     pub fn recovered(&self, founders: Membership) -> Recovered {
         let mut ballots = BallotIndex::default();
         self.entries.values().for_each(|entry| ballots.set(entry.index, entry.ballot));
@@ -85,7 +85,7 @@ impl Disk {
         })
     }
 
-    /// The members in the tables.
+    /// Returns the members in the tables.
     pub fn applied_members(&self, founders: Arc<Membership>) -> AppliedMembership {
         let mut members = self.members.clone().unwrap_or_else(|| AppliedMembership::initial(founders));
         for (index, named) in self.configs().filter(|(index, _)| *index <= self.applied) {
@@ -124,7 +124,7 @@ pub struct Node<P: Protocol> {
     pub held: Vec<Outgoing<EngineMessage<P::Message>>>,
     /// Messages that may be sent.
     pub outbox: Vec<Outgoing<EngineMessage<P::Message>>>,
-    /// Emitted and not yet applied.
+    /// The entries that were emitted but not yet applied.
     pub committed: Vec<SharedEntry>,
     /// The last applied entry. The disk's tables may lag behind.
     pub applied: LogIndex,
@@ -136,17 +136,17 @@ pub struct Node<P: Protocol> {
 }
 
 impl<P: Protocol> Node<P> {
-    /// One of three voters, with a blank disk.
+    /// Creates one of three voters, with a blank disk.
     pub fn blank(id: u64) -> Node<P> {
         Node::on(config(id), voters(&[1, 2, 3]), Disk::default())
     }
 
-    /// One of three voters, with this disk.
+    /// Creates one of three voters, with this disk.
     pub fn with_disk(id: u64, disk: Disk) -> Node<P> {
         Node::on(config(id), voters(&[1, 2, 3]), disk)
     }
 
-    /// One of these founders, with this disk.
+    /// Creates a node with these initial members and this disk.
     pub fn on(config: EngineConfig, members: Membership, disk: Disk) -> Node<P> {
         let now = MonoTime::from_micros(1_000_000);
         let engine = Engine::recover(config.clone(), disk.recovered(members.clone()), now)
@@ -209,7 +209,7 @@ impl<P: Protocol> Node<P> {
         self.receive_any(from, EngineMessage::Protocol(message));
     }
 
-    /// Delivers a forwarded request or an answer.
+    /// Delivers a forwarded request or its response.
     pub fn receive_forwarded(&mut self, from: u64, forwarded: Forwarded) {
         self.receive_any(from, EngineMessage::Forwarded(forwarded));
     }
@@ -251,7 +251,7 @@ impl<P: Protocol> Node<P> {
         }
     }
 
-    /// Answers the engine's log reads.
+    /// Serves the engine's log reads.
     pub fn answer_log_reads(&mut self) {
         for request in std::mem::take(&mut self.log_read) {
             let entries = self.disk.read(request);
@@ -311,7 +311,7 @@ impl<P: Protocol> Node<P> {
         std::mem::take(&mut self.outbox).into_iter().map(|outgoing| (outgoing.to.0, outgoing.message)).collect()
     }
 
-    /// Takes the messages that may be sent, and returns those of the protocol.
+    /// Takes the messages that may be sent, and returns only the protocol messages.
     pub fn sent(&mut self) -> Vec<(u64, P::Message)> {
         let of_protocol = |(to, message)| match message {
             EngineMessage::Protocol(message) => Some((to, message)),
@@ -338,7 +338,7 @@ impl<P: Protocol> Node<P> {
         self.status().role
     }
 
-    /// The term and vote, or the promised ballot.
+    /// Returns the term and vote, or the promised ballot.
     pub fn ballot(&self) -> Ballot {
         self.status().ballot
     }
@@ -360,7 +360,7 @@ impl<P: Protocol> Node<P> {
     }
 }
 
-/// Timeouts of 10 ms and 100 ms.
+/// Returns a heartbeat interval of 10 ms and an election timeout of 100 ms.
 pub fn timing() -> Timing {
     Timing {
         heartbeat_interval: Duration::from_millis(10),
@@ -400,14 +400,14 @@ pub fn ballot(round: u64, node: u64) -> Ballot {
     Ballot::new(round, NodeId(node))
 }
 
-/// A command that `leader` has proposed.
+/// Returns a command entry that `leader` has proposed.
 pub fn entry(index: u64, round: u64, leader: u64) -> SharedEntry {
     let id = RequestId { origin: NodeId(leader), boot: round, sequence: index };
     let payload = Payload::Command { id, data: Data::from("value") };
     Arc::new(Entry { index: LogIndex(index), ballot: ballot(round, leader), log_time: LogTime::default(), payload })
 }
 
-/// A membership change that `leader` has proposed.
+/// Returns a membership entry that `leader` has proposed.
 pub fn config_entry(index: u64, round: u64, leader: u64, membership: Membership) -> SharedEntry {
     let id = RequestId { origin: NodeId(leader), boot: 1, sequence: 1_000 + index };
     let payload = Payload::Membership { id, membership: Arc::new(membership) };

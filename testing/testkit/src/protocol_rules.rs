@@ -1,8 +1,8 @@
-//! The rules that Raft, Multi-Paxos and other protocols with elected leaders share, each tested on nodes that are stepped by
-//! hand.
+//! Tests for the rules that Raft, Multi-Paxos and other protocols with elected leaders share. Each test steps its nodes
+//! by hand.
 //!
-//! A protocol's tests implement [`ProtocolMessages`]. [`protocol_rules!`](crate::protocol_rules) then makes a test of each rule,
-//! and [`lease_rules!`](crate::lease_rules) of those that concern leases.
+//! A protocol's tests implement [`ProtocolMessages`]. [`protocol_rules!`](crate::protocol_rules) then generates a test
+//! for each general rule, and [`lease_rules!`](crate::lease_rules) for each lease rule.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::node::{self, Disk, ballot, config, entry, request, voters};
 pub type Message<M> = <<M as ProtocolMessages>::Protocol as Protocol>::Message;
 pub type Node<M> = node::Node<<M as ProtocolMessages>::Protocol>;
 
-/// Makes the messages of a protocol. The first argument is the ballot of the leader or candidate.
+/// Builds and inspects the messages of a protocol. A builder's first argument is the ballot of the leader or candidate.
 pub trait ProtocolMessages: Sized {
     type Protocol: Protocol<Message: Clone + PartialEq>;
 
@@ -24,26 +24,26 @@ pub trait ProtocolMessages: Sized {
 
     fn heartbeat_reply(leader: Ballot, read_round: u64, lease_grant: Duration) -> Message<Self>;
 
-    /// The read round, if this is a heartbeat.
+    /// Returns the read round if the message is a heartbeat.
     fn read_round(message: &Message<Self>) -> Option<u64>;
 
-    /// The leader replicates the first entry of its log, [`first_entry`].
+    /// Builds the message in which the leader replicates the first entry of its log, [`first_entry`].
     fn replicate_first(leader: Ballot) -> Message<Self>;
 
-    /// The number of entries, if the message replicates any.
+    /// Returns the number of entries if the message is a replication message.
     fn entry_count(message: &Message<Self>) -> Option<usize>;
 
-    /// A peer has everything up to `through`.
+    /// Builds a peer's acknowledgement of all entries up to `through`.
     fn acknowledgement(leader: Ballot, through: u64) -> Message<Self>;
 
     fn pre_vote(candidate: Ballot) -> Message<Self>;
 
     fn pre_vote_rejection(candidate: Ballot, promised: Ballot) -> Message<Self>;
 
-    /// Requests a vote for a candidate with this disk.
+    /// Builds the vote request of a candidate with this disk.
     fn vote_request(candidate: Ballot, disk: &Disk, forced: bool, transferred_from: Option<Ballot>) -> Message<Self>;
 
-    /// The vote of a node with this disk.
+    /// Builds the vote of a node with this disk.
     fn vote(candidate: Ballot, disk: &Disk) -> Message<Self>;
 
     fn nack(rejected: Ballot, promised: Ballot) -> Message<Self>;
@@ -51,7 +51,7 @@ pub trait ProtocolMessages: Sized {
     fn timeout_now(leader: Ballot) -> Message<Self>;
 }
 
-/// Makes a test of every rule: `protocol_rules!(RaftMessages)`.
+/// Generates a test for every rule: `protocol_rules!(RaftMessages)`.
 #[macro_export]
 macro_rules! protocol_rules {
     ($messages:ty) => {
@@ -114,7 +114,8 @@ pub(super) fn elect<M: ProtocolMessages>(node: &mut Node<M>) {
     assert_eq!(node.role(), Role::Leader);
 }
 
-/// Node 1 leads in ballot 1.1, and its first entry is committed. Round 1 has just begun, and no peer has answered it.
+/// Returns node 1 as the leader of ballot 1.1, with its first entry committed. Round 1 has just begun, and no peer has
+/// responded to it.
 pub(super) fn leader_with<M: ProtocolMessages>(config: EngineConfig) -> Node<M> {
     let mut node = node_with::<M>(config);
     elect::<M>(&mut node);
@@ -128,12 +129,12 @@ pub(super) fn leader_with<M: ProtocolMessages>(config: EngineConfig) -> Node<M> 
     node
 }
 
-/// The read rounds of the heartbeats sent.
+/// Returns the read rounds of the heartbeats that the node has sent.
 pub(super) fn read_rounds<M: ProtocolMessages>(node: &mut Node<M>) -> Vec<u64> {
     node.sent().iter().filter_map(|(_, message)| M::read_round(message)).collect()
 }
 
-/// Whether the node votes for a candidate with an equal log.
+/// Returns whether the node votes for a candidate with an equal log.
 pub(super) fn votes_for<M: ProtocolMessages>(
     node: &mut Node<M>,
     candidate: Ballot,
@@ -222,7 +223,8 @@ pub fn a_single_voter_leads_at_once_and_commits_with_its_own_disk<M: ProtocolMes
     assert_eq!(node.committed.last().unwrap().index.0, node.last());
 }
 
-/// It has lost its promises along with its disk. By the initial members, with which it starts, it would elect itself.
+/// The node has lost its promises along with its disk. It starts with the initial members, under which it would
+/// otherwise elect itself.
 pub fn a_node_with_another_disk_than_the_members_know_is_no_voter<M: ProtocolMessages>() {
     let member = Member { address: "127.0.0.1:1".into(), store: StoreId(1), priority: 0 };
     let members = Membership::of_voters([(NodeId(1), member)]);

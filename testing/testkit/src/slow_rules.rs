@@ -1,4 +1,4 @@
-//! The rules for slow links and slow disks, on three nodes in virtual time: a leader is found, and nothing is sent twice.
+//! Tests for slow links and slow disks, on three nodes in virtual time: a leader is elected, and nothing is sent twice.
 //!
 //! ```text
 //!   node ──outbox──▶ link: a queue per lane, so many bytes per millisecond ──▶ node
@@ -18,7 +18,7 @@ const ELECTION_TIMEOUT_MS: u64 = 100;
 const HANGS: u64 = u64::MAX;
 const FAST: usize = usize::MAX;
 
-/// Messages in one direction.
+/// A link that carries messages in one direction.
 struct Link<M> {
     queues: BTreeMap<Lane, VecDeque<(usize, EngineMessage<M>)>>,
     bytes_per_ms: usize,
@@ -29,7 +29,7 @@ struct Link<M> {
 
 struct DiskSpeed {
     sync_ms: u64,
-    /// When the present sync ends, and how many writes it contains.
+    /// When the current sync ends, and how many writes it contains.
     syncing: Option<(u64, usize)>,
 }
 
@@ -37,7 +37,7 @@ struct Cluster<M: ProtocolMessages> {
     nodes: BTreeMap<u64, Node<M>>,
     disks: BTreeMap<u64, DiskSpeed>,
     links: BTreeMap<(u64, u64), Link<Message<M>>>,
-    /// Nodes that lose everything that they send and receive.
+    /// The partitioned nodes, whose incoming and outgoing messages are lost.
     cut: BTreeSet<u64>,
     now_ms: u64,
     sequence: u64,
@@ -85,7 +85,7 @@ impl<M: ProtocolMessages> Cluster<M> {
         }
     }
 
-    /// Node 1 leads, and all disks and links are fast.
+    /// Creates a cluster in which node 1 leads, and all disks and links are fast.
     fn led_by_one(cache_bytes_max: usize) -> Cluster<M> {
         let mut cluster = Cluster::new(1, cache_bytes_max);
         cluster.node(1).step(Input::Campaign);
@@ -104,7 +104,7 @@ impl<M: ProtocolMessages> Cluster<M> {
         }
     }
 
-    /// The leader in the highest ballot.
+    /// Returns the leader with the highest ballot.
     fn leader(&self) -> Option<u64> {
         let leaders = self.nodes.values().filter(|node| node.role() == Role::Leader);
         leaders.max_by_key(|node| node.ballot()).map(|node| node.id().0)
@@ -121,7 +121,7 @@ impl<M: ProtocolMessages> Cluster<M> {
         (0..millis).for_each(|_| self.run_one_ms());
     }
 
-    /// Returns how long it took.
+    /// Runs until the condition holds, and returns the elapsed milliseconds.
     fn run_until(&mut self, what: &str, is_so: impl Fn(&Cluster<M>) -> bool) -> u64 {
         let start = self.now_ms;
         while !is_so(self) {
@@ -174,7 +174,7 @@ impl DiskSpeed {
 
 // Links.
 
-/// It lacks 48 MiB, and the link carries 10 MB/s. The entries are in the leader's cache, or have left it.
+/// The follower lacks 48 MiB, and the link carries 10 MB/s. The entries are either cached at the leader or evicted.
 pub fn a_follower_far_behind_on_a_slow_link_gets_each_entry_once<M: ProtocolMessages>() {
     const ENTRIES: usize = 192;
     const ENTRY_BYTES: usize = 256 << 10;
@@ -232,7 +232,7 @@ pub fn a_follower_whose_disk_hangs_gets_each_entry_once<M: ProtocolMessages>() {
     assert!(hung < healthy + healthy / 50, "{hung} bytes were sent, and {healthy} to the other follower");
 }
 
-/// The disks of two nodes or of all take longer than an election timeout.
+/// Two or all three disks take longer than an election timeout to sync.
 pub fn slow_disks_elect_a_leader_that_stays<M: ProtocolMessages>() {
     for (seed, sync_ms, slow) in (0..10).flat_map(|seed| [(seed, 140, 3), (seed, 300, 3), (seed, 300, 2)]) {
         let mut cluster = Cluster::<M>::new(seed, 96 << 20);
@@ -266,7 +266,7 @@ pub fn a_leader_whose_disk_hangs_is_replaced_and_does_not_campaign<M: ProtocolMe
     assert_eq!(cluster.node(1).commit(), cluster.node(next).commit());
 }
 
-/// Nothing is committed without them, and the leader still serves reads.
+/// Nothing can be committed without those disks, and the leader can still serve reads.
 pub fn a_leader_stays_if_a_majority_of_disks_hangs<M: ProtocolMessages>() {
     let mut cluster = Cluster::<M>::led_by_one(96 << 20);
     cluster.set_disks(&[1, 2], HANGS);
@@ -278,7 +278,7 @@ pub fn a_leader_stays_if_a_majority_of_disks_hangs<M: ProtocolMessages>() {
     assert!(cluster.is_caught_up(1) && cluster.is_caught_up(3));
 }
 
-/// It would win the pre-votes, since the leader is dead, and could not lead.
+/// The node would win the pre-vote, since the leader is dead, but it could not lead.
 pub fn a_node_whose_disk_hangs_does_not_campaign<M: ProtocolMessages>() {
     let mut cluster = Cluster::<M>::led_by_one(96 << 20);
     cluster.set_disks(&[2], HANGS);

@@ -27,7 +27,7 @@ use consensus_api::{
 const DATA: Table = Table(0);
 const META: Table = Table(1);
 const LAST: &[u8] = b"testkit last batch";
-/// Small, so that a transfer needs many pieces.
+/// The size of a piece. It is small, so that a transfer needs many pieces.
 const PIECE_BYTES: usize = 1000;
 
 /// A disk, blank at first, on which tables and their snapshots can be opened repeatedly.
@@ -37,7 +37,7 @@ pub trait SnapshotDisk: Sized {
 
     fn open(&mut self) -> OpenStore<Self>;
 
-    /// Shuts both down cleanly.
+    /// Shuts the tables and the snapshot store down cleanly.
     fn close(&mut self, open: OpenStore<Self>) {
         drop(open);
     }
@@ -48,8 +48,9 @@ pub trait SnapshotDisk: Sized {
     /// Adds the applied state to a batch, as the store expects it.
     fn put_applied(batch: &mut TableBatch, applied: &AppliedState);
 
-    /// Opens the closed disk, starts to install the received snapshot, and cuts the power at the `point`-th place at
-    /// which this makes a difference, from zero. Returns false if the installation completed before.
+    /// Opens the closed disk, starts to install the received snapshot, and cuts the power at crash point `point`. Crash
+    /// points are the places where a power loss makes a difference, counted from zero. Returns false if the
+    /// installation completed first.
     fn crash_during_install(&mut self, manifest: &SnapshotManifest, point: u32) -> bool;
 
     /// Flips a bit of a stored snapshot while the store is open.
@@ -58,7 +59,7 @@ pub trait SnapshotDisk: Sized {
     /// Flips a bit of the partly received snapshot while the store is open.
     fn corrupt_received(&mut self, manifest: &SnapshotManifest, offset: u64);
 
-    /// The files that belong neither to the tables nor to a snapshot.
+    /// Returns the files that belong neither to the tables nor to a snapshot.
     fn orphans(&self) -> Vec<String>;
 }
 
@@ -97,7 +98,7 @@ pub fn run_all<D: SnapshotDisk>(mut blank: impl FnMut() -> D) {
     crashes::an_installed_snapshot_survives_a_crash(&mut blank);
 }
 
-/// The applied state after batch `number`.
+/// Returns the applied state after batch `number`.
 fn applied(number: u64) -> AppliedState {
     let member = Member { address: "host:1".into(), store: StoreId(1), priority: 0 };
     let members = [(NodeId(1), member.clone()), (NodeId(2 + number / 100), member)];
@@ -111,7 +112,7 @@ fn applied(number: u64) -> AppliedState {
 
 fn batch<D: SnapshotDisk>(number: u64) -> TableBatch {
     let mut batch = TableBatch::default();
-    // Hardly compressible.
+    // The value is nearly incompressible.
     let value: Vec<u8> = (0..200_u64).map(|i| (((number * 1009 + i) * 0x9e37_79b9) >> 13) as u8).collect();
     batch.put(DATA, key(number), value);
     batch.put(DATA, LAST, number.to_string());
@@ -139,7 +140,7 @@ impl<D: SnapshotDisk> OpenStore<D> {
         self.store.list().expect("lists")
     }
 
-    /// The whole stream, read in pieces.
+    /// Reads the whole stream in pieces.
     fn stream(&self, manifest: &SnapshotManifest, piece_bytes: usize) -> Vec<u8> {
         let mut stream = Vec::new();
         loop {
@@ -176,7 +177,7 @@ impl<D: SnapshotDisk> OpenStore<D> {
     }
 }
 
-/// The last batch in these tables. Asserts that they contain all batches up to this one and nothing else.
+/// Returns the last batch in these tables. Asserts that they contain all batches up to that batch and nothing else.
 fn batch_of<T: TableRead + ?Sized>(tables: &T) -> u64 {
     let last = |table| {
         let value = tables.get(table, LAST).expect("reads");
@@ -197,7 +198,7 @@ fn batch_of<T: TableRead + ?Sized>(tables: &T) -> u64 {
 
 /// An open store with its disk.
 struct OwnedStore<D: SnapshotDisk> {
-    // Dropped in this order.
+    // The fields are dropped in this order.
     open: OpenStore<D>,
     _disk: D,
 }
@@ -216,7 +217,7 @@ impl<D: SnapshotDisk> Deref for OwnedStore<D> {
     }
 }
 
-/// A source with a snapshot after `batches` batches, and a blank target.
+/// Creates a source with a snapshot after `batches` batches, and a blank target.
 fn pair<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D, batches: u64) -> (OwnedStore<D>, Arc<SnapshotManifest>, D) {
     let source = OwnedStore::on(blank());
     source.write(1..=batches);
@@ -241,7 +242,7 @@ pub fn a_snapshot_taken_during_writes_is_consistent<D: SnapshotDisk>(blank: &mut
             number
         });
         for _ in 0..4 {
-            // In memory, all four snapshots would be taken before the writer has started.
+            // Wait for the writer. Otherwise an in-memory store would take all four snapshots before it starts.
             let last = || source.tables.get(META, LAST).expect("reads");
             let seen = last();
             while last() == seen && !writer.is_finished() {

@@ -1,9 +1,9 @@
-//! The conformance test for a [`Store`]'s identity. The log and the snapshots have tests of their own.
+//! The conformance test for a [`Store`]'s identity. The log and the snapshots have separate tests.
 
 use consensus_api::{InitialCluster, Member, NodeId, SnapshotId, Store, StoreId};
 
-/// A store keeps its id and its cluster, and counts how often it was opened. `reopen` opens a blank store if its
-/// argument is `None`; otherwise it closes the store and opens it again.
+/// Checks that a store keeps its id and its cluster, and counts how often it was opened. `reopen` opens a blank store
+/// if its argument is `None`; otherwise it closes the store and opens it again.
 pub fn keeps_its_identity<S: Store>(mut reopen: impl FnMut(Option<S>) -> S) {
     let store = reopen(None);
     let first = store.ident();

@@ -37,7 +37,7 @@ pub trait Testbed: Send + Sync {
     /// identity.
     async fn start(&self, node: NodeId) -> Self::Transport;
 
-    /// The membership of these nodes, all of which were started before.
+    /// Returns the membership of these nodes, which must all have been started.
     fn membership(&self, nodes: &[NodeId]) -> Membership;
 
     async fn sleep(&self, duration: Duration);
@@ -61,7 +61,7 @@ pub async fn messages_arrive_in_order_on_each_lane<B: Testbed>(bed: &B) {
     assert_eq!(next.values().copied().collect::<Vec<_>>(), [1000; 4]);
 }
 
-/// For transports that may reorder the messages of a lane.
+/// This test is for transports that may reorder the messages of a lane.
 pub async fn messages_arrive_complete_on_each_lane<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -169,7 +169,7 @@ pub async fn a_peer_that_restarts_is_reached_again<B: Testbed>(bed: &B) {
 pub async fn closing_ends_receive<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
-    // Arrives after all probes.
+    // This message arrives after all probes.
     two.send(ONE, Lane::Control, numbered(0));
     assert_eq!(number_of(&one.next(bed).await.payload), 0);
     let mut batch = Vec::new();
@@ -237,7 +237,7 @@ impl<T: Transport> Node<T> {
         self.transport.send(to, lane, payload);
     }
 
-    /// The next message that is not a probe.
+    /// Returns the next message that is not a probe.
     async fn next<B: Testbed<Transport = T>>(&mut self, bed: &B) -> Incoming {
         let found = within(bed, "a message", async {
             loop {
@@ -342,7 +342,7 @@ impl Flood {
     }
 }
 
-/// A payload that counts itself as long as it exists.
+/// A payload that is counted until it is dropped.
 struct Counted {
     content: Arc<[u8]>,
     alive: Arc<AtomicUsize>,
@@ -372,7 +372,7 @@ async fn within<B: Testbed, F: Future>(bed: &B, what: &str, future: F) -> F::Out
     unless_later(bed, TIMEOUT, future).await.unwrap_or_else(|| panic!("{what} did not come within {TIMEOUT:?}"))
 }
 
-/// The future's result, or `None` after `limit`.
+/// Returns the future's result, or `None` if it takes longer than `limit`.
 async fn unless_later<B: Testbed, F: Future>(bed: &B, limit: Duration, future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut limit = pin!(bed.sleep(limit));

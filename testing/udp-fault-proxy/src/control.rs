@@ -25,9 +25,9 @@ use crate::links::{LinkReport, Links};
 use crate::names::LinkPattern;
 
 const REQUEST_BYTES_MAX: u64 = 16 << 10;
-/// Enough for all links of the largest relay.
+/// The maximum response size, which is enough for all links of the largest relay.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
-/// Further connections wait to be accepted.
+/// The maximum number of control connections. Further connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 16;
 /// Idle connections are closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -132,8 +132,8 @@ async fn write_line(stream: &mut TcpStream, message: &impl Serialize) -> io::Res
 /// Sends a request to a relay; returns the state of the selected links.
 ///
 /// # Errors
-/// [`RelayError::NoRelay`] or [`RelayError::NotARelay`] if no relay answers, [`RelayError::Rejected`] if it rejects the
-/// request.
+/// [`RelayError::NoRelay`] or [`RelayError::NotARelay`] if no relay responds, [`RelayError::Rejected`] if it rejects
+/// the request.
 pub async fn send(address: SocketAddr, request: &Request) -> Result<Vec<LinkReport>, RelayError> {
     let exchange = async {
         let mut stream = BufReader::new(TcpStream::connect(address).await?);

@@ -10,7 +10,7 @@ pub(crate) const PACKETS_MAX: usize = 32_768;
 /// A queue ordered by due time. Packets with the same due time keep their order.
 #[derive(Debug)]
 pub(crate) struct DelayQueue<P> {
-    /// By due time and sequence number; with the length.
+    /// The packets and their lengths, ordered by due time and sequence number.
     packets: BTreeMap<(Duration, u64), (usize, P)>,
     bytes: usize,
     pushed: u64,
@@ -27,7 +27,7 @@ impl<P> DelayQueue<P> {
         self.packets.len() < PACKETS_MAX && self.bytes + len <= BYTES_MAX
     }
 
-    /// Adds a packet of `len` bytes that is due at `at`. There must be room.
+    /// Adds a packet of `len` bytes that is due at `at`. The queue must have capacity for it.
     pub(crate) fn push(&mut self, at: Duration, len: usize, packet: P) {
         assert!(self.has_room(len), "the queue is full");
         self.bytes += len;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use crate::names::{LinkName, LinkPattern};
 
-/// Each message is one line that says what to do.
+/// An error of the relay or its command line. Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum RelayError {
     #[error("'{found}' is not a link; write FROM:TO, for example 1:2, or several of them: 1:all, all:2, all")]
@@ -45,7 +45,7 @@ pub enum RelayError {
 }
 
 impl RelayError {
-    /// The process's exit status: 2 for wrong usage, 1 for other errors.
+    /// Returns the process's exit status: 2 for wrong usage, 1 for other errors.
     pub fn exit_status(&self) -> u8 {
         match self {
             RelayError::Listen { .. }

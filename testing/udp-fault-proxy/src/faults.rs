@@ -21,9 +21,9 @@ use crate::names::serialize_as_text;
 
 /// The maximum of the delay and of the jitter's mean.
 const DELAY_US_MAX: u64 = 60_000_000;
-/// A lower rate would delay a full packet beyond every timeout.
+/// The minimum rate, in bytes per second. A lower rate would delay a full packet beyond every timeout.
 const RATE_MIN: u64 = 1_000;
-/// One packet of the usual size.
+/// The minimum queue size, which holds one packet of the usual size.
 const QUEUE_BYTES_MIN: u64 = 1_500;
 const QUEUE_BYTES_MAX: u64 = 16 << 20;
 
@@ -36,7 +36,7 @@ fn fixed_point(text: &str, decimals: usize) -> Option<u64> {
     (is_number && digits.bytes().all(|byte| byte.is_ascii_digit())).then(|| digits.parse().ok())?
 }
 
-/// The reverse of [`fixed_point`], without trailing zeros.
+/// Formats a number as the inverse of [`fixed_point`], without trailing zeros.
 fn show_fixed_point(number: u64, decimals: usize) -> String {
     let unit = 10_u64.pow(decimals as u32);
     let text = format!("{}.{:0decimals$}", number / unit, number % unit);
@@ -64,12 +64,12 @@ serialize_as_text!(Share);
 impl Share {
     pub const NONE: Share = Share { permille: 0 };
 
-    /// Values above 1000 count as 1000.
+    /// Creates a share from thousandths. Values above 1000 count as 1000.
     pub fn from_permille(permille: u16) -> Share {
         Share { permille: permille.min(1000) }
     }
 
-    /// At most 1000.
+    /// Returns the share in thousandths, at most 1000.
     pub fn permille(self) -> u16 {
         self.permille
     }
@@ -91,7 +91,7 @@ impl FromStr for Share {
     }
 }
 
-/// The faults of one link. The default has none.
+/// The faults of one link. The default has no faults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Faults {
     /// The delay of every packet, in microseconds.
@@ -102,7 +102,7 @@ pub struct Faults {
     pub duplicate: Share,
     /// The share that is held back, so that later packets overtake it.
     pub reorder: Share,
-    /// Bytes per second; zero: no limit.
+    /// The rate limit in bytes per second, or zero for no limit.
     pub rate_bytes_per_s: u64,
     /// The size of the queue before the bottleneck.
     pub queue_bytes: u64,

@@ -31,12 +31,12 @@ const BATCH: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct Destination {
     pub(crate) socket: Arc<UdpSocket>,
-    /// `None` if the socket is connected.
+    /// The target address, or `None` if the socket is connected.
     pub(crate) to: Option<SocketAddr>,
 }
 
 impl Destination {
-    /// A packet that cannot be sent is lost, as in any network.
+    /// Sends a packet. A packet that cannot be sent is lost, as in any network.
     async fn send(&self, packet: &[u8]) {
         let sent = match self.to {
             Some(to) => self.socket.send_to(packet, to).await,
@@ -62,7 +62,7 @@ pub(crate) struct Forwarder {
     name: LinkName,
     started: Instant,
     state: Mutex<State>,
-    /// A packet was queued that is due before the one that `deliver` waits for.
+    /// Signals that a newly queued packet is due before the packet that `deliver` is waiting for.
     queued_earlier: Notify,
 }
 
@@ -72,7 +72,7 @@ impl Forwarder {
         Forwarder { name, started, state: Mutex::new(state), queued_earlier: Notify::new() }
     }
 
-    /// Never held across an await. The state is consistent even after a panic.
+    /// Locks the state. The lock is never held across an await. The state is consistent even after a panic.
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

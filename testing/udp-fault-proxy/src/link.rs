@@ -44,7 +44,7 @@ pub enum DropCause {
     QueueFull,
 }
 
-/// Counters of a link. Always `packets + duplicated = delivered + dropped + waiting`.
+/// The counters of a link. `packets + duplicated = delivered + dropped + waiting` always holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
     pub packets: u64,
@@ -83,7 +83,7 @@ struct Draws {
 }
 
 impl Link {
-    /// A link without faults. Each link of a relay has its own random sequence.
+    /// Creates a link without faults. Each link of a relay has its own random sequence.
     pub fn new(name: LinkName, seed: u64) -> Link {
         let seed = u128::from(seed) ^ (u128::from(name.from) << 96) ^ (u128::from(name.to) << 64);
         Link {
@@ -133,7 +133,7 @@ impl Link {
         PacketAction::Delivered { at, copy_at }
     }
 
-    /// Whether a packet that is due now arrives. It does not if the link was cut meanwhile.
+    /// Returns whether a packet that is due now arrives. It does not arrive if the link has been cut since it was sent.
     pub fn deliver(&mut self) -> bool {
         if self.faults.cut {
             self.drop(DropCause::Cut);
@@ -162,7 +162,7 @@ impl Link {
         }
     }
 
-    /// When the packet has passed the bottleneck; `None` if the queue is full.
+    /// Returns the time at which the packet has passed the bottleneck, or `None` if the queue is full.
     fn pass_at_rate(&mut self, now: Duration, len: usize) -> Option<Duration> {
         let rate = self.faults.rate_bytes_per_s;
         if rate == 0 {
@@ -180,7 +180,7 @@ impl Link {
         Some(self.free_at)
     }
 
-    /// Exponentially distributed, like queueing delays.
+    /// Returns an exponentially distributed jitter, which resembles queueing delay.
     fn jitter(&self, draw: f64) -> Duration {
         let means = -(1.0 - draw).ln();
         // The cast is exact: at most 60 s times 8, in microseconds.

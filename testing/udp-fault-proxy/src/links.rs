@@ -70,7 +70,7 @@ impl Links {
         Ok(self.select(patterns)?.into_iter().map(Forwarder::report).collect())
     }
 
-    /// The links that match any pattern. Each pattern must match at least one.
+    /// Returns the links that match any pattern. Each pattern must match at least one.
     fn select(&self, patterns: &[LinkPattern]) -> Result<Vec<&Forwarder>, RelayError> {
         for pattern in patterns {
             if !self.forwarders.keys().any(|link| pattern.matches(*link)) {

@@ -74,9 +74,9 @@ impl FromStr for LinkName {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LinkPattern {
-    /// The sender; `None`: any node.
+    /// The sender, or `None` for any node.
     pub from: Option<u64>,
-    /// The receiver; `None`: any node.
+    /// The receiver, or `None` for any node.
     pub to: Option<u64>,
 }
 

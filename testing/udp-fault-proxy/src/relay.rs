@@ -16,13 +16,13 @@ use crate::links::Links;
 use crate::names::{LinkName, LinkPattern};
 use crate::route::{self, Route};
 
-/// Enough for every ordered pair of 16 nodes.
+/// The maximum number of routes, which is enough for every ordered pair of 16 nodes.
 const ROUTES_MAX: usize = 240;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteConfig {
     pub link: LinkName,
-    /// The address that `link.from` dials; port 0: any free port.
+    /// The address that `link.from` dials. Port 0 selects any free port.
     pub listen: SocketAddr,
     /// The address at which `link.to` listens.
     pub target: SocketAddr,
@@ -31,7 +31,7 @@ pub struct RouteConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayConfig {
     pub seed: u64,
-    /// The control address, on loopback; port 0: any free port.
+    /// The control address, on loopback. Port 0 selects any free port.
     pub control: SocketAddr,
     pub routes: Vec<RouteConfig>,
 }
@@ -86,9 +86,9 @@ impl Relay {
         &self.links
     }
 
-    /// From now on, drops what nodes send to the ports of these routes, without counting it. Unlike a cut of the link `2:1`,
-    /// this lets node 2 answer on a connection that node 1 has dialed. Nodes send messages only on connections that they
-    /// have dialed, so QUIC's acknowledgements pass, and those of the consensus protocol do not.
+    /// From now on, drops what nodes send to the ports of these routes, without counting it. Unlike a cut of the link
+    /// `2:1`, this lets node 2 respond on a connection that node 1 has dialed. Nodes send messages only on connections
+    /// that they have dialed, so QUIC's acknowledgements pass, but the consensus protocol's acknowledgements do not.
     pub fn block_routes(&self, routes: LinkPattern) {
         for (_, is_blocked) in self.blocked.iter().filter(|(link, _)| routes.matches(**link)) {
             is_blocked.store(true, Ordering::Relaxed);
@@ -99,7 +99,7 @@ impl Relay {
         self.control
     }
 
-    /// The address that `link.from` dials to reach `link.to`; `None` if there is no such route.
+    /// Returns the address that `link.from` dials to reach `link.to`; `None` if there is no such route.
     pub fn port(&self, link: LinkName) -> Option<SocketAddr> {
         self.ports.get(&link).copied()
     }

@@ -5,8 +5,8 @@
 //!          ◀──      ◀── link to_client ◀──                          ◀──
 //! ```
 //!
-//! Each source address is a client with its own socket, so that the target's answers can be assigned to it. There are
-//! at most [`CLIENTS_MAX`]; a new one replaces the client that was silent for longest.
+//! Each source address is a client with its own socket, so that the target's responses can be assigned to it. There are
+//! at most [`CLIENTS_MAX`]; a new client replaces the client that was silent for longest.
 
 use std::collections::HashMap;
 use std::io;
@@ -81,7 +81,7 @@ impl Route {
         }
     }
 
-    /// The destination for this client's packets. Opens a socket for a new client.
+    /// Returns the destination for this client's packets. Opens a socket for a new client.
     async fn destination_of(&mut self, from: SocketAddr) -> io::Result<Destination> {
         if let Some(client) = self.clients.get_mut(&from) {
             client.last_active = Instant::now();
@@ -115,7 +115,7 @@ impl Route {
     }
 }
 
-/// Forwards the target's answers to the client.
+/// Forwards the target's responses to the client.
 async fn read_answers(socket: Arc<UdpSocket>, client: Destination, to_client: Arc<Forwarder>) {
     let mut packet = vec![0; PACKET_BYTES_MAX];
     loop {

@@ -1,7 +1,7 @@
 //! A timer for delays below a millisecond.
 //!
-//! Tokio's timers have a resolution of a millisecond. On Linux this one uses a `timerfd`; elsewhere, or if none can be
-//! created, it falls back to tokio's.
+//! Tokio's timers have a resolution of a millisecond. On Linux this timer uses a `timerfd`; elsewhere, or if none can
+//! be created, it falls back to tokio's.
 
 use std::time::Duration;
 
@@ -66,8 +66,8 @@ mod kernel {
     impl TimerFd {
         pub(super) fn new() -> io::Result<TimerFd> {
             let file = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
-            // Deprecated because a type may return another descriptor later, which this one cannot. The replacement is
-            // unsafe.
+            // This function is deprecated because a type may return another descriptor later, which this type cannot.
+            // The replacement is unsafe.
             #[allow(deprecated)]
             AsyncFd::with_interest(file, Interest::READABLE).map(TimerFd)
         }

@@ -1,11 +1,12 @@
-//! From points to estimates and verdicts. Ratios are taken within a round, so that a machine's slow drift cancels.
+//! Turns measured points into estimates and verdicts. Ratios are taken within a round, so that a machine's slow drift
+//! cancels.
 
 use crate::estimate::Estimate;
 use crate::figure::Figure;
 use crate::plan::{Check, Claim};
 use crate::results::{Experiment, Point};
 
-/// A claim has the least outcome of its checks.
+/// The outcome of a check or a claim. A claim has the lowest outcome of its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Outcome {
     /// The whole interval is outside the bounds.
@@ -23,12 +24,12 @@ impl Experiment {
         Estimate::of(&self.values(figure, of))
     }
 
-    /// The value of each round that has this figure.
+    /// Returns the value of each round that has this figure.
     pub(crate) fn values(&self, figure: Figure, of: Series<'_>) -> Vec<f64> {
         self.rounds.iter().filter_map(|round| value(round, figure, of)).collect()
     }
 
-    /// Over the rounds that have both values. `None` if one is zero.
+    /// Estimates the ratio over the rounds that have both values. Returns `None` if a value is zero.
     pub(crate) fn ratio(&self, figure: Figure, of: Series<'_>, over: Series<'_>) -> Option<Estimate> {
         let ratios =
             self.rounds.iter().filter_map(|round| Some(value(round, figure, of)? / value(round, figure, over)?));

@@ -1,4 +1,4 @@
-//! The costs of a put, in a closed loop of batches by the Rust client.
+//! Measures the cost of a put, with the Rust client sending batches in a closed loop.
 
 use std::time::{Duration, Instant};
 

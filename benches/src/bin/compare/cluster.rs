@@ -15,7 +15,7 @@ use crate::options;
 use crate::plan::{Case, LinkFaults};
 use crate::round::Round;
 
-/// A first campaign fails if the connections are not ready.
+/// The interval between campaigns. The first campaign fails if the connections are not ready.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct Cluster {
@@ -84,7 +84,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Saves the wait for the first election timeout.
+    /// Makes `leader` campaign, which avoids waiting for the first election timeout.
     async fn elect(&self, leader: u64) -> Result<(), BoxError> {
         for id in self.processes.running() {
             self.processes.wait_status(id, |_| true).await?;
@@ -97,7 +97,7 @@ impl Cluster {
         self.processes.make_leader(leader).await.map(drop)
     }
 
-    /// The id of a node that the case names.
+    /// Returns the id of a node that the case names.
     pub(crate) fn id(&self, node: u64) -> Result<u64, BoxError> {
         Ok(*self
             .ids

@@ -1,8 +1,8 @@
 //! Means over rounds with 95 % intervals, and the power of a comparison.
 //!
-//! An interval is a percentile bootstrap of the mean. With few rounds that is too narrow, so it is widened by the factor
-//! by which Student's interval exceeds it for normal data: t/z · √(n/(n−1)). Power is that of a paired, two-sided t-test
-//! on logarithms, with a shifted t distribution in place of the noncentral one.
+//! An interval is a percentile bootstrap of the mean. With few rounds that is too narrow, so it is widened by the
+//! factor by which Student's interval exceeds it for normal data: t/z · √(n/(n−1)). Power is that of a paired,
+//! two-sided t-test on logarithms, with a shifted t distribution in place of the noncentral distribution.
 
 use std::f64::consts::FRAC_PI_2;
 
@@ -10,7 +10,7 @@ use engine_core::random::SeededRandom;
 
 /// The probability with which a plan is to detect its effect.
 pub(crate) const POWER: f64 = 0.8;
-/// With fewer rounds there is no interval, and so no verdict.
+/// The minimum number of rounds for an interval, and so for a verdict.
 const INTERVAL_ROUNDS_MIN: usize = 3;
 const PLAN_ROUNDS_MIN: usize = 5;
 const PLAN_ROUNDS_MAX: usize = 1000;
@@ -21,7 +21,7 @@ const Z_UPPER: f64 = 1.96;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Estimate {
-    /// Geometric, unless a value is zero.
+    /// The mean, which is geometric unless a value is zero.
     pub mean: f64,
     pub interval: Option<(f64, f64)>,
     pub rounds: usize,
@@ -30,7 +30,7 @@ pub(crate) struct Estimate {
 }
 
 impl Estimate {
-    /// From one value per round, none negative. The same values always give the same interval.
+    /// Computes an estimate from one non-negative value per round. The same values always give the same interval.
     pub(crate) fn of(values: &[f64]) -> Option<Estimate> {
         let (first, rounds) = (*values.first()?, values.len());
         let is_geometric = values.iter().all(|value| *value > 0.0);
@@ -44,12 +44,12 @@ impl Estimate {
         Some(Estimate { mean: unscale(mean), interval, rounds, deviation: (squares / (rounds - 1) as f64).sqrt() })
     }
 
-    /// For an estimate of a ratio: the smallest one that these rounds detect with [`POWER`].
+    /// Returns the smallest ratio that these rounds detect with [`POWER`]. The estimate must be of a ratio.
     pub(crate) fn detectable(&self) -> Option<f64> {
         self.interval.map(|_| detectable(self.deviation, self.rounds))
     }
 
-    /// For an estimate of a ratio: the probability that these rounds detect this one.
+    /// Returns the probability that these rounds detect the ratio `effect`. The estimate must be of a ratio.
     pub(crate) fn power(&self, effect: f64) -> Option<f64> {
         let shift = effect.ln() * (self.rounds as f64).sqrt() / self.deviation;
         self.interval.map(|_| t_cdf(shift - t_quantile(UPPER, self.rounds - 1), self.rounds - 1))
@@ -75,7 +75,8 @@ fn bootstrap(values: &[f64], mean: f64) -> [f64; 2] {
     [1.0 - UPPER, UPPER].map(|share| mean + (means[(share * RESAMPLES as f64) as usize] - mean) * widening)
 }
 
-/// Student's distribution. With t = √ν · tan θ, its density is proportional to cos θ to the power of ν − 1.
+/// Returns the CDF of Student's distribution. With t = √ν · tan θ, its density is proportional to cos θ to the power of
+/// ν − 1.
 fn t_cdf(t: f64, degrees: usize) -> f64 {
     const STEPS: u32 = 100;
     let area = |end: f64| {
@@ -85,7 +86,7 @@ fn t_cdf(t: f64, degrees: usize) -> f64 {
     0.5 + 0.5 * area((t / (degrees as f64).sqrt()).atan()) / area(FRAC_PI_2)
 }
 
-/// By bisection, for shares from 0.5 to [`UPPER`].
+/// Finds a quantile by bisection, for shares from 0.5 to [`UPPER`].
 fn t_quantile(share: f64, degrees: usize) -> f64 {
     let steps = (0..18).map(|halvings| 8.0 / f64::from(1 << halvings));
     steps.fold(0.0, |t, step| if t_cdf(t + step, degrees) < share { t + step } else { t })

@@ -72,7 +72,7 @@ impl Event {
     }
 }
 
-/// Cuts a node off from the leader, and waits until all others have a longer log.
+/// Partitions a node from the leader, and waits until all other nodes have a longer log.
 async fn miss_put(node: u64, case: &Case, cluster: &Cluster) -> Result<(), BoxError> {
     let (processes, outdated) = (&cluster.processes, cluster.id(node)?);
     cluster.change_links(&Change::cut(true), |one, other| (one, other) == (case.leader.unwrap_or(1), node))?;

@@ -1,12 +1,13 @@
-//! The time without writes after the leader fails while large values are still being replicated.
+//! Measures the time without writes after the leader fails while large values are still being replicated.
 //!
 //! ```text
 //!   large puts at the leader ──▶ the leader is paused or killed ──▶ small puts at the client's node ──▶ end
 //!                                ╰───────────── the longest time without an acknowledgement ────────────╯
 //! ```
 //!
-//! A trial ends when a paused leader has resumed and puts have been acknowledged steadily for [`STEADY_SPAN`] since then. If
-//! that does not happen within the case's window, the trial has not recovered, and counts with the whole window.
+//! A trial ends when a paused leader has resumed and puts have been acknowledged steadily for [`STEADY_SPAN`] since
+//! then. If that does not happen within the case's window, the trial has not recovered, and counts with the whole
+//! window.
 
 use std::time::Duration;
 
@@ -157,7 +158,7 @@ impl Acks {
 mod tests {
     use super::*;
 
-    /// The acknowledgement that ends the trial, and the longest gap, in milliseconds.
+    /// Returns the acknowledgement that ends the trial, and the longest gap, in milliseconds.
     fn end(fault_end_ms: u64, acks_ms: &[u64]) -> Option<(u64, u128)> {
         let mut acks = Acks::new(Duration::from_millis(fault_end_ms));
         let last = acks_ms.iter().find(|ms| acks.add(Duration::from_millis(**ms)))?;

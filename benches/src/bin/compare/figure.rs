@@ -1,4 +1,4 @@
-//! What can be measured.
+//! The figures that can be measured.
 
 use std::collections::BTreeMap;
 

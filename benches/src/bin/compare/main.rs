@@ -117,7 +117,7 @@ async fn run(arguments: &Arguments) -> Result<(), BoxError> {
     outcome
 }
 
-/// All plans advance at the same pace, so that an interrupted run has the same share of each one's rounds.
+/// All plans advance at the same pace, so that an interrupted run has the same share of each plan's rounds.
 async fn measure(arguments: &Arguments, names: &[String], results: &mut Results) -> Result<(), BoxError> {
     let program = arguments.program.clone().unwrap_or(std::env::current_exe()?.with_file_name("kv-engines"));
     if !program.exists() {

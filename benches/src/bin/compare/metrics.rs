@@ -14,7 +14,7 @@ const ANSWER_BYTES_MAX: u64 = 4 << 20;
 pub(crate) struct Counters(BTreeMap<String, f64>);
 
 impl Counters {
-    /// The counters of these nodes.
+    /// Fetches the counters of these nodes.
     pub(crate) async fn ask(
         cluster: &ProcessCluster,
         nodes: impl IntoIterator<Item = u64>,
@@ -26,7 +26,7 @@ impl Counters {
         Ok(parse(&text))
     }
 
-    /// The growth of `quorate_NAME_total`. Fails if the nodes lack it.
+    /// Returns the growth of `quorate_NAME_total`. Fails if the nodes lack it.
     pub(crate) fn since(&self, earlier: &Counters, name: &str) -> Result<f64, BoxError> {
         let name = format!("quorate_{name}_total");
         let (later, earlier) = self.0.get(&name).zip(earlier.0.get(&name)).ok_or(format!("/metrics lacks {name}"))?;
@@ -34,7 +34,7 @@ impl Counters {
     }
 }
 
-/// An answer without keep-alive and without chunks: HTTP/1.0.
+/// Fetches the metrics with HTTP/1.0, so that the response has no keep-alive and no chunks.
 async fn fetch(address: &str) -> Result<String, BoxError> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
@@ -46,7 +46,7 @@ async fn fetch(address: &str) -> Result<String, BoxError> {
     }
 }
 
-/// Lines such as `name{label="x"} 12`; a comment begins with `#`.
+/// Parses lines such as `name{label="x"} 12`; a comment begins with `#`.
 fn parse(text: &str) -> Counters {
     let mut sums = BTreeMap::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {

@@ -1,4 +1,5 @@
-//! Puts and gets by HTTP at a steady rate, whether or not earlier ones were answered. Each put is one entry.
+//! Sends puts and gets over HTTP at a steady rate, whether or not earlier requests have completed. Each put is one
+//! entry.
 //!
 //! Latency counts from when an operation was due. An operation that fails counts with [`TIMEOUT`].
 
@@ -24,7 +25,7 @@ use crate::plan::{Case, VALUE_BYTES};
 use crate::results::Violation;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// A prime, so that gets and puts reach all keys.
+/// The number of keys. It is a prime, so that gets and puts reach all keys.
 const KEYS: u32 = 61;
 
 pub(crate) async fn measure(case: &Case, cluster: &Cluster) -> Result<Figures, BoxError> {
@@ -75,8 +76,8 @@ async fn check_leader(cluster: &Cluster, at: u64) -> Result<(), BoxError> {
     if status.leader_id == Some(cluster.leader) { Ok(()) } else { Err("leadership moved by itself".into()) }
 }
 
-/// Each operation is due at a random time within its interval, so that none keeps step with heartbeats or with another
-/// subject. Times in the history are nanoseconds since `start`.
+/// Each operation is due at a random time within its interval, so that the load does not synchronize with heartbeats or
+/// with another subject. Times in the history are nanoseconds since `start`.
 async fn generate(case: Case, client: HttpClient, start: Instant) -> Vec<Operation> {
     let (timer, mut running) = (Timer::in_runtime(), JoinSet::new());
     let prefix: u32 = rand::random();

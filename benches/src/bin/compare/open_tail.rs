@@ -1,4 +1,4 @@
-//! An election with an open tail: entries that every node holds, and that none knows to be committed.
+//! Measures an election with an open tail: entries that every node holds, and that no node knows to be committed.
 //!
 //! ```text
 //!   puts ──▶ node 1 ──── entries ────▶ followers          then: node 1 is killed, node 2 campaigns
@@ -25,9 +25,10 @@ use crate::metrics::Counters;
 use crate::plan::{Case, VALUE_BYTES};
 use crate::results::Violation;
 
-/// Requests that reach the leader together. They fit in the backlog of its listener.
+/// The number of requests that reach the leader together. They fit in the backlog of its listener.
 const BURST: u64 = 100;
-/// The longest tail. By default an engine sends at most 1,024 unacknowledged messages, so a case must raise its options.
+/// The maximum length of the tail. By default an engine sends at most 1,024 unacknowledged messages, so a case must
+/// raise its options.
 const ENTRIES_MAX: u64 = 16_384;
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -56,7 +57,7 @@ impl OpenTail {
         let since = Instant::now();
         cluster.campaign(2).await?;
         let (written, puts_max) = match put().await {
-            // A node gives up on a request half a second after an election. The next one waits for the same tail.
+            // A node gives up on a request half a second after an election. The next request waits for the same tail.
             Err(HttpError::Unknown { .. }) => (put().await?, 2),
             first => (first?, 1),
         };
@@ -102,7 +103,7 @@ impl OpenTail {
         Ok(())
     }
 
-    /// A transaction, which takes one entry. Eight digits are valid Base64, and so is the value.
+    /// Returns a transaction, which takes one entry. Eight digits are valid Base64, and so is the value.
     fn request(self, number: u64) -> String {
         let value = "dnZ2".repeat(VALUE_BYTES / 3) + "dg==";
         let put = |put| json!({ "op": "put", "key": format!("{number:06}{put:02}"), "value": value });

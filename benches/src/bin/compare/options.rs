@@ -1,7 +1,7 @@
-//! Gives each engine those options of a case that it accepts.
+//! Gives each engine the options of a case that it accepts.
 //!
-//! So one case can set α for Multi-Paxos and still measure raft-rs. An option that no engine of the plan accepts is an error,
-//! since a misspelt name would otherwise compare an engine with itself. The nodes' program knows the options.
+//! So one case can set α for Multi-Paxos and still measure raft-rs. An option that no engine of the plan accepts is an
+//! error, since a misspelt name would otherwise compare an engine with itself. The nodes' program knows the options.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -23,7 +23,7 @@ struct Declared {
     name: String,
 }
 
-/// The flags that set the case's options at a node with this engine.
+/// Returns the flags that set the case's options at a node with this engine.
 pub(crate) fn flags(program: &Path, engine: &str, case: &Case) -> Result<Vec<String>, BoxError> {
     if case.options.is_empty() {
         return Ok(Vec::new());

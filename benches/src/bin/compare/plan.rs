@@ -17,7 +17,7 @@ use crate::open_tail::OpenTail;
 
 pub(crate) const RAFT: &str = "raft";
 pub(crate) const PAXOS: &str = "paxos";
-/// Raft once more: the A/A control.
+/// The name of the A/A control, which is a second run of Raft.
 pub(crate) const CONTROL: &str = "raft-again";
 /// The size of every value, except the large ones of a [`Failover`].
 pub(crate) const VALUE_BYTES: usize = 256;
@@ -27,16 +27,17 @@ pub(crate) const VALUE_BYTES: usize = 256;
 pub(crate) struct Plan {
     pub question: String,
     pub method: String,
-    /// Shown in the table of answers.
+    /// A remark that is shown in the table of answers.
     #[serde(default)]
     pub remark: String,
-    /// Measured in addition to Raft, Multi-Paxos and the control.
+    /// The engines to measure in addition to Raft, Multi-Paxos and the control.
     #[serde(default)]
     pub engines: Vec<String>,
-    /// All subjects run at the same time. Only for light loads, whose times come from timers and links.
+    /// Whether all subjects run at the same time. Use this only for light loads, whose times come from timers and
+    /// links.
     #[serde(default)]
     pub concurrent: bool,
-    /// Each gets a plot and a table.
+    /// The figures to report. Each figure gets a plot and a table.
     pub figures: Vec<Figure>,
     pub primary: Primary,
     /// In a file, a case takes missing fields from the table `defaults`.
@@ -65,26 +66,27 @@ pub(crate) struct Primary {
 pub(crate) struct Case {
     pub name: String,
     pub nodes: u64,
-    /// Engine options of all nodes. Each engine gets those that it accepts, and runs without the others.
+    /// Engine options of all nodes. Each engine gets the options that it accepts, and runs without the others.
     pub options: BTreeMap<String, OptionValueReply>,
-    /// Flags of all nodes; more by engine; more by node id.
+    /// The flags of all nodes. Further flags can be set by engine and by node id.
     pub flags: Vec<String>,
     pub engine_flags: BTreeMap<String, Vec<String>>,
     pub node_flags: BTreeMap<String, Vec<String>>,
-    /// Applied in order. Without any, there is no relay.
+    /// The link faults, applied in order. If there are none, no relay is used.
     pub links: Vec<LinkFaults>,
-    /// Without it the nodes elect a leader, and `client`, `links` and `event` count from there: 1 is the leader.
+    /// The node that must lead. If unset, the nodes elect a leader, and `client`, `links` and `event` number the nodes
+    /// from that leader, which is 1.
     pub leader: Option<u64>,
     /// The node that receives the open loop.
     pub client: u64,
     pub rate_per_s: u32,
-    /// One of so many operations is a linearizable get; the others are puts.
+    /// One in `get_every` operations is a linearizable get; the others are puts.
     pub get_every: u32,
     pub warmup_ms: u64,
     pub window_ms: u64,
-    /// Happens when the window begins.
+    /// The event that happens when the window begins.
     pub event: Option<Event>,
-    /// A closed loop of so many puts at once.
+    /// Runs a closed loop with this many puts at once.
     pub batch: Option<usize>,
     pub open_tail: Option<OpenTail>,
     pub failover: Option<Failover>,
@@ -95,14 +97,14 @@ const CASE_DEFAULTS: &str = "nodes = 3\nclient = 1\nrate_per_s = 100\nget_every 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LinkFaults {
-    /// Both directions between two groups of nodes; by default all links.
+    /// Selects both directions between two groups of nodes. By default all links are selected.
     pub between: Option<[Vec<u64>; 2]>,
-    /// Only the direction towards this node.
+    /// Selects only the direction towards this node.
     pub into: Option<u64>,
     pub faults: Change,
 }
 
-/// Holds if all its checks hold.
+/// A claim, which holds if all its checks hold.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Claim {
@@ -126,7 +128,7 @@ pub(crate) struct Check {
 }
 
 impl Plan {
-    /// Reads a plan, or those of a directory. A plan has the name of its file.
+    /// Reads a plan, or all plans in a directory. A plan has the name of its file.
     pub(crate) fn read_all(path: &Path) -> Result<BTreeMap<String, Plan>, BoxError> {
         let mut files = vec![path.to_owned()];
         if path.is_dir() {
@@ -205,7 +207,7 @@ impl Plan {
         estimate::rounds_needed(self.primary.effect, self.primary.deviation)
     }
 
-    /// Whether figures of both plans mean the same. Texts and claims may differ.
+    /// Returns whether the figures of both plans are comparable. Texts and claims may differ.
     pub(crate) fn has_same_cases(&self, other: &Plan) -> bool {
         (&self.cases, self.concurrent) == (&other.cases, other.concurrent)
     }
@@ -237,7 +239,7 @@ impl Case {
         rules.into_iter().try_for_each(|(holds, remedy)| if holds { Ok(()) } else { Err(remedy) })
     }
 
-    /// Whether this case leaves a cluster as it was, and the next one would start the same processes.
+    /// Returns whether this case leaves a cluster unchanged, and the next case would start the same processes.
     pub(crate) fn shares_cluster(&self, next: &Case) -> bool {
         self.event.is_none()
             && self.open_tail.is_none()

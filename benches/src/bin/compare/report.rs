@@ -25,11 +25,11 @@ const HOW_TO_READ: &str = "Figures are geometric means over rounds, or arithmeti
     Raft that these rounds find with a probability of 80 %. A claim is confirmed if all its intervals are within their \
     bounds, and refuted if one is wholly outside. The bounds are ours, not the sources'.";
 
-/// A plan with its results, and those to compare with.
+/// A plan with its results, and the results to compare with.
 struct Question<'a> {
     name: &'a str,
     plan: &'a Plan,
-    /// Each with the prefix of its rows.
+    /// The runs, each with the prefix of its rows.
     runs: Vec<(&'static str, &'a Experiment)>,
 }
 
@@ -117,7 +117,7 @@ fn mean_text(figure: Figure, estimate: Option<Estimate>) -> Text {
     Text::new(&figure.show(mean)).note(&interval.unwrap_or_default())
 }
 
-/// Empty without an estimate, like the next two.
+/// Formats a ratio. Like the next two functions, returns an empty string without an estimate.
 fn show_ratio(estimate: Option<Estimate>) -> String {
     let digits = |value| Unit::Count.show(value);
     match estimate {

@@ -18,7 +18,7 @@ const FILE: &str = "results.json";
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Results {
     format: u32,
-    /// By the plan's name.
+    /// The experiments, by the name of their plan.
     #[serde(default)]
     pub experiments: BTreeMap<String, Experiment>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Results {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Experiment {
     pub plan: Plan,
-    /// As of the first round.
+    /// The conditions at the time of the first round.
     pub conditions: Conditions,
     pub rounds: Vec<Vec<Point>>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Point {
     pub figures: Figures,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The error is a [`Violation`].
+    /// Whether the error is a [`Violation`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_violation: bool,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Point {
 pub(crate) struct Violation(pub String);
 
 impl Results {
-    /// The results in a directory, which is created if it is missing.
+    /// Opens the results in a directory, which is created if it is missing.
     pub(crate) fn open(directory: &Path) -> Result<Results, BoxError> {
         fs::create_dir_all(directory)?;
         let file = directory.join(FILE);
@@ -77,7 +77,7 @@ impl Results {
         Ok(results)
     }
 
-    /// Replaces the file in one step.
+    /// Replaces the file atomically.
     pub(crate) fn save(&self, directory: &Path) -> Result<(), BoxError> {
         let partial = directory.join("results.partial");
         fs::write(&partial, serde_json::to_vec(self)?)?;

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Round<'a> {
     pub plan: &'a Plan,
-    /// From 1. Seeds the relay, and sets the order of the subjects.
+    /// The round's number, starting at 1. It seeds the relay and sets the order of the subjects.
     pub number: usize,
     pub program: &'a Path,
     pub out: &'a Path,
@@ -35,7 +35,7 @@ impl Round<'_> {
         points
     }
 
-    /// All clusters are ready before a case begins, and none stops before it has ended for all.
+    /// All clusters are ready before a case begins, and no cluster stops before the case has ended on all of them.
     async fn measure_together(&self, subjects: &[&str], cases: &[Case], points: &mut Vec<Point>) {
         let mut clusters: Vec<Option<Cluster>> = subjects.iter().map(|_| None).collect();
         for case in cases {

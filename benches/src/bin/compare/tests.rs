@@ -1,4 +1,4 @@
-//! From plans and invented points to verdicts and the report.
+//! Tests the path from plans and synthetic points to verdicts and the report.
 
 #![allow(clippy::unwrap_used)]
 
@@ -28,7 +28,8 @@ basis = ""
 checks = [{ figure = "p50_us", of = ["paxos", "a"], over = ["raft", "a"], max = 1 }]
 "#;
 
-/// One round for each ratio of Multi-Paxos to Raft, on a machine that gets slower. A ratio of zero is a failed point.
+/// Returns one round for each ratio of Multi-Paxos to Raft, on a machine that gets slower. A ratio of zero is a failed
+/// point.
 fn results(ratios: &[f64]) -> Results {
     let mut results = Results::open(TempDir::new().unwrap().path()).unwrap();
     results.set_plan("plan", Plan::parse(PLAN).unwrap(), false).unwrap();

@@ -1,4 +1,4 @@
-//! Checks the answers to puts and ranges against the puts that were acknowledged before.
+//! Checks the responses to puts and ranges against the puts that were acknowledged before.
 
 use benches::BoxError;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ pub(crate) struct Expected {
     pub revision: i64,
     /// The number of puts that succeeded.
     pub puts: u64,
-    /// By the number of the key.
+    /// The last put of each key, indexed by the key's number.
     keys: Vec<LastPut>,
 }
 
@@ -27,7 +27,7 @@ impl Expected {
         Expected { revision: 0, puts: 0, keys: vec![LastPut::default(); keys] }
     }
 
-    /// Records a put. Fails unless its revision is above `before`, the highest one when it began.
+    /// Records a put. Fails unless its revision is above `before`, the highest revision when the put began.
     pub(crate) fn on_put(&mut self, key: usize, value: Bytes, before: i64, revision: i64) -> Result<(), BoxError> {
         if revision <= before {
             return Err(format!("a put got revision {revision} after another got {before}").into());

@@ -1,4 +1,4 @@
-//! Three etcd members on loopback. What affects their speed is as by default.
+//! Runs three etcd members on loopback. All settings that affect their speed have their default values.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -15,7 +15,7 @@ use crate::grpc::{EtcdClient, with_timeout};
 const MEMBERS: usize = 3;
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The largest that etcd recommends. The default of 2 GB can fill up within one run.
+/// The largest quota that etcd recommends. The default of 2 GB can fill up within one run.
 const QUOTA_BYTES: u64 = 8 << 30;
 
 /// Returns the version of an etcd program. Fails if it cannot be run.
@@ -32,7 +32,7 @@ pub(crate) fn version(program: &Path) -> Result<String, BoxError> {
     Ok(version.ok_or_else(|| format!("{} is not etcd; name another one with --etcd", program.display()))?.to_owned())
 }
 
-/// Kills the processes when dropped.
+/// A running etcd cluster. Dropping it kills the processes.
 pub(crate) struct EtcdCluster(Vec<Member>);
 
 struct Member {
@@ -87,7 +87,7 @@ impl EtcdCluster {
         Err(format!("no etcd member leads after {LEADER_WAIT_MAX:?}").into())
     }
 
-    /// The number and the process of each member.
+    /// Returns the number and the process of each member.
     pub(crate) fn processes(&self) -> impl Iterator<Item = (u64, u32)> {
         (1..).zip(self.0.iter().map(|member| member.process.id()))
     }
@@ -106,7 +106,7 @@ impl Member {
 impl Drop for EtcdCluster {
     fn drop(&mut self) {
         for member in &mut self.0 {
-            // Fails where the process has ended already.
+            // This fails if the process has already exited.
             let _ = member.process.kill();
             let _ = member.process.wait();
         }

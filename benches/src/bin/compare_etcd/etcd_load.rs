@@ -21,11 +21,11 @@ use crate::figures::VALUE_BYTES;
 use crate::grpc::{EtcdClient, TIMEOUT, with_timeout};
 use crate::stats::Stats;
 
-/// As etcd's own performance tests: 1,000 clients share 100 connections.
+/// As in etcd's own performance tests: 1,000 clients share 100 connections.
 pub(crate) const CLIENTS_PER_CONNECTION: u64 = 10;
 pub(crate) const KEYS_MAX: u64 = 10_000_000;
 const PRELOAD_CLIENTS: usize = 512;
-/// Writing the keys ends if one client fails so often: a change of the leader takes a few attempts.
+/// Preloading stops after this many failures of one client. A leader change takes a few attempts.
 const FAILURES_MAX: u32 = 100;
 /// The number of different values of one size, and the largest size in bytes.
 const VALUES: usize = 64 << 10;
@@ -53,7 +53,7 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Returns so many clients, on shared connections.
+    /// Returns `clients` clients on shared connections.
     pub(crate) async fn connect(&self, clients: u64, value_bytes: u64) -> Result<Vec<EtcdClient>, BoxError> {
         let connections =
             (0..clients.div_ceil(CLIENTS_PER_CONNECTION)).map(|_| EtcdClient::connect(self.address, value_bytes));
@@ -62,7 +62,7 @@ impl Endpoint {
     }
 
     /// Waits for the clients of a load. Returns their results, and a `Load` with only the costs of the measured time.
-    /// Fails if one of them fails, or still runs [`TIMEOUT`] after that time.
+    /// Fails if a client fails, or still runs [`TIMEOUT`] after that time.
     pub(crate) async fn sample<T: 'static>(
         &self,
         measured: &Range<Instant>,
@@ -78,10 +78,11 @@ impl Endpoint {
     }
 }
 
-/// The result of a request whose answer was not wrong. Its error is counted, while a wrong answer ends the load.
+/// The result of a request that did not get a wrong response. An error here is only counted, while a wrong response
+/// stops the load.
 type Outcome = Result<(), BoxError>;
 
-/// Runs puts and ranges on one cluster, one load at a time, and checks the answers.
+/// Runs puts and ranges on one cluster, one load at a time, and checks the responses.
 pub(crate) struct Generator {
     settings: ClosedLoop,
     expected: Mutex<Expected>,
@@ -92,7 +93,7 @@ impl Generator {
         Arc::new(Generator { settings, expected: Mutex::new(Expected::new(settings.keys as usize)) })
     }
 
-    /// The number of puts that have succeeded.
+    /// Returns the number of puts that have succeeded.
     pub(crate) fn puts(&self) -> u64 {
         lock(&self.expected).puts
     }
@@ -174,13 +175,13 @@ impl Generator {
     }
 }
 
-/// The measured time of a load that begins now.
+/// Returns the measured time of a load that begins now.
 pub(crate) fn measured_time(settings: &ClosedLoop) -> Range<Instant> {
     let from = Instant::now() + Duration::from_secs(settings.warmup_s.into());
     from..from + Duration::from_secs(settings.seconds.into())
 }
 
-/// The value with this number: random bytes, so that it cannot be compressed.
+/// Returns the value with this number: random bytes, so that it cannot be compressed.
 pub(crate) fn value(number: usize, bytes: u64) -> Bytes {
     static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
         let mut noise = vec![0; 2 * VALUES];
@@ -194,7 +195,7 @@ fn key_name(key: usize) -> Bytes {
     format!("bench-{key:08}").into()
 }
 
-/// Waits for all tasks. The first error ends the others.
+/// Waits for all tasks. The first error aborts the other tasks.
 async fn join<T: 'static>(mut tasks: JoinSet<Result<T, BoxError>>) -> Result<Vec<T>, BoxError> {
     let mut results = Vec::new();
     while let Some(result) = tasks.join_next().await {
@@ -203,7 +204,7 @@ async fn join<T: 'static>(mut tasks: JoinSet<Result<T, BoxError>>) -> Result<Vec
     Ok(results)
 }
 
-/// Ignores poisoning: `join` reports the panic.
+/// Locks a mutex and ignores poisoning, because `join` reports the panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,7 +9,7 @@ use benches::comparison::units::Unit;
 pub(crate) const VALUE_BYTES: u64 = 256;
 pub(crate) const WATCHERS: u32 = 1000;
 
-/// How the load reaches `kv-service`. Each has its own table.
+/// How the load reaches `kv-service`. Each API has its own table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Api {
     /// Each system with its own protocol and client
@@ -19,7 +19,7 @@ pub(crate) enum Api {
 }
 
 impl Api {
-    /// In the order in which they run.
+    /// Returns the workloads in the order in which they run.
     pub(crate) fn workloads(self) -> &'static [Workload] {
         match self {
             Api::Native => &WORKLOADS,
@@ -39,7 +39,7 @@ impl Api {
 pub(crate) const WORKLOADS: [Workload; 8] =
     [puts(1), puts(64), puts(256), puts(1000), gets(64), gets(256), gets(1000), LARGE_PUTS];
 
-/// The watchers follow these.
+/// The workloads for etcd's API. The watch load runs after them.
 const ETCD_API_WORKLOADS: [Workload; 5] = [puts(1), puts(64), puts(256), gets(64), gets(256)];
 
 const LARGE_PUTS: Workload = Workload { value_bytes: 16 << 10, ..puts(64) };
@@ -56,11 +56,11 @@ pub(crate) const fn gets(clients: u64) -> Workload {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Run {
     pub loads: BTreeMap<Workload, Load>,
-    /// Its operations are events that reached a watcher. Only for [`Api::Etcd`].
+    /// The watch load, whose operations are events that reached a watcher. It runs only for [`Api::Etcd`].
     pub watch: Load,
     /// The puts by gRPC that succeeded in all `loads`, with their warm-ups and the first put of each key.
     pub puts: u64,
-    /// The share of all processors that other programs used just before.
+    /// The share of all CPUs that other programs used just before.
     pub busy_before: f64,
     /// The operations in the histories, which were linearizable. Zero for loads by gRPC.
     pub checked_operations: u64,
@@ -78,9 +78,9 @@ pub(crate) struct Figure {
     pub name: &'static str,
     pub unit: Unit,
     pub of: fn(&Run) -> f64,
-    /// `None` for a figure that only explains others.
+    /// The target against etcd, or `None` for a figure that only explains other figures.
     pub against_etcd: Option<Target>,
-    /// `None` where the older build is not compared.
+    /// The target against the older build, or `None` if the figure is not compared with it.
     pub against_base: Option<Target>,
 }
 
@@ -142,12 +142,12 @@ const fn figure(
     Figure { name, unit, of, against_etcd: Some(against_etcd), against_base }
 }
 
-/// Processor time of the three nodes per operation.
+/// Returns the CPU time of the three nodes per operation.
 pub(crate) fn nodes_cpu_us(load: &Load) -> f64 {
     load.costs.values().map(|cost| cost.cpu_s).sum::<f64>() * 1e6 / load.operations as f64
 }
 
-/// Processor time of the load generator per operation.
+/// Returns the CPU time of the load generator per operation.
 pub(crate) fn generator_cpu_us(load: &Load) -> f64 {
     load.generator_cpu_s * 1e6 / load.operations as f64
 }
@@ -165,12 +165,13 @@ impl Run {
         self.loads[&workload].all.p99_us as f64
     }
 
-    /// Resident memory of the three nodes at the end of a workload.
+    /// Returns resident memory of the three nodes at the end of a workload.
     fn memory_bytes(&self, workload: Workload) -> f64 {
         self.loads[&workload].costs.values().map(|cost| cost.memory_bytes as f64).sum()
     }
 
-    /// Over all small puts, because a store writes some of them to disk a second time, later and together.
+    /// Returns the bytes written to disk per byte put. It covers all small puts, because a store writes some of them
+    /// to disk a second time, later and together.
     fn written_per_byte(&self) -> f64 {
         let small = |workload: &Workload| !workload.gets && workload.value_bytes == VALUE_BYTES;
         let loads = || self.loads.iter().filter(|(workload, _)| small(workload)).map(|(_, load)| load);

@@ -1,6 +1,6 @@
 //! A client for the gRPC calls of etcd's API that the comparison needs.
 //!
-//! It uses `h2` directly, because it shares the processors with the nodes: a call has no task and no timer. Callers limit
+//! It uses `h2` directly, because it shares the CPUs with the nodes: a call has no task and no timer. Callers limit
 //! the time.
 
 use std::future::poll_fn;
@@ -23,9 +23,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-/// What a member may send ahead, per connection and per request.
+/// The number of bytes that a member may send ahead, per connection and per request.
 const WINDOW_BYTES: u32 = 1 << 20;
-/// Before each message: whether it is compressed, and its length.
+/// The size of each message's prefix, which holds whether the message is compressed and its length.
 const PREFIX_BYTES: usize = 5;
 
 /// A connection to one member, with the headers of each call. Clones share the connection.
@@ -69,7 +69,7 @@ impl EtcdClient {
         Ok(response.header.unwrap_or_default().revision)
     }
 
-    /// A linearizable read of one key.
+    /// Reads one key linearizably.
     pub(crate) async fn range(&mut self, key: Bytes) -> Result<RangeResponse, BoxError> {
         let request = encode(&RangeRequest { key, ..RangeRequest::default() })?;
         Ok(RangeResponse::decode(self.unary(self.range.clone(), request).await?)?)
@@ -86,7 +86,7 @@ impl EtcdClient {
         }
     }
 
-    /// Whether this member leads.
+    /// Returns whether this member leads.
     pub(crate) async fn is_leader(&mut self) -> Result<bool, BoxError> {
         let status = StatusResponse::decode(self.unary(self.status.clone(), encode(&StatusRequest {})?).await?)?;
         Ok(status.header.is_some_and(|header| header.member_id == status.leader))
@@ -114,17 +114,18 @@ async fn handshake(
     let mut settings = client::Builder::new();
     settings.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
     let (requests, connection) = settings.handshake(socket).await?;
-    // Ends with the last clone and call. If the connection fails, the next request says why.
+    // The task ends when the last clone and the last call are dropped. If the connection fails, the next request says
+    // why.
     tokio::spawn(connection);
     Ok(requests)
 }
 
-/// Fails after [`TIMEOUT`].
+/// Runs the calls, and fails after [`TIMEOUT`].
 pub(crate) async fn with_timeout<T>(calls: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
     tokio::time::timeout(TIMEOUT, calls).await.map_err(|_| format!("no answer within {TIMEOUT:?}"))?
 }
 
-/// A call whose answer has begun. Cancelled when dropped.
+/// A call whose response has begun. Dropping it cancels the call.
 pub(crate) struct Call {
     _requests: SendStream<Bytes>,
     headers: HeaderMap,
@@ -133,7 +134,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Returns the next message. Fails if the answer ends before it.
+    /// Returns the next message. Fails if the response ends first.
     pub(crate) async fn message(&mut self) -> Result<Bytes, BoxError> {
         loop {
             if let Some(message) = take_message(&mut self.received) {
@@ -166,7 +167,7 @@ fn check_status(headers: &HeaderMap) -> Result<(), BoxError> {
     }
 }
 
-/// A message with its prefix.
+/// Encodes a message with its prefix.
 fn encode(message: &impl Message) -> Result<Bytes, BoxError> {
     let length = message.encoded_len();
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);

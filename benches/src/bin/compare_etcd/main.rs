@@ -76,7 +76,7 @@ enum Command {
     Load(SingleLoad),
 }
 
-/// On one thread: the load by gRPC should take as little processor time as possible.
+/// Runs on one thread, because the gRPC load should use as little CPU as possible.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let outcome = tokio::select! {
@@ -92,7 +92,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Waits for Ctrl-C or SIGTERM. Unlike a `kv-service`, an etcd member does not end with this program.
+/// Waits for Ctrl-C or SIGTERM. Unlike a `kv-service`, an etcd member does not exit with this program.
 async fn stop_requested() -> io::Result<()> {
     let mut terminated = signal(SignalKind::terminate())?;
     tokio::select! {
@@ -140,7 +140,7 @@ async fn compare(arguments: &Arguments) -> Result<(), BoxError> {
     }
 }
 
-/// Returns the runs for one table, and the number of those that failed.
+/// Returns the runs for one table, and the number of runs that failed.
 async fn run_rounds(
     api: Api,
     arguments: &Arguments,
@@ -166,7 +166,7 @@ async fn run_rounds(
                 }
             }
         }
-        // Another one begins the next round.
+        // A different system goes first in the next round.
         systems.rotate_left(1);
     }
     Ok((runs, failed))

@@ -79,7 +79,7 @@ async fn measure_etcd_api(mut config: ClusterConfig, settings: &ClosedLoop, dire
     load_by_grpc(Api::Etcd, settings, leader).await
 }
 
-/// The same for every system. Looks for the leader before each load.
+/// Runs the gRPC loads, which are the same for every system. Looks up the leader before each load.
 async fn load_by_grpc(
     api: Api,
     settings: &ClosedLoop,
@@ -106,7 +106,7 @@ fn record(run: &mut Run, workload: Workload, load: Load) {
     run.loads.insert(workload, load);
 }
 
-/// The figures of a load in one line.
+/// Returns the figures of a load in one line.
 pub(crate) fn summary(load: &Load) -> String {
     let time = |us| Unit::Time.show(us);
     let mut line = Unit::Rate.show(load.rate_per_s);

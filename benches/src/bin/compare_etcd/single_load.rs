@@ -1,4 +1,4 @@
-//! `compare-etcd load`: one load on a node that runs already.
+//! `compare-etcd load`: runs one load against a node that is already running.
 
 use std::net::SocketAddr;
 

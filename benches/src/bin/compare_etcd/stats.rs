@@ -1,5 +1,5 @@
-//! Counts the operations of a load. Latencies are those of operations that start within the measured time; the rate counts
-//! those that end in it.
+//! Counts the operations of a load. Latencies are those of operations that start within the measured time; the rate
+//! counts the operations that end within it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use hdrhistogram::Histogram;
 const HOUR_US: u64 = 3_600_000_000;
 
 pub(crate) struct Stats {
-    /// In microseconds.
+    /// The latencies, in microseconds.
     latencies: Histogram<u64>,
     completed: u64,
     errors: BTreeMap<String, u64>,

@@ -13,10 +13,10 @@ use crate::figures::{Api, Figure, Run, Target, VALUE_BYTES, generator_cpu_us, pu
 use crate::watch_load::PUTS_AHEAD_MAX;
 
 pub(crate) const ENGINES: [&str; 2] = ["raft", "paxos"];
-/// Above this share of other programs, the figures are doubtful.
+/// The figures are doubtful if other programs use more than this share of the CPUs.
 const BUSY_MAX: f64 = 0.15;
 
-/// What is measured. A `kv-service` has the name of its engine.
+/// A system under test. A `kv-service` has the name of its engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
     Etcd,
@@ -37,7 +37,7 @@ impl fmt::Display for System {
 /// The runs of each system, one per round.
 pub(crate) type Runs = BTreeMap<System, Vec<Run>>;
 
-/// A row for each figure and engine: first against etcd, then against the base if that was measured.
+/// Returns a row for each figure and engine: first against etcd, then against the base if that was measured.
 pub(crate) fn table(api: Api, runs: &Runs) -> String {
     let head =
         ["figure", "engine", "kv-service", "against", "its figure", "ratio", "target", "result"].map(str::to_owned);
@@ -53,7 +53,7 @@ pub(crate) fn table(api: Api, runs: &Runs) -> String {
     align(&rows)
 }
 
-/// `None` if one of the two was not measured.
+/// Returns a row, or `None` if one of the two systems was not measured.
 fn row(
     runs: &Runs,
     figure: &Figure,
@@ -81,7 +81,7 @@ fn row(
     ])
 }
 
-/// The median, and the range if there is one.
+/// Returns the median, and the range if there is one.
 fn show(unit: Unit, spread: &Spread) -> String {
     let median = unit.show(spread.median);
     if spread.rounds == 1 { median } else { format!("{median} ({})", unit.range(spread)) }
@@ -96,7 +96,7 @@ fn align(rows: &[[String; 8]]) -> String {
     rows.iter().enumerate().map(|(at, row)| if at == 0 { padded(row) + &rule } else { padded(row) }).collect()
 }
 
-/// How the figures were measured.
+/// Describes how the figures were measured.
 pub(crate) fn conditions(
     api: Api,
     runs: &Runs,
@@ -151,7 +151,7 @@ fn etcd_api_load(settings: &ClosedLoop) -> String {
     )
 }
 
-/// A paragraph for each reason to doubt the figures.
+/// Returns a paragraph for each reason to doubt the figures.
 fn warnings(runs: &Runs) -> String {
     let mut text = String::new();
     let busy = runs.values().flatten().map(|run| run.busy_before).fold(0.0, f64::max);
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
     use crate::figures::{FIGURES, WORKLOADS};
 
-    /// A run with `speed` times 1,000 operations per second, and costs per operation of 1 / `speed`.
+    /// Returns a run with `speed` times 1,000 operations per second, and costs per operation of 1 / `speed`.
     fn run(speed: u64) -> Run {
         let cost = Cost { cpu_s: 1.0, memory_bytes: (64 << 20) / speed, written_bytes: 2_560_000 };
         let load = Load {
@@ -204,7 +204,7 @@ mod tests {
         speeds.iter().map(|(system, speeds)| (*system, speeds.iter().map(|speed| run(*speed)).collect())).collect()
     }
 
-    /// The cells of the row with this text.
+    /// Returns the cells of the row with this text.
     fn cells<'a>(table: &'a str, start: &str) -> Vec<&'a str> {
         let words = |line: &'a str| line.split('|').map(str::trim).filter(|cell| !cell.is_empty()).collect::<Vec<_>>();
         table.lines().map(words).find(|cells| cells.join(" ").starts_with(start)).unwrap_or_default()

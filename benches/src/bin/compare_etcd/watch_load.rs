@@ -1,5 +1,5 @@
-//! Many watchers on one key, and one writer. The n-th put has the n-th value, so each watcher can check its events alone.
-//! An empty value ends the load.
+//! Runs many watchers and one writer on one key. The n-th put has the n-th value, so each watcher can check its events
+//! alone. An empty value ends the load.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ struct Shared {
     measured: Range<Instant>,
     /// A permit for each further event that may be in flight.
     window: Semaphore,
-    /// Events within the measured time.
+    /// The number of events delivered within the measured time.
     delivered: AtomicU64,
 }
 
@@ -116,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    /// The result of a watcher that gets these of four puts.
+    /// Returns the result of a watcher that receives the given puts out of four.
     fn watch(puts: &[usize]) -> Option<Sequence> {
         let mut sequence = Sequence::default();
         for put in puts {

@@ -1,7 +1,7 @@
-//! Whether puts slow down as the keys or the log grow, and how long a start takes.
+//! Measures whether puts slow down as the keys or the log grow, and how long a start takes.
 //!
 //! Each size has a cluster of its own. They are measured in turn, in many short rounds, so that a drift of the machine
-//! affects all alike. The first size is there twice, which shows the noise.
+//! affects all alike. The first size is measured twice, which shows the noise.
 
 use std::path::Path;
 use std::time::Duration;
@@ -59,7 +59,8 @@ impl Growth {
         let name = format!("{} keys, {} entries in the log", whole(self.keys[0]), whole(self.entries));
         let untrimmed = Settings { snapshots: SnapshotSettings::on_demand(), ..settings };
         subjects.push(Subject::fill(name, untrimmed, directory, self.keys[0], self.entries).await?);
-        // One load after the other: the flushes that many puts leave behind would delay the next size's lone puts.
+        // Run the loads one after another: the flushes that many puts leave behind would delay the next size's single
+        // puts.
         for load in 0..IN_FLIGHT.len() {
             for _ in 0..self.rounds {
                 for subject in &mut subjects {

@@ -1,4 +1,4 @@
-//! The cost of taking and sending snapshots, and their benefits.
+//! Measures the costs and benefits of taking and sending snapshots.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -19,7 +19,7 @@ use replica::transfer::TransferSettings;
 
 const WAIT_MAX: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Long enough for quantiles.
+/// The duration of the baseline, which is long enough to compute quantiles.
 const BASELINE: Duration = Duration::from_secs(5);
 /// The bytes that a transfer sends at once.
 const PIECE_BYTES: usize = 256 << 10;
@@ -84,7 +84,8 @@ pub(crate) struct Restart {
 impl Restart {
     pub(crate) const ONLY: NodeId = NodeId(1);
 
-    /// A single voter would add the default election timeout to each start.
+    /// Returns the timing for measuring starts. With the defaults, a single voter would add an election timeout to each
+    /// start.
     pub(crate) fn timing() -> Timing {
         let election_timeout = Duration::from_millis(2);
         Timing { election_timeout, heartbeat_interval: election_timeout / 2, ..Timing::default() }
@@ -117,7 +118,7 @@ impl Restart {
         Ok(())
     }
 
-    /// From opening the data directory to the first linearizable read.
+    /// Returns the time from opening the data directory to the first linearizable read.
     pub(crate) async fn restart(cluster: &mut Replicas) -> Result<Duration, BoxError> {
         cluster.stop(Restart::ONLY).await?;
         let since = Instant::now();
@@ -224,7 +225,7 @@ async fn fill(mib: u64, log: &Arc<dyn ReplicatedLog>, in_flight: u64) -> Result<
     Ok(puts)
 }
 
-/// The time until a node has applied an index.
+/// Returns the time until a node has applied an index.
 async fn arrival(node: &Node, index: u64) -> Result<Duration, BoxError> {
     let since = Instant::now();
     while node.replica.status().applied_index.0 < index {
@@ -243,8 +244,9 @@ fn newest_snapshot(snapshots: &Path) -> Result<Vec<PathBuf>, BoxError> {
     Ok(fs::read_dir(newest)?.map(|file| file.map(|file| file.path())).collect::<Result<_, _>>()?)
 }
 
-/// The baseline of a transfer in MiB/s: as many bytes over the same kind of connection, without checksums. Reads these files or
-/// memory; writes a file that is synced at the end, or nothing.
+/// Measures the baseline for a transfer, in MiB/s: it sends the same number of bytes over the same kind of connection,
+/// without checksums. It reads from `files` or from memory, and either writes a file that is synced at the end or
+/// discards the bytes.
 async fn copy(bytes: u64, target: Option<&Path>, files: &[PathBuf]) -> Result<f64, BoxError> {
     let mut out = target.map(File::create).transpose()?;
     let synced = out.as_ref().map(File::try_clone).transpose()?;
@@ -286,7 +288,7 @@ fn row(name: &str, stats: &PutStats) {
     println!("{name:>12} {took:>8.2} {rate:>10.0} {p50:>9.2} {p99:>9.2} {max:>9.2}");
 }
 
-/// The blocks of all files beneath a directory; hard links count once.
+/// Returns the space allocated to all files beneath a directory. Hard links count once.
 fn disk_usage(directory: &Path) -> Result<u64, BoxError> {
     use std::os::unix::fs::MetadataExt;
     let (mut seen, mut bytes, mut left) = (BTreeSet::new(), 0, vec![directory.to_owned()]);

@@ -81,7 +81,8 @@ impl Switch {
         Ok(())
     }
 
-    /// Returns the engine of each second. A switch is requested early in its second, so that its effects show in that row.
+    /// Returns the engine of each second. A switch is requested early in its second, so that its effects show in that
+    /// row.
     async fn switch_twice(
         &self,
         cluster: &ProcessCluster,
@@ -122,7 +123,7 @@ async fn write(client: Client, number: u16, end: Instant) -> Result<Vec<Put>, Bo
     Ok(puts)
 }
 
-/// The figures of the puts that ended in this second. `puts` are in the order of their ends.
+/// Formats the figures of the puts that completed in this second. `puts` must be sorted by completion time.
 fn row(puts: &[Put], second: Range<Instant>) -> String {
     let mut latencies: Vec<_> = puts.iter().filter(|put| second.contains(&put.ended)).map(|put| put.latency).collect();
     latencies.sort_unstable();
@@ -132,7 +133,7 @@ fn row(puts: &[Put], second: Range<Instant>) -> String {
     format!("{} | {p99} | {slowest} | {:.1}", latencies.len(), millis(longest_pause(puts, &second)))
 }
 
-/// The longest time between two acknowledgements that overlaps `span`.
+/// Returns the longest time between two acknowledgements that overlaps `span`.
 fn longest_pause(puts: &[Put], span: &Range<Instant>) -> Duration {
     let pauses = puts.windows(2).filter(|pair| pair[0].ended < span.end && pair[1].ended >= span.start);
     pauses.map(|pair| pair[1].ended - pair[0].ended).max().unwrap_or_default()

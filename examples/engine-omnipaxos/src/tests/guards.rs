@@ -10,7 +10,7 @@ const BALLOT: Ballot = Ballot::new(2, NodeId(1));
 const EMPTY: LogState = LogState { accepted: Ballot::ZERO, last: LogIndex::ZERO, decided: LogIndex::ZERO };
 const PROMISE: Message = Message::Promise { ballot: BALLOT, log: EMPTY, suffix: None };
 
-/// Node 1, with an undecided entry of an earlier leader. Its no-op at index 2 is not durable yet.
+/// Returns node 1 as leader, with an undecided entry of an earlier leader. Its no-op at index 2 is not durable yet.
 fn leader() -> Node<OmniPaxosProtocol> {
     let mut node = Node::with_disk(1, Disk::of([entry(1, 1, 3)], ballot(1, 3), 0));
     node.step(Input::Campaign);

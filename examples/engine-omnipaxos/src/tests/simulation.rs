@@ -8,7 +8,7 @@ use crate::{Message, OmniPaxos, OmniPaxosProtocol};
 impl DescribedProtocol for OmniPaxosProtocol {
     const ROUND_IS_EPOCH: bool = false;
 
-    /// Sequence Paxos accepts and replaces whole suffixes, not single slots, and sends one again after a reordering.
+    /// Sequence Paxos accepts and replaces whole suffixes, not single slots, and resends a suffix after a reordering.
     const SKIPPED_CHECKS: &'static [&'static str] = &["accepted slots", "chosen", "installation", "copies"];
 
     fn describe(message: &Message) -> String {

@@ -5,7 +5,7 @@ use testkit::node::{Disk, Node, ballot, config, config_entry, entry, members, re
 
 use crate::{Kind, Message, RaftRsProtocol};
 
-/// A message of term 1.
+/// Returns a message of term 1.
 fn message(kind: Kind, index: u64, log_term: u64) -> Message {
     let (entries, context) = (Entries::default(), Data::default());
     Message {
@@ -22,7 +22,7 @@ fn message(kind: Kind, index: u64, log_term: u64) -> Message {
     }
 }
 
-/// Node 1 of two, with its no-op on its disk.
+/// Returns node 1 as the leader of two nodes, with its no-op on disk.
 fn leader() -> Node<RaftRsProtocol> {
     let mut node = Node::on(config(1), voters(&[1, 2]), Disk::default());
     node.step(Input::Campaign);

@@ -13,7 +13,7 @@ fn term(round: u64) -> Ballot {
 impl DescribedProtocol for RaftRsProtocol {
     const ROUND_IS_EPOCH: bool = true;
 
-    /// A configuration takes effect only when it is applied, and each answered heartbeat repeats a probe's entries.
+    /// A configuration takes effect only when it is applied, and each heartbeat response repeats a probe's entries.
     const SKIPPED_CHECKS: &'static [&'static str] = &["membership", "chosen", "copies"];
 
     fn describe(message: &Message) -> String {
@@ -47,7 +47,7 @@ impl DescribedProtocol for RaftRsProtocol {
 /// library still asks the old ones for votes.
 const NEEDS_OLD_VOTERS: u64 = 48;
 
-/// Without the stall profile: the library elects no leader if a sync takes longer than an election timeout.
+/// Skips the stall profile, because the library elects no leader if a sync takes longer than an election timeout.
 #[test]
 fn the_simulator_finds_no_violation() {
     let cases = (1..=64)

@@ -1,4 +1,4 @@
-//! A lock on a cluster: held by an ephemeral key, waited for with a watch.
+//! A distributed lock. The holder owns an ephemeral key, and other clients wait for it with a watch.
 //!
 //! ```text
 //!   ada    txn: no key? put it, ephemeral ✓ ── holds ── delete ─┐
@@ -8,9 +8,9 @@
 //!
 //! `cargo run --release --bin lock -- 127.0.0.1:7001` shows this on a cluster of development nodes.
 //!
-//! A holder that crashes loses the lock once its session has expired. A holder that was cut off may not know yet that another
-//! one has the lock. So requests under the lock should contain its revision, which grows with every holder, and a service
-//! should reject them once it has seen a higher one (a fencing token).
+//! A holder that crashes loses the lock once its session has expired. A partitioned holder may not know yet that
+//! another client has the lock. So requests under the lock should contain its revision, which grows with every holder,
+//! and a service should reject them once it has seen a higher revision (a fencing token).
 
 use std::error::Error;
 
@@ -21,7 +21,7 @@ use kv_client::{Client, ClientError, Compare, Expect, KeyRange, Operation, Opera
 struct Lock {
     client: Client,
     key: Bytes,
-    /// The revision at which it was acquired, higher than that of every earlier holder.
+    /// The revision at which the lock was acquired. It is higher than the revision of every earlier holder.
     revision: u64,
 }
 
@@ -35,8 +35,8 @@ impl Lock {
                 .then(Operation::put_ephemeral(key.clone(), holder.clone()))
                 .otherwise(Operation::get(key.clone()));
             let outcome = match client.txn(take).await {
-                // The transaction may have been applied. The next one shows it. After the end of a session with earlier locks, a
-                // new session begins.
+                // The transaction may have been applied; the next attempt finds out. If a session that held earlier
+                // locks has expired, a new session begins.
                 Err(ClientError::Unknown { .. } | ClientError::SessionExpired) => continue,
                 outcome => outcome?,
             };
@@ -62,7 +62,7 @@ impl Lock {
 
 /// Returns when the key may have been removed after `revision`.
 async fn wait_until_gone(client: &Client, key: &Bytes, revision: u64) -> Result<(), ClientError> {
-    // Only this key: the next possible one is the key followed by a zero byte.
+    // Watch only this key: the next possible key is the same key followed by a zero byte.
     let range = KeyRange::between(key.clone(), [&key[..], &[0]].concat());
     let mut watch = match client.watch_range(range, Some(revision + 1)).await {
         // The history since then is compacted: check the key again.

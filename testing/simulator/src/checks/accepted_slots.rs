@@ -50,8 +50,8 @@ impl AcceptedSlots {
         }
     }
 
-    /// A promise lists what the node had accepted when it promised. It may leave out slots up to `commit`, which were
-    /// learned since.
+    /// Checks that a promise lists what the node had accepted when it promised. The promise may omit slots up to
+    /// `commit`, which were learned since.
     pub(super) fn sent(&self, node: NodeId, commit: LogIndex, claims: &DurableClaims) -> Result<(), Violation> {
         let Some((range, slots)) = claims.promised_slots.zip(self.accepted.get(&node)) else { return Ok(()) };
         let lists = |slot: LogIndex, accepted: Ballot| {

@@ -1,5 +1,5 @@
-//! All nodes apply one sequence of entries without gaps or repetitions, also across crashes (Raft paper, figure 3;
-//! Schneider 1990, §2). A chain of hashes stands for the sequence.
+//! All nodes apply one sequence of entries without gaps or repetitions, even across crashes (Raft paper, figure 3;
+//! Schneider 1990, §2). A hash chain represents the sequence.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,7 +15,7 @@ pub(super) struct ApplyOrder {
 }
 
 impl ApplyOrder {
-    /// A restart may lose applied entries, and never adds any.
+    /// Checks a restart, which may lose applied entries but never adds any.
     pub(super) fn started(&mut self, node: NodeId, applied: LogIndex) -> Result<(), Violation> {
         let before = self.applied_index.insert(node, applied).unwrap_or_default();
         if applied <= before {
@@ -59,7 +59,7 @@ impl ApplyOrder {
     }
 }
 
-/// Leaves the ballot out: it may differ between Paxos nodes for the same chosen value.
+/// Extends the hash chain. The ballot is omitted: it may differ between Paxos nodes for the same chosen value.
 fn hash_with_previous(before: Option<u64>, entry: &Entry) -> u64 {
     let mut hasher = DefaultHasher::new();
     (before, entry.log_time, &entry.payload).hash(&mut hasher);

@@ -8,7 +8,8 @@
 //!
 //! Above the StopSign that ends an era, only values of later eras count.
 //!
-//! A voter is a node with its disk: after a disk was replaced, what the old one had accepted does not count.
+//! A voter is identified by its node and its disk: after a disk is replaced, what the old disk had accepted does not
+//! count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ pub(super) struct Chosen {
     accepted: BTreeMap<(LogIndex, Ballot), BTreeSet<Identity>>,
     chosen: BTreeMap<LogIndex, SharedEntry>,
     through: LogIndex,
-    /// The last Raft term of which an entry has chosen the log below it.
+    /// The last Raft term in which an entry caused the log below it to be chosen.
     last_term: u64,
 }
 
@@ -33,7 +34,7 @@ impl Chosen {
         Chosen { epochs, accepted, chosen, through: LogIndex::ZERO, last_term: 0 }
     }
 
-    /// `promised` is the ballot on the disk that performed the write.
+    /// Records a durable write. `promised` is the ballot on the disk that performed the write.
     pub(super) fn written(
         &mut self,
         owner: Identity,
@@ -69,7 +70,7 @@ impl Chosen {
         Ok(())
     }
 
-    /// The leader of a term has changed its voters: entries that it has sent before may be chosen by that.
+    /// Records that a term's leader has changed its voters. Entries that it sent earlier may become chosen as a result.
     pub(super) fn voters_changed(
         &mut self,
         term: u64,
@@ -131,7 +132,7 @@ impl Chosen {
         self.through
     }
 
-    /// Takes a committed entry as chosen, whatever the disks show.
+    /// Treats a committed entry as chosen, whatever the disks show.
     pub(super) fn assume(&mut self, entry: &SharedEntry, configurations: &mut Configurations) -> Result<(), Violation> {
         self.choose(entry)?;
         self.update_configurations(configurations)
@@ -163,8 +164,8 @@ impl Chosen {
         if disk.durable_entry(entry.index).is_none_or(|stored| stored.ballot != entry.ballot) {
             return Ok(());
         }
-        // The first entry of a term shows whether the leader lacks a chosen entry. By log matching, later ones have the
-        // same log below.
+        // The first entry of a term shows whether the leader lacks a chosen entry. By log matching, later entries have
+        // the same log below them.
         let is_first = std::mem::replace(&mut self.last_term, entry.ballot.round) != entry.ballot.round;
         let mut index = if is_first { disk.base().index.next() } else { self.through.next() };
         while index < entry.index {

@@ -6,8 +6,8 @@
 //!                 or up to s − 1 if it has the voters and stores of the one before, and changes are immediate
 //! ```
 //!
-//! A change must name the version that follows the current one. Otherwise it is void at every node. So is a StopSign
-//! that does not name the current one.
+//! A change must name the version that follows the current version. Otherwise it is void at every node. A StopSign is
+//! void if it does not name the current version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ type IndexedConfig = (LogIndex, Arc<Membership>);
 pub(crate) struct Configurations {
     epochs: Epochs,
     window: u64,
-    /// The founders, then each configuration that was chosen and not void, in order.
+    /// The initial configuration, then each chosen configuration that is not void, in order.
     chosen: Vec<IndexedConfig>,
     /// The index of each StopSign that was chosen and not void, in order.
     stop_signs: Vec<LogIndex>,
@@ -39,7 +39,8 @@ pub(crate) struct Configurations {
     /// The members of any configuration. Learners count: others may already know of their promotion.
     members: BTreeSet<Identity>,
     last_led: BTreeMap<NodeId, Ballot>,
-    /// Commits, not disks, say what is chosen. A configuration may then stay in force until the next one is committed.
+    /// Whether commits, rather than disks, determine what is chosen. A configuration may then stay in force until its
+    /// successor is committed.
     pub(super) follows_commits: bool,
     pub(super) write_quorum: WriteQuorum,
     /// Multi-Paxos: a change that alters no quorum takes effect in the next slot.
@@ -86,7 +87,7 @@ impl Configurations {
         self.members.extend(members.members.iter().map(|(node, member)| (*node, member.store)));
     }
 
-    /// The era of an index, by the StopSigns that are chosen so far.
+    /// Returns the era of an index, according to the StopSigns chosen so far.
     pub(crate) fn era_at(&self, index: LogIndex) -> Era {
         Era(self.stop_signs.partition_point(|stop_sign| *stop_sign < index) as u32)
     }
@@ -95,7 +96,7 @@ impl Configurations {
         self.stop_signs.iter().take(era.0 as usize).next_back().copied().unwrap_or_default()
     }
 
-    /// How many slots after its entry at `since` a configuration takes effect.
+    /// Returns how many slots after its entry at `since` a configuration takes effect.
     fn delay(&self, since: LogIndex) -> u64 {
         if since == LogIndex::ZERO || self.epochs.are_rounds(self.era_at(since)) {
             return 0;
@@ -135,8 +136,8 @@ impl Configurations {
         self.epochs.are_rounds(self.era_at(slot)) || slot.0 <= self.chosen_through.0 + self.window
     }
 
-    /// The configurations by which an entry may have been counted. In Raft these are the one in force at the entry and
-    /// all later ones of its leader.
+    /// Returns the configurations under which an entry may have been counted. In Raft, these are the configuration in
+    /// force at the entry and all later configurations of its leader.
     pub(super) fn counted_by(&self, index: LogIndex, ballot: Ballot) -> Vec<IndexedConfig> {
         if !self.epochs.are_rounds(ballot.era()) {
             return vec![self.config_at(index)];
@@ -146,8 +147,8 @@ impl Configurations {
         log.range(first..).map(|(since, members)| (*since, members.clone())).collect()
     }
 
-    /// The configurations of which one must keep the entry at `index` on a quorum of disks: the one in force there, or
-    /// a later one.
+    /// Returns the configuration in force at `index` and all later configurations. At least one of them must keep the
+    /// entry on a quorum of disks. With `follows_commits`, the preceding configuration counts too.
     pub(super) fn held_by(&self, index: LogIndex) -> impl Iterator<Item = &Arc<Membership>> {
         let first = self.config_at(index).0;
         let first = if self.follows_commits { self.config_at(first.previous()).0 } else { first };
@@ -155,9 +156,9 @@ impl Configurations {
         later.chain(self.open())
     }
 
-    /// Takes in the configurations that are chosen up to `through`. Each is one step from the one before: in Raft one
-    /// voter more or less, or joint consensus (thesis §4.3); in Multi-Paxos any, once the one before is in force.
-    /// Stops at a StopSign that ends the era, and returns its index.
+    /// Records the configurations that are chosen up to `through`. Each must be a valid step from its predecessor. Raft
+    /// allows adding or removing one voter, or joint consensus (thesis §4.3). Multi-Paxos allows any change once the
+    /// predecessor is in force. Stops at a StopSign that ends the era, and returns its index.
     pub(super) fn add_chosen(
         &mut self,
         through: LogIndex,
@@ -179,7 +180,7 @@ impl Configurations {
                 continue;
             };
             let moved = before.voters.symmetric_difference(&members.voters).count();
-            // Only majorities are sure to intersect those of one voter more.
+            // Only majority quorums are guaranteed to intersect after one voter is added.
             let moved_max = usize::from(self.write_quorum == WriteQuorum::Majority);
             let is_one_step = match (self.epochs.are_rounds(entry.ballot.era()), before.is_joint()) {
                 (false, _) => is_in_force,
@@ -199,7 +200,7 @@ impl Configurations {
         Ok(None)
     }
 
-    /// Records a write. Returns the term if its leader has changed its voters by it.
+    /// Records a write. Returns the term if the write changes the voters of that term's leader.
     pub(super) fn write_issued(&mut self, node: NodeId, write: &Write) -> Option<u64> {
         let log = self.logs.entry(node).or_default();
         if let Some(from) = write.remove_from {
@@ -231,7 +232,7 @@ impl Configurations {
         changed
     }
 
-    /// A node starts with the configuration of its tables and those in its log above them.
+    /// Records a node's start: the node has the configuration in its tables and the later configurations in its log.
     pub(super) fn started(&mut self, node: NodeId, state: &AppliedState, entries: &[SharedEntry]) {
         let applied = state.position.index;
         let above = entries.iter().filter(|entry| entry.index > applied);
@@ -312,7 +313,7 @@ impl Configurations {
         violated!("membership", "node {node} treats the membership change at {index} as {found}, but it is {expected}")
     }
 
-    /// The membership that tables with this applied index must hold.
+    /// Returns the membership that tables with this applied index must hold.
     pub(super) fn applied_at(&self, index: LogIndex) -> AppliedMembership {
         let known = self.chosen.iter().take_while(|(since, _)| *since <= index).count().max(1);
         let (since, latest) = self.chosen[known - 1].clone();

@@ -1,7 +1,7 @@
-//! A leader sends an entry again only if the first copy may be lost. A slow link or a slow disk is no reason: copies make
-//! both slower, until the peer never catches up.
+//! A leader resends an entry only if the first copy may be lost. A slow link or a slow disk is no reason to resend:
+//! copies make both slower, until the peer never catches up.
 //!
-//! Counted on links that keep the order and lose nothing, from the last loss, crash or change of the leader on.
+//! Copies are counted on ordered, lossless links, starting from the last loss, crash or leader change.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use consensus_api::{Ballot, LogIndex, MonoTime, NodeId};
 use super::{Violation, violated};
 use crate::protocol::CarriedEntries;
 
-/// A leader may take a peer that was silent for long for a new one, a few times.
+/// The maximum number of copies. A leader may treat a long-silent peer as a new peer a few times.
 const COPIES_MAX: u32 = 6;
 
 type Link = (NodeId, NodeId);
@@ -37,7 +37,7 @@ impl Copies {
         }
     }
 
-    /// The link has lost a packet, perhaps the answer to an earlier one.
+    /// Records that the link has lost a packet, which may be the response to an earlier packet.
     pub(crate) fn lost(&mut self, (from, to): Link) {
         self.links.remove(&(from, to));
         self.links.remove(&(to, from));
@@ -47,7 +47,7 @@ impl Copies {
         self.links.retain(|(from, to), _| *from != node && *to != node);
     }
 
-    /// Call this at the end of a run.
+    /// Checks the number of copies. Call this at the end of a run.
     pub(super) fn check(&self) -> Result<(), Violation> {
         match self.worst {
             Some((count, index, (from, to), at)) if count > COPIES_MAX => violated!(

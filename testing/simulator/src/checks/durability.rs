@@ -1,6 +1,6 @@
 //! A committed entry is on a quorum of disks, and stays there (leader completeness, Raft paper §5.4; P2c, Paxos Made
-//! Simple §2.2). The quorum is one of the configuration in force at the entry or of a later one. Disks of stopped nodes
-//! count.
+//! Simple §2.2). The quorum belongs to the configuration in force at the entry or to a later configuration. Disks of
+//! stopped nodes count.
 //!
 //! A single disk may lose a committed entry: a deposed Raft leader may overwrite it at a lagging follower that was not
 //! part of the quorum.
@@ -36,7 +36,7 @@ pub(super) fn on_a_quorum(
     violated!("durability", "{} is committed, but only nodes {holders:?} hold it on disk", entry.index)
 }
 
-/// A node applies only entries that its own log holds durably.
+/// Checks that a node applies only entries that its own log holds durably.
 pub(super) fn applied((node, disk): NodeDisk<'_>, entry: &Entry) -> Result<(), Violation> {
     if holds(disk, entry) {
         return Ok(());

@@ -13,7 +13,7 @@ use super::{Epochs, NodeDisk, Violation, violated};
 use crate::disk::Disk;
 use crate::protocol::{CarriedEntries, ClaimedBallot, DurableClaims, EntryClaim};
 
-/// The latest terms whose leaders' logs are kept.
+/// The number of recent terms for which the leader's log is kept.
 const TERMS_MAX: usize = 8;
 
 #[derive(Debug)]
@@ -56,8 +56,8 @@ impl DurableBeforeSend {
         }
     }
 
-    /// Whether the ballot on disk covers the claimed one. In Raft a claim without a node (`NodeId::NONE`) covers the
-    /// term alone, and one with a node also the vote.
+    /// Returns whether the ballot on disk covers the claimed ballot. In Raft, a claim without a node (`NodeId::NONE`)
+    /// covers only the term, and a claim with a node also covers the vote.
     fn covers(&self, on_disk: Ballot, ballot: Ballot) -> bool {
         if self.epochs.are_rounds(ballot.era()) && on_disk.round == ballot.round {
             return ballot.node == NodeId::NONE || ballot.node == on_disk.node;
@@ -65,12 +65,13 @@ impl DurableBeforeSend {
         on_disk >= ballot
     }
 
-    /// A trimmed entry was durable. So was one that a leader of a later term has replaced: node 2 accepts entry 245 in
-    /// term 1, a leader of term 2 replaces it, and both writes are durable before the first answer leaves. The answer
-    /// was true in term 1, and a leader of term 2 that lacks 245 was elected without node 2's vote.
+    /// Returns whether the disk backs the claim. A trimmed entry was durable, and so was an entry that a leader of a
+    /// later term has replaced. For example, node 2 accepts entry 245 in term 1, a leader of term 2 replaces it, and
+    /// both writes are durable before the first response leaves. The response was true in term 1, and a leader of term
+    /// 2 that lacks 245 was elected without node 2's vote.
     fn holds(&self, disk: &Disk, on_disk: Ballot, claim: &EntryClaim) -> bool {
         let is_replaced = |ballot: Ballot| self.epochs.are_rounds(ballot.era()) && on_disk.round > ballot.round;
-        // The end of an era replaces its entries by the committed ones.
+        // When an era ends, its entries are replaced by the committed entries.
         let (ClaimedBallot::AtLeast(claimed) | ClaimedBallot::LeaderOf(claimed)) = claim.ballot;
         if disk.base().index >= claim.index
             || on_disk.era() > claimed.era()

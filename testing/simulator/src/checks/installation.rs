@@ -1,8 +1,8 @@
 //! An installed snapshot matches its manifest and holds the membership. `digests` compares its content with the tables
 //! of other nodes (Raft paper §7).
 //!
-//! The log above the snapshot stays. In Raft it goes if the log had another entry at the snapshot's last index (§7,
-//! "retain any following entries").
+//! The log above the snapshot is kept. Raft discards it if the log had a different entry at the snapshot's last index
+//! (§7, "retain any following entries").
 
 use consensus_api::{AppliedMembership, AppliedState, NodeId, SnapshotManifest};
 

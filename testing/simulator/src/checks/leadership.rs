@@ -1,8 +1,8 @@
 //! Election safety: an epoch has at most one leader, and that leader owns the ballot (Raft paper, figure 3). An epoch
 //! is a term in Raft and a ballot in Paxos.
 //!
-//! A node that leads, restarts and leads again in the same epoch counts as two leaders: the second does not know what
-//! the first has proposed.
+//! A node that leads, restarts and leads again in the same epoch counts as two leaders: the second process does not
+//! know what the first has proposed.
 
 use std::collections::BTreeMap;
 

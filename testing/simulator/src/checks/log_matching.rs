@@ -24,14 +24,14 @@ pub(super) struct LogMatching {
     values: BTreeMap<EntryKey, SharedEntry>,
     /// The epoch of the entry below, in Raft.
     below: BTreeMap<EntryKey, Ballot>,
-    /// The epochs of each disk's log, with the trimmed part.
+    /// The epochs in each disk's log, including the trimmed part.
     logs: BTreeMap<NodeId, BTreeMap<LogIndex, Ballot>>,
     /// Installed snapshots that the engine has not processed.
     installed: BTreeMap<NodeId, Boundary>,
 }
 
-/// The last entry of an installed snapshot, and the engine's first write that takes the snapshot into account. Writes
-/// before it may still follow another entry than the snapshot's last; that write removes them.
+/// The last entry of an installed snapshot, and the engine's first write that takes the snapshot into account. Earlier
+/// writes may still follow an entry other than the snapshot's last; that first write removes their entries.
 #[derive(Clone, Copy, Debug)]
 struct Boundary {
     base: LogId,
@@ -87,7 +87,7 @@ impl LogMatching {
         if self.epochs.are_ever_rounds() { self.replay(node, write) } else { Ok(()) }
     }
 
-    /// Entries in a message may not be durable anywhere.
+    /// Checks the entries in a message, which may not be durable anywhere yet.
     pub(super) fn sent(&mut self, node: NodeId, carried: &CarriedEntries<'_>) -> Result<(), Violation> {
         for entry in carried.entries {
             self.check_value(node, entry)?;
@@ -148,9 +148,9 @@ impl LogMatching {
         if !self.epochs.are_rounds(ballot.era()) {
             return Ok(());
         }
-        // An era's first entry follows the StopSign, under whichever ballot a node holds that.
+        // An era's first entry follows the StopSign, whichever ballot the StopSign has at this node.
         let below = below.map(|below| below.max(ballot.era().first_ballot()));
-        // A missing entry below is as wrong as another one.
+        // A missing predecessor is as wrong as a different predecessor.
         let expected = *self.below.entry(key).or_insert(below.unwrap_or_default());
         if below == Some(expected) {
             return Ok(());

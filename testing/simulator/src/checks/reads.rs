@@ -14,7 +14,7 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// A client knows that everything up to `index` is applied.
+    /// Records that a client knows that everything up to `index` is applied.
     pub(super) fn visible(&mut self, index: LogIndex) {
         self.visible = self.visible.max(index);
     }
@@ -28,7 +28,7 @@ impl Reads {
     }
 
     pub(super) fn served(&mut self, id: RequestId, served: LogIndex) -> Result<(), Violation> {
-        // Only the first answer counts. The network may duplicate a forwarded read, and the leader may answer one copy
+        // Only the first response counts. The network may duplicate a forwarded read, and the leader may serve one copy
         // and reject the other.
         let Some(floor) = self.floors.remove(&id) else { return Ok(()) };
         self.visible(served);

@@ -15,7 +15,7 @@ use super::{Violation, violated};
 pub enum SessionNews {
     Opened(SessionId),
     Expired(SessionId),
-    /// A duplicate was answered from the table.
+    /// A duplicate got its reply from the session table.
     Answered {
         session: SessionId,
         number: u64,

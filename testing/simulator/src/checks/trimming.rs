@@ -32,7 +32,7 @@ pub(super) fn trimmed((node, disk): NodeDisk<'_>, trim: &LogTrim, chosen: &Chose
     violated!("trimming", "node {node} trims its log through {base}, but {why}")
 }
 
-/// Why the log must keep entries up to `base` for lagging peers, as of the request.
+/// Returns the reason, if any, why lagging peers needed entries up to `base` when the trim was requested.
 fn still_needed(base: LogIndex, retention: &Retention) -> Option<String> {
     let tail = LogIndex(retention.newest.0.saturating_sub(retention.tail_entries));
     let behind = tail.max(retention.older.unwrap_or_default()).min(retention.newest);

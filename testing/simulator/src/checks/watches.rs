@@ -1,8 +1,8 @@
 //! A watch delivers every change of its range once and in order, or refuses, at any node and after any crash or snapshot
 //! ([`KvReader::changes`](kv_machine::KvReader::changes)).
 //!
-//! The pages are compared with the changes that the first node to apply them has recorded. These must continue the
-//! versions of their keys, so none is missing there.
+//! Each page is compared with the changes recorded by the first node that applied them. The recorded changes must
+//! continue the versions of their keys, which proves that no change is missing.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ impl Watches {
         self.latest
     }
 
-    /// The first node has applied these changes, up to `revision`.
+    /// Records the changes up to `revision`, which this node is the first to apply.
     pub(crate) fn applied(&mut self, node: NodeId, changes: Vec<Change>, revision: u64) -> Result<(), Violation> {
         for change in changes {
             let before = self.versions.get(&change.key.0).copied().unwrap_or_default();
@@ -47,7 +47,7 @@ impl Watches {
         Ok(())
     }
 
-    /// A watch at `from` has received a page, and continues at `next`.
+    /// Checks a page that a watch at `from` has received. The watch continues at `next`.
     pub(crate) fn delivered(
         &self,
         node: NodeId,

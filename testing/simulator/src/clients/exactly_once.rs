@@ -1,5 +1,5 @@
-//! Checks that no write of a session was executed twice. Each appends a unique mark, which may occur once in any value
-//! that is read.
+//! Checks that no write of a session was executed twice. Each write appends a unique mark, which may occur at most once
+//! in any value that is read.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,14 @@ impl DuplicateDetector {
         self.marks.extend(marks(value));
     }
 
-    /// A mark that occurs more than once in this value.
+    /// Returns a mark that occurs more than once in this value.
     pub(super) fn find_duplicate(&self, value: &str) -> Option<u64> {
         let mut seen = BTreeSet::new();
         marks(value).find(|mark| self.marks.contains(mark) && !seen.insert(*mark))
     }
 }
 
-/// The marks in a value, each followed by a full stop and maybe preceded by padding.
+/// Returns the marks in a value. Each mark is followed by a full stop and may be preceded by padding.
 fn marks(value: &str) -> impl Iterator<Item = u64> {
     value.split('.').filter_map(|part| part.trim_start_matches('x').parse().ok())
 }

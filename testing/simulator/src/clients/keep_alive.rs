@@ -1,6 +1,6 @@
-//! A client that keeps its session alive: several times within the session's lifetime, at every node. So the session must
-//! never expire, however long a leader sleeps and however often leaders change. Only an overloaded leader is an excuse: it
-//! may reject every attempt.
+//! A client that keeps its session alive by sending keep-alives to every node, several times within the session's
+//! lifetime. The session must therefore never expire, however long a leader sleeps and however often leaders change.
+//! The only exception is an overloaded leader, which may reject every attempt.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,18 +14,18 @@ use crate::protocol::Protocol;
 use crate::world::World;
 
 const TTL: Duration = Duration::from_secs(2);
-/// Longer than the interval of ticks, so that an idle cluster still has some.
+/// The keep-alive interval. It is longer than the tick interval, so that an idle cluster still ticks.
 const INTERVAL: Duration = Duration::from_millis(400);
 /// The time between two attempts until one succeeds.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct KeepAlive {
-    /// `None` until the first attempt to open it has succeeded.
+    /// The session, or `None` until an attempt to open it has succeeded.
     session: Option<SessionId>,
     /// When each open request was sent.
     requests: BTreeMap<RequestId, MonoTime>,
-    /// When the last attempt was sent that was rejected for lack of room, unless a later one has succeeded.
+    /// The send time of the last attempt that was rejected due to overload, unless a later attempt has succeeded.
     overloaded_at: Option<MonoTime>,
     pub(super) wakes_at: MonoTime,
 }
@@ -48,7 +48,7 @@ impl KeepAlive {
         Ok(())
     }
 
-    /// Handles the answer to one of its requests. Returns false if it is another client's.
+    /// Handles the response to a keep-alive client's request. Returns false if the response is for another client.
     pub(super) fn receive(&mut self, answer: &Answer, now: MonoTime) -> Result<bool, ClientError> {
         let Some(sent_at) = self.requests.remove(&answer.id()) else { return Ok(false) };
         let reply = match answer {
@@ -62,7 +62,8 @@ impl KeepAlive {
             Answer::Read { .. } => return Ok(true),
         };
         match (reply, self.session) {
-            // The other copies have opened further sessions, which expire. So has this one, perhaps, if its answer is late.
+            // The other copies have opened further sessions, which expire. This session may have expired too if the
+            // response is late.
             (Reply::SessionOpened { session, .. }, None) if now.since(sent_at) < TTL / 2 => {
                 self.session = Some(session)
             }
@@ -76,7 +77,7 @@ impl KeepAlive {
             }
             _ => return Ok(true),
         }
-        // The session lives on from the time of the request: its answer may be late.
+        // The session's lifetime counts from the time of the request, because the response may be late.
         self.overloaded_at.take_if(|at| *at <= sent_at);
         self.wakes_at = self.wakes_at.max(sent_at + INTERVAL);
         Ok(true)

@@ -58,7 +58,7 @@ impl ClientOp {
         }
     }
 
-    /// `None` for a read.
+    /// Returns the command for the state machine, or `None` for a read.
     pub(super) fn command(&self) -> Option<Command> {
         let data = |text: &str| Data::from(text.as_bytes().to_vec());
         let (key, expect) = (data(self.action.key()), self.expect);
@@ -72,7 +72,7 @@ impl ClientOp {
         }
     }
 
-    /// The outcome that a reply means; `None` if it does not fit the operation.
+    /// Returns the outcome that a reply implies, or `None` if the reply does not fit the operation.
     pub(super) fn outcome(&self, reply: &Reply) -> Option<Outcome> {
         match (&self.action, reply, self.expect) {
             (Action::Delete { .. }, Reply::Deleted { .. }, _) => Some(Outcome::Ok),

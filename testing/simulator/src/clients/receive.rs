@@ -1,4 +1,4 @@
-//! How clients handle answers, rejections and timeouts.
+//! Handles responses, rejections and timeouts at the clients.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use linearizability::{Action, Outcome};
 
 use super::{ClientError, Clients, nanoseconds, operation};
 
-/// Attempts before an operation fails as rejected.
+/// The maximum number of attempts before an operation fails as rejected.
 const TRIES_MAX: u32 = 8;
 /// The average number of operations after which a client moves to another node.
 const MOVES_EVERY: u64 = 20;
@@ -62,7 +62,7 @@ impl Clients {
         }
     }
 
-    /// The request had no effect: retries at another node, up to a limit.
+    /// Handles a rejection. The request had no effect, so the client retries at another node, up to a limit.
     pub(super) fn rejected(&mut self, at: usize, reason: &Rejection, now: MonoTime) {
         let any = NodeId(1 + self.random.below(self.nodes));
         let soon = now + self.retry_delay();
@@ -83,7 +83,7 @@ impl Clients {
         }
     }
 
-    /// No answer came. The request may have been applied. In a session a retry is safe.
+    /// Handles a timeout. The request may have been applied. In a session, a retry is safe.
     pub(super) fn timed_out(&mut self, at: usize, now: MonoTime) {
         let soon = now + self.retry_delay();
         let retries_max = self.workload.sessions.as_ref().map_or(0, |sessions| sessions.retries_max);
@@ -103,7 +103,7 @@ impl Clients {
         self.give_up(at, now);
     }
 
-    /// A client with a session does not retry under another number.
+    /// Abandons the operation. A client with a session does not retry it under another number.
     fn give_up(&mut self, at: usize, now: MonoTime) {
         let Some(pending) = self.clients[at].op.take() else { return };
         self.clients[at].wakes_at = now + self.think_time();

@@ -82,7 +82,7 @@ impl Clients {
         )?)
     }
 
-    /// Sends some requests to two nodes at once, always including the first of a session.
+    /// Sends a request in a session. Some requests, including a session's first, go to two nodes at once.
     fn send_in_session<P: Protocol>(
         &mut self,
         pending: &mut PendingOperation,
@@ -104,7 +104,7 @@ impl Clients {
         Ok(world.propose(node, data)?)
     }
 
-    /// Starts a new operation; `None` if the limit is reached.
+    /// Starts a new operation. Returns `None` if the limit is reached.
     fn begin(&mut self, at: usize, now: MonoTime) -> Option<PendingOperation> {
         if self.history.len() >= self.operations_max {
             return None;

@@ -8,17 +8,17 @@ use kv_machine::{SessionId, SessionTag};
 
 #[derive(Debug)]
 pub(super) struct Session {
-    /// Until the session is open: only the random half.
+    /// The session's id. Until the session is open, only its random half is set.
     id: SessionId,
     is_open: bool,
     next: u64,
     in_flight: BTreeSet<u64>,
-    /// Its clients are idle until then.
+    /// The time until which the session's clients are idle.
     pub(super) sleeps_until: MonoTime,
 }
 
 impl Session {
-    /// A new session, not open yet.
+    /// Creates a session that is not open yet.
     pub(super) fn draw(random: &mut SeededRandom) -> Session {
         let id = SessionId(random.next_u64().into());
         Session { id, is_open: false, next: 1, in_flight: BTreeSet::new(), sleeps_until: MonoTime::default() }
@@ -32,7 +32,8 @@ impl Session {
         self.is_open
     }
 
-    /// The cluster has opened the session `requested` under this id. Another client may have opened it first.
+    /// Records that the cluster has opened the session `requested` under this id. Another client may have opened it
+    /// first.
     pub(super) fn opened(&mut self, requested: SessionId, id: SessionId) {
         if self.id == requested {
             (self.id, self.is_open) = (id, true);
@@ -53,14 +54,14 @@ impl Session {
         number
     }
 
-    /// The tag of a request. It acknowledges everything below the oldest request in flight, unless the session was
-    /// replaced.
+    /// Returns the tag of a request. The tag acknowledges everything below the oldest request in flight, unless the
+    /// session was replaced.
     pub(super) fn tag(&self, (session, number): (SessionId, u64)) -> SessionTag {
         let oldest = (self.id == session).then(|| self.in_flight.first().copied()).flatten();
         SessionTag { session, number, acked_below: oldest.map_or(1, |first| first.min(number)) }
     }
 
-    /// The client will not retry this request.
+    /// Records that the client will not retry this request.
     pub(super) fn finish(&mut self, (session, number): (SessionId, u64)) {
         if self.id == session {
             self.in_flight.remove(&number);

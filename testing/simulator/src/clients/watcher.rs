@@ -1,4 +1,4 @@
-//! A client that watches keys, now at one node and now at another. The world checks what it gets.
+//! A client that watches keys and moves between nodes. The world checks what it receives.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::checks::Violation;
 use crate::protocol::Protocol;
 use crate::world::World;
 
-/// The average number of pages after which it moves to another node.
+/// The average number of pages after which the watcher moves to another node.
 const MOVES_EVERY: u64 = 5;
 
 #[derive(Debug)]

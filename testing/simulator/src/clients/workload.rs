@@ -16,7 +16,7 @@ pub struct Workload {
     pub value_bytes_max: u64,
     /// The clients use these read modes in turn. An engine that does not offer a mode uses a read index instead.
     pub reads: Vec<ReadMode>,
-    /// Stale reads. They guarantee nothing and are not part of the history.
+    /// The share of stale reads, in permille. They guarantee nothing and are not part of the history.
     pub stale_permille: u64,
     pub sessions: Option<SessionWorkload>,
 }
@@ -29,14 +29,14 @@ impl Workload {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionWorkload {
-    /// The number of clients that share a session, and so the maximum of its requests in flight.
+    /// The number of clients that share a session, which is also the session's maximum number of requests in flight.
     pub window: u64,
     /// A session expires after this time without a request.
     pub ttl: Duration,
-    /// Retries of a write without an answer, before the client gives up.
+    /// The maximum number of retries of a write that gets no response.
     pub retries_max: u32,
-    /// Writes that are sent to a second node at once.
+    /// The share of writes that are also sent to a second node, in permille.
     pub duplicates_permille: u64,
-    /// Operations after which all clients of the session sleep until it has expired.
+    /// The share of operations, in permille, after which all clients of the session sleep until it has expired.
     pub sleeps_permille: u64,
 }

@@ -16,7 +16,7 @@ use linearizability::{CheckResult, HistoryError, Limits, Model, Operation, check
 const NOT_LINEARIZABLE: u8 = 1;
 const UNUSABLE: u8 = 2;
 const UNKNOWN: u8 = 3;
-/// Bounds the memory; the time has its own limit.
+/// The maximum number of states, which bounds the memory. The time has its own limit.
 const STATES_MAX: usize = 5_000_000;
 
 #[derive(Clone, Debug, clap::Args)]

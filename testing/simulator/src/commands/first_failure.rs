@@ -55,7 +55,7 @@ pub fn run(args: Args) -> ExitCode {
     }
 }
 
-/// A vacuous run does not count as a failure.
+/// Runs a case and returns its failure, if any. A vacuous run does not count as a failure.
 fn failure_of<P: Protocol>(case: &Case) -> Option<String> {
     let failure = run_case::<P>(case).err()?;
     (failure.property() != "vacuous").then_some(failure.what)

@@ -19,7 +19,7 @@ use crate::profile::Profile;
 use crate::protocol::Switching;
 use crate::schedule::{Case, Failure, Report, replay, run_case};
 
-/// Failures that are printed in full. The others are counted.
+/// The maximum number of failures that are printed in full. Further failures are only counted.
 const FAILURES_TOLD_MAX: u64 = 5;
 
 #[derive(Clone, Debug, clap::Args)]

@@ -1,4 +1,4 @@
-//! The sums over many runs.
+//! Totals over many runs.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use crate::trace::Counts;
 pub(super) struct Totals {
     runs: u64,
     pub(super) failures: u64,
-    /// By engine and violated invariant: the number of failed seeds, and the first of them.
+    /// The number of failed seeds and the first failed seed, keyed by engine and violated invariant.
     violations: BTreeMap<(String, String), (u64, u64)>,
     undecided: u64,
     operations: Operations,
@@ -44,7 +44,7 @@ impl Totals {
         self.counts.add(&report.counts);
     }
 
-    /// One line for each count that is not zero, and a summary.
+    /// Returns one line for each nonzero count, and a summary.
     pub(super) fn describe(&self, took: Duration) -> String {
         let Operations { done, failed, unknown } = self.operations;
         let (operations, seconds) = (done + failed + unknown, took.as_secs_f64().max(1e-9));

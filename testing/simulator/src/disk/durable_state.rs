@@ -66,7 +66,7 @@ impl DurableState {
     }
 }
 
-/// The first entries, up to `bytes_max` in total, but at least one.
+/// Returns the first entries, up to `bytes_max` in total, but at least one entry.
 fn within<'a>(entries: impl Iterator<Item = &'a SharedEntry>, bytes_max: usize) -> Vec<SharedEntry> {
     let mut taken: Vec<SharedEntry> = Vec::new();
     let mut bytes = 0;

@@ -19,7 +19,7 @@ impl fmt::Display for DiskRecord {
     }
 }
 
-/// Every error is final for the process that gets it.
+/// A disk error. Every error is fatal to the process that gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum DiskError {
     #[error("a sync failed, so it is unknown what is on disk; restart the node to recover the log")]

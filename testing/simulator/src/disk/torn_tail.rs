@@ -1,4 +1,4 @@
-//! The end of a log after a power failure: which of the last records recovery keeps.
+//! Decides which records at the end of a log recovery keeps after a power failure.
 //!
 //! ```text
 //!   records   1 ········· 40 │ 41  42  ──  44     43 is missing, and no record marks it as synced:
@@ -7,8 +7,8 @@
 //!             1 ········· 40 │ 41  42  ──  44     44 marks 43 as synced: recovery fails
 //! ```
 //!
-//! Each record has a number and the number of the last record that was synced before it was written. So recovery can
-//! tell a missing record that no node has acknowledged from a lost one that may be acknowledged.
+//! Each record holds its own number and the number of the last record that was synced before it was written. So
+//! recovery can tell a missing record that no node has acknowledged from a lost record that may have been acknowledged.
 
 use engine_core::random::SeededRandom;
 
@@ -42,7 +42,7 @@ impl WriteOutcome {
         }
     }
 
-    /// The oldest `kept` records are complete, the others missing.
+    /// Returns outcomes in which the oldest `kept` records are complete and the others are missing.
     pub fn prefix(kept: usize, records: usize) -> Vec<WriteOutcome> {
         (0..records).map(|place| if place < kept { WriteOutcome::Complete } else { WriteOutcome::Missing }).collect()
     }
@@ -56,7 +56,7 @@ pub(super) struct FoundRecord {
     pub(super) readable: bool,
 }
 
-/// How many of the records found after number `last` recovery keeps.
+/// Returns how many of the records found after number `last` recovery keeps.
 pub(super) fn count_recoverable(last: u64, found: &[FoundRecord]) -> Result<usize, DiskError> {
     let in_place = found.iter().zip(last + 1..).take_while(|(found, number)| found.readable && found.number == *number);
     let count = in_place.count();

@@ -1,4 +1,4 @@
-//! The effect of each fault, and how a pending one is forced.
+//! Implements the effect of each fault, and forces faults that are still pending.
 //!
 //! ```text
 //!   begin ──▶ a link is cut, a node is paused, …       occurs at once
@@ -6,7 +6,7 @@
 //!         └─▶ a disk is faulty or damaged              occurs when a write, a read or a start fails
 //! ```
 //!
-//! Only faults that occur are counted: a disk that would have failed the next sync has not failed one.
+//! Only faults that occur are counted: a disk that is set to fail its next sync does not count until a sync fails.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ use crate::trace::Event;
 use crate::world::World;
 
 impl<P: Protocol> World<P> {
-    /// Returns false if the fault has no effect.
+    /// Starts a fault. Returns false if the fault has no effect.
     pub(super) fn begin(&mut self, planned: &PlannedFault, node: Option<NodeId>) -> Result<bool, Violation> {
         let random = SeededRandom::new(planned.seed);
         let active = ActiveFault {
@@ -123,7 +123,7 @@ impl<P: Protocol> World<P> {
         Ok(true)
     }
 
-    /// All commands of a burst share their memory.
+    /// Proposes a burst of commands, which all share their memory.
     fn propose_burst(&mut self, id: NodeId, burst: Burst) -> Result<(), Violation> {
         let (key, value) = (Data::from(b"burst".to_vec()), Data::from(vec![b'x'; burst.value_bytes as usize]));
         let command = Command::Put { key, value, expect: Expect::Version(1) };
@@ -150,7 +150,7 @@ impl<P: Protocol> World<P> {
         active.links.clone()
     }
 
-    /// Returns false if there is nothing to damage.
+    /// Damages a synced record. Returns false if there is nothing to damage.
     fn damage(&mut self, number: u64, id: NodeId, damage: Damage) -> bool {
         let choice = self.faults.active.get_mut(&number).map_or(0, |active| active.random.next_u64());
         self.nodes.get(&id).is_some_and(|node| node.disk.damage(damage, choice).is_some())
@@ -262,7 +262,7 @@ impl<P: Protocol> World<P> {
 }
 
 impl<P: Protocol> World<P> {
-    /// The node reaches a crash point. Returns true if an armed crash stopped this process.
+    /// Records that the node reaches a crash point. Returns true if an armed crash stopped this process.
     pub(crate) fn reach(&mut self, id: NodeId, point: CrashPoint) -> Result<bool, Violation> {
         let waits = |node: &Node<P>| Some((node.armed.filter(|armed| armed.point == point)?, node.boot));
         let Some((armed, boot)) = self.nodes.get(&id).and_then(waits) else { return Ok(false) };
@@ -270,7 +270,7 @@ impl<P: Protocol> World<P> {
         Ok(self.nodes.get(&id).is_none_or(|node| node.process.is_none() || node.boot != boot))
     }
 
-    /// Makes a fault occur that has not yet, if possible.
+    /// Forces a fault that has not occurred yet, if possible.
     pub(super) fn force(&mut self, number: u64) -> Result<(), Violation> {
         let waits = |active: &&ActiveFault| !active.has_occurred;
         let Some(active) = self.faults.active.get(&number).filter(waits) else { return Ok(()) };
@@ -298,7 +298,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// A snapshot could not be stored for lack of space.
+    /// Records that a snapshot could not be stored for lack of space.
     pub(crate) fn snapshot_space_full(&mut self, id: NodeId) -> Result<(), Violation> {
         let active = self.faults.active.values();
         let of_node = active
@@ -360,7 +360,7 @@ impl<P: Protocol> World<P> {
         if overdue { self.finish(number) } else { Ok(()) }
     }
 
-    /// Crashes a node. Any subset of its unsynced writes survives; with `torn`, one of them partially.
+    /// Crashes a node. Any subset of its unsynced writes survives; with `torn`, one write survives partially.
     fn lose_power(&mut self, id: NodeId, random: &mut SeededRandom, torn: bool) -> Result<(), Violation> {
         let unsynced_data = self.unsynced_data(id);
         let mut outcomes = WriteOutcome::draw(unsynced_data.writes, random);
@@ -376,7 +376,7 @@ impl<P: Protocol> World<P> {
         self.crash_with(id, &outcomes, Survivors { batches, incoming, ..unsynced_data })
     }
 
-    /// A write or read failed: the process ends, as the driver's does.
+    /// Handles a failed write or read: the process exits, as the driver's process does.
     pub(crate) fn disk_failed(&mut self, id: NodeId, error: DiskError) -> Result<(), Violation> {
         self.record(Event::DiskFailed(id, error));
         match self.faults.fault_behind(id, error) {
@@ -388,7 +388,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// A start failed. That is a violation unless an injected disk fault explains it.
+    /// Handles a failed start, which is a violation unless an injected disk fault explains it.
     pub(crate) fn handle_failed_start(&mut self, id: NodeId, error: &ReplicaError) -> Result<(), Violation> {
         let found = match error {
             ReplicaError::Log(error) => error.downcast_ref::<DiskError>(),

@@ -2,8 +2,8 @@
 //! nodes are in.
 //!
 //! ```text
-//!   repair      the majority is healthy; each other node keeps one fault: down, paused, cut off, slow, …
-//!   repair_all  everything is healthy that is not lost for good
+//!   repair      the majority is healthy; each other node keeps one fault: down, paused, partitioned, slow, …
+//!   repair_all  everything is healthy that is not permanently lost
 //! ```
 
 use std::collections::BTreeSet;
@@ -23,17 +23,17 @@ use crate::world::World;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ResidualFault {
     Down,
-    /// It is suspended, as by SIGSTOP.
+    /// The node is suspended, as by SIGSTOP.
     Paused,
-    /// It sends, but receives nothing.
+    /// The node sends, but receives nothing.
     NoInbound,
-    /// It receives, but its messages are lost.
+    /// The node receives, but its messages are lost.
     NoOutbound,
-    /// It is connected to this node alone.
+    /// The node is connected only to the given node.
     ConnectedOnlyTo(NodeId),
-    /// Its syncs take this many times as long.
+    /// The node's syncs take this many times as long.
     SlowDisk(u32),
-    /// Its clock gains this many microseconds per second.
+    /// The node's clock gains this many microseconds per second.
     ClockDrift(i64),
 }
 
@@ -90,14 +90,14 @@ impl<P: Protocol> World<P> {
         Ok(())
     }
 
-    /// Whether the cluster tolerates nodes that campaign constantly: this takes pre-votes, and voters that reject them
-    /// while they hear a leader.
+    /// Returns whether the cluster tolerates nodes that campaign constantly. That requires pre-votes, and voters that
+    /// reject pre-votes while they hear from a leader.
     pub(crate) fn tolerates_disruptive_nodes(&self) -> bool {
         self.config.timing.pre_vote && self.config.timing.check_quorum
     }
 
-    /// Repairs all nodes that are not lost for good. Non-members run only if they cannot disturb the cluster. Returns
-    /// the intact members.
+    /// Repairs all nodes that are not permanently lost. Non-members run only if they cannot disturb the cluster.
+    /// Returns the intact members.
     pub fn repair_all(&mut self) -> Result<Vec<NodeId>, Violation> {
         self.remove_all_faults();
         self.update_atlas();

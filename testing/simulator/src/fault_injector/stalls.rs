@@ -26,7 +26,7 @@ impl ActiveFaults {
         self.at(node).any(|fault| matches!(fault, Fault::HungDisk(_)))
     }
 
-    /// The least duration of a sync.
+    /// Returns the minimum duration of a sync.
     pub(crate) fn sync_min(&self) -> Duration {
         let least = |active: &ActiveFault| match active.planned.fault {
             Fault::SlowDisks(least) => Some(least),
@@ -39,8 +39,8 @@ impl ActiveFaults {
         self.active.values().any(|active| active.planned.fault == Fault::BlockedOutput)
     }
 
-    /// Whether a fault explains that this node does not serve. Faults of links count where the links are examined.
-    /// Slow disks at all nodes, blocked output and clock drift are no excuse.
+    /// Returns whether a fault explains why this node does not serve. Link faults are considered separately, with the
+    /// links. Slow disks at all nodes, blocked output and clock drift are no excuse.
     pub(crate) fn excuse(&self, node: NodeId) -> bool {
         use Fault::{BlockedOutput, ClockDrift, Clog, LinkFaults, Partition, SlowDisks, SlowLink};
         let is_of_links = |fault: &Fault| matches!(fault, Partition(..) | Clog(..) | SlowLink(..) | LinkFaults(_));
@@ -82,14 +82,14 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// The node logs a change of its role. Without the guard, it stands still if nobody reads its output.
+    /// Simulates the log line for a role change. Without the guard, the node blocks if nobody reads its output.
     pub(crate) fn log_line(&mut self, id: NodeId) {
         if self.config.unguarded && self.faults.is_output_blocked() {
             self.pause(id);
         }
     }
 
-    /// The output of all nodes is read, so those that waited for it continue.
+    /// Reads the output of all nodes, so that the nodes blocked on their output continue.
     pub(super) fn read_output(&mut self) {
         let is_paused = |world: &World<P>, id| world.faults.at(id).any(|fault| matches!(fault, Fault::Pause(_)));
         for id in self.ids() {

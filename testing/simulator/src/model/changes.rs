@@ -21,7 +21,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// The members that `leader` is asked for. Voters that are left out become learners.
+    /// Returns the membership that is requested from `leader`. Voters that are left out become learners.
     pub(crate) fn target(self, current: &Membership, leader: NodeId, scope: &Scope) -> Membership {
         let mut target = current.clone();
         match self {
@@ -42,8 +42,9 @@ pub(crate) fn founders(scope: &Scope) -> Membership {
     Membership::of_voters((1..=u64::from(scope.nodes)).map(member))
 }
 
-/// The configurations of which one must hold the applied entry at `index` on a write quorum of disks. In Raft that is any
-/// configuration in a log. In Multi-Paxos it is the last one that was chosen at least α slots earlier and is not void.
+/// Returns the configurations that may have decided the applied entry at `index`. At least one of them must hold the
+/// entry on a write quorum of disks. In Raft, any configuration in a log qualifies. In Multi-Paxos, only the last
+/// non-void configuration that was chosen at least α slots earlier qualifies.
 pub(crate) fn deciding<P: Checkable>(index: LogIndex, history: &History, scope: &Scope) -> Vec<Arc<Membership>> {
     let config_of = |payload: &Payload| match payload {
         Payload::Membership { membership, .. } => Some(membership.clone()),

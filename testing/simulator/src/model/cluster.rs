@@ -60,7 +60,7 @@ enum ActionKind {
 #[derive(Debug)]
 struct Transition {
     node: Number,
-    // Whether the contents of its disk change.
+    // Whether the contents of the node's disk change.
     writes: bool,
     // Whether the delivered message leaves the network.
     consumes: bool,
@@ -77,7 +77,7 @@ pub(crate) struct Cluster<P: Checkable> {
     // `None`: the action changes nothing.
     transitions: Memo<(Number, ActionKind), Option<Arc<Transition>>>,
     initial: State,
-    // Ends the search: no state has successors any more.
+    // Stops the search: once it is set, no state has successors.
     is_stopped: AtomicBool,
     protocol: PhantomData<P>,
 }
@@ -116,7 +116,7 @@ impl<P: Checkable> Cluster<P> {
         &self.scope
     }
 
-    /// Ends the search. Reconstructing paths afterwards needs `false`.
+    /// Sets whether the search is stopped. Paths can be reconstructed only while this is `false`.
     pub(crate) fn set_stopped(&self, stopped: bool) {
         self.is_stopped.store(stopped, Ordering::Relaxed);
     }
@@ -149,7 +149,7 @@ impl<P: Checkable> Cluster<P> {
         }
     }
 
-    /// The effect on the node, which does not depend on the other nodes.
+    /// Returns the action's effect on the node, which does not depend on the other nodes.
     fn transition(&self, node: Number, kind: ActionKind) -> Option<Arc<Transition>> {
         self.transitions.get_or_compute(node as usize, (node, kind), || {
             let event = match kind {

@@ -70,7 +70,7 @@ pub(crate) struct HistoryUpdate {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct History {
-    // The ballots of all leaders, and whether each was elected after a power failure.
+    // The ballots of all leaders, and whether each leader was elected after a power failure.
     leaders: BTreeMap<Ballot, bool>,
     written: BTreeMap<(LogIndex, Ballot), Payload>,
     applied: BTreeMap<LogIndex, Payload>,

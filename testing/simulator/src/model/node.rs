@@ -131,7 +131,7 @@ fn is_lowered<P: Checkable>(before: Ballot, after: Ballot) -> bool {
     after < before || (voted && after.round == before.round && after.node != before.node)
 }
 
-/// Timeouts never expire: elections are actions.
+/// Returns an engine configuration whose timeouts never expire, because elections are actions.
 fn config<P: Checkable>(node: NodeId, boot: u64, scope: &Scope) -> EngineConfig {
     let timing = Timing {
         heartbeat_interval: Duration::from_secs(1),
@@ -186,7 +186,7 @@ impl<'a, P: Checkable> Step<'a, P> {
         }
     }
 
-    /// Only leaders receive commands: forwarding is out of scope.
+    /// Proposes a command. Only leaders receive commands: forwarding is out of scope.
     fn propose(&mut self, number: u8) {
         let Some(core) = &self.reaction.node.core else { return };
         if core.engine().status().role == Role::Leader {
@@ -204,13 +204,13 @@ impl<'a, P: Checkable> Step<'a, P> {
         self.input(Input::Read { id, mode: ReadMode::Quorum });
     }
 
-    /// Only leaders receive changes, as for commands.
+    /// Requests a membership change. As with commands, only leaders receive changes.
     fn change(&mut self, position: u8) {
         let (me, Some(core)) = (self.reaction.node.id, &self.reaction.node.core) else { return };
         let status = core.engine().status();
         if status.role == Role::Leader {
             let target = self.scope.changes[usize::from(position)].target(&status.membership, me, self.scope);
-            // Commands have the numbers that fit a byte.
+            // Commands use the sequence numbers that fit in a byte.
             let id = RequestId { origin: me, boot: 1, sequence: u64::MAX - u64::from(position) };
             self.input(Input::ChangeMembership { id, target: Arc::new(target) });
         }

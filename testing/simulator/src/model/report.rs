@@ -15,7 +15,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug)]
 pub struct Finding {
     pub property: &'static str,
-    /// Whether it violates an invariant. Otherwise it shows that an expected state is reachable.
+    /// Whether the finding violates an invariant. Otherwise it shows that an expected state is reachable.
     pub is_violation: bool,
     pub path: Vec<String>,
 }
@@ -26,7 +26,7 @@ pub struct Report {
     pub scope: Scope,
     pub states: usize,
     pub steps: usize,
-    /// The length of the longest path taken, which may not be the shortest to its end.
+    /// The length of the longest path taken. A shorter path to the same state may exist.
     pub depth: usize,
     /// The number of distinct node states.
     pub local_states: usize,
@@ -65,7 +65,7 @@ pub fn check<P: Checkable>(scope: Scope, progress: impl FnMut(usize)) -> Result<
     Ok(if is_depth_first { watch(search.spawn_dfs(), progress) } else { watch(search.spawn_bfs(), progress) })
 }
 
-/// Waits for the search, and ends it at the bound.
+/// Waits for the search, and stops it at the bound.
 fn watch<P: Checkable>(mut search: impl Checker<Cluster<P>>, mut progress: impl FnMut(usize)) -> Report {
     let begin = Instant::now();
     let mut is_stopped = false;

@@ -27,7 +27,7 @@ impl SpanUs {
     }
 }
 
-/// Draws from an approximate exponential distribution, in integers alone: floating-point logarithms may differ between
+/// Draws from an approximate exponential distribution using only integers: floating-point logarithms may differ between
 /// machines, and then a seed would not replay.
 ///
 /// −log₂ of a uniform number is its number of leading zeros plus a fraction, which is taken as linear within an octave.
@@ -50,7 +50,7 @@ mod tests {
         let draws: Vec<u64> = (0..20_000).map(|_| exponential_us(1000, &mut random)).collect();
         let mean = draws.iter().sum::<u64>() / 20_000;
         assert!((950..1050).contains(&mean), "the mean is {mean}");
-        // e⁻³ of all, and about 1/e of all.
+        // About e⁻³ and 1/e of all draws are expected to exceed the respective bound.
         let above = |bound: u64| draws.iter().filter(|us| **us > bound).count();
         assert!((600..1600).contains(&above(3000)), "{} of 20,000 are above three means", above(3000));
         assert!((6000..9000).contains(&above(1000)), "{} of 20,000 are above the mean", above(1000));

@@ -19,11 +19,11 @@ pub enum Shape {
     Minority,
     /// Two groups; the target is in the smallest majority.
     Majority,
-    /// The target is cut off from all others.
+    /// The target is partitioned from all other nodes.
     Isolate,
     /// Each node reaches its neighbours in a row. The target is anywhere in it.
     Chain,
-    /// Each node reaches its neighbours in a circle. With three nodes, each only receives from the one before it.
+    /// Each node reaches its neighbours in a circle. With three nodes, each node receives only from its predecessor.
     Ring,
     /// Two groups, connected only through the target.
     Bridge,
@@ -33,14 +33,14 @@ pub enum Shape {
     NoOutbound,
     /// Two random groups.
     Split,
-    /// The target and one other node are cut off from each other.
+    /// The target and one other node are partitioned from each other.
     Pair,
     /// One other node does not receive from the target.
     OneWay,
 }
 
 impl Shape {
-    /// The directed links that this shape cuts, as (from, to). The seed places the other nodes.
+    /// Returns the directed links that this shape cuts, as (from, to). The seed places the other nodes.
     pub fn links(self, target: NodeId, nodes: &[NodeId], seed: u64) -> BTreeSet<(NodeId, NodeId)> {
         let mut random = SeededRandom::new(seed);
         let mut row = vec![target];
@@ -73,7 +73,7 @@ impl Shape {
     }
 }
 
-/// Whether the two are in different groups, of which the first has `size` nodes.
+/// Returns whether the two nodes are in different groups. The first group has `size` nodes.
 fn in_two(size: usize, from: usize, to: usize) -> bool {
     (from < size) != (to < size)
 }

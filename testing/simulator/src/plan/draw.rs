@@ -1,5 +1,5 @@
-//! Draws a plan: first the required faults, each in its own time slot, then optional ones. Each run uses only some of
-//! the kinds (swarm testing), since varied mixtures find more bugs than one mixture with varied details.
+//! Draws a plan: first the required faults, each in its own time slot, then the optional faults. Each run uses only
+//! some kinds of faults (swarm testing), since varied mixtures find more bugs than one mixture with varied details.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::disk::{Damage, DiskFault};
 use crate::network::{LinkFaults, Shape, SpanUs};
 use crate::profile::Profile;
 
-/// A kind of fault, the runs that have it (of a thousand), and its maximal number in a run.
+/// A kind of fault, the share of runs that have it (in permille), and its maximum count in a run.
 type FaultOdds = (FaultKind, u64, u64);
 
 /// All faults without permanent damage.
@@ -114,7 +114,8 @@ const MEMBERS: [FaultOdds; 14] = [
     (FaultKind::SnapshotCrash, 500, 4),
 ];
 
-/// The long fault that a run requires, and few others: often a majority is healthy, and must serve.
+/// The faults of the stall profile: the long required fault and few others, so that a majority is often healthy and
+/// must serve.
 const STALL: [FaultOdds; 8] = [
     (FaultKind::Crash, 500, 1),
     (FaultKind::Campaign, 300, 2),
@@ -128,7 +129,7 @@ const STALL: [FaultOdds; 8] = [
 
 /// The rates of slow links, in bytes per second.
 const SLOW_RATES: [u64; 3] = [20_000, 50_000, 200_000];
-/// All links of one member, those in one direction, or a single link.
+/// The shapes of slow links: all links of one member, its links in one direction, or a single link.
 const SLOW_SHAPES: [Shape; 5] = [Shape::Isolate, Shape::NoInbound, Shape::NoOutbound, Shape::Pair, Shape::OneWay];
 
 /// The required fault of the stall profile outlasts the time within which healthy nodes must serve.
@@ -147,7 +148,7 @@ fn optional_faults(profile: Profile) -> &'static [FaultOdds] {
     }
 }
 
-/// The faults that a profile requires, as far as they are possible with this many nodes.
+/// Returns the faults that a profile requires and that are possible with this many nodes.
 pub(super) fn required_faults(profile: Profile, nodes: u64) -> Vec<RequiredFault> {
     let all: &[&'static [FaultKind]] = match profile {
         Profile::Calm => &[],
@@ -202,7 +203,7 @@ fn is_possible(kind: FaultKind, nodes: u64) -> bool {
 }
 
 impl FaultPlan {
-    /// The plan does not depend on the engine.
+    /// Draws a plan. The plan does not depend on the engine.
     pub fn draw(seed: u64, profile: Profile, nodes: u64) -> FaultPlan {
         let mut random = SeededRandom::new(seed.wrapping_mul(0x9e6c_63d0_876a_68ee) ^ 0x706c_616e);
         let mut drawing = PlanBuilder { random: &mut random, profile, nodes, faults: Vec::new() };
@@ -230,10 +231,10 @@ struct PlanBuilder<'a> {
 }
 
 impl PlanBuilder<'_> {
-    /// Required faults follow one another, so that a stopped node is back before the next one.
+    /// Draws the required faults in sequence, so that a stopped node is back before the next fault.
     fn draw_required(&mut self, mut required_faults: Vec<RequiredFault>) {
         let slot = FAULTS / u32::try_from(required_faults.len().max(1)).unwrap_or(1);
-        // A single one follows no other, and may last longer.
+        // A single required fault shares the time with no other, so it may last longer.
         let duration_max = if required_faults.len() > 1 { slot / 2 } else { Duration::MAX };
         let duration_min = if self.profile == Profile::Stall { STALL_MIN } else { slot / 8 };
         let mut slot_begins = Duration::ZERO;
@@ -278,7 +279,7 @@ impl PlanBuilder<'_> {
         Duration::from_micros(self.random.below(u64::try_from(most.as_micros()).unwrap_or(u64::MAX)))
     }
 
-    /// From a millisecond to several election timeouts, or to dozens in the stall profile.
+    /// Draws a duration from a millisecond to several election timeouts, or to dozens of timeouts in the stall profile.
     fn duration(&mut self, kind: FaultKind) -> Duration {
         if matches!(kind, FaultKind::Campaign | FaultKind::Wipe | FaultKind::Burst) {
             return Duration::ZERO;
@@ -322,7 +323,7 @@ impl PlanBuilder<'_> {
             FaultKind::MisplacedRecord => Fault::Damage(target, Damage::Misplaced),
             FaultKind::LostRecord => Fault::Damage(target, Damage::Lost),
             FaultKind::Wipe => Fault::Wipe(target),
-            // One follower reaches a quorum but not the leader, and no election ends that.
+            // One follower reaches a quorum but not the leader, and no election resolves that.
             FaultKind::Partition if self.profile == Profile::Stall && random.below(2) == 0 => {
                 Fault::Partition(Target::Leader, Shape::Pair)
             }
@@ -345,7 +346,7 @@ impl PlanBuilder<'_> {
         }
     }
 
-    /// Half of the faults hit the leader.
+    /// Draws a target. Half of the faults hit the leader.
     fn target(&mut self) -> Target {
         match self.random.below(4) {
             0 => Target::Node(NodeId(1 + self.random.below(self.nodes))),

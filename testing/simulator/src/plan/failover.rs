@@ -72,7 +72,7 @@ fn timed(from_ms: u64, until_ms: u64, fault: Fault) -> TimedFault {
     (Duration::from_millis(from_ms), Duration::from_millis(until_ms - from_ms), fault)
 }
 
-/// Links that lose nothing, so everything arrives that was sent once.
+/// Returns lossless links with this rate, so that every packet arrives without a resend.
 pub(super) fn links_with_rate(bytes_per_second: u64) -> LinkFaults {
     let delay = SpanUs::new(100, 1000);
     LinkFaults { delay, in_order: true, bytes_per_second: Some(bytes_per_second), ..LinkFaults::default() }

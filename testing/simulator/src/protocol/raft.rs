@@ -20,7 +20,7 @@ impl DescribedProtocol for RaftProtocol {
             Message::Append(it) => DurableClaims::ballot(it.ballot),
             Message::Heartbeat(it) => DurableClaims::ballot(it.ballot),
             Message::AppendReply(it) => match it.outcome {
-                // The log up to here equals the leader's, including entries of earlier terms.
+                // The log up to here equals the leader's log, including entries of earlier terms.
                 AppendOutcome::Matched { through } if through > LogIndex::ZERO => {
                     let entries = vec![EntryClaim { index: through, ballot: ClaimedBallot::LeaderOf(it.ballot) }];
                     DurableClaims { entries, ..term(it.ballot) }

@@ -1,5 +1,5 @@
-//! During the faults, a [healthy quorum](crate::health) must serve: not only after the repair, and whatever the other
-//! nodes do.
+//! Checks that a [healthy quorum](crate::health) serves during the faults, not only after the repair, and whatever the
+//! other nodes do.
 //!
 //! ```text
 //!   every election timeout: was a write acknowledged since the last check? ──no──▶ is there a healthy quorum?
@@ -25,13 +25,14 @@ use crate::protocol::Protocol;
 /// up. An election on slow disks takes several syncs, and may need several tries.
 const TIMEOUTS_MAX: u32 = 20;
 const SYNCS_MAX: u32 = 25;
-/// After so many idle election timeouts and the time to catch up, the faults stay as they are.
+/// After this many idle election timeouts plus the catch-up time, the faults are frozen.
 const FROZEN_AFTER_TIMEOUTS: u32 = 3;
-/// After so many idle election timeouts, the check writes itself. Earlier writes would keep an idle cluster from ticking.
+/// After this many idle election timeouts, the check sends its own writes. Earlier writes would keep an idle cluster
+/// from ticking.
 const IDLE_TIMEOUTS: u32 = 5;
 /// A node is far behind if it lacks committed entries of this size.
 const FAR_BEHIND_BYTES: usize = 3 << 20;
-/// For so many election timeouts after the loss of a leader, only the nodes that are not far behind may campaign.
+/// For this many election timeouts after the loss of a leader, only nodes that are not far behind may campaign.
 const PREFERENCE_TIMEOUTS: u32 = 2;
 
 #[derive(Debug, Default)]
@@ -41,11 +42,11 @@ pub(super) struct Availability {
     seen: (u64, u64),
     idle: Option<IdleQuorum>,
     sitting_leader: Option<SittingLeader>,
-    /// Since when each quorum read has waited in a healthy quorum, and its time limit.
+    /// The time since which each quorum read has waited in a healthy quorum, and the read's time limit.
     reads: BTreeMap<RequestId, (MonoTime, Duration)>,
-    /// A leader that should hand over because of its disk, and since when.
+    /// A leader that should transfer leadership because its disk hangs, and the time when this began.
     hung_leader: Option<(NodeId, MonoTime)>,
-    /// The ballot of the last leader that was seen at work, and the time.
+    /// The ballot of the last leader that was seen working, and when it was seen.
     last_leader: Option<(Ballot, MonoTime)>,
 }
 
@@ -54,8 +55,8 @@ pub(super) struct Availability {
 struct IdleQuorum {
     nodes: BTreeSet<NodeId>,
     since: MonoTime,
-    /// The time to catch up with the entries that existed then. Later entries do not count, or the time limit of a cluster
-    /// that stands still would grow for ever.
+    /// The time to catch up with the entries that existed when the quorum was found. Later entries do not count;
+    /// otherwise the time limit of a stalled cluster would grow forever.
     catch_up_time: Duration,
     /// The longest time limit so far: a slow sync may outlast its fault.
     limit: Duration,
@@ -67,7 +68,7 @@ struct SittingLeader {
     leader: (NodeId, Ballot),
     /// The number of restarts in the run. After another restart, an election may have been possible.
     restarts: u64,
-    /// Whether it has still led an election timeout later, when the votes of the stopped nodes had arrived.
+    /// Whether the node still led an election timeout later, when the votes of the stopped nodes had arrived.
     is_irreplaceable: bool,
 }
 
@@ -124,7 +125,8 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// The node that must go on leading, even after a pause or a forced campaign, because nobody else can be elected.
+    /// Returns the node that must keep leading, even after a pause or a forced campaign, because no other node can be
+    /// elected.
     ///
     /// A campaign without a pre-vote raises the ballot and so ends the leadership, whether or not it can succeed. Leader
     /// transfers and engine switches are such campaigns, so runs that have them are exempt.
@@ -143,7 +145,7 @@ impl<P: Protocol> Run<P> {
         sitting.filter(|sitting| sitting.is_irreplaceable).map(|sitting| sitting.leader.0)
     }
 
-    /// A quorum read needs no leader, so it must be served at every node that reaches a quorum.
+    /// Checks that quorum reads, which need no leader, are served at every node that reaches a quorum.
     fn check_quorum_reads(&mut self) -> Result<(), RunError> {
         if !P::READS.contains(&ReadMode::Quorum) {
             return Ok(());
@@ -178,7 +180,8 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// Writes at other nodes succeed under a leader whose disk hangs, but its own clients get no answers.
+    /// Checks for a leader whose disk hangs. Writes at other nodes succeed under such a leader, but its own clients get
+    /// no responses.
     fn check_hung_leader(&mut self) -> Result<(), RunError> {
         let (now, before) = (self.world.now(), self.availability.hung_leader.take());
         let Some(leader) = self.world.replaceable_hung_leader() else { return Ok(()) };
@@ -193,13 +196,15 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// A node that is far behind must not pass the pre-vote before the other nodes have had their turn. Its campaign stops
-    /// writes until it has caught up or another node replaces it. That is too short for the time limit of writes to notice.
+    /// Checks that a node that is far behind does not pass the pre-vote before the other nodes have had their turn. Its
+    /// campaign stops writes until it has caught up or another node replaces it. That outage is too short for the write
+    /// time limit to detect.
     pub(super) fn check_candidates(&mut self) -> Result<(), RunError> {
         let (now, interval) = (self.world.now(), self.world.config.timing.heartbeat_interval);
         self.schedule(interval, ScheduledAction::CheckCandidates);
         if let Some((ballot, seen_at)) = self.availability.last_leader {
-            // The voters may have fast clocks, and their last heartbeat may be older than the last sight of the leader.
+            // The voters may have fast clocks, and their last heartbeat may predate the time when the leader was last
+            // seen.
             let turn = self.election_timeout() * PREFERENCE_TIMEOUTS;
             let drift = turn * u32::try_from(self.knobs.drift_ppm_max).unwrap_or(u32::MAX) / 1_000_000;
             let leaderless = now.since(seen_at);
@@ -229,7 +234,7 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// The time limit for nodes that lack no entries.
+    /// Returns the time limit for nodes that lack no entries.
     fn patience(&self) -> Duration {
         self.election_timeout() * TIMEOUTS_MAX * self.disturbance() + self.world.sync_min() * SYNCS_MAX
     }

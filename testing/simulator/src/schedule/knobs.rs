@@ -35,7 +35,7 @@ pub struct Knobs {
     pub sync: SpanUs,
     pub local: SpanUs,
     pub cpu: CpuCost,
-    /// The maximal clock drift.
+    /// The maximum clock drift, in parts per million.
     pub drift_ppm_max: u64,
     /// The leaders' leases, if any. No clock drifts beyond their bound.
     pub lease: Option<LeaseTiming>,
@@ -44,10 +44,10 @@ pub struct Knobs {
     /// Whether snapshots are taken and logs trimmed automatically.
     pub takes_snapshots: bool,
     pub snapshots: SnapshotSettings,
-    /// Recent changes that state machines keep for watches.
+    /// The bytes of recent changes that state machines keep for watches.
     pub history_bytes: u64,
     pub corrupt_chunks_permille: u64,
-    /// Snapshots that are requested whenever a digest is compared.
+    /// The chance, in permille, that a snapshot is requested when a digest is compared.
     pub snapshot_requests_permille: u64,
     /// The average interval between comparisons of digests and flushes of tables.
     pub maintenance_interval_ms: u64,
@@ -60,7 +60,7 @@ const NODES_MAX: u64 = 7;
 pub(super) type EventCount = fn(&Counts) -> u64;
 
 impl Knobs {
-    /// The knobs depend on the seed and the profile alone, so they are the same for both engines.
+    /// Draws the knobs. They depend only on the seed and the profile, so they are the same for both engines.
     pub fn draw(case: &Case) -> Knobs {
         let mut random = SeededRandom::new(case.seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ 0x6b6e_6f62);
         let random = &mut random;
@@ -123,8 +123,8 @@ impl Knobs {
         knobs
     }
 
-    /// Draws the Boolean options of an engine. Three quarters of the runs have all of them on. The value of an option
-    /// depends on the seed and its name alone, so a new option changes no other one.
+    /// Draws the Boolean options of an engine. Three quarters of the runs have all options on. An option's value
+    /// depends only on the seed and the option's name, so a new option changes no other option.
     #[must_use]
     pub fn with_options(mut self, seed: u64, options: &[EngineOption]) -> Knobs {
         let mut random = SeededRandom::new(seed ^ 0x6f70_7469_6f6e);
@@ -137,7 +137,7 @@ impl Knobs {
         self
     }
 
-    /// A fast cluster with the default limits and α, and few clients: the planned bursts are its load.
+    /// Draws a fast cluster with the default limits and α, and few clients: the planned bursts are its load.
     fn draw_failover(&mut self, random: &mut SeededRandom, case: &Case) {
         let failover = Failover::of_seed(case.seed);
         self.set_fast_cluster(random);
@@ -181,22 +181,23 @@ impl Knobs {
         self.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(slots));
     }
 
-    /// A cluster that answers at once without faults, so that the long faults of the stall profile explain every delay.
+    /// Draws a cluster that responds at once when it has no faults, so that the long faults of the stall profile
+    /// explain every delay.
     fn draw_fast_cluster(&mut self, random: &mut SeededRandom) {
         self.nodes = one_of(random, [1, 3, 3, 5]);
         self.set_fast_cluster(random);
-        // A node that is cut off soon lacks more slots than this.
+        // A partitioned node soon lacks more slots than this.
         self.set_window(one_of(random, [4, 16, 4096]));
         if random.below(2) == 0 {
-            // It then needs many messages to catch up, and no snapshot helps it.
+            // The lagging node then needs many messages to catch up, and no snapshot helps it.
             self.set_window(4);
             self.limits.message_bytes_max = ONE_ENTRY_BYTES;
             self.takes_snapshots = false;
         }
     }
 
-    /// Some runs have an operator and spare nodes. Runs that lose disks do not, since a shrunken cluster could not
-    /// tolerate that.
+    /// Gives some runs an operator and spare nodes. Runs that lose disks get neither, since a shrunken cluster could
+    /// not tolerate the loss.
     fn draw_operator(&mut self, random: &mut SeededRandom, case: &Case) {
         let has_one = match case.profile {
             Profile::Members => true,
@@ -226,7 +227,8 @@ impl Knobs {
         });
     }
 
-    /// The lease profile and some other runs have leases. Without them, clock drift is not limited.
+    /// Draws the read settings. The lease profile and some other runs have leases. Without leases, clock drift is not
+    /// limited.
     fn draw_reads(&mut self, random: &mut SeededRandom, profile: Profile) {
         let bound_ppm = one_of(random, [0, 200, 10_000, 50_000, 200_000]);
         let has_leases = match profile {
@@ -250,7 +252,7 @@ impl Knobs {
         }
     }
 
-    /// The events that a run with these knobs should have, besides the profile's faults.
+    /// Returns the events that a run with these knobs should have, besides the profile's faults.
     pub(super) fn wanted_events(&self, has_quorum_reads: bool) -> Vec<EventCount> {
         let mut events: Vec<EventCount> = Vec::new();
         if self.takes_snapshots {
@@ -310,7 +312,8 @@ impl Knobs {
     }
 }
 
-/// Most runs take a snapshot every few dozen entries and keep little log, so that lagging nodes need a snapshot.
+/// Draws the snapshot settings. Most runs take a snapshot every few dozen entries and keep little log, so that lagging
+/// nodes need a snapshot.
 fn snapshots(random: &mut SeededRandom, takes: bool, election_timeout_ms: u64) -> SnapshotSettings {
     let election_timeout = Duration::from_millis(election_timeout_ms);
     let entries = one_of(random, [10, 20, 50, 200]);
@@ -375,7 +378,7 @@ fn one_of<T: Clone, const N: usize>(random: &mut SeededRandom, choices: [T; N]) 
     choices[random.below(N as u64) as usize].clone()
 }
 
-/// A mebibyte costs as much as 50 records.
+/// Returns a CPU cost at which a mebibyte costs as much as 50 records.
 fn cpu_cost(per_record_us: u64) -> CpuCost {
     let per_record = Duration::from_micros(per_record_us);
     CpuCost { per_record, per_mebibyte: per_record * 50 }

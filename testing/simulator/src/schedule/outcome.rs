@@ -28,9 +28,9 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operations {
     pub done: u64,
-    /// Rejected, or their condition did not hold.
+    /// The number of operations that were rejected or whose condition did not hold.
     pub failed: u64,
-    /// No answer came.
+    /// The number of operations that got no response.
     pub unknown: u64,
 }
 
@@ -44,7 +44,7 @@ pub struct AvailabilityCounts {
     pub in_force_during_faults: u64,
     /// The checks that found a healthy quorum although too few nodes ran for an election.
     pub without_election_quorum: u64,
-    /// The times that the faults were kept as they were until an idle healthy quorum served.
+    /// The number of times that the faults were frozen until an idle healthy quorum served.
     pub frozen: u64,
 }
 

@@ -1,4 +1,4 @@
-//! One run, phase by phase.
+//! Executes one run, phase by phase.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,16 +24,16 @@ const HEALTHY_PHASE: Duration = Duration::from_millis(1000);
 const HEALTHY_PHASES_MAX: u32 = 30;
 /// A repaired majority may go this many election timeouts without progress.
 const RECOVERY_TIMEOUTS_MAX: u32 = 30;
-/// Operations that clients may begin in each turn.
+/// The number of operations that clients may begin in each turn.
 const OPERATIONS_PER_TURN: usize = 25;
 const TURN: Duration = Duration::from_millis(100);
-/// Turns in which required events that did not occur are tried again.
+/// The maximum number of turns spent retrying required events that did not occur.
 const RETRY_TURNS_MAX: u32 = 100;
-/// Attempts to let a session expire.
+/// The maximum number of attempts to let a session expire.
 const EXPIRY_ATTEMPTS_MAX: u32 = 5;
 /// In a healthy cluster no election may happen for this many election timeouts.
 const QUIET_TIMEOUTS: u32 = 8;
-/// The limit for each key in the linearizability check.
+/// The maximum number of states for each key in the linearizability check.
 const STATES_MAX: usize = 200_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -153,7 +153,8 @@ impl<P: Protocol> Run<P> {
         }
     }
 
-    /// Packets are lost, duplicated and delayed, but there are no other faults: the cluster must make progress.
+    /// Runs a phase in which packets are lost, duplicated and delayed, but no other faults occur. The cluster must make
+    /// progress.
     fn run_without_faults(&mut self) -> Result<(), RunError> {
         for _ in 0..HEALTHY_PHASES_MAX {
             self.run_until(self.world.now() + HEALTHY_PHASE)?;
@@ -246,8 +247,8 @@ impl<P: Protocol> Run<P> {
         expires && (counts.ticks == 0 || counts.sessions_expired == 0)
     }
 
-    /// Whether an event that the knobs ask for did not occur. Some are too rare for every run, so this only makes the run
-    /// longer. All runs of the tests together must have them.
+    /// Returns whether an event that the knobs ask for has not occurred. Some events are too rare to require in every
+    /// run, so a missing event only makes the run longer. The tests require each event across all their runs.
     fn lacks_event(&self) -> bool {
         let counts = self.world.counts();
         let wanted_events = self.knobs.wanted_events(P::READS.contains(&ReadMode::Quorum));
@@ -270,7 +271,7 @@ impl<P: Protocol> Run<P> {
         Ok(self.world.now().since(repaired_at))
     }
 
-    /// Repairs everything. Then all nodes must apply all committed entries, and every key is read at each.
+    /// Repairs everything. Then all nodes must apply all committed entries, and every key is read at each node.
     fn converge(&mut self) -> Result<(), RunError> {
         self.world.repair_all()?;
         self.actions.retain(|_, action| matches!(action, ScheduledAction::Maintain));
@@ -294,7 +295,8 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// A healthy cluster has no elections, even if removed nodes still run, except those that raise the leader's priority.
+    /// Checks that a healthy cluster has no elections, even if removed nodes still run. Elections that raise the
+    /// leader's priority are allowed.
     fn check_no_elections(&mut self) -> Result<(), RunError> {
         if self.knobs.operator.is_none() || !self.world.tolerates_disruptive_nodes() {
             return Ok(());
@@ -309,7 +311,7 @@ impl<P: Protocol> Run<P> {
         }
     }
 
-    /// Counts from the first fault on.
+    /// Checks that the run is not vacuous, counting from the first fault.
     fn check_not_vacuous(&self) -> Result<(), RunError> {
         let (counts, before) = (self.world.counts(), &self.before_faults);
         if counts.acknowledged == before.acknowledged {
@@ -324,7 +326,7 @@ impl<P: Protocol> Run<P> {
         }
     }
 
-    /// Returns true if the search reached its limit.
+    /// Checks that the history is linearizable. Returns true if the search reached its limit.
     pub(super) fn check_history(&self) -> Result<bool, RunError> {
         let limits = linearizability::Limits { states_max: STATES_MAX, time_max: None };
         let history = self.clients.history();
@@ -394,8 +396,8 @@ impl<P: Protocol> Run<P> {
         }
     }
 
-    /// Asks any node for the next engine, and sometimes for the present one. Half of the requests follow within
-    /// milliseconds, and so meet the switch before them.
+    /// Asks any node to switch to the next engine, or sometimes to the current engine. Half of the requests follow
+    /// within milliseconds, and so overlap the previous switch.
     fn switch_engine(&mut self) -> Result<(), RunError> {
         let (ids, era) = (self.world.ids(), self.world.era());
         let node = ids[self.random.below(ids.len() as u64) as usize];
@@ -461,14 +463,14 @@ impl<P: Protocol> Run<P> {
         Ok(())
     }
 
-    /// The factor by which elections may take longer. Without pre-vote, candidates that cannot win keep disturbing the one
-    /// that can, and sometimes there is only one.
+    /// Returns the factor by which elections may take longer. Without pre-vote, candidates that cannot win keep
+    /// disturbing a candidate that can, and sometimes only one candidate can win.
     pub(super) fn disturbance(&self) -> u32 {
         if self.knobs.pre_vote { 1 } else { 3 }
     }
 
-    /// Grows with each entry that a node logs or applies. A Raft leader with a backlog applies nothing until its own
-    /// first entry reaches a quorum, so applied entries alone do not show progress.
+    /// Returns a counter that grows with each entry that a node logs or applies. A Raft leader with a backlog applies
+    /// nothing until its own first entry reaches a quorum, so applied entries alone do not show progress.
     fn progress(&self) -> u64 {
         let ids = self.world.ids();
         let applied = ids.iter().filter_map(|node| self.world.applied(*node));

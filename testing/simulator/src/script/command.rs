@@ -240,7 +240,7 @@ impl Command {
         }
     }
 
-    /// Whether it fails if neither engine has a matching packet in flight.
+    /// Returns whether the command fails if neither engine has a matching packet in flight.
     pub(super) fn needs_messages(&self) -> bool {
         matches!(self, Command::Deliver { .. } | Command::Duplicate { .. })
     }

@@ -1,4 +1,4 @@
-//! Takes snapshots and trims the log, in the reason of the driver's threads.
+//! Takes snapshots and trims the log, in place of the driver's threads.
 
 use consensus_api::{AppliedState, Input, LogId, LogIndex, LogStore, NodeId, SharedEntry, SnapshotStore, StateMachine};
 use replica::{trim_target, would_remove_snapshot_in_transfer};
@@ -63,7 +63,7 @@ impl<P: Protocol> World<P> {
         if let Err(error) = process.machine.write_tables() {
             return Err(Violation::engine(id, error));
         }
-        // Like a checkpoint, it flushes some of the tables' writes.
+        // Like a checkpoint, a snapshot flushes some of the tables' writes.
         node.tables.persist(self.random.below(node.tables.unflushed() as u64 + 1) as usize);
         let taken = node.snapshots.take().ok();
         self.check_snapshot_space(id, before)?;

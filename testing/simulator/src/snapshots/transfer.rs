@@ -15,7 +15,7 @@ use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::World;
 
-/// A short description of a message. Its first word is its name.
+/// Returns a short description of a message. The first word is the message's name.
 pub(crate) fn describe(message: &TransferMessage) -> String {
     let id = message.id().0 >> 96;
     match message {
@@ -29,7 +29,7 @@ pub(crate) fn describe(message: &TransferMessage) -> String {
     }
 }
 
-/// The manager's thread.
+/// Simulates the transfer manager's thread.
 impl<P: Protocol> World<P> {
     pub(crate) fn send_snapshot(&mut self, id: NodeId, wanted: SendSnapshot) -> Result<(), Violation> {
         self.record(Event::SnapshotRequested(id, wanted));
@@ -45,7 +45,7 @@ impl<P: Protocol> World<P> {
         self.with_transfer_manager(id, |_, _| ())
     }
 
-    /// Tells the manager something, and sees to what it then wants.
+    /// Passes an input to the transfer manager, and executes the resulting actions.
     pub(super) fn with_transfer_manager(
         &mut self,
         id: NodeId,

@@ -1,4 +1,4 @@
-//! Leadership transfers and membership changes. An engine without them must reject the request.
+//! Tests of leadership transfers and membership changes. An engine that does not support them must reject the request.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub fn leadership_is_transferred_on_request<E: Engine>(capabilities: Capabilitie
     cluster.assert_progress();
 }
 
-/// Changes of voters depend on the protocol, so each engine has tests of its own for them.
+/// Voter changes depend on the protocol, so each engine tests them separately.
 pub fn an_added_learner_receives_the_log<E: Engine>(capabilities: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     let leader = cluster.await_leader();

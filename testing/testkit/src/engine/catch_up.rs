@@ -1,4 +1,4 @@
-//! Followers that restart after a long time. The limits are small, so the leader must read from its log store.
+//! Tests of followers that restart after a long time. The limits are small, so the leader must read from its log store.
 
 use consensus_api::{Engine, Limits};
 
@@ -9,7 +9,7 @@ fn small() -> Limits {
     Limits { message_bytes_max: 300, cache_bytes_max: 400, unapplied_bytes_max: 1_000, ..Limits::default() }
 }
 
-/// A cluster in which a follower was down for a while.
+/// Creates a cluster in which a follower was down for a while.
 fn with_stopped_follower<E: Engine>() -> (Cluster<E>, consensus_api::NodeId) {
     let mut cluster = Cluster::<E>::seeded(0, 3, small());
     let leader = cluster.await_leader();

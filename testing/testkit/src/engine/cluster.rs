@@ -42,7 +42,7 @@ pub(crate) struct Cluster<E: Engine> {
     pub(crate) duplicates_messages: bool,
     /// Whether tables are flushed whenever entries are applied.
     pub(crate) flushes_tables: bool,
-    /// The percentage of steps after which effects are taken only with a later step.
+    /// The percentage of steps whose effects are left to be taken after a later step.
     pub(crate) batched_percent: u64,
     pub(crate) founders: Membership,
     /// The committed entries.
@@ -64,7 +64,7 @@ pub(crate) fn members(ids: impl IntoIterator<Item = u64>) -> Membership {
 }
 
 impl<E: Engine> Cluster<E> {
-    /// A cluster of `count` voters.
+    /// Creates a cluster of `count` voters.
     pub(crate) fn of(count: u64) -> Cluster<E> {
         Cluster::seeded(0, count, Limits::default())
     }
@@ -134,7 +134,7 @@ impl<E: Engine> Cluster<E> {
         self.node(node).engine.as_ref().map(Engine::status)
     }
 
-    /// The reachable leader with the highest ballot.
+    /// Returns the reachable leader with the highest ballot.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let leads = |node: &NodeId| Some((self.status(*node).filter(|it| it.role == Role::Leader)?.ballot, *node));
         self.running()
@@ -218,7 +218,7 @@ impl<E: Engine> Cluster<E> {
         panic!("the leader does not commit proposals");
     }
 
-    /// Whether every reachable node has applied all committed entries.
+    /// Returns whether every reachable node has applied all committed entries.
     pub(crate) fn is_caught_up(&self) -> bool {
         let last = self.last_committed();
         let level = |node: &NodeId| self.partitioned.contains(node) || self.node(*node).tables.applied == last;

@@ -1,4 +1,4 @@
-//! Disks that hang and nodes that crash.
+//! Tests in which disks hang and nodes crash.
 
 use consensus_api::Engine;
 

@@ -1,4 +1,4 @@
-//! The checks of every effect in every test.
+//! The invariants that are checked for every effect in every test.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
@@ -55,8 +55,9 @@ impl<E: Engine> Cluster<E> {
         self.transcript = hasher.finish();
     }
 
-    /// A node applies entries in order and once. Each entry is on its own disk and on a majority of disks, is the same
-    /// at every node, and completes a request that was neither completed nor rejected before.
+    /// Checks that a node applies entries in order and once. Each entry must be on the node's own disk and on a
+    /// majority of disks, be the same at every node, and complete a request that was neither completed nor rejected
+    /// before.
     fn check_committed(&mut self, node: NodeId, entry: SharedEntry) {
         let state = self.node_mut(node);
         let before = state.unapplied.last().map_or(state.tables.applied, |last| last.index);

@@ -1,4 +1,4 @@
-//! Crashes of the leader.
+//! Tests in which the leader crashes.
 
 use consensus_api::Engine;
 
@@ -36,7 +36,7 @@ pub fn a_restarted_leader_rejoins<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     for _ in 0..10 {
         let leader = cluster.await_leader();
-        // Some of these are lost.
+        // Some of these proposals are lost.
         cluster.propose_three(leader);
         cluster.stop(leader);
         cluster.run_for(5 * ELECTION_TIMEOUT);

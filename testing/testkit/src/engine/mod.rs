@@ -4,9 +4,9 @@
 //!   test ──▶ cluster: virtual time, network, disks ──▶ step, take_effects ──▶ checks of every effect
 //! ```
 //!
-//! [`engine_conformance!`](consensus_api::engine_conformance) generates all tests for an engine. If the engine lacks one of the
-//! [`Capabilities`], the tests check that it rejects such requests. Properties that depend on the protocol, such as one
-//! leader per term, need tests of their own.
+//! [`engine_conformance!`](crate::engine_conformance) generates all tests for an engine. If the engine lacks
+//! one of the [`Capabilities`], the tests check that it rejects such requests. Properties that depend on the protocol,
+//! such as one leader per term, need separate tests.
 
 pub mod admin;
 pub mod catch_up;

@@ -25,7 +25,7 @@ pub(crate) struct Tables {
 }
 
 impl Disk {
-    /// Whether the log holds this value, or has held it.
+    /// Returns whether the log holds this entry under any ballot, or has been trimmed past its index.
     pub(crate) fn holds(&self, entry: &SharedEntry) -> bool {
         let is_same = |own: &SharedEntry| own.with_ballot(Ballot::ZERO) == entry.with_ballot(Ballot::ZERO);
         self.base.index >= entry.index || self.entries.get(&entry.index).is_some_and(is_same)
@@ -42,7 +42,7 @@ pub(crate) struct Node<E: Engine> {
     /// `None` while the node is down.
     pub(crate) engine: Option<E>,
     pub(crate) disk: Disk,
-    /// The disk completes no writes.
+    /// Whether the disk has stopped completing writes.
     pub(crate) is_disk_frozen: bool,
     pub(crate) unsynced: VecDeque<Write>,
     pub(crate) last_write: WriteId,
@@ -56,7 +56,7 @@ pub(crate) struct Node<E: Engine> {
 }
 
 impl<E: Engine> Node<E> {
-    /// A node with a blank disk, which is not started yet.
+    /// Creates a node with a blank disk, without starting it.
     pub(crate) fn blank(config: EngineConfig, founders: &Membership) -> Node<E> {
         let members = AppliedMembership::initial(Arc::new(founders.clone()));
         let tables = Tables { applied: LogIndex::ZERO, log_time: LogTime::default(), members };

@@ -1,4 +1,4 @@
-//! Tests without crashes, except of a majority.
+//! Tests of normal operation, and of the loss of a majority.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Linearizable reads. `invariants.rs` checks the index of each.
+//! Tests of linearizable reads. `invariants.rs` checks the index of each read.
 
 use consensus_api::{Engine, ReadMode, Rejection};
 
@@ -7,7 +7,7 @@ use super::cluster::{Cluster, ELECTION_TIMEOUT};
 
 const MODES: [ReadMode; 4] = [ReadMode::Index, ReadMode::Lease, ReadMode::Log, ReadMode::Quorum];
 
-/// Reads in every mode at every node, and waits for the answers.
+/// Reads in every mode at every node, and waits for the responses.
 fn read_at_every_node<E: Engine>(cluster: &mut Cluster<E>) {
     for node in cluster.ids() {
         for mode in MODES {

@@ -1,5 +1,5 @@
-//! Random schedules. Messages are lost, duplicated and reordered, disks complete some of their writes, and nodes crash,
-//! restart and become unreachable. The seed decides.
+//! Tests with random schedules. Messages are lost, duplicated and reordered, disks complete some of their writes, and
+//! nodes crash, restart and become unreachable. A seed determines each schedule.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl<E: Engine> Cluster<E> {
         ids[self.one_of(ids.len())]
     }
 
-    /// A step without faults.
+    /// Takes a random step without injecting a fault.
     pub(crate) fn random_step(&mut self) {
         let node = self.random_node();
         match self.random.below(100) {

@@ -46,7 +46,7 @@ impl Model {
     }
 }
 
-/// A random write above the base, sometimes with a run of no-ops, a removal or a hard state.
+/// Returns a random write above the base, sometimes with a run of no-ops, a removal or a hard state.
 fn random_write(random: &mut SeededRandom, id: u64, base: LogIndex) -> Write {
     let puts = random.below(6);
     let index = |random: &mut SeededRandom| base.0 + 1 + random.below(INDEXES);

@@ -1,4 +1,4 @@
-//! A store may keep a run of no-ops as one [record](consensus_api::record), but must treat each of them as an entry.
+//! A store may keep a run of no-ops as one [record](consensus_api::record), but must treat each no-op as an entry.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

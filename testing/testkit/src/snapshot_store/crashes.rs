@@ -4,7 +4,7 @@ use consensus_api::{SnapshotStore, Tables};
 
 use super::{PIECE_BYTES, SnapshotDisk, pair};
 
-/// More than any installation has.
+/// An upper bound on the number of crash points in an installation.
 const POINTS_MAX: u32 = 500;
 
 pub fn an_installation_is_atomic<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {

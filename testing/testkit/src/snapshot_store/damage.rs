@@ -4,7 +4,7 @@ use consensus_api::{SnapshotManifest, SnapshotStore};
 
 use super::{OpenStore, OwnedStore, PIECE_BYTES, SnapshotDisk, pair};
 
-/// The name of the file that contains this byte of the stream.
+/// Returns the name of the file that contains this byte of the stream.
 fn file_at(manifest: &SnapshotManifest, offset: u64) -> &str {
     let mut end = 0;
     let file = manifest.files.iter().find(|file| {
@@ -14,7 +14,7 @@ fn file_at(manifest: &SnapshotManifest, offset: u64) -> &str {
     &file.expect("the stream is longer").name
 }
 
-/// At the start, in the middle and at the end.
+/// Returns the offsets of the stream's first, middle and last byte.
 fn places(manifest: &SnapshotManifest) -> [u64; 3] {
     [0, manifest.bytes() / 2, manifest.bytes() - 1]
 }
@@ -74,7 +74,7 @@ pub fn corruption_of_a_received_snapshot_is_detected<D: SnapshotDisk>(blank: &mu
     assert_eq!(target.batch(), 60);
 }
 
-/// Either the sender or the receiver must detect it.
+/// Either the sender or the receiver must detect the corruption.
 pub fn corruption_of_a_stored_snapshot_is_detected<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let mut source_disk = blank();
     let source = source_disk.open();

@@ -15,7 +15,7 @@ fn link(change: &Change) -> Link {
     link
 }
 
-/// The actions of `count` packets, one every `every`.
+/// Returns the actions of `count` packets, one every `every`.
 fn actions(link: &mut Link, count: u32, every: Duration) -> Vec<PacketAction> {
     (0..count).map(|number| link.offer(every * number, LEN)).collect()
 }

@@ -1,4 +1,5 @@
-//! A dot with its interval for each case and subject. Positions are percentages, so text keeps its size at any width.
+//! Plots a dot with its interval for each case and subject. Positions are percentages, so text keeps its size at any
+//! width.
 
 use super::document::escape;
 use super::{Question, title};
@@ -11,7 +12,7 @@ const LABEL_PX: usize = 22;
 const MARK_PX: usize = 8;
 
 struct Axis {
-    /// Zero on a linear axis.
+    /// The start of the axis, which is zero on a linear axis.
     min: f64,
     max: f64,
 }
@@ -45,7 +46,7 @@ impl Axis {
 }
 
 impl Question<'_> {
-    /// A legend and an SVG.
+    /// Returns a legend and an SVG plot.
     pub(super) fn plot(&self, figure: Figure) -> String {
         let (subjects, mut y) = (self.plan.subjects(), 16);
         let (mut labels, mut marks) = (String::new(), Vec::new());

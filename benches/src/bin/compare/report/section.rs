@@ -10,7 +10,7 @@ use crate::figure::Figure;
 use crate::plan::{CONTROL, Check, Claim, PAXOS, Primary, RAFT};
 use crate::results::Experiment;
 
-/// Above this share of all processors, a latency includes much waiting for one.
+/// Above this share of all CPUs, latencies include significant time spent waiting for a CPU.
 const BUSY_MAX: f64 = 0.6;
 
 impl Question<'_> {
@@ -47,7 +47,7 @@ impl Question<'_> {
         document.command(&format!("make compare PLAN=benches/experiments/{}.toml", self.name));
     }
 
-    /// The cases in which a run has measured this figure.
+    /// Returns the cases in which a run has measured this figure.
     pub(super) fn cases_with(&self, figure: Figure) -> impl Iterator<Item = &str> {
         self.plan.cases.iter().map(|case| case.name.as_str()).filter(move |case| {
             let mut points = self.runs.iter().flat_map(|(_, run)| run.points());
@@ -146,7 +146,7 @@ fn check_row(check: &Check, prefix: &str, run: &Experiment) -> Vec<Text> {
     ]
 }
 
-/// That of the subject with the highest mean.
+/// Returns the CPU load of the subject with the highest mean.
 fn processor_load(run: &Experiment, case: &str) -> String {
     let means = run.plan.subjects().into_iter().filter_map(|subject| run.mean(Figure::BusyShare, (subject, case)));
     let Some(busy) = means.map(|estimate| estimate.mean).reduce(f64::max) else { return String::new() };
