@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consensus_api::random::SeededRandom;
 use consensus_api::{Data, ReplicatedLog};
-use engine_core::random::SeededRandom;
 use hdrhistogram::Histogram;
 use kv_machine::{Command, Expect};
 use tokio::task::JoinSet;

@@ -45,6 +45,7 @@ pub mod membership_change;
 pub mod options;
 pub mod protocol;
 pub mod quorum;
+pub mod random;
 pub mod read_mode;
 pub mod record;
 pub mod replicated_log;

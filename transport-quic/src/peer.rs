@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use consensus_api::NodeId;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use quinn::{Connection, ConnectionError};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;

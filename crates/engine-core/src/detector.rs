@@ -15,9 +15,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{Membership, MonoTime, NodeId, Quorums, Timing, WriteId, WriteQuorum};
-
-use crate::random::SeededRandom;
 
 /// The election timeout doubles with each campaign from the third on, up to eight times its length. The second campaign
 /// often follows a split vote, and must not delay a normal failover.

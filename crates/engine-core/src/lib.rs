@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | the log in memory | [`entry_cache`], [`log_writer`], [`membership_log`], [`sequential_log`] |
 //! | replication | [`inflights`], [`commit_notice`] |
-//! | elections | [`detector`], [`leader_transfer`], [`random`] |
+//! | elections | [`detector`], [`leader_transfer`] |
 //! | linearizable reads | [`reads`], [`lease`], [`quorum_reads`] |
 
 pub mod apply_queue;
@@ -28,7 +28,6 @@ pub mod placement;
 pub mod probe;
 pub mod protocol_engine;
 pub mod quorum_reads;
-pub mod random;
 pub mod reads;
 pub mod sequential_log;
 pub mod switchable;

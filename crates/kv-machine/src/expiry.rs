@@ -14,7 +14,7 @@ use kv_api::SessionId;
 /// How often the log time advances within the shortest time to live.
 ///
 /// While the leader is paused or missing, no client can renew its session. Afterwards, the log time resumes at most two
-/// ticks later ([`engine_core::log_ticker`]), which is a quarter of the time to live. Clients renew a session three
+/// ticks later (`engine_core::log_ticker`), which is a quarter of the time to live. Clients renew a session three
 /// times per time to live, so a live session still has 1 - 1/3 - 1/4 = 5/12 of its time left, and its client can renew
 /// it in time.
 const TICKS_PER_TTL: u64 = 8;

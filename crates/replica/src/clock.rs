@@ -4,7 +4,7 @@ use consensus_api::MonoTime;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Reads `CLOCK_BOOTTIME`, which advances while the operating system is suspended: after a suspension, a leader must
-/// see that its election timeout has passed. A hypervisor can stop this clock, so [leases](engine_core::lease) are not
+/// see that its election timeout has passed. A hypervisor can stop this clock, so leases (`engine_core::lease`) are not
 /// safe on a virtual machine that may be paused.
 pub fn now() -> MonoTime {
     let reading = clock_gettime(ClockId::Boottime);

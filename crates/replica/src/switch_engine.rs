@@ -1,4 +1,4 @@
-//! Switches the engine of a running cluster; see [`engine_core::switchable`].
+//! Switches the engine of a running cluster; see `engine_core::switchable`.
 //!
 //! The request names the engine, and changes nothing if that engine is already running. So it is safe to retry.
 

@@ -25,12 +25,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineName, EngineStatus, Entry, LogIndex, LogReadId, LogTime, Membership,
     MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, Rejection, Role, WriteId,
 };
 use engine_core::ProtocolEngine;
-use engine_core::random::SeededRandom;
 use engine_core::sequential_log::SequentialLog;
 use raft::{INVALID_ID, RawNode, StateRole};
 

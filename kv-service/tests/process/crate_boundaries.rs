@@ -49,7 +49,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ),
     ("udp-fault-proxy", &[], &["rocksdb", "quinn"]),
     ("power-loss", &[], &["tokio", "rocksdb", "quinn"]),
-    ("linearizability", &[], &["tokio", "rocksdb", "quinn"]),
+    ("linearizability", &["consensus-api"], &["tokio", "rocksdb", "quinn"]),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (
         "simulator",
@@ -69,6 +69,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         "kv-service",
         &[
             "consensus-api",
+            "engine-core",
             "engine-raft",
             "engine-multipaxos",
             "storage-memory",

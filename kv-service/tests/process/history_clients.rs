@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use kv_client::{Client, ClientError};
 use linearizability::{Action, CheckResult, Limits, Model, Operation, Outcome, check, write_history};
 use tokio::task::JoinHandle;

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use linearizability::Outcome;
 use udp_fault_proxy::{Change, LinkPattern};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use power_loss::UnsyncedData;
 
 use crate::harness::POLL;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use kv_client::protocol::StatusReply;
 use linearizability::Outcome;
 use power_loss::UnsyncedData;

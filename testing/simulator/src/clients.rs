@@ -26,8 +26,8 @@ mod workload;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{MonoTime, NodeId, ReadMode, RequestId};
-use engine_core::random::SeededRandom;
 use exactly_once::DuplicateDetector;
 use keep_alive::KeepAlive;
 use kv_machine::{Item, KeyRange, Reply, SessionId};

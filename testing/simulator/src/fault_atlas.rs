@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{Membership, NodeId, WriteQuorum};
-use engine_core::random::SeededRandom;
 
 /// Why a disk is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -18,7 +18,7 @@ mod stalls;
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::NodeId;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 pub use repair::ResidualFault;
 
 use crate::checks::Violation;

@@ -11,9 +11,9 @@ mod shapes;
 
 use std::time::Duration;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{Lane, MonoTime, NodeId};
 pub use delay::SpanUs;
-use engine_core::random::SeededRandom;
 pub use shapes::Shape;
 
 /// The maximum delay: a real transport would have closed the connection by then.

@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use consensus_api::membership_change::next_step;
+use consensus_api::random::SeededRandom;
 use consensus_api::{Membership, MonoTime, NodeId, RequestId};
-use engine_core::random::SeededRandom;
 
 use crate::checks::Violation;
 use crate::faults::Survivors;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use kv_client::{Operation as TxnOperation, OperationResult, ReadOptions, Txn, WriteOptions};
 use linearizability::{Action, Operation, Outcome};
 use tokio::task::JoinSet;

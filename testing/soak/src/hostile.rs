@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use benches::BoxError;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::runtime::{Builder, Runtime};

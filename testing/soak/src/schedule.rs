@@ -6,7 +6,7 @@
 use std::time::Duration;
 use std::{fmt, iter};
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use udp_fault_proxy::{Change, Share};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

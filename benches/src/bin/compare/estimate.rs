@@ -6,7 +6,7 @@
 
 use std::f64::consts::FRAC_PI_2;
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 
 /// The probability with which a plan is to detect its effect.
 pub(crate) const POWER: f64 = 0.8;

@@ -10,8 +10,8 @@ use benches::BoxError;
 use benches::puts::Puts;
 use benches::replicas::{Replicas, Settings};
 use clap::Args;
+use consensus_api::random::SeededRandom;
 use consensus_api::{LeaseTiming, ReadMode, ReplicatedLog, Timing};
-use engine_core::random::SeededRandom;
 use hdrhistogram::Histogram;
 use tokio::task::JoinSet;
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consensus_api::ClusterId;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use kv_api::SessionId;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;

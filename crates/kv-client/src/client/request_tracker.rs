@@ -22,7 +22,7 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use kv_api::{Command, Reply, SessionId};
 
 use super::error::ClientError;

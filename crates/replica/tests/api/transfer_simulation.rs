@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::random::SeededRandom;
 use consensus_api::*;
-use engine_core::random::SeededRandom;
 use replica::transfer::{RetentionHold, TransferManager, TransferMessage, TransferSettings};
 
 /// Small chunks, so that a short snapshot has many; 20,000 bytes per second.

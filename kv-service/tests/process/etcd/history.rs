@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::{Arc, Mutex};
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use etcd_proto::compare::{Operand, Target};
 use etcd_proto::kv_client::KvClient;
 use etcd_proto::request_op::Request;

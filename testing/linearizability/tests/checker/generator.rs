@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use linearizability::{Action, Operation, Outcome};
 
 #[derive(Clone, Debug)]

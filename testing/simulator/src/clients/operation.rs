@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use consensus_api::Data;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use kv_machine::{Command, Expect, Item, Reply};
 use linearizability::{Action, Outcome};
 

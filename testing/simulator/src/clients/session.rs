@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use consensus_api::MonoTime;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 use kv_machine::{SessionId, SessionTag};
 
 #[derive(Debug)]

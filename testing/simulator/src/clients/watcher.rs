@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{MonoTime, NodeId};
-use engine_core::random::SeededRandom;
 use kv_machine::{ChangePosition, KeyRange, ScanLimits};
 
 use crate::checks::Violation;

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeSet;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{Data, NodeId};
-use engine_core::random::SeededRandom;
 use kv_machine::{Command, Expect};
 use replica::ReplicaError;
 

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use consensus_api::NodeId;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 
 use super::ActiveFaults;
 use crate::checks::Violation;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 
 /// A range of durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

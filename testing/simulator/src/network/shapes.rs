@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use clap::ValueEnum;
 use consensus_api::NodeId;
 use consensus_api::quorum::majority;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
 pub enum Shape {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use consensus_api::NodeId;
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 
 use super::failover::links_with_rate;
 use super::{Burst, CrashPoint, FAULTS, Failover, Fault, FaultKind, FaultPlan, PlannedFault, RequiredFault, Target};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use engine_core::random::SeededRandom;
+use consensus_api::random::SeededRandom;
 
 use super::draw::one_of;
 use super::{Burst, CrashPoint, Fault, Target};

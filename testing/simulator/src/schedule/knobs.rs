@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{
     EngineOption, EngineOptions, LeaseTiming, Limits, OptionKind, OptionValue, ReadMode, Timing, WriteQuorum,
 };
-use engine_core::random::SeededRandom;
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{Data, LogIndex, MonoTime, NodeId, ReadMode, RequestId};
-use engine_core::random::SeededRandom;
 use kv_machine::{Command, Expect};
 use linearizability::{CheckResult, Model, Outcome};
 

@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::random::SeededRandom;
 use consensus_api::{
     Data, Engine, EngineConfig, EngineStatus, Input, Limits, LogIndex, LogRead, Member, Membership, MonoTime, NodeId,
     ReadMode, Rejection, RequestId, Role, SendSnapshot, SharedEntry, StoreId, Timing, WriteQuorum, codec,
 };
-use engine_core::random::SeededRandom;
 
 use super::node::Node;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus_api::ballot_index::BallotIndex;
+use consensus_api::random::SeededRandom;
 use consensus_api::{LogId, LogIndex, LogStore, SharedEntry, Write};
-use engine_core::random::SeededRandom;
 
 use super::noop_runs::noops;
 use super::{LogStoreFactory, UNLIMITED_BYTES, WrittenPart, entry, put, range, read_all};
