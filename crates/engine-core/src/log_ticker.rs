@@ -17,8 +17,9 @@
 //! client is heard. One interval passes between two ticks, and the second allows a tick to be late. So choose an interval
 //! of which two are much shorter than the time that a client has left when it renews something.
 //!
-//! The timestamp of a removed entry does not count. A leader without a quorum may have advanced its own log time by
-//! seconds, and if it continued from there after a later election, a single entry would add all of that time.
+//! The limit counts from the highest *committed* timestamp, because Multi-Paxos can choose an entry although the
+//! uncommitted entries before it are lost, including their renewals. So the log time is slower than real time while a commit
+//! takes more than two intervals. The timestamp of a removed entry does not count.
 
 use std::time::Duration;
 
@@ -122,8 +123,12 @@ impl LogTicker {
     /// The timestamp of an entry that is appended now.
     pub fn stamp(&self, now: MonoTime) -> LogTime {
         let advance_max = self.interval.map_or(ADVANCE_MAX_DEFAULT, |interval| 2 * interval);
-        let advance = now.since(self.latest_at).min(advance_max).as_millis();
-        LogTime { millis: self.latest.millis.saturating_add(u64::try_from(advance).unwrap_or(u64::MAX)) }
+        let after = |start: LogTime, duration: Duration| LogTime {
+            millis: start.millis.saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
+        };
+        // An earlier leader may have known a higher committed timestamp, so `latest` can exceed this node's limit.
+        let limit = after(self.committed, advance_max).max(self.latest);
+        after(self.latest, now.since(self.latest_at)).min(limit)
     }
 
     /// Restarts the interval after an entry was appended, or could not be.

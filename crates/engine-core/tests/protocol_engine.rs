@@ -345,6 +345,25 @@ fn a_pause_of_the_leader_advances_the_log_time_by_two_intervals_at_most() {
     assert_eq!((ticks(&node), time(2)), (1, time(1) + 60));
 }
 
+/// Multi-Paxos may choose the last of these entries and replace the earlier entries with no-ops.
+#[test]
+fn uncommitted_entries_together_advance_the_log_time_by_two_intervals_at_most() {
+    let mut node = leader();
+    node.receive(3, Script::SetLeader(node.ballot()));
+    node.step(Input::SetTickInterval { every: Some(Duration::from_millis(30)) });
+    node.propose(1);
+    commit(&mut node);
+    for sequence in 2..=5 {
+        node.tick(25);
+        node.propose(sequence);
+    }
+    commit(&mut node);
+    node.propose(6);
+    node.sync();
+    let times: Vec<u64> = node.disk.entries.values().map(|entry| entry.log_time.millis).collect();
+    assert_eq!(times, [0, 25, 50, 60, 60, 85].map(|millis| times[0] + millis));
+}
+
 #[test]
 fn a_busy_leader_does_not_tick() {
     let mut node = leader();
