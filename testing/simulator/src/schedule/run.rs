@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use consensus_api::random::SeededRandom;
 use consensus_api::{Data, LogIndex, MonoTime, NodeId, ReadMode, RequestId};
+use engine_core::detector::LATENCY_SAMPLES;
 use kv_machine::{Command, Expect};
 use linearizability::{CheckResult, Model, Outcome};
 
@@ -288,7 +289,7 @@ impl<P: Protocol> Run<P> {
         })?;
         self.clients.read_all_keys(&nodes, self.world.now());
         self.wait("not every key can be read at every node", |run| Ok(run.clients.are_done()))?;
-        self.check_no_elections()?;
+        self.check_no_elections(nodes[0])?;
         for node in nodes {
             self.world.compare_digest(node)?;
         }
@@ -297,10 +298,11 @@ impl<P: Protocol> Run<P> {
 
     /// Checks that a healthy cluster has no elections, even if removed nodes still run. Elections that raise the
     /// leader's priority are allowed.
-    fn check_no_elections(&mut self) -> Result<(), RunError> {
+    fn check_no_elections(&mut self, member: NodeId) -> Result<(), RunError> {
         if self.knobs.operator.is_none() || !self.world.tolerates_disruptive_nodes() {
             return Ok(());
         }
+        self.refresh_disk_latencies(member)?;
         let priority = |world: &World<P>| world.leader().map_or(0, |leader| world.chosen_membership().priority(leader));
         let (before, priority_before) = (self.world.counts().elections, priority(&self.world));
         self.run_until(self.world.now() + self.election_timeout() * QUIET_TIMEOUTS)?;
@@ -309,6 +311,22 @@ impl<P: Protocol> Run<P> {
             0 => Ok(()),
             times => Err(RunError::NotLive(format!("{times} elections in a healthy cluster"))),
         }
+    }
+
+    /// Commits commands one by one until the nodes have measured their repaired disks. Before that, a leader whose disk was
+    /// slow cannot know about the repair, and is right to transfer its leadership.
+    fn refresh_disk_latencies(&mut self, member: NodeId) -> Result<(), RunError> {
+        for _ in 0..LATENCY_SAMPLES {
+            let mut probes = Vec::new();
+            self.wait("a repaired cluster does not commit a new command", |run| {
+                if probes.iter().any(|id| run.world.acknowledged_at(*id).is_some()) {
+                    return Ok(true);
+                }
+                probes.extend(run.probe(member)?);
+                Ok(false)
+            })?;
+        }
+        Ok(())
     }
 
     /// Checks that the run is not vacuous, counting from the first fault.
