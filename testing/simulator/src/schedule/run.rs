@@ -163,6 +163,12 @@ impl<P: Protocol> Run<P> {
             if counts.acknowledged > 0 && counts.reads_served > 0 {
                 return Ok(());
             }
+            if counts.acknowledged > 0 {
+                // Every client may be waiting for a write in a long queue, and then no client sends a read.
+                for node in self.world.ids() {
+                    self.world.read_key(node, b"probe".to_vec(), ReadMode::default())?;
+                }
+            }
         }
         Err(RunError::NotLive(format!(
             "no write and read succeeded in {HEALTHY_PHASES_MAX} times {HEALTHY_PHASE:?} without faults"
