@@ -160,7 +160,12 @@ impl<P: Protocol> Run<P> {
             ids.into_iter().filter(|id| self.world.healthy_quorum_with(*id).is_some()).collect();
         let mut waiting = BTreeMap::new();
         for read in self.world.waiting_quorum_reads().filter(|read| reachable.contains(&read.origin)) {
-            let needed = || self.patience() + self.world.catch_up_time(&[read.origin]);
+            // The read waits until the reported entries are committed, so the fastest quorum must catch up, too.
+            let needed = || {
+                let quorum = Vec::from_iter(self.world.best_healthy_quorum(None).unwrap_or_default());
+                let commit = if quorum.is_empty() { Duration::ZERO } else { self.world.catch_up_time(&quorum) };
+                self.patience() + self.world.catch_up_time(&[read.origin]).max(commit)
+            };
             let (since, limit) = self.availability.reads.get(&read).copied().unwrap_or_else(|| (now, needed()));
             let waits = now.since(since);
             let limit = limit.max(self.patience());
