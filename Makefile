@@ -53,7 +53,7 @@ help:
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
-	@echo "make lint      format, clippy, links and words of the documentation"
+	@echo "make lint      format, clippy, rustdoc, links and words of the documentation"
 	@echo "make build     release build of every program"
 	@echo "make sim [SEEDS=5000]   both engines, and switches between them, through random faults"
 	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos]   clusters of real nodes with random faults"
@@ -120,6 +120,7 @@ lint: deps
 	scripts/check-words
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
+	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --no-deps
 
 # Known bugs, applied to a copy of the source: testing/mutants/README.md.
 mutants:

@@ -31,6 +31,8 @@
 //! parts that protocols share. To write a storage backend, implement [`Store`]. The crate `testkit` has conformance
 //! tests for engines, stores and transports. Nothing in this crate does I/O.
 
+#![warn(missing_docs)]
+
 pub mod ballot_index;
 pub mod codec;
 pub mod engine;

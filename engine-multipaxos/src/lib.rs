@@ -76,6 +76,8 @@
 //! role.rs · log.rs · message.rs · options.rs
 //! ```
 
+#![warn(missing_docs)]
+
 mod catch_up;
 mod election;
 mod follower;

@@ -1,4 +1,4 @@
-//! Linearizable reads without a leader (Charapko, Ailijani & Demirbas, "Linearizable Quorum Reads in Paxos", HotStorage
+//! Linearizable reads without a leader (Charapko, Ailijiang & Demirbas, "Linearizable Quorum Reads in Paxos", HotStorage
 //! 2019): any node asks the acceptors which slots they have accepted, waits until these are chosen, and reads.
 //!
 //! ```text

@@ -64,6 +64,8 @@
 //! role.rs · log.rs · message.rs · options.rs
 //! ```
 
+#![warn(missing_docs)]
+
 mod catch_up;
 mod conflict;
 mod early_appends;

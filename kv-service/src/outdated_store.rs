@@ -96,7 +96,7 @@ fn recovered_member(log: &dyn ReplicatedLog, options: &AgreedOptions, rejection:
     members.find_map(|(node, member)| (successor(ours, options, node, member).cluster_id() == theirs).then_some(node))
 }
 
-/// Marks the store if a peer has rejected this node as outdated, while [`watch`] does not run yet.
+/// Marks the store if a peer has rejected this node as outdated, while [`watch()`] does not run yet.
 pub fn mark_if_rejected(store: &impl NodeStore, transport: &QuicTransport) -> Result<(), ServiceError> {
     let (node, rejections) = (store.ident().owner.node, transport.rejections());
     let is_outdated = rejections.borrow().values().any(|rejection| is_rejected_as_outdated(node, rejection));

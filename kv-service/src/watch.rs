@@ -7,10 +7,10 @@
 //!
 //! - **Changes are not queued for watchers.** A watcher is woken by a new revision and reads the state machine's recent
 //!   changes from its own position. If it is too slow, its position is compacted ([`WatchError::Compacted`]).
-//! - **The memory of all watchers together is limited** ([`pages`]).
+//! - **The memory of all watchers together is limited** (`pages`).
 //! - **A quiet watch sends its progress**, so that the client can resume from a recent revision. The node removes old
 //!   changes by their size, so progress is due after so many bytes of changes in other ranges, too.
-//! - **A partitioned node ends its watches** ([`contact`]); otherwise the clients would wait there for changes that
+//! - **A partitioned node ends its watches** (`contact`); otherwise the clients would wait there for changes that
 //!   the node does not get.
 
 mod contact;

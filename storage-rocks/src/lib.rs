@@ -40,6 +40,8 @@
 //! # Ok::<(), storage_rocks::StorageError>(())
 //! ```
 
+#![warn(missing_docs)]
+
 mod compaction;
 mod database;
 mod directory;

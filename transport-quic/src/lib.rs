@@ -50,6 +50,7 @@
 //! A failure of a peer is never an error of the transport: messages are lost, and [`QuicTransport::rejections`] reports
 //! known reasons.
 
+#![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_macros))]
 
 mod address_limit;

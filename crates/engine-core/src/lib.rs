@@ -13,6 +13,8 @@
 //! | elections | [`detector`], [`leader_transfer`] |
 //! | linearizable reads | [`reads`], [`lease`], [`quorum_reads`] |
 
+#![warn(missing_docs)]
+
 pub mod apply_queue;
 pub mod commit_notice;
 pub mod detector;

@@ -12,6 +12,8 @@
 //! `create_revision` and a `mod_revision`, and each command that changes something increases the store's revision by
 //! one.
 
+#![warn(missing_docs)]
+
 mod auth;
 mod command;
 mod limits;

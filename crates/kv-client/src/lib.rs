@@ -75,6 +75,8 @@
 //! # }
 //! ```
 
+#![warn(missing_docs)]
+
 mod backoff;
 mod client;
 mod credentials;

@@ -38,6 +38,7 @@
 //! The result of a command depends only on the state, the command and constants, never on a node's configuration or
 //! clock: all replicas must give the same reply to any bytes.
 
+#![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod auth;

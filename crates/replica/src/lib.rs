@@ -45,6 +45,7 @@
 //! waiting requests with the reason, and rejects new requests. It stops in the same way if its entries or its state
 //! differ from those of most members (`consistency_check`).
 
+#![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod applier;

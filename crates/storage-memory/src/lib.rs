@@ -10,6 +10,8 @@
 //! The store outlives a node's run within one process. [`MemoryTables::crash`] simulates a power failure, and
 //! [`MemoryStore::reopen`] starts the next run.
 
+#![warn(missing_docs)]
+
 mod log;
 mod machine;
 mod snapshots;

@@ -56,7 +56,7 @@ impl<T: Tables> Clone for Shared<T> {
     }
 }
 
-/// Accepts clients until `stop` completes. Then reads no further requests, waits up to [`STOP_GRACE`] for those in
+/// Accepts clients until `stop` completes. Then reads no further requests, waits up to `STOP_GRACE` for those in
 /// progress, and returns.
 pub async fn serve<T: Tables>(
     service: Arc<Service<T>>,

@@ -1,4 +1,4 @@
-//! The HTTP API. `docs/http.md` describes it with examples, and [`openapi`] in full.
+//! The HTTP API. `docs/http.md` describes it with examples, and `openapi` in full.
 //!
 //! ```text
 //!   connection ─▶ server ─▶ request id, web pages, deadline ─▶ handler ─┬─ write: conditions, session, limits ─▶ log ─▶ reply

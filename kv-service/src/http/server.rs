@@ -131,7 +131,7 @@ impl HttpServer {
         self.address
     }
 
-    /// Serves until `stop` completes. Then accepts no connections, waits up to [`STOP_GRACE`] for requests in progress,
+    /// Serves until `stop` completes. Then accepts no connections, waits up to `STOP_GRACE` for requests in progress,
     /// and returns. The port stays bound and can be served again.
     pub async fn serve(&self, router: Router, stop: impl Future<Output = ()>) {
         let router = router.layer(Extension(self.names.clone()));

@@ -15,7 +15,7 @@
 //!   no random number is drawn.
 //! - **A disk is slow or fast.** Writes to a slow disk complete when the model chooses, those to a fast one at once.
 //!   Only slow disks can lose writes.
-//! - **Each engine step runs once** for each local state and input, and is then looked up ([`interner`]): hundreds of
+//! - **Each engine step runs once** for each local state and input, and is then looked up (`interner`): hundreds of
 //!   global states share a local one.
 //!
 //! Not covered: periodic heartbeats and retransmissions, heartbeat replies (and so reads at the leader and

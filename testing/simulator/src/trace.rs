@@ -21,7 +21,7 @@ pub enum DropReason {
     NodeDown,
     ByScript,
     LinkFull,
-    /// The nodes are not connected: see [`connectivity`](crate::connectivity).
+    /// The nodes are not connected: see `connectivity`.
     NotConnected,
 }
 

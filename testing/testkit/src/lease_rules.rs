@@ -1,6 +1,6 @@
 //! Tests for the rules of leases ([`lease`](engine_core::lease)), for any protocol whose leaders may hold a lease.
 //!
-//! [`lease_rules!`](crate::lease_rules) generates a test for each rule. There are three voters with an election timeout
+//! [`lease_rules!`](macro@crate::lease_rules) generates a test for each rule. There are three voters with an election timeout
 //! of 100 ms, and clocks drift by up to 1 %, so a lease lasts 98 ms.
 
 use std::time::Duration;

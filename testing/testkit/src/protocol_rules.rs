@@ -1,8 +1,8 @@
 //! Tests for the rules that Raft, Multi-Paxos and other protocols with elected leaders share. Each test steps its nodes
 //! by hand.
 //!
-//! A protocol's tests implement [`ProtocolMessages`]. [`protocol_rules!`](crate::protocol_rules) then generates a test
-//! for each general rule, and [`lease_rules!`](crate::lease_rules) for each lease rule.
+//! A protocol's tests implement [`ProtocolMessages`]. [`protocol_rules!`](macro@crate::protocol_rules) then generates a test
+//! for each general rule, and [`lease_rules!`](macro@crate::lease_rules) for each lease rule.
 
 use std::time::Duration;
 
