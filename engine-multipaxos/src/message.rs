@@ -85,9 +85,9 @@ impl Message {
             | Message::Accepted(_)
             | Message::AcceptQuery(_)
             | Message::AcceptReport(_)
-            | Message::LearnRequest(_)
-            | Message::LearnQuery(_)
             | Message::Learned(_) => Lane::Replication,
+            // This includes `LearnRequest` and its `LearnQuery`. If they waited behind a page that this node sends to its
+            // source, the source would seem silent, and this node would request the same values again.
             _ => Lane::Control,
         }
     }

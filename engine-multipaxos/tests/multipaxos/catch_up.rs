@@ -1,7 +1,7 @@
 //! Fetching chosen values: pipelining, lost pages, and sources that do not reply.
 
-use consensus_api::{LogId, LogIndex, SharedEntry};
-use engine_multipaxos::message::{LearnQuery, LearnReport, Message};
+use consensus_api::{Lane, LogId, LogIndex, SharedEntry};
+use engine_multipaxos::message::{LearnQuery, LearnReport, LearnRequest, Message, Wanted};
 use engine_multipaxos::options::PIPELINED_CATCH_UP;
 
 use crate::common::*;
@@ -137,4 +137,13 @@ fn a_source_that_cannot_send_a_snapshot_is_replaced_at_once() {
     let mut node = lagging(true);
     source.sent_to(1).into_iter().for_each(|reply| node.receive(2, reply));
     assert_eq!(requests(&mut node), [(3, 1, 100)]);
+}
+
+/// Two candidates may fetch large values from each other. A query must not overtake its request either.
+#[test]
+fn requests_and_queries_for_values_do_not_wait_behind_pages() {
+    let slot = LogIndex(1);
+    let request = LearnRequest { from: slot, through: slot, wanted: Wanted::Accepted, chosen_through: LogIndex::ZERO };
+    assert_eq!(Message::LearnRequest(request).lane(), Lane::Control);
+    assert_eq!(Message::LearnQuery(LearnQuery { round: 1 }).lane(), Lane::Control);
 }
