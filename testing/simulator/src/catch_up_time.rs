@@ -24,7 +24,13 @@ impl<P: Protocol> World<P> {
         let links = || links().filter(|(from, to)| from != to && (nodes.len() == 1 || nodes.contains(from)));
         let rate = links().filter_map(|(from, to)| self.network.rate(from, to)).min();
         let transmission = rate.map_or(Duration::ZERO, |rate| Duration::from_micros(bytes * 1_000_000 / rate));
-        let queued = links().map(|(from, to)| self.network.drains_at(from, to).max(self.now).since(self.now)).max();
+        // A leader outside the set is not replaced while its heartbeats arrive, so its queues delay the set, too.
+        let leader = self.leader().filter(|leader| self.is_up(*leader));
+        let from_leader = nodes.iter().filter_map(|to| Some((leader.filter(|leader| leader != to)?, *to)));
+        let queued = links()
+            .chain(from_leader)
+            .map(|(from, to)| self.network.drains_at(from, to).max(self.now).since(self.now))
+            .max();
         let round_trips = self.round_trip() * u32::try_from(self.batches(entries, bytes)).unwrap_or(u32::MAX);
         (round_trips + transmission + self.config.cpu.of(entries, bytes) + queued.unwrap_or_default()) * 2
     }
