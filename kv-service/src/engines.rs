@@ -1,6 +1,6 @@
 //! The list of engines, at the end of this file. To build in another one, add its crate and a line there.
 //!
-//! A separate program can [add](add) an engine without changing this crate; see `examples/kv-engines`.
+//! A separate program can [`add`] an engine without changing this crate; see `examples/kv-engines`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
