@@ -32,6 +32,12 @@
 //!
 //! By the rule the read waits: t+α is decided by 4, 5 and 6, as 3 finds when it has learnt t, and then it asks them.
 //!
+//! **A new configuration restarts the round.** A node accepts a peer with an unknown disk if the peer knows a later
+//! configuration. Suppose that 4 was the only voter, was removed, and returns with a blank disk. While it learns the log
+//! again, it reports less than its old disk had accepted, and a lagging reader would count that report for the old disk.
+//! Such a report covers the later configuration, so the reader learns that configuration before it can serve the read,
+//! and then discards the report.
+//!
 //! **Why accepted and not chosen slots are reported.** A leader of three nodes gets slot 7 accepted by one other node,
 //! counts two acceptances, acknowledges the write, and stops before it has sent the new commit index. The two others
 //! know nothing above 6 to be chosen, and a read at 6 misses the write. But one of them has accepted 7.
@@ -102,6 +108,10 @@ impl LogView for View<'_> {
 impl MultiPaxosProtocol {
     /// Serves reads that are ready, and sends queries for the others.
     pub(crate) fn run_quorum_reads(&mut self) {
+        let version = self.latest().version;
+        if std::mem::replace(&mut self.quorum_reads_version, version) != version {
+            self.quorum_reads.restart();
+        }
         if self.quorum_reads.is_idle() {
             return;
         }
@@ -155,8 +165,17 @@ impl MultiPaxosProtocol {
         if (report.boot, report.round) != (self.config.boot, self.quorum_reads.round()) {
             return;
         }
-        self.quorum_reads.record_report(from, report.accepted_through);
+        if self.has_one_disk(from) {
+            self.quorum_reads.record_report(from, report.accepted_through);
+        }
         self.quorum_reads.record_commit(from, report.chosen_through);
+    }
+
+    /// Returns whether the active configurations name the same disk for the node. Otherwise the connection may lead to a
+    /// new disk, whose report must not count for the old disk.
+    fn has_one_disk(&self, node: NodeId) -> bool {
+        let members = self.current().members.get(&node).zip(self.latest().members.get(&node));
+        members.is_none_or(|(current, latest)| current.store == latest.store)
     }
 
     /// Returns the last slot that this node has accepted, or knows to be chosen without having accepted it.

@@ -98,16 +98,30 @@ fn a_grant_to_an_earlier_leader_outlasts_a_restart() {
     assert!(promises(&mut node, 1));
 }
 
+fn read_report(round: u64, accepted: u64, chosen: u64) -> Message {
+    let (accepted_through, chosen_through) = (LogIndex(accepted), LogIndex(chosen));
+    Message::ReadReport(ReadReport { boot: 1, round, accepted_through, chosen_through })
+}
+
+/// Node 2 has a new disk, and has learned only the first two slots again. Its old disk had accepted more.
+#[test]
+fn a_report_from_before_a_new_configuration_does_not_count() {
+    let mut node = node_of(1, members(&[2], &[1]), Disk::default());
+    read(&mut node, 1, ReadMode::Quorum);
+    node.receive(2, read_report(1, 2, 2));
+    node.receive(2, learned_of(vec![config_at(1, 1, 2, 1, members(&[2], &[1, 3])), entry(2, 1, 2)], 2));
+    node.sync();
+    assert_eq!((node.commit(), node.reads_ready.len()), (2, 0));
+    node.receive(2, read_report(2, 2, 2));
+    assert_eq!(node.reads_ready.len(), 1, "the transport checks the disk of a peer with the same configuration");
+}
+
 #[test]
 fn a_quorum_read_asks_the_voters_of_the_next_slot() {
-    let report = |accepted, chosen| {
-        let (accepted_through, chosen_through) = (LogIndex(accepted), LogIndex(chosen));
-        Message::ReadReport(ReadReport { boot: 1, round: 1, accepted_through, chosen_through })
-    };
     let mut node = node_of(3, members(&[1, 2, 3], &[4, 5, 6]), Disk::default());
     node.step(Input::Read { id: request(3, 1), mode: ReadMode::Quorum });
     for old in [1, 2] {
-        node.receive(old, report(4, 4));
+        node.receive(old, read_report(1, 4, 4));
     }
     assert_eq!(node.sent_to(1).last(), Some(&learn_request(1, 4)));
     let log = [config_at(1, 1, 1, 1, members(&[4, 5, 6], &[])), entry(2, 1, 1), entry(3, 1, 1), entry(4, 1, 1)];
@@ -118,12 +132,11 @@ fn a_quorum_read_asks_the_voters_of_the_next_slot() {
         (4, 0),
         "it now knows that 1 and 2 do not decide the slots after 4"
     );
-    node.tick(10);
     let sent = node.sent();
     let is_query = |(_, message): &&(u64, Message)| matches!(message, Message::ReadQuery(_));
     assert_eq!(sent.iter().filter(is_query).map(|(to, _)| *to).collect::<Vec<_>>(), [4, 5, 6]);
-    node.receive(4, report(6, 5));
-    node.receive(5, report(5, 5));
+    node.receive(4, read_report(2, 6, 5));
+    node.receive(5, read_report(2, 5, 5));
     node.receive(4, learned_of(vec![entry(5, 2, 4), entry(6, 2, 4)], 6));
     assert_eq!(node.reads_ready.iter().map(|read| read.index.0).collect::<Vec<_>>(), [6]);
 }
