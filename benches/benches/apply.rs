@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use benches::entries::command;
 use bytes::Bytes;
-use consensus_api::{Data, EngineName, NodeId, SharedEntry, StateMachine, Store, StoreOwner, Tables};
+use consensus_api::{Data, EngineName, NodeId, SharedEntry, StateMachine, Store, StoreOwner};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use kv_machine::{
@@ -19,7 +19,7 @@ use kv_machine::{
     Target, Txn, read_applied, schema,
 };
 use storage_memory::MemoryTables;
-use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, RocksTables, StoreOptions};
+use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use tempfile::TempDir;
 
 const KEYS: u64 = 10_000;
@@ -28,20 +28,18 @@ const VALUE_BYTES: usize = 256;
 const SESSION: SessionId = SessionId((Batch::REQUESTS_MAX as u128) << 64);
 const HOUR_MS: u64 = 3_600_000;
 
-struct World<T: Tables> {
-    machine: KvMachine<T>,
+struct World {
+    machine: KvMachine,
     next: u64,
     _directory: Option<TempDir>,
 }
 
-impl World<MemoryTables> {
-    fn in_memory() -> World<MemoryTables> {
+impl World {
+    fn in_memory() -> World {
         World { machine: KvMachine::open(Arc::new(MemoryTables::new())).unwrap(), next: 1, _directory: None }
     }
-}
 
-impl World<RocksTables> {
-    fn on_disk() -> World<RocksTables> {
+    fn on_disk() -> World {
         let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let owner = StoreOwner::new(NodeId(1), EngineName::new("raft"));
         let options = StoreOptions {
@@ -53,9 +51,7 @@ impl World<RocksTables> {
         let store = RocksStore::open(directory.path(), owner, options).unwrap();
         World { machine: KvMachine::open(store.tables()).unwrap(), next: 1, _directory: Some(directory) }
     }
-}
 
-impl<T: Tables> World<T> {
     fn entry(&mut self, requests: Vec<Request>) -> SharedEntry {
         let entry = command(self.next, Batch { requests }.encode().unwrap());
         self.next += 1;
@@ -115,7 +111,7 @@ fn is_done(reply: &Reply) -> bool {
     matches!(reply, Reply::Written { .. } | Reply::Txn { .. })
 }
 
-fn with_session<T: Tables>(mut world: World<T>) -> World<T> {
+fn with_session(mut world: World) -> World {
     let client = IpAddr::V4(Ipv4Addr::LOCALHOST);
     let open = world.entry(vec![Command::OpenSession { ttl_ms: HOUR_MS, client, nonce: 0 }.into()]);
     let reply = Reply::decode(&world.apply(&[open])).unwrap();
@@ -123,13 +119,13 @@ fn with_session<T: Tables>(mut world: World<T>) -> World<T> {
     world
 }
 
-type Prepare<T> = fn(&mut World<T>, u64) -> Vec<SharedEntry>;
+type Prepare = fn(&mut World, u64) -> Vec<SharedEntry>;
 
-fn measure<T: Tables>(
+fn measure(
     group: &mut BenchmarkGroup<'_, WallTime>,
     (name, count): (&str, u64),
-    blank: fn() -> World<T>,
-    prepare: Prepare<T>,
+    blank: fn() -> World,
+    prepare: Prepare,
 ) {
     group.throughput(Throughput::Elements(count));
     let mut world = None;
@@ -149,7 +145,7 @@ fn measure<T: Tables>(
     });
 }
 
-fn over<T: Tables>(criterion: &mut Criterion, tables: &str, blank: fn() -> World<T>) {
+fn over(criterion: &mut Criterion, tables: &str, blank: fn() -> World) {
     let mut group = criterion.benchmark_group(format!("apply/{tables}"));
     for count in [1, 64, 512] {
         measure(&mut group, ("puts/entries", count), blank, |world, count| world.entries(count, put));

@@ -15,7 +15,7 @@ use consensus_api::{
 };
 use kv_machine::{KvMachine, KvReader, read_applied, schema};
 use replica::{Parts, Replica, ReplicaConfig, SnapshotSettings};
-use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, RocksTables, StoreOptions};
+use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use transport_quic::{LinkTiming, QuicTransport, TransportConfig, TransportLimits, dev_certs};
 
 use crate::BoxError;
@@ -52,7 +52,7 @@ pub struct Node {
     pub transport: Arc<QuicTransport>,
     /// The node's store, which must outlive the replica.
     pub store: RocksStore,
-    pub kv: KvReader<RocksTables>,
+    pub kv: KvReader,
 }
 
 impl Replicas {

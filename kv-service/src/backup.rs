@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ReplicatedLog, SnapshotId, SnapshotManifest, Tables};
+use consensus_api::{ReplicatedLog, SnapshotId, SnapshotManifest};
 use futures_util::stream::{self, BoxStream};
 use kv_client::protocol::ErrorCode;
 use tokio::runtime::Handle;
@@ -113,7 +113,7 @@ impl Write for ChunkWriter {
     }
 }
 
-pub(crate) fn snapshots_of<T: Tables>(service: &Service<T>) -> Result<&Arc<dyn Backups>, ApiError> {
+pub(crate) fn snapshots_of(service: &Service) -> Result<&Arc<dyn Backups>, ApiError> {
     let snapshots = service.snapshots.as_ref();
     snapshots.ok_or_else(|| {
         let message = "a memory store has no snapshots to download; run the node with --store disk";

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{NodeId, Tables};
+use consensus_api::NodeId;
 use transport_quic::QuicTransport;
 
 use crate::service::Service;
@@ -70,7 +70,7 @@ impl PeerLevels for QuicTransport {
     }
 }
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Checks that all other members support the feature. Call it after a read barrier, or the membership may be stale.
     pub(crate) fn check_members(&self, feature: Feature) -> Result<(), NotReady> {
         let membership = self.log.status().engine.membership;
@@ -91,7 +91,7 @@ impl<T: Tables> Service<T> {
 }
 
 /// Requires each feature once the cluster uses it, and catches up with the users. Runs until it is dropped.
-pub(crate) async fn watch<S: NodeStore>(service: &Service<S::Tables>, store: Arc<S>, transport: &QuicTransport) {
+pub(crate) async fn watch<S: NodeStore>(service: &Service, store: Arc<S>, transport: &QuicTransport) {
     let users = async {
         require_once_used(Feature::Users, service, store.clone(), transport).await;
         while !service.catch_up().await {
@@ -104,7 +104,7 @@ pub(crate) async fn watch<S: NodeStore>(service: &Service<S::Tables>, store: Arc
 
 async fn require_once_used<S: NodeStore>(
     feature: Feature,
-    service: &Service<S::Tables>,
+    service: &Service,
     store: Arc<S>,
     transport: &QuicTransport,
 ) {

@@ -9,9 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::membership_change::{check, new_voters};
-use consensus_api::{
-    AppliedMembership, LogIndex, Membership, NodeId, Rejection, ReplicaStatus, RequestError, StoreId, Tables,
-};
+use consensus_api::{AppliedMembership, LogIndex, Membership, NodeId, Rejection, ReplicaStatus, RequestError, StoreId};
 use kv_client::protocol::ErrorCode;
 use tokio::time::Instant;
 
@@ -29,8 +27,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Changes the membership to the result of `wanted`, which receives the current membership and the nodes that have ever
 /// voted.
-pub(crate) async fn change<T: Tables, E: From<ApiError>>(
-    service: &Service<T>,
+pub(crate) async fn change<E: From<ApiError>>(
+    service: &Service,
     principal: &Principal,
     expect_version: Option<u64>,
     deadline: Instant,
@@ -65,8 +63,8 @@ pub(crate) async fn change<T: Tables, E: From<ApiError>>(
 
 /// Waits until no membership change is in progress, and returns the membership. An uncommitted membership could still
 /// be overwritten by a new leader.
-async fn stable_membership<T: Tables>(
-    service: &Service<T>,
+async fn stable_membership(
+    service: &Service,
     index: LogIndex,
     deadline: Instant,
 ) -> Result<(Arc<Membership>, AppliedMembership), ApiError> {
@@ -86,7 +84,7 @@ async fn stable_membership<T: Tables>(
 }
 
 /// Waits until the node's status includes `index`.
-async fn wait_until_applied<T: Tables>(service: &Service<T>, index: LogIndex, deadline: Instant) {
+async fn wait_until_applied(service: &Service, index: LogIndex, deadline: Instant) {
     while service.log.status().applied_index < index && Instant::now() < deadline {
         tokio::time::sleep(STATUS_INTERVAL).await;
     }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{AppliedMembership, EngineStatus, Membership, ReplicatedLog, RequestError, Tables};
+use consensus_api::{AppliedMembership, EngineStatus, Membership, ReplicatedLog, RequestError};
 use tokio::time::Instant;
 
 use crate::service::{Identity, Service};
@@ -25,7 +25,7 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs until it is dropped.
-pub async fn watch<T: Tables>(service: Arc<Service<T>>, wants_vote: bool) {
+pub async fn watch(service: Arc<Service>, wants_vote: bool) {
     let promoted = async {
         if wants_vote {
             become_voter(&service).await;
@@ -47,7 +47,7 @@ async fn warn_if_removed(log: &dyn ReplicatedLog, identity: Identity) {
 }
 
 /// Requests a vote until the node has one. Returns at once if it has voted before.
-async fn become_voter<T: Tables>(service: &Service<T>) {
+async fn become_voter(service: &Service) {
     let node = service.identity.node;
     let mut last_error = String::new();
     loop {

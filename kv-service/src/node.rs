@@ -297,7 +297,7 @@ fn open_machine<T: Tables>(
     tables: Arc<T>,
     founders: &Membership,
     watches: &Watches,
-) -> Result<KvMachine<T>, ServiceError> {
+) -> Result<KvMachine, ServiceError> {
     let mut machine = KvMachine::open(tables)?;
     if machine.applied()?.membership.is_none() {
         machine.bootstrap(Arc::new(founders.clone()))?;
@@ -312,7 +312,7 @@ fn start_replica<S: NodeStore>(
     (founders, options): (Membership, EngineOptions),
     transport: Arc<QuicTransport>,
     watches: &Watches,
-) -> Result<(Replica, KvReader<S::Tables>), ServiceError> {
+) -> Result<(Replica, KvReader), ServiceError> {
     let mut machine = open_machine(store.tables(), &founders, watches)?;
     machine.limit_recent_changes(config.memory.recent_changes_bytes());
     let kv = machine.reader();
@@ -336,11 +336,11 @@ fn build_service<S: NodeStore>(
     config: &NodeConfig,
     store: Arc<S>,
     (cluster_id, engine_options): (ClusterId, EngineOptions),
-    (replica, kv): (Arc<Replica>, KvReader<S::Tables>),
+    (replica, kv): (Arc<Replica>, KvReader),
     (transport, certificates): (Arc<QuicTransport>, Certificates),
     watches: Watches,
     http: SocketAddr,
-) -> Service<S::Tables> {
+) -> Service {
     let ident = store.ident();
     let (addresses, peers, rejections) = (transport.clone(), transport.clone(), transport.rejections());
     let (node, own_address) = (config.node, Some(config.advertised_http(http.port())));

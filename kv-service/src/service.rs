@@ -7,7 +7,7 @@ use std::time::Duration;
 use consensus_api::codec::CodecError;
 use consensus_api::{
     AppliedMembership, ClusterId, EngineName, EngineOptions, InitialCluster, Membership, NodeId, ReadMode,
-    ReplicatedLog, RequestError, StoreId, Tables,
+    ReplicatedLog, RequestError, StoreId,
 };
 use kv_client::protocol::Consistency;
 use kv_machine::{
@@ -43,11 +43,11 @@ impl Identity {
 }
 
 /// The key-value service of one node, for any engine and store.
-pub struct Service<T: Tables> {
+pub struct Service {
     /// Takes writes, and the read barriers of linearizable reads.
     pub log: Arc<dyn ReplicatedLog>,
     /// Reads the state machine's state.
-    pub kv: KvReader<T>,
+    pub kv: KvReader,
     pub auth: Auth,
     pub peers: Arc<dyn PeerLevels>,
     /// Snapshots for download; `None` if the store has none.
@@ -122,7 +122,7 @@ impl SubmitError {
     }
 }
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Rejects a command that may add data if there is no free space. Call it for each command, so that a put does not
     /// fail the deletes in its batch. Let the command pass anyway if it [is a duplicate](Service::is_duplicate).
     pub fn check_space(&self, command: &Command) -> Result<(), NoSpace> {

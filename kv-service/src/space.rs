@@ -15,7 +15,6 @@ mod reclaim;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::Tables;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -90,7 +89,7 @@ fn percent(part: u64, whole: u64) -> u64 {
 }
 
 /// Measures, warns and reclaims until it is dropped.
-pub(crate) async fn watch<T: Tables>(service: &Service<T>, disk: Option<Arc<dyn Disk>>) {
+pub(crate) async fn watch(service: &Service, disk: Option<Arc<dyn Disk>>) {
     let used_bytes = || service.kv.items_bytes();
     let reclaiming = async {
         if let Some(disk) = &disk {

@@ -182,7 +182,7 @@ pub trait Disk: Send + Sync {
 }
 
 /// The parts of a replica on store `S`.
-pub type PartsOn<S> = Parts<<S as Store>::Log, QuicTransport, KvMachine<<S as Store>::Tables>, <S as Store>::Snapshots>;
+pub type PartsOn<S> = Parts<<S as Store>::Log, QuicTransport, KvMachine, <S as Store>::Snapshots>;
 
 /// The parts of a replica on any store.
 pub enum NodeParts {

@@ -33,7 +33,7 @@ pub(crate) enum Outcome {
 
 /// A log of one node.
 pub(crate) struct FakeLog {
-    pub(crate) machine: Mutex<KvMachine<MemoryTables>>,
+    pub(crate) machine: Mutex<KvMachine>,
     pub(crate) status: Mutex<ReplicaStatus>,
     /// The outcomes of the next requests. Further ones succeed.
     pub(crate) outcomes: Mutex<VecDeque<Outcome>>,
@@ -58,7 +58,7 @@ pub(crate) struct FakeLog {
 }
 
 /// Node 1, the leader of these members.
-pub(crate) fn service(limits: KvLimits, members: Membership) -> (Arc<FakeLog>, Service<MemoryTables>) {
+pub(crate) fn service(limits: KvLimits, members: Membership) -> (Arc<FakeLog>, Service) {
     let members = Arc::new(members);
     let tables = Arc::new(MemoryTables::new());
     let mut machine = KvMachine::open(tables).unwrap();

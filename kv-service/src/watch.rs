@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicIsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{RequestError, Tables};
+use consensus_api::RequestError;
 use kv_client::WatchPosition;
 use kv_client::wire::FrameError;
 use kv_machine::{CHANGE_LOG_BYTES_DEFAULT, KeyRange, KvError};
@@ -128,8 +128,8 @@ impl Watches {
 }
 
 /// A watch. Dropping it frees its slot.
-pub struct Watcher<T: Tables> {
-    service: Arc<Service<T>>,
+pub struct Watcher {
+    service: Arc<Service>,
     principal: Arc<Principal>,
     range: KeyRange,
     format: WatchFormat,
@@ -146,19 +146,19 @@ pub struct Watcher<T: Tables> {
     _slot: OwnedSemaphorePermit,
 }
 
-impl<T: Tables> Watcher<T> {
+impl Watcher {
     /// Watches `range` from a position on, which may be in the future. With `None` it starts now: the watch has every
     /// write from this call on, and none that was acknowledged before.
     ///
     /// # Errors
     /// [`WatchError`], also if the position is already compacted.
     pub async fn start(
-        service: Arc<Service<T>>,
+        service: Arc<Service>,
         principal: Arc<Principal>,
         range: KeyRange,
         from: Option<WatchPosition>,
         format: WatchFormat,
-    ) -> Result<Watcher<T>, WatchError> {
+    ) -> Result<Watcher, WatchError> {
         service.authorize(&principal, Need::Range(&range)).await?;
         let (watches, cluster) = (&service.watches, service.identity.cluster_id);
         if let Some(position) = from.filter(|from| from.is_of_other_cluster(cluster)) {
@@ -262,7 +262,7 @@ impl<T: Tables> Watcher<T> {
     }
 }
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Waits for the revision `next`. Returns false if it has not arrived for some time, and the node has confirmed
     /// that it does not exist elsewhere.
     pub(crate) async fn wait_for_revision(&self, next: u64) -> Result<bool, WatchError> {

@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use crate::{Client, Error, Need, NodeState, Store};
 
 pub(crate) struct TestStore {
-    machine: Mutex<KvMachine<MemoryTables>>,
-    pub(crate) kv: KvReader<MemoryTables>,
+    machine: Mutex<KvMachine>,
+    pub(crate) kv: KvReader,
     /// The error of all waits for a revision; with `NoLeader`, of writes too. It also signals each command.
     pub(crate) failure: watch::Sender<Option<Error>>,
     pub(crate) is_denied: AtomicBool,
@@ -44,7 +44,7 @@ impl TestStore {
         request
     }
 
-    pub(crate) fn machine(&self) -> MutexGuard<'_, KvMachine<MemoryTables>> {
+    pub(crate) fn machine(&self) -> MutexGuard<'_, KvMachine> {
         self.machine.lock().unwrap()
     }
 

@@ -11,7 +11,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use consensus_api::{Data, Tables};
+use consensus_api::Data;
 use kv_api::{Change, ITEM_OVERHEAD_BYTES, Item, KeyRange};
 
 use crate::change::{StoredChange, StoredValue, change_bytes, number_in};
@@ -71,8 +71,8 @@ pub enum Changes {
 }
 
 /// Reads the changes in the range from a position on.
-pub(crate) fn read<T: Tables>(
-    store: &Store<T>,
+pub(crate) fn read(
+    store: &Store,
     range: &KeyRange,
     from: ChangePosition,
     limits: ScanLimits,
@@ -110,8 +110,8 @@ pub(crate) fn read<T: Tables>(
 }
 
 /// Offers the changes with these numbers to the page.
-fn read_tables<T: Tables>(
-    store: &Store<T>,
+fn read_tables(
+    store: &Store,
     page: &mut PageBuilder<'_>,
     numbers: std::ops::Range<u64>,
 ) -> Result<Result<(), Removed>, KvError> {
@@ -146,7 +146,7 @@ fn read_tables<T: Tables>(
 }
 
 /// Offers the recent changes from `number` on to the page.
-fn read_recent<T: Tables>(store: &Store<T>, page: &mut PageBuilder<'_>, number: u64) -> Result<(), Removed> {
+fn read_recent(store: &Store, page: &mut PageBuilder<'_>, number: u64) -> Result<(), Removed> {
     let state = store.read();
     let mut revision = None;
     for (count, number) in (number..state.change_log.next_number()).enumerate() {

@@ -6,7 +6,7 @@
 mod lease;
 mod mvcc;
 
-use consensus_api::{Data, LogIndex, LogTime, Tables};
+use consensus_api::{Data, LogIndex, LogTime};
 use kv_api::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Command, CommandError, Compare, Expect, Item, KeyRange,
     KvLimits, Operation, OperationResult, Quantity, Replies, Reply, Request, ScanItem, SessionId, SessionLimit,
@@ -26,8 +26,8 @@ use crate::store::Store;
 const ENDS_PER_ENTRY_MAX: usize = 4096;
 
 /// Executes the commands of an entry, one after the other.
-pub(crate) struct Executor<'a, T> {
-    overlay: Overlay<'a, T>,
+pub(crate) struct Executor<'a> {
+    overlay: Overlay<'a>,
     sessions: &'a mut Sessions,
     revision: u64,
     /// The log time of the current entry.
@@ -65,8 +65,8 @@ impl From<KvError> for ExecuteError {
     }
 }
 
-impl<'a, T: Tables> Executor<'a, T> {
-    pub(crate) fn new(store: &'a Store<T>, sessions: &'a mut Sessions) -> Executor<'a, T> {
+impl<'a> Executor<'a> {
+    pub(crate) fn new(store: &'a Store, sessions: &'a mut Sessions) -> Executor<'a> {
         Executor {
             overlay: Overlay::new(store),
             sessions,

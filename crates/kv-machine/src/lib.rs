@@ -41,6 +41,7 @@
 #![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
+mod any_tables;
 mod auth;
 mod change;
 mod change_log;

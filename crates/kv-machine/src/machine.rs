@@ -57,8 +57,8 @@ const MERGE_INTERVAL_FLUSHES: u32 = 8;
 const RECENT_BYTES_MAX: usize = 8 << 20;
 
 /// The key-value state machine. It is the only writer of its tables; [`KvReader`]s read its state at the same time.
-pub struct KvMachine<T> {
-    store: Arc<Store<T>>,
+pub struct KvMachine {
+    store: Arc<Store>,
     sessions: Arc<Mutex<Sessions>>,
     /// Its `state_hash` is not kept up to date: the store has the current hash of the items.
     applied: AppliedState,
@@ -83,7 +83,7 @@ pub struct KvMachine<T> {
 
 type RevisionCallback = Box<dyn Fn(u64) + Send>;
 
-impl<T> fmt::Debug for KvMachine<T> {
+impl fmt::Debug for KvMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KvMachine").field("applied", &self.applied).finish_non_exhaustive()
     }
@@ -94,15 +94,15 @@ fn lock(sessions: &Mutex<Sessions>) -> MutexGuard<'_, Sessions> {
     sessions.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl<T: Tables> KvMachine<T> {
+impl KvMachine {
     /// Opens the machine on its tables, and reads all items to build the index. Blank tables yield a machine that has
     /// no members and has applied nothing.
     ///
     /// # Errors
     /// If the tables cannot be read or are damaged.
-    pub fn open(tables: Arc<T>) -> Result<KvMachine<T>, KvError> {
+    pub fn open(tables: Arc<impl Tables>) -> Result<KvMachine, KvError> {
         let applied = applied_state(&*tables)?;
-        let store = Store::open(tables)?;
+        let store = Store::open(crate::any_tables::erase(tables))?;
         let sessions = session_store::load(&*store.tables, &store.read())?;
         let merged_at_bytes = store.read().change_log.end_bytes();
         let written_mvcc = store.read().mvcc.clone();
@@ -168,7 +168,7 @@ impl<T: Tables> KvMachine<T> {
     }
 
     /// Returns a handle that reads the state while the machine applies entries.
-    pub fn reader(&self) -> KvReader<T> {
+    pub fn reader(&self) -> KvReader {
         KvReader { store: self.store.clone(), sessions: self.sessions.clone() }
     }
 
@@ -294,7 +294,7 @@ impl<T: Tables> KvMachine<T> {
     }
 }
 
-impl<T: Tables> StateMachine for KvMachine<T> {
+impl StateMachine for KvMachine {
     type Error = KvError;
 
     fn applied(&self) -> Result<AppliedState, KvError> {

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::Tables;
 use kv_api::{Change, Item, KeyRange, SessionId};
 use twox_hash::XxHash3_64;
 
@@ -58,8 +57,8 @@ impl Staged {
     }
 }
 
-pub(crate) struct Overlay<'a, T> {
-    store: &'a Store<T>,
+pub(crate) struct Overlay<'a> {
+    store: &'a Store,
     /// The staged changes. A list is faster than a map here: nearly every command stages one key, and a transaction
     /// stages only its few operations. Ending a session stages more keys, but reads none of them. An mvcc command reads
     /// through `index`.
@@ -71,12 +70,12 @@ pub(crate) struct Overlay<'a, T> {
     kept_bytes: usize,
 }
 
-impl<'a, T: Tables> Overlay<'a, T> {
-    pub(crate) fn new(store: &'a Store<T>) -> Overlay<'a, T> {
+impl<'a> Overlay<'a> {
+    pub(crate) fn new(store: &'a Store) -> Overlay<'a> {
         Overlay { store, staged: Vec::new(), index: BTreeMap::new(), indexed: 0, kept_bytes: 0 }
     }
 
-    pub(crate) fn store(&self) -> &'a Store<T> {
+    pub(crate) fn store(&self) -> &'a Store {
         self.store
     }
 

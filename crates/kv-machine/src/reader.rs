@@ -6,7 +6,7 @@ mod tests;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use consensus_api::{AppliedMembership, Tables};
+use consensus_api::AppliedMembership;
 use kv_api::{Item, KeyRange, ScanPage, SessionId, SessionPage, SessionTag};
 
 use crate::auth::AuthState;
@@ -23,19 +23,13 @@ use crate::store::Store;
 /// Reads of the revision, sizes, members, client URLs and users do not block, so the engine's thread may use them.
 ///
 /// After [`KvError::BeingReplaced`] the read can be repeated; after any other error the replica must stop.
-#[derive(Debug)]
-pub struct KvReader<T> {
-    pub(crate) store: Arc<Store<T>>,
+#[derive(Clone, Debug)]
+pub struct KvReader {
+    pub(crate) store: Arc<Store>,
     pub(crate) sessions: Arc<Mutex<Sessions>>,
 }
 
-impl<T> Clone for KvReader<T> {
-    fn clone(&self) -> KvReader<T> {
-        KvReader { store: self.store.clone(), sessions: self.sessions.clone() }
-    }
-}
-
-impl<T: Tables> KvReader<T> {
+impl KvReader {
     /// Returns the current item of the key, if it exists. May wait for the disk.
     ///
     /// # Errors

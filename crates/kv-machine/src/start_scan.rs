@@ -33,7 +33,7 @@ pub(crate) struct ScannedChange {
 /// estimate of the number of keys.
 #[allow(clippy::disallowed_methods, reason = "nothing is applied until the index is complete")]
 pub(crate) fn for_each_change(
-    tables: &impl TableRead,
+    tables: &(impl TableRead + ?Sized),
     log_start: u64,
     keys: u64,
     visit: impl FnMut(ScannedChange) + Send,
@@ -57,7 +57,11 @@ pub(crate) fn for_each_change(
     })
 }
 
-fn scan(tables: &impl TableRead, log_start: u64, mut visit: impl FnMut(ScannedChange)) -> Result<(), KvError> {
+fn scan(
+    tables: &(impl TableRead + ?Sized),
+    log_start: u64,
+    mut visit: impl FnMut(ScannedChange),
+) -> Result<(), KvError> {
     for (table, first) in [(ITEMS, 0), (CHANGES, log_start)] {
         records::scan(tables, table, &u64::to_be_bytes(first), None, |key, stored| {
             visit(parse(table, number_in(key)?, stored)?);

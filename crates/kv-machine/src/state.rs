@@ -99,7 +99,7 @@ pub(crate) struct State {
 
 impl State {
     /// Reads the tables, which are at `progress`.
-    pub(crate) fn load(tables: &impl TableRead, progress: &Progress) -> Result<State, KvError> {
+    pub(crate) fn load(tables: &(impl TableRead + ?Sized), progress: &Progress) -> Result<State, KvError> {
         let mut state = State::read_changes(tables, progress)?;
         state.items.sort();
         let found = (state.change_log.next_number(), state.items.len() as u64, state.items_hash);
@@ -111,7 +111,7 @@ impl State {
         Ok(state)
     }
 
-    fn read_changes(tables: &impl TableRead, progress: &Progress) -> Result<State, KvError> {
+    fn read_changes(tables: &(impl TableRead + ?Sized), progress: &Progress) -> Result<State, KvError> {
         let start = records::read(tables, HISTORY_KEY)?.unwrap_or(Segment { number: 1, ..Segment::default() });
         let mut state = State {
             revision: progress.revision,
@@ -138,7 +138,7 @@ impl State {
     }
 
     /// Returns the number of keys in the tables, and the hash of their items.
-    pub(crate) fn summarize(tables: &impl TableRead) -> Result<(u64, u64), KvError> {
+    pub(crate) fn summarize(tables: &(impl TableRead + ?Sized)) -> Result<(u64, u64), KvError> {
         let state = State::read_changes(tables, &Progress::default())?;
         Ok((state.items.len() as u64, state.items_hash))
     }

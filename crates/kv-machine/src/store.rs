@@ -7,13 +7,15 @@
 //! The engine's thread reads too, and must not wait long. So a reader holds the lock for a bounded number of items, and
 //! a writer that may take long uses [`Store::write_long`].
 
+use std::fmt;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use consensus_api::{Data, Table, Tables};
+use consensus_api::{Data, Table};
 use kv_api::{Item, KeyRange, KvLimits, ScanItem};
 
+use crate::any_tables::AnyTables;
 use crate::change::{StoredChange, StoredValue, is_long};
 use crate::error::KvError;
 use crate::records;
@@ -22,15 +24,20 @@ use crate::schema::{CHANGES, ITEMS, PROGRESS_KEY, Progress, VALUES};
 use crate::state::{Present, State};
 use crate::summary::Summary;
 
-#[derive(Debug)]
-pub(crate) struct Store<T> {
-    pub(crate) tables: Arc<T>,
+pub(crate) struct Store {
+    pub(crate) tables: Box<AnyTables>,
     state: RwLock<State>,
     /// The summary from before the long write in progress, if any. No long write can begin while a reader holds this
     /// lock.
     before_long_write: RwLock<Option<Summary<'static>>>,
     /// See [`KvReader::request_purge`](crate::KvReader::request_purge).
     pub(crate) wants_purge: AtomicBool,
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store").finish_non_exhaustive()
+    }
 }
 
 /// An item, or the location of its value in the tables.
@@ -51,8 +58,8 @@ impl Located {
 /// Signals that a record was removed after its item was looked up. The caller must look it up again.
 pub(crate) struct Removed;
 
-impl<T: Tables> Store<T> {
-    pub(crate) fn open(tables: Arc<T>) -> Result<Store<T>, KvError> {
+impl Store {
+    pub(crate) fn open(tables: Box<AnyTables>) -> Result<Store, KvError> {
         let state = State::load(&*tables, &read_progress(&*tables)?)?;
         Ok(Store {
             tables,

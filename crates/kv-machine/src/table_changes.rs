@@ -3,8 +3,9 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use consensus_api::{TableBatch, Tables};
+use consensus_api::TableBatch;
 
+use crate::any_tables::AnyTables;
 use crate::change::{ChangeWriter, number_in};
 use crate::change_log::{Left, Replaced};
 use crate::error::KvError;
@@ -14,7 +15,7 @@ use crate::store::Store;
 
 /// Adds the unwritten changes to the batch, moves the items that were evicted from the change log, and removes obsolete
 /// items.
-pub(crate) fn add<T: Tables>(store: &Store<T>, batch: &mut TableBatch) -> Result<(), KvError> {
+pub(crate) fn add(store: &Store, batch: &mut TableBatch) -> Result<(), KvError> {
     let Left { kept, long_values } = store.write().change_log.take_left();
     let written = store.read().written_progress().changes;
     let (in_tables, in_memory) = kept.split_at(kept.partition_point(|number| *number <= written));
@@ -46,7 +47,7 @@ pub(crate) fn add<T: Tables>(store: &Store<T>, batch: &mut TableBatch) -> Result
 }
 
 /// Copies the changes with these numbers, in order, from `changes` to `items`.
-fn move_items(tables: &impl Tables, numbers: &[u64], batch: &mut TableBatch) -> Result<(), KvError> {
+fn move_items(tables: &AnyTables, numbers: &[u64], batch: &mut TableBatch) -> Result<(), KvError> {
     let [first, ..] = numbers else { return Ok(()) };
     let mut missing = numbers.iter().peekable();
     records::scan(tables, CHANGES, &first.to_be_bytes(), None, |key, stored| {
@@ -64,7 +65,7 @@ fn move_items(tables: &impl Tables, numbers: &[u64], batch: &mut TableBatch) -> 
 
 /// Deletes the changes before `log_start`, which must already be recorded in the tables. Without a purge, these changes
 /// are discarded later, as whole files.
-pub(crate) fn delete_before(tables: &impl Tables, log_start: u64) -> Result<(), KvError> {
+pub(crate) fn delete_before(tables: &AnyTables, log_start: u64) -> Result<(), KvError> {
     const BATCH_CHANGES_MAX: usize = 4096;
     let mut next = 0;
     loop {

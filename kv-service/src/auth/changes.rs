@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{Data, Tables};
+use consensus_api::Data;
 use kv_client::Secret;
 use kv_client::protocol::{AuthChangeReply, AuthRequest, Consistency};
 use kv_machine::{AUTH_CHANGED_REPLY, AuthChange, AuthState, Grant, PasswordHash, User, UserRole};
@@ -20,7 +20,7 @@ pub(super) const USERS_MAX: usize = 1024;
 const GRANTS_MAX: usize = 32;
 const TOKENS_MAX: usize = 16;
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Executes the request if the principal may.
     ///
     /// # Errors

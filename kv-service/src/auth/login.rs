@@ -9,7 +9,6 @@
 //! stored hashes; it has no key of a node.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
-use consensus_api::Tables;
 use kv_client::{Credentials, Secret};
 use kv_machine::PasswordHash;
 use ring::digest::{Context, Digest, SHA256};
@@ -32,7 +31,7 @@ pub(crate) enum LoginError {
     Signing(#[from] TransportError),
 }
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Exchanges a password for a login token. Without a quorum the stored users apply, but no rejection is final.
     pub(crate) async fn log_in(&self, caller: Caller, user: &str, password: String) -> Result<Secret, LoginError> {
         let is_current = !self.auth.is_in_use(&self.kv.auth()) || self.catch_up().await;

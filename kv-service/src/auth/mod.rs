@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use consensus_api::Tables;
 use kv_client::protocol::Consistency;
 use kv_machine::AuthState;
 use tokio::sync::Mutex;
@@ -79,7 +78,7 @@ impl Auth {
     }
 }
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Returns the principal's permissions according to the users that this node has applied. Never waits.
     pub fn permissions(&self, principal: &Principal) -> Permissions {
         // The order matters: the state must not be older than the flag.

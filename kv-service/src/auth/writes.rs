@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use consensus_api::Tables;
 use kv_machine::{Batch, Command, Reply, Request};
 use tokio::time::Instant;
 
@@ -11,7 +10,7 @@ use crate::service::{Service, SubmitError};
 
 type Outcome = Result<Reply, AuthError>;
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Proposes the allowed requests as one entry, and returns a reply or a denial for each request. Each must have passed
     /// [`Command::check`] and [`Service::check_space`]. The users at the entry's place in the log decide,
     /// however far this node lags.

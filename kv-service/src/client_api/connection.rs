@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::{Data, Tables};
+use consensus_api::Data;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -85,7 +85,7 @@ impl ConnectionError {
 }
 
 /// Serves a client until it disconnects or the node stops.
-pub(super) async fn serve<T: Tables>(shared: Shared<T>, connection: ClientConnection) {
+pub(super) async fn serve(shared: Shared, connection: ClientConnection) {
     let name = connection.name().map(ToString::to_string);
     tracing::debug!(client = name, from = %connection.remote_address(), "client connected");
     let stopping = shared.stopping.clone();
@@ -99,7 +99,7 @@ pub(super) async fn serve<T: Tables>(shared: Shared<T>, connection: ClientConnec
     }
 }
 
-async fn serve_connection<T: Tables>(shared: Shared<T>, connection: &ClientConnection) -> Result<(), ConnectionError> {
+async fn serve_connection(shared: Shared, connection: &ClientConnection) -> Result<(), ConnectionError> {
     let opened = within(TIMEOUT, connection.accept_stream()).await;
     let late = || ConnectionError::Lost("no hello in time".to_owned());
     let (mut send, mut receive) =
@@ -164,8 +164,8 @@ enum Done {
 }
 
 /// The state of a connection.
-struct ConnectionState<T: Tables> {
-    service: Arc<Service<T>>,
+struct ConnectionState {
+    service: Arc<Service>,
     principal: Arc<Principal>,
     frames: FrameReader,
     backlog: Backlog,
@@ -184,8 +184,8 @@ struct ConnectionState<T: Tables> {
     reserved: Vec<OwnedSemaphorePermit>,
 }
 
-impl<T: Tables> ConnectionState<T> {
-    fn new(service: Arc<Service<T>>, principal: Arc<Principal>, memory: Arc<ClientMemory>) -> ConnectionState<T> {
+impl ConnectionState {
+    fn new(service: Arc<Service>, principal: Arc<Principal>, memory: Arc<ClientMemory>) -> ConnectionState {
         ConnectionState {
             timers: RequestTimers::new(service.observed.clone()),
             service,
@@ -374,12 +374,7 @@ fn answer_bytes(answer: &Answer) -> usize {
     }
 }
 
-async fn write<T: Tables>(
-    service: Arc<Service<T>>,
-    principal: Arc<Principal>,
-    memory: Arc<ClientMemory>,
-    batch: WriteBatch,
-) -> Done {
+async fn write(service: Arc<Service>, principal: Arc<Principal>, memory: Arc<ClientMemory>, batch: WriteBatch) -> Done {
     let WriteBatch { ids, requests, bytes, result_bytes, timeout } = batch;
     let since = Instant::now();
     let room = memory.reserve(result_bytes, timeout / 2).await;
@@ -404,8 +399,8 @@ async fn write<T: Tables>(
     Done::Writes { answered, bytes, room: room.ok().flatten() }
 }
 
-async fn wait_for_barrier<T: Tables>(
-    service: Arc<Service<T>>,
+async fn wait_for_barrier(
+    service: Arc<Service>,
     principal: Arc<Principal>,
     consistency: Consistency,
     group: Gets,
@@ -421,12 +416,7 @@ async fn wait_for_barrier<T: Tables>(
     Done::Barrier { gets, outcome: outcome.map_err(Failure::from) }
 }
 
-async fn scan<T: Tables>(
-    service: Arc<Service<T>>,
-    principal: Arc<Principal>,
-    memory: Arc<ClientMemory>,
-    scan: Scan,
-) -> Done {
+async fn scan(service: Arc<Service>, principal: Arc<Principal>, memory: Arc<ClientMemory>, scan: Scan) -> Done {
     let Scan { id, range, bytes, limit, consistency, timeout } = scan;
     let consistent = service.wait_until_consistent(consistency, timeout).await;
     let room = match consistent.map_err(|error| ApiError::for_read(&error, None)) {
@@ -459,7 +449,7 @@ fn denied(denial: AuthError) -> Answer {
 }
 
 /// Returns the response for a failed read of the tables.
-fn failed_read<T: Tables>(service: &Service<T>, error: KvError) -> Answer {
+fn failed_read(service: &Service, error: KvError) -> Answer {
     service.stop_if_broken(&error);
     Answer::Failed(ApiError::from(error).into())
 }

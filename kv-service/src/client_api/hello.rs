@@ -1,6 +1,6 @@
 //! The exchange of hellos with a client.
 
-use consensus_api::{ClusterId, Tables};
+use consensus_api::ClusterId;
 use kv_client::protocol::ErrorCode;
 use kv_client::wire::hello::{WELCOME_MEMBERS_MAX, read, write};
 use kv_client::wire::{ClientHello, HelloError, HelloRejection, Leader, ServerHello, Welcome};
@@ -12,7 +12,7 @@ use crate::caller::Caller;
 use crate::service::Service;
 
 /// Returns the leader and its address, as this node knows them.
-pub(super) fn leader<T: Tables>(service: &Service<T>) -> Leader {
+pub(super) fn leader(service: &Service) -> Leader {
     let status = service.log.status().engine;
     let address =
         status.leader.and_then(|node| status.membership.members.get(&node)).map(|member| member.address.clone());
@@ -20,8 +20,8 @@ pub(super) fn leader<T: Tables>(service: &Service<T>) -> Leader {
 }
 
 /// Reads the client's hello and responds to it. Fails if the client is not served.
-pub(super) async fn exchange<T: Tables>(
-    service: &Service<T>,
+pub(super) async fn exchange(
+    service: &Service,
     caller: Caller,
     send: &mut SendStream,
     receive: &mut RecvStream,
@@ -70,7 +70,7 @@ async fn wait_until_read(send: &mut SendStream) {
     }
 }
 
-fn answer<T: Tables>(service: &Service<T>, cluster: Option<ClusterId>) -> ServerHello {
+fn answer(service: &Service, cluster: Option<ClusterId>) -> ServerHello {
     let ours = service.identity.cluster_id;
     match cluster {
         Some(theirs) if theirs != ours => {
@@ -80,7 +80,7 @@ fn answer<T: Tables>(service: &Service<T>, cluster: Option<ClusterId>) -> Server
     }
 }
 
-fn welcome<T: Tables>(service: &Service<T>) -> Welcome {
+fn welcome(service: &Service) -> Welcome {
     let identity = service.identity;
     let membership = service.log.status().engine.membership;
     let members = membership.members.values().map(|member| member.address.clone());

@@ -25,7 +25,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{Event, Tables};
+use consensus_api::Event;
 use futures_util::StreamExt;
 use kv_client::wire::{Leader, close};
 use tokio::sync;
@@ -38,15 +38,15 @@ use memory::ClientMemory;
 /// How long requests in progress may take once the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-pub(crate) struct Shared<T: Tables> {
-    service: Arc<Service<T>>,
+pub(crate) struct Shared {
+    service: Arc<Service>,
     leader: sync::watch::Receiver<Leader>,
     stopping: sync::watch::Receiver<bool>,
     memory: Arc<ClientMemory>,
 }
 
-impl<T: Tables> Clone for Shared<T> {
-    fn clone(&self) -> Shared<T> {
+impl Clone for Shared {
+    fn clone(&self) -> Shared {
         Shared {
             service: self.service.clone(),
             leader: self.leader.clone(),
@@ -58,11 +58,7 @@ impl<T: Tables> Clone for Shared<T> {
 
 /// Accepts clients until `stop` completes. Then reads no further requests, waits up to `STOP_GRACE` for those in
 /// progress, and returns.
-pub async fn serve<T: Tables>(
-    service: Arc<Service<T>>,
-    mut connections: ClientConnections,
-    stop: impl Future<Output = ()>,
-) {
+pub async fn serve(service: Arc<Service>, mut connections: ClientConnections, stop: impl Future<Output = ()>) {
     let mut events = service.log.events();
     let (leader, leaders) = sync::watch::channel(hello::leader(&service));
     let (stopping, stopped) = sync::watch::channel(false);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::Tables;
 use kv_client::protocol::ErrorCode;
 use kv_client::wire::{FrameError, FrameReader, WatchEvent, WatchRequest, append_frame, close};
 use tokio::time::timeout;
@@ -65,12 +64,7 @@ impl From<SendError> for Ended {
 }
 
 /// Serves a watch until the client or the node ends it.
-pub(super) async fn serve<T: Tables>(
-    shared: Shared<T>,
-    principal: Arc<Principal>,
-    mut send: SendStream,
-    mut receive: RecvStream,
-) {
+pub(super) async fn serve(shared: Shared, principal: Arc<Principal>, mut send: SendStream, mut receive: RecvStream) {
     let Ok(Some(request)) = timeout(TIMEOUT, read(&mut receive)).await else { return };
     let stopped = send.stopped();
     let ended = tokio::select! {
@@ -104,20 +98,15 @@ async fn read(stream: &mut RecvStream) -> Option<WatchRequest> {
     None
 }
 
-async fn run<T: Tables>(
-    shared: &Shared<T>,
-    principal: Arc<Principal>,
-    request: WatchRequest,
-    send: &mut SendStream,
-) -> Ended {
+async fn run(shared: &Shared, principal: Arc<Principal>, request: WatchRequest, send: &mut SendStream) -> Ended {
     match send_changes(shared, principal, request, send).await {
         Ok(never) => match never {},
         Err(ended) => ended,
     }
 }
 
-async fn send_changes<T: Tables>(
-    shared: &Shared<T>,
+async fn send_changes(
+    shared: &Shared,
     principal: Arc<Principal>,
     request: WatchRequest,
     send: &mut SendStream,
@@ -138,11 +127,11 @@ async fn send_changes<T: Tables>(
     }
 }
 
-async fn start<T: Tables>(
-    shared: &Shared<T>,
+async fn start(
+    shared: &Shared,
     principal: Arc<Principal>,
     WatchRequest { range, from }: WatchRequest,
-) -> Result<Watcher<T>, Ended> {
+) -> Result<Watcher, Ended> {
     check_range(&range, &shared.service.limits).map_err(ApiError::from)?;
     Ok(Watcher::start(shared.service.clone(), principal, range, from, WatchFormat::Frame).await?)
 }

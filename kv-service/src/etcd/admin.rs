@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use consensus_api::membership_change::new_voters;
-use consensus_api::{NodeId, Rejection, RequestError, Tables};
+use consensus_api::{NodeId, Rejection, RequestError};
 use etcd_api::admin::{Admin, AdminError, Backup, KeysHash, MemberChange, MemberInfo, NodeStatus};
 use etcd_api::{Error, Store};
 use kv_client::protocol::ErrorCode;
@@ -15,7 +15,7 @@ use crate::backup;
 use crate::http::ApiError;
 use crate::service::SubmitError;
 
-impl<T: Tables> EtcdClient<T> {
+impl EtcdClient {
     /// Runs `work` if the client is an admin, and writes the audit line in any case.
     async fn audited<R>(
         &self,
@@ -46,7 +46,7 @@ impl<T: Tables> EtcdClient<T> {
 }
 
 #[async_trait]
-impl<T: Tables> Admin for EtcdClient<T> {
+impl Admin for EtcdClient {
     fn members(&self) -> Vec<MemberInfo> {
         members::list(&self.store.service)
     }

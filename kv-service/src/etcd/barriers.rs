@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use consensus_api::Tables;
 use etcd_api::Error;
 use kv_client::protocol::Consistency;
 use tokio::sync::{mpsc, oneshot};
@@ -16,7 +15,7 @@ pub(super) struct Barriers(mpsc::Sender<oneshot::Sender<Result<(), Error>>>);
 
 impl Barriers {
     /// Spawns a task that ends when the result is dropped.
-    pub(super) fn start<T: Tables>(service: Arc<Service<T>>) -> Barriers {
+    pub(super) fn start(service: Arc<Service>) -> Barriers {
         let (sender, mut queue) = mpsc::channel(WAITING_MAX);
         let barriers = Barriers(sender);
         tokio::spawn(async move {

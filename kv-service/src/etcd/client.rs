@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use consensus_api::Tables;
 use etcd_api::admin::Admin;
 use etcd_api::{Client, Error};
 use kv_machine::mvcc::LeaseCommand::{Expire, Grant, Renew, Revoke};
@@ -14,12 +13,12 @@ use super::proposer::Answer;
 use super::store::EtcdStore;
 use crate::auth::{ATTEMPTS_MAX, AuditLine, AuthError, Need, Permissions, Principal};
 
-pub(crate) struct EtcdClient<T: Tables> {
-    pub(super) store: Arc<EtcdStore<T>>,
+pub(crate) struct EtcdClient {
+    pub(super) store: Arc<EtcdStore>,
     pub(super) principal: Arc<Principal>,
 }
 
-impl<T: Tables> EtcdClient<T> {
+impl EtcdClient {
     fn check_permissions(&self, permissions: &Permissions, command: &mvcc::Command) -> Result<(), AuthError> {
         match command {
             mvcc::Command::Op(op) => permissions.check(Need::Op(op)),
@@ -71,7 +70,7 @@ impl<T: Tables> EtcdClient<T> {
 }
 
 #[async_trait]
-impl<T: Tables> Client for EtcdClient<T> {
+impl Client for EtcdClient {
     async fn authorize(&self, need: etcd_api::Need<'_>) -> Result<(), Error> {
         let need = match need {
             etcd_api::Need::User => Need::User,

@@ -1,6 +1,6 @@
 //! Converts the node's errors to the errors of etcd's API.
 
-use consensus_api::{Rejection, RequestError, Tables};
+use consensus_api::{Rejection, RequestError};
 use etcd_api::Error;
 use kv_machine::{KvError, Reply, mvcc};
 
@@ -46,7 +46,7 @@ pub(super) fn of_write(error: SubmitError) -> Error {
 }
 
 /// Converts an error of the state machine, and stops the node if its tables are damaged.
-pub(super) fn of_kv<T: Tables>(service: &Service<T>, error: KvError) -> Error {
+pub(super) fn of_kv(service: &Service, error: KvError) -> Error {
     service.stop_if_broken(&error);
     Error::Unavailable(error.to_string())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Ballot, Role, Tables};
+use consensus_api::{Ballot, Role};
 use kv_machine::mvcc::{Command, LeaseCommand};
 
 use crate::service::Service;
@@ -10,7 +10,7 @@ use crate::service::Service;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Never returns.
-pub(crate) async fn run<T: Tables>(service: &Service<T>) {
+pub(crate) async fn run(service: &Service) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         // One entry expires a bounded number of leases.
@@ -23,7 +23,7 @@ pub(crate) async fn run<T: Tables>(service: &Service<T>) {
     }
 }
 
-async fn next_command<T: Tables>(service: &Service<T>) -> Option<LeaseCommand> {
+async fn next_command(service: &Service) -> Option<LeaseCommand> {
     if !service.kv.may_have_leases() {
         return None;
     }
@@ -36,7 +36,7 @@ async fn next_command<T: Tables>(service: &Service<T>) -> Option<LeaseCommand> {
     (expiry.is_due || expiry.leader != leader).then_some(LeaseCommand::Expire { leader, due_before: expiry.now })
 }
 
-fn leading_ballot<T: Tables>(service: &Service<T>) -> Option<Ballot> {
+fn leading_ballot(service: &Service) -> Option<Ballot> {
     let engine = service.log.status().engine;
     (engine.role == Role::Leader).then_some(engine.ballot)
 }

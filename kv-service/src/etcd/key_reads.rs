@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use consensus_api::Tables;
 use etcd_api::Error;
 use futures_util::{StreamExt, stream};
 use kv_machine::mvcc::{Op, Reply};
@@ -25,7 +24,7 @@ pub(super) struct KeyReads(mpsc::Sender<Read>);
 
 impl KeyReads {
     /// Spawns a task that ends when the result is dropped.
-    pub(super) fn start<T: Tables>(service: Arc<Service<T>>) -> KeyReads {
+    pub(super) fn start(service: Arc<Service>) -> KeyReads {
         let (sender, mut queue) = mpsc::channel(WAITING_MAX);
         let batches = stream::poll_fn(move |context| queue.poll_recv(context)).ready_chunks(BATCH_READS_MAX);
         tokio::spawn(batches.for_each_concurrent(BATCHES_MAX, move |batch| answer(service.clone(), batch)));
@@ -39,7 +38,7 @@ impl KeyReads {
     }
 }
 
-async fn answer<T: Tables>(service: Arc<Service<T>>, batch: Vec<Read>) {
+async fn answer(service: Arc<Service>, batch: Vec<Read>) {
     let (ops, senders): (Vec<_>, Vec<_>) = batch.into_iter().filter(|(_, sender)| !sender.is_closed()).unzip();
     let read = move |op: Op| Ok(service.kv.read(&op).map_err(|error| errors::of_kv(&service, error))??);
     // The task fails only if the node stops.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
-use consensus_api::{Data, Tables};
+use consensus_api::Data;
 use etcd_api::{Error, Leases};
 use kv_machine::UserRole;
 use kv_machine::mvcc::{Command, LeaseCommand, LeaseId, LeaseInfo, Op};
@@ -14,7 +14,7 @@ use super::store::EtcdStore;
 use crate::auth::{AuthError, Need, Permissions};
 
 #[async_trait]
-impl<T: Tables> Leases for EtcdStore<T> {
+impl Leases for EtcdStore {
     async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error> {
         let engine = self.service.log.status().engine;
         let (expiry, mut lease) = self.read_leases(move |kv| (kv.lease_expiry(), kv.lease(id, with_keys))).await?;
@@ -32,7 +32,7 @@ impl<T: Tables> Leases for EtcdStore<T> {
     }
 }
 
-impl<T: Tables> EtcdClient<T> {
+impl EtcdClient {
     /// Checks the permissions for the leases of a command. To renew or revoke a lease, or to attach a key to it, a user
     /// needs the write role on all its keys. This covers the keys that were attached before the call, but not keys
     /// attached while the command is in flight. Each of these calls, and a grant, needs that role on some key, or a

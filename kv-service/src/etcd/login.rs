@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use consensus_api::Tables;
 use etcd_api::{Client, Error, Login, Need, Store};
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
@@ -24,7 +23,7 @@ pub(super) fn token_in(headers: &HeaderMap) -> Option<&HeaderValue> {
     NAMES.iter().find_map(|name| headers.get(name))
 }
 
-pub(super) fn identify<T: Tables>(store: Arc<EtcdStore<T>>) -> Identify {
+pub(super) fn identify(store: Arc<EtcdStore>) -> Identify {
     Box::new(move |caller, token| {
         // An invalid header counts as a wrong token. If it were ignored, the client would act as its certificate.
         let principal = match token.map(|token| token.to_str().unwrap_or_default()) {
@@ -39,7 +38,7 @@ pub(super) fn identify<T: Tables>(store: Arc<EtcdStore<T>>) -> Identify {
 }
 
 #[async_trait]
-impl<T: Tables> Login for EtcdClient<T> {
+impl Login for EtcdClient {
     async fn log_in(&self, user: String, password: String) -> Result<String, Error> {
         match self.store.service.log_in(self.principal.caller().clone(), &user, password).await {
             Ok(token) => Ok(token.0),

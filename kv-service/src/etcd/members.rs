@@ -3,14 +3,14 @@
 //! A member is bound to its store, which MemberAdd cannot know. So it adds an unstarted learner, and the node brings its
 //! store when it joins.
 
-use consensus_api::{AppliedMembership, Member, Membership, NodeId, Tables};
+use consensus_api::{AppliedMembership, Member, Membership, NodeId};
 use etcd_api::admin::{AdminError, MemberChange, MemberInfo};
 
 use crate::address;
 use crate::members::{NO_STORE, drop_member};
 use crate::service::Service;
 
-pub(super) fn list<T: Tables>(service: &Service<T>) -> Vec<MemberInfo> {
+pub(super) fn list(service: &Service) -> Vec<MemberInfo> {
     let (membership, mut client_urls) = (service.log.status().engine.membership, service.kv.client_urls());
     let info = |(node, member): (&NodeId, &Member)| MemberInfo {
         id: node.0,

@@ -13,7 +13,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{RequestError, Tables};
+use consensus_api::RequestError;
 use etcd_api::Error;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -67,7 +67,7 @@ pub(super) struct Proposer {
 
 impl Proposer {
     /// Spawns a task that ends when the result is dropped.
-    pub(super) fn start<T: Tables>(service: Arc<Service<T>>) -> Proposer {
+    pub(super) fn start(service: Arc<Service>) -> Proposer {
         let (queue, writes) = mpsc::unbounded_channel();
         tokio::spawn(run(service, writes));
         Proposer { queue, room: Arc::new(Semaphore::new(PENDING_BYTES_MAX)) }
@@ -85,7 +85,7 @@ impl Proposer {
     }
 }
 
-async fn run<T: Tables>(service: Arc<Service<T>>, mut queue: mpsc::UnboundedReceiver<Write>) {
+async fn run(service: Arc<Service>, mut queue: mpsc::UnboundedReceiver<Write>) {
     let (mut waiting, mut idle, mut batches) = (VecDeque::new(), Vec::<Session>::new(), FuturesUnordered::new());
     loop {
         tokio::select! {
@@ -143,7 +143,7 @@ struct Session {
 
 impl Session {
     /// Executes the writes, and sends each its result.
-    async fn execute<T: Tables>(mut self, service: &Service<T>, writes: Vec<Write>) -> Session {
+    async fn execute(mut self, service: &Service, writes: Vec<Write>) -> Session {
         let Some((users, deadline)) = writes.last().map(|last| (last.users.clone(), last.deadline)) else {
             return self;
         };
@@ -161,7 +161,7 @@ impl Session {
         self
     }
 
-    async fn open<T: Tables>(&mut self, service: &Service<T>, timeout: Duration) {
+    async fn open(&mut self, service: &Service, timeout: Duration) {
         // The upper half of the nonce names the owner, and zero is no user.
         let (client, nonce) = (Ipv4Addr::UNSPECIFIED.into(), rand::random::<u32>().into());
         match service.propose_own(Command::OpenSession { ttl_ms: SESSION_TTL_MS_DEFAULT, client, nonce }, timeout).await
@@ -174,7 +174,7 @@ impl Session {
         }
     }
 
-    async fn propose<T: Tables>(&mut self, service: &Service<T>, id: SessionId, users: &AuthState, timeout: Duration) {
+    async fn propose(&mut self, service: &Service, id: SessionId, users: &AuthState, timeout: Duration) {
         let acked_below = self.writes[0].0;
         let requests = self.writes.iter().map(|(number, write)| Request {
             session: Some(SessionTag { session: id, number: *number, acked_below }),
@@ -222,7 +222,7 @@ impl Session {
     }
 }
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Proposes a command of the node itself that may be executed twice.
     pub(crate) async fn propose_mvcc(&self, command: mvcc::Command) -> Result<mvcc::Reply, Error> {
         let reply = self.propose_own(Command::Mvcc(Box::new(command)), self.request_timeout).await;
@@ -247,14 +247,13 @@ mod tests {
     use consensus_api::{Membership, Rejection};
     use futures_util::future::join_all;
     use kv_machine::{AuthChange, KvLimits};
-    use storage_memory::MemoryTables;
 
     use super::*;
     use crate::test_service::{self, FakeLog, Outcome};
 
     struct Node {
         log: Arc<FakeLog>,
-        service: Arc<Service<MemoryTables>>,
+        service: Arc<Service>,
         proposer: Proposer,
     }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use consensus_api::Tables;
 use etcd_api::Error;
 use kv_client::protocol::Consistency;
 use kv_machine::mvcc::Command;
@@ -19,7 +18,7 @@ pub(super) const START_GRACE: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keeps `client_url` published. With `None` it only withdraws the URL of an earlier start. Runs until it is dropped.
-pub(crate) async fn run<T: Tables>(service: &Service<T>, client_url: Option<String>) {
+pub(crate) async fn run(service: &Service, client_url: Option<String>) {
     let mut warn_at = None;
     loop {
         if service.kv.client_urls().get(&service.identity.node) == client_url.as_ref() {
@@ -40,7 +39,7 @@ pub(crate) async fn run<T: Tables>(service: &Service<T>, client_url: Option<Stri
     }
 }
 
-async fn publish<T: Tables>(service: &Service<T>, client_url: Option<String>) -> Result<(), Error> {
+async fn publish(service: &Service, client_url: Option<String>) -> Result<(), Error> {
     // The first check spares the cluster the read barriers while an older node remains.
     check_members(service)?;
     let barrier = service.wait_until_consistent(Consistency::Linearizable, service.request_timeout).await;
@@ -50,7 +49,7 @@ async fn publish<T: Tables>(service: &Service<T>, client_url: Option<String>) ->
 }
 
 /// Names the member that keeps the cluster from using etcd's API, if there is one.
-pub(super) fn check_members<T: Tables>(service: &Service<T>) -> Result<(), Error> {
+pub(super) fn check_members(service: &Service) -> Result<(), Error> {
     if service.uses(Feature::Mvcc) {
         return Ok(());
     }

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Tables;
 use etcd_api::socket::CoalescingSocket;
 use etcd_api::{Error, Login};
 use http_body_util::{BodyExt, Either};
@@ -75,9 +74,9 @@ impl EtcdServer {
     }
 
     /// Serves until `stop` completes. Then ends all streams, and lets other calls finish.
-    pub(crate) fn spawn<T: Tables>(
+    pub(crate) fn spawn(
         self,
-        service: Arc<Service<T>>,
+        service: Arc<Service>,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
         tracing::info!(address = %self.local_addr(), "etcd's API is on");

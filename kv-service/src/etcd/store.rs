@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use consensus_api::Tables;
 use etcd_api::{Error, NodeState, Store};
 use kv_machine::mvcc::{Command, EventPage, EventQuery, Op, Rejection, Reply, Txn};
 use kv_machine::{KvError, KvReader};
@@ -23,8 +22,8 @@ use crate::watch::WatchError;
 const READS_MAX: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(crate) struct EtcdStore<T: Tables> {
-    pub(super) service: Arc<Service<T>>,
+pub(crate) struct EtcdStore {
+    pub(super) service: Arc<Service>,
     pub(super) proposer: Proposer,
     /// A separate proposer for lease renewals. Otherwise leases would expire behind a backlog of writes.
     pub(super) renewals: Proposer,
@@ -35,9 +34,9 @@ pub(crate) struct EtcdStore<T: Tables> {
     lease_slots: Arc<Semaphore>,
 }
 
-impl<T: Tables> EtcdStore<T> {
+impl EtcdStore {
     /// Spawns tasks on the current runtime, which end when the store is dropped.
-    pub(crate) fn start(service: Arc<Service<T>>) -> Arc<EtcdStore<T>> {
+    pub(crate) fn start(service: Arc<Service>) -> Arc<EtcdStore> {
         Arc::new(EtcdStore {
             proposer: Proposer::start(service.clone()),
             renewals: Proposer::start(service.clone()),
@@ -74,7 +73,7 @@ impl<T: Tables> EtcdStore<T> {
     /// Reads on a thread that may wait for the state machine. Renewals need it, so it does not queue behind ranges.
     pub(super) async fn read_leases<R: Send + 'static>(
         &self,
-        read: impl FnOnce(&KvReader<T>) -> R + Send + 'static,
+        read: impl FnOnce(&KvReader) -> R + Send + 'static,
     ) -> Result<R, Error> {
         self.read_blocking(&self.lease_slots, move |kv| Ok(Ok(read(kv)))).await
     }
@@ -90,7 +89,7 @@ impl<T: Tables> EtcdStore<T> {
     async fn read_blocking<R: Send + 'static>(
         &self,
         slots: &Arc<Semaphore>,
-        read: impl FnOnce(&KvReader<T>) -> Result<Result<R, Rejection>, KvError> + Send + 'static,
+        read: impl FnOnce(&KvReader) -> Result<Result<R, Rejection>, KvError> + Send + 'static,
     ) -> Result<R, Error> {
         let (slot, kv) = (slots.clone().acquire_owned().await, self.service.kv.clone());
         // The thread holds the slot, because it goes on when the client cancels.
@@ -101,7 +100,7 @@ impl<T: Tables> EtcdStore<T> {
 }
 
 #[async_trait]
-impl<T: Tables> Store for EtcdStore<T> {
+impl Store for EtcdStore {
     fn node(&self) -> NodeState {
         let (identity, engine) = (&self.service.identity, self.service.log.status().engine);
         NodeState {

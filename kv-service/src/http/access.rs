@@ -7,7 +7,6 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use consensus_api::Tables;
 use hyper::Method;
 use hyper::header::AUTHORIZATION;
 use kv_client::Credentials;
@@ -54,7 +53,7 @@ fn access_of(method: &Method, path: &str) -> Access {
 }
 
 /// Middleware that lets a request reach its handler only if the sender may use the route.
-pub(super) async fn guard<T: Tables>(State(context): SharedContext<T>, request: Request, next: Next) -> Response {
+pub(super) async fn guard(State(context): SharedContext, request: Request, next: Next) -> Response {
     let access = access_of(request.method(), request.uri().path());
     if access == Access::Public {
         return next.run(request).await;
@@ -109,7 +108,7 @@ fn audit(change: impl FnOnce(&mut AuditLine)) {
     let _ = AUDIT.try_with(|line| change(&mut line.borrow_mut()));
 }
 
-impl<T: Tables> Context<T> {
+impl Context {
     /// Checks that the sender of the current request may do this. Call it after the read barrier.
     pub(super) async fn authorize(&self, need: Need<'_>) -> Result<(), ApiError> {
         let principal = principal()?;

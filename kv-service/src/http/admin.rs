@@ -1,7 +1,7 @@
 //! Status, digest and leadership of a node.
 
 use axum::extract::{Request, State};
-use consensus_api::{ReplicaStatus, Role, Tables};
+use consensus_api::{ReplicaStatus, Role};
 use kv_client::protocol::{BallotReply, DigestReply, REDIRECT_PARAMETER, RoleReply, StatusReply, TransferReply};
 use serde_json::json;
 
@@ -16,7 +16,7 @@ use crate::engine_options;
 use crate::members::member_id;
 
 /// `GET /v1/status`.
-pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let identity = context.service.identity;
     let ReplicaStatus { engine_name, engine, applied_index, snapshot_index, .. } = context.service.log.status();
@@ -43,7 +43,7 @@ pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request:
 }
 
 /// `GET /v1/digest`.
-pub(super) async fn digest<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn digest(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let (index, digest) = context.service.log.digest().await.map_err(|error| ApiError::for_read(&error, None))?;
     let digest = digest.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -51,7 +51,7 @@ pub(super) async fn digest<T: Tables>(State(context): SharedContext<T>, request:
 }
 
 /// `POST /v1/leader/transfer`: to `?to=ID`, or to the most advanced voter.
-pub(super) async fn transfer<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn transfer(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &["to", REDIRECT_PARAMETER])?;
     redirect::unless_leader(&context, &request, &query)?;
     let to = query.number("to")?.map(member_id).transpose()?;
@@ -62,7 +62,7 @@ pub(super) async fn transfer<T: Tables>(State(context): SharedContext<T>, reques
 }
 
 /// `POST /v1/leader/campaign`: starts an election at this node, if enough voters respond.
-pub(super) async fn campaign<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn campaign(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     check_election_quorum(&context.service)?;
     let outcome = context.service.log.campaign().await;

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use bytes::Bytes;
-use consensus_api::{NodeId, Tables};
+use consensus_api::NodeId;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, EXPECT, HeaderValue};
@@ -25,18 +25,18 @@ use crate::service::Service;
 /// The maximum number of bytes of a rejected body that are read before the connection is closed.
 const DISCARDED_BYTES_MAX: usize = 64 << 20;
 
-pub(super) type SharedContext<T> = State<Arc<Context<T>>>;
+pub(super) type SharedContext = State<Arc<Context>>;
 pub(super) type ApiResult = Result<Response, ApiError>;
 
-pub(super) struct Context<T: Tables> {
-    pub(super) service: Arc<Service<T>>,
+pub(super) struct Context {
+    pub(super) service: Arc<Service>,
     pub(super) probes: Probes,
     /// The memory budget for large bodies.
     pub(super) memory: BodyMemory,
 }
 
-impl<T: Tables> Context<T> {
-    pub(super) fn new(service: Arc<Service<T>>) -> Context<T> {
+impl Context {
+    pub(super) fn new(service: Arc<Service>) -> Context {
         Context { service, probes: Probes::default(), memory: BodyMemory::default() }
     }
 

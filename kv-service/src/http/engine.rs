@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use consensus_api::{EngineName, LogIndex, ReadMode, Tables};
+use consensus_api::{EngineName, LogIndex, ReadMode};
 use hyper::Method;
 use kv_client::protocol::{
     EngineReply, ErrorCode, MemberReadiness, MemberReply, MembersReply, REDIRECT_PARAMETER, SwitchReply, SwitchRequest,
@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// `GET /v1/engine`.
-pub(super) async fn engine<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn engine(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let status = context.service.log.status();
     read_answer(&EngineReply {
@@ -47,7 +47,7 @@ pub(super) async fn engine<T: Tables>(State(context): SharedContext<T>, request:
 }
 
 /// `POST /v1/engine`.
-pub(super) async fn switch<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn switch(State(context): SharedContext, request: Request) -> ApiResult {
     let SwitchRequest { engine, dry_run, force } = read_request(&context, request).await?;
     audit_detail(&format!("to {engine}, dry run: {dry_run}, force: {force}"));
     let (log, first) = (&context.service.log, context.service.identity.first_engine);
@@ -83,7 +83,7 @@ pub(crate) fn not_ready(members: &[MemberReadiness]) -> Option<String> {
     })
 }
 
-async fn read_request<T: Tables>(context: &Context<T>, request: Request) -> Result<SwitchRequest, ApiError> {
+async fn read_request(context: &Context, request: Request) -> Result<SwitchRequest, ApiError> {
     let query = Query::parse(request.uri(), &[REDIRECT_PARAMETER]);
     if let Err(error) = query.and_then(|query| redirect::unless_leader(context, &request, &query)) {
         return Err(context.reject_after_body(request, error).await);
@@ -109,7 +109,7 @@ fn target(first: EngineName, name: &str) -> Result<EngineName, ApiError> {
 }
 
 /// Waits until every member has the log through `index`, at most until the deadline.
-async fn readiness<T: Tables>(context: &Context<T>, index: LogIndex, deadline: Instant) -> Vec<MemberReadiness> {
+async fn readiness(context: &Context, index: LogIndex, deadline: Instant) -> Vec<MemberReadiness> {
     let service = &context.service;
     let of_member = |member: &MemberReply| MemberReadiness {
         id: member.id,
@@ -129,7 +129,7 @@ async fn readiness<T: Tables>(context: &Context<T>, index: LogIndex, deadline: I
 
 /// Asks the leader for the members and their progress, which only the leader knows. Returns `None` if this node leads,
 /// or if the leader does not respond.
-async fn ask_leader<T: Tables>(context: &Context<T>) -> Option<Vec<MemberReply>> {
+async fn ask_leader(context: &Context) -> Option<Vec<MemberReply>> {
     let identity = context.service.identity;
     let leader = context.leader().filter(|leader| *leader != identity.node)?;
     let endpoint = (context.service.http_address_of)(leader)?;

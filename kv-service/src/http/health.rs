@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::response::Response;
-use consensus_api::{ReadMode, Rejection, ReplicatedLog, RequestError, Stalls, Tables};
+use consensus_api::{ReadMode, Rejection, ReplicatedLog, RequestError, Stalls};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// `GET /health/live`: the engine runs.
-pub(super) async fn live<T: Tables>(State(context): SharedContext<T>) -> Response {
+pub(super) async fn live(State(context): SharedContext) -> Response {
     let stalled = context.service.log.status().stalls.engine;
     if stalled < ENGINE_STALL_MAX {
         return json("{\"live\":true}");
@@ -43,7 +43,7 @@ pub(super) async fn live_without_cluster() -> Response {
 }
 
 /// `GET /health/ready`: a write through this node would succeed now.
-pub(super) async fn ready<T: Tables>(State(context): SharedContext<T>) -> Response {
+pub(super) async fn ready(State(context): SharedContext) -> Response {
     let outcome = check_ready(&context).await;
     let status = context.service.log.status();
     let mut answer = json!({
@@ -63,7 +63,7 @@ pub(super) async fn ready<T: Tables>(State(context): SharedContext<T>) -> Respon
 }
 
 /// Checks that the node is ready. The error says why it is not.
-async fn check_ready<T: Tables>(context: &Context<T>) -> Result<(), String> {
+async fn check_ready(context: &Context) -> Result<(), String> {
     let service = &context.service;
     let status = service.log.status();
     if !service.identity.is_in(&status.engine.membership) {

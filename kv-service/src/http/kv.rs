@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use consensus_api::{Data, Tables};
+use consensus_api::Data;
 use hyper::header::{ALLOW, CONTENT_TYPE, ETAG, HeaderName, HeaderValue};
 use hyper::{StatusCode, Uri};
 use kv_client::protocol::{
@@ -30,7 +30,7 @@ const PREFIX: &str = "/v1/kv/";
 const KEY_METHODS: &str = "GET,HEAD,PUT,DELETE";
 
 /// `GET /v1/kv/{key}`.
-pub(super) async fn get<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn get(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[CONSISTENCY_PARAMETER, REDIRECT_PARAMETER])?;
     sessions::reject_session_headers(request.headers())?;
     let conditions = ReadConditions::parse(request.headers())?;
@@ -50,7 +50,7 @@ pub(super) async fn get<T: Tables>(State(context): SharedContext<T>, request: Re
 }
 
 /// `PUT /v1/kv/{key}`.
-pub(super) async fn put<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn put(State(context): SharedContext, request: Request) -> ApiResult {
     let parameters = [EXPECT_VERSION_PARAMETER, EPHEMERAL_PARAMETER, REDIRECT_PARAMETER];
     let (request, target, query) = read_target(&context, request, &parameters, "").await?;
     let ephemeral = query.flag(EPHEMERAL_PARAMETER)?;
@@ -70,7 +70,7 @@ pub(super) async fn put<T: Tables>(State(context): SharedContext<T>, request: Re
 }
 
 /// `POST /v1/kv/{key}/append`.
-pub(super) async fn append<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn append(State(context): SharedContext, request: Request) -> ApiResult {
     if is_key_without_verb(request.uri()) {
         let message = "POST to a key needs /append at the end: /v1/kv/KEY/append; use PUT to set a value";
         let error = context.reject_after_body(request, ApiError::method_not_allowed(message)).await;
@@ -89,7 +89,7 @@ pub(super) async fn append<T: Tables>(State(context): SharedContext<T>, request:
 }
 
 /// `DELETE /v1/kv/{key}`.
-pub(super) async fn delete<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn delete(State(context): SharedContext, request: Request) -> ApiResult {
     let parameters = [EXPECT_VERSION_PARAMETER, REDIRECT_PARAMETER];
     let (_, Target { key, conditions, session }, _) = read_target(&context, request, &parameters, "").await?;
     let command = match conditions.as_expect() {
@@ -122,8 +122,8 @@ struct Target {
 
 /// Parses a write except for its body. An error is returned only after the body was read, so that the client receives
 /// it.
-async fn read_target<T: Tables>(
-    context: &Arc<Context<T>>,
+async fn read_target(
+    context: &Arc<Context>,
     request: Request,
     parameters: &[&str],
     verb: &str,
@@ -134,8 +134,8 @@ async fn read_target<T: Tables>(
     }
 }
 
-fn parse_target<T: Tables>(
-    context: &Arc<Context<T>>,
+fn parse_target(
+    context: &Arc<Context>,
     request: &Request,
     parameters: &[&str],
     verb: &str,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, Request, State};
-use consensus_api::{EngineStatus, Member, NodeId, Tables};
+use consensus_api::{EngineStatus, Member, NodeId};
 use kv_client::protocol::{
     FounderReply, MemberAddedReply, MemberReply, MemberRequest, MembersReply, REDIRECT_PARAMETER, TIMEOUT_PARAMETER,
 };
@@ -27,14 +27,14 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// `GET /v1/members`.
-pub(super) async fn members<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn members(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[REDIRECT_PARAMETER])?;
     redirect::unless_leader(&context, &request, &query)?;
     read_answer(&reply(&context))
 }
 
 /// `POST /v1/members`: adds a member, promotes a learner, or changes a member's address or priority.
-pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn add(State(context): SharedContext, request: Request) -> ApiResult {
     let deadline = match deadline(&context, &request) {
         Ok(deadline) => deadline,
         Err(error) => return Err(context.reject_after_body(request, error).await),
@@ -68,11 +68,7 @@ pub(super) async fn add<T: Tables>(State(context): SharedContext<T>, request: Re
 }
 
 /// `DELETE /v1/members/{id}`.
-pub(super) async fn remove<T: Tables>(
-    State(context): SharedContext<T>,
-    Path(id): Path<String>,
-    request: Request,
-) -> ApiResult {
+pub(super) async fn remove(State(context): SharedContext, Path(id): Path<String>, request: Request) -> ApiResult {
     let deadline = deadline(&context, &request)?;
     let node = member_id(id.parse().unwrap_or(0))?;
     let principal = principal()?;
@@ -86,7 +82,7 @@ pub(super) async fn remove<T: Tables>(
 
 /// Returns the members and their progress, as this node knows them. A node that was removed is not among them, even if
 /// it has not received that change.
-pub(super) fn members_of<T: Tables>(service: &Service<T>, status: &EngineStatus) -> Vec<MemberReply> {
+pub(super) fn members_of(service: &Service, status: &EngineStatus) -> Vec<MemberReply> {
     let EngineStatus { membership, progress, commit_index, last_index, leader, .. } = status;
     let member = |(node, member): (&NodeId, &Member)| {
         let matched = if *node == service.identity.node { Some(last_index) } else { progress.get(node) };
@@ -107,7 +103,7 @@ pub(super) fn members_of<T: Tables>(service: &Service<T>, status: &EngineStatus)
     members.map(member).collect()
 }
 
-fn reply<T: Tables>(context: &Context<T>) -> MembersReply {
+fn reply(context: &Context) -> MembersReply {
     let identity = context.service.identity;
     let status = context.service.log.status().engine;
     MembersReply {
@@ -120,7 +116,7 @@ fn reply<T: Tables>(context: &Context<T>) -> MembersReply {
 }
 
 /// Returns the deadline of the change.
-fn deadline<T: Tables>(context: &Arc<Context<T>>, request: &Request) -> Result<Instant, ApiError> {
+fn deadline(context: &Arc<Context>, request: &Request) -> Result<Instant, ApiError> {
     let query = Query::parse(request.uri(), &[TIMEOUT_PARAMETER, REDIRECT_PARAMETER])?;
     redirect::unless_leader(context, request, &query)?;
     let timeout = match query.number(TIMEOUT_PARAMETER)? {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use consensus_api::Tables;
 use hyper::header::{ACCEPT, CONTENT_TYPE, VARY};
 use hyper::{Method, StatusCode};
 
@@ -14,7 +13,7 @@ use super::errors::ApiError;
 use super::query::Query;
 use crate::metrics::{Format, Interface, Observed, Operation, Outcome, Reading, Timer};
 
-pub(super) async fn metrics<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn metrics(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let accept = request.headers().get(ACCEPT).and_then(|accept| accept.to_str().ok());
     let format = Format::accepted(accept.unwrap_or_default());

@@ -53,7 +53,6 @@ use std::sync::Arc;
 use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::{any, get};
-use consensus_api::Tables;
 use kv_client::protocol::ErrorCode;
 
 use crate::service::Service;
@@ -71,10 +70,10 @@ pub(crate) use tls::HTTPS_REQUIRED;
 pub(crate) use web_pages::HostNames;
 
 /// Returns the routes of a running node.
-pub fn router<T: Tables>(service: Arc<Service<T>>) -> Router {
+pub fn router(service: Arc<Service>) -> Router {
     let context = Arc::new(Context::new(service.clone()));
-    routes::routes::<T>()
-        .route_layer(from_fn_with_state(context.clone(), access::guard::<T>))
+    routes::routes()
+        .route_layer(from_fn_with_state(context.clone(), access::guard))
         .route("/v1/kv/", any(|| async { ApiError::from(kv_machine::CommandError::EmptyKey) }))
         .fallback(|| async { ApiError::no_such_path() })
         .method_not_allowed_fallback(|uri: hyper::Uri| async move { kv::method_not_allowed(&uri) })

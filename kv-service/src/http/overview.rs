@@ -1,7 +1,7 @@
 //! `GET /v1/overview`: the data of the web page. It is public, so it contains no key, value, session id or user.
 
 use axum::extract::{Request, State};
-use consensus_api::{NodeId, Role, Tables};
+use consensus_api::{NodeId, Role};
 use serde::Serialize;
 
 use super::context::{ApiResult, SharedContext, read_answer};
@@ -46,7 +46,7 @@ struct LogOverview {
     missing_entries: u64,
 }
 
-pub(super) async fn overview<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn overview(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let (service, now) = (&context.service, Reading::of(&context.service));
     let (engine, history) = (&now.status.engine, &service.observed.history);

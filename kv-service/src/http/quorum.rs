@@ -1,6 +1,6 @@
 //! The sizes of quorums, and why there is no leader, as far as one node can tell: it was removed, or too few voters run.
 
-use consensus_api::{Tables, WriteQuorum};
+use consensus_api::WriteQuorum;
 use kv_client::protocol::{ErrorCode, MemberReply, QuorumReply, QuorumsReply};
 
 use super::errors::ApiError;
@@ -27,7 +27,7 @@ pub(super) fn check_write_quorum(own: WriteQuorum, expected: Option<u8>) -> Resu
 }
 
 /// Rejects an election that this node cannot win. It would depose a leader that may still have its write quorum.
-pub(super) fn check_election_quorum<T: Tables>(service: &Service<T>) -> Result<(), ApiError> {
+pub(super) fn check_election_quorum(service: &Service) -> Result<(), ApiError> {
     let engine = service.log.status().engine;
     let quorums = quorums_of(service.initial.write_quorum, engine.membership.voters.len());
     let cause = missing_quorum(&members_of(service, &engine), quorums, |id| id == service.identity.node.0);
@@ -36,7 +36,7 @@ pub(super) fn check_election_quorum<T: Tables>(service: &Service<T>) -> Result<(
 
 /// If a request was rejected for lack of a leader or a quorum, replaces the reason with the underlying cause, if this
 /// node sees it.
-pub(crate) fn explain<T: Tables>(service: &Service<T>, error: ApiError) -> ApiError {
+pub(crate) fn explain(service: &Service, error: ApiError) -> ApiError {
     if !matches!(error.code, ErrorCode::NoLeader | ErrorCode::NoQuorum) {
         return error;
     }

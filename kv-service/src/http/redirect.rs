@@ -3,7 +3,7 @@
 //! The membership has no HTTP addresses. Nodes exchange them when they connect.
 
 use axum::extract::Request;
-use consensus_api::{Role, Tables};
+use consensus_api::Role;
 use hyper::http::uri::Authority;
 use kv_client::protocol::{ErrorCode, REDIRECT_PARAMETER};
 
@@ -13,7 +13,7 @@ use super::query::Query;
 use crate::caller::Caller;
 
 /// Returns a redirect if the request asks for it and this node does not lead. It never leads from HTTPS to plain HTTP.
-pub(super) fn unless_leader<T: Tables>(context: &Context<T>, request: &Request, query: &Query) -> Result<(), ApiError> {
+pub(super) fn unless_leader(context: &Context, request: &Request, query: &Query) -> Result<(), ApiError> {
     if !query.flag(REDIRECT_PARAMETER)? {
         return Ok(());
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::Router;
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, MethodRouter, on};
-use consensus_api::Tables;
 
 use super::context::Context;
 use super::{
@@ -13,12 +12,12 @@ use super::{
 };
 
 /// A method of a path. `GET` includes `HEAD`.
-pub(super) struct Operation<T: Tables> {
+pub(super) struct Operation {
     #[cfg(test)]
     pub(super) method: Method,
     /// The path as it appears in the OpenAPI document.
     pub(super) path: &'static str,
-    handler: MethodRouter<Arc<Context<T>>>,
+    handler: MethodRouter<Arc<Context>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +39,9 @@ impl Method {
     }
 }
 
-fn operation<T, H, A>(method: Method, path: &'static str, handler: H) -> Operation<T>
+fn operation<H, A>(method: Method, path: &'static str, handler: H) -> Operation
 where
-    T: Tables,
-    H: Handler<A, Arc<Context<T>>>,
+    H: Handler<A, Arc<Context>>,
     A: 'static,
 {
     Operation {
@@ -54,45 +52,45 @@ where
     }
 }
 
-pub(super) fn operations<T: Tables>() -> Vec<Operation<T>> {
+pub(super) fn operations() -> Vec<Operation> {
     use Method::{Delete, Get, Post, Put};
     vec![
-        operation(Get, "/v1/kv/{key}", kv::get::<T>),
-        operation(Put, "/v1/kv/{key}", kv::put::<T>),
-        operation(Delete, "/v1/kv/{key}", kv::delete::<T>),
-        operation(Post, "/v1/kv/{key}/append", kv::append::<T>),
-        operation(Get, "/v1/kv", scan::scan::<T>),
-        operation(Post, "/v1/txn", txn::txn::<T>),
-        operation(Get, "/v1/watch", watch::watch::<T>),
-        operation(Post, "/v1/sessions", sessions::open::<T>),
-        operation(Get, "/v1/sessions", sessions::list::<T>),
-        operation(Post, "/v1/sessions/{id}/keep-alive", sessions::keep_alive::<T>),
-        operation(Delete, "/v1/sessions/{id}", sessions::end::<T>),
-        operation(Get, "/v1/status", admin::status::<T>),
-        operation(Get, "/v1/digest", admin::digest::<T>),
-        operation(Get, "/v1/members", members::members::<T>),
-        operation(Post, "/v1/members", members::add::<T>),
-        operation(Delete, "/v1/members/{id}", members::remove::<T>),
-        operation(Post, "/v1/leader/transfer", admin::transfer::<T>),
-        operation(Post, "/v1/leader/campaign", admin::campaign::<T>),
-        operation(Get, "/v1/engine", engine::engine::<T>),
-        operation(Post, "/v1/engine", engine::switch::<T>),
-        operation(Get, "/v1/auth", users::status::<T>),
-        operation(Post, "/v1/auth", users::change::<T>),
-        operation(Get, "/v1/users", users::list::<T>),
-        operation(Get, "/v1/snapshot", snapshot::download::<T>),
-        operation(Post, "/v1/snapshot", snapshot::take::<T>),
+        operation(Get, "/v1/kv/{key}", kv::get),
+        operation(Put, "/v1/kv/{key}", kv::put),
+        operation(Delete, "/v1/kv/{key}", kv::delete),
+        operation(Post, "/v1/kv/{key}/append", kv::append),
+        operation(Get, "/v1/kv", scan::scan),
+        operation(Post, "/v1/txn", txn::txn),
+        operation(Get, "/v1/watch", watch::watch),
+        operation(Post, "/v1/sessions", sessions::open),
+        operation(Get, "/v1/sessions", sessions::list),
+        operation(Post, "/v1/sessions/{id}/keep-alive", sessions::keep_alive),
+        operation(Delete, "/v1/sessions/{id}", sessions::end),
+        operation(Get, "/v1/status", admin::status),
+        operation(Get, "/v1/digest", admin::digest),
+        operation(Get, "/v1/members", members::members),
+        operation(Post, "/v1/members", members::add),
+        operation(Delete, "/v1/members/{id}", members::remove),
+        operation(Post, "/v1/leader/transfer", admin::transfer),
+        operation(Post, "/v1/leader/campaign", admin::campaign),
+        operation(Get, "/v1/engine", engine::engine),
+        operation(Post, "/v1/engine", engine::switch),
+        operation(Get, "/v1/auth", users::status),
+        operation(Post, "/v1/auth", users::change),
+        operation(Get, "/v1/users", users::list),
+        operation(Get, "/v1/snapshot", snapshot::download),
+        operation(Post, "/v1/snapshot", snapshot::take),
         operation(Get, "/v1/openapi.json", openapi::document),
         operation(Get, "/", page::page),
-        operation(Get, "/v1/overview", overview::overview::<T>),
-        operation(Get, "/metrics", metrics::metrics::<T>),
-        operation(Get, "/health/live", health::live::<T>),
-        operation(Get, "/health/ready", health::ready::<T>),
+        operation(Get, "/v1/overview", overview::overview),
+        operation(Get, "/metrics", metrics::metrics),
+        operation(Get, "/health/live", health::live),
+        operation(Get, "/health/ready", health::ready),
     ]
 }
 
-pub(super) fn routes<T: Tables>() -> Router<Arc<Context<T>>> {
-    let add = |router: Router<_>, operation: Operation<T>| router.route(pattern(operation.path), operation.handler);
+pub(super) fn routes() -> Router<Arc<Context>> {
+    let add = |router: Router<_>, operation: Operation| router.route(pattern(operation.path), operation.handler);
     operations().into_iter().fold(Router::new(), add)
 }
 

@@ -4,7 +4,6 @@
 
 use axum::extract::{Request, State};
 use bytes::Bytes;
-use consensus_api::Tables;
 use kv_client::protocol::{
     CONSISTENCY_PARAMETER, END_PARAMETER, LIMIT_PARAMETER, PREFIX_PARAMETER, REDIRECT_PARAMETER, START_PARAMETER,
 };
@@ -25,7 +24,7 @@ const ITEMS_MAX: u64 = 1000;
 /// The page size if the request has no limit.
 const ITEMS_DEFAULT: u64 = 100;
 
-pub(super) async fn scan<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn scan(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &PARAMETERS)?;
     sessions::reject_session_headers(request.headers())?;
     let limit = query.number(LIMIT_PARAMETER)?.unwrap_or(ITEMS_DEFAULT);

@@ -13,7 +13,6 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::extract::{Path, Request, State};
-use consensus_api::Tables;
 use hyper::header::{HeaderValue, LOCATION};
 use hyper::{HeaderMap, StatusCode};
 use kv_client::protocol::{
@@ -69,7 +68,7 @@ pub(super) fn reject_session_headers(headers: &HeaderMap) -> Result<(), ApiError
 }
 
 /// `POST /v1/sessions`: opens a session.
-pub(super) async fn open<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn open(State(context): SharedContext, request: Request) -> ApiResult {
     // Requests that do not come through a connection have no address.
     let client = request.extensions().get().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |caller: &Caller| caller.address);
     let ttl_ms = ttl_ms(&context, request).await?.unwrap_or(SESSION_TTL_MS_DEFAULT);
@@ -107,11 +106,7 @@ pub(crate) fn log_rejected_session(client: IpAddr, reason: &str) {
 }
 
 /// `POST /v1/sessions/{id}/keep-alive`: renews a session.
-pub(super) async fn keep_alive<T: Tables>(
-    State(context): SharedContext<T>,
-    Path(id): Path<String>,
-    request: Request,
-) -> ApiResult {
+pub(super) async fn keep_alive(State(context): SharedContext, Path(id): Path<String>, request: Request) -> ApiResult {
     let ttl_ms = ttl_ms(&context, request).await?;
     let session: SessionId = id.parse().map_err(|error: SessionIdError| ApiError::from(error))?;
     match context.write(Command::KeepAlive { session, ttl_ms, acked_below: 0 }, None).await {
@@ -129,7 +124,7 @@ pub(super) async fn keep_alive<T: Tables>(
 }
 
 /// Checks the request, and reads the time to live that it asks for.
-async fn ttl_ms<T: Tables>(context: &Context<T>, request: Request) -> Result<Option<u64>, ApiError> {
+async fn ttl_ms(context: &Context, request: Request) -> Result<Option<u64>, ApiError> {
     let checked = Query::parse(request.uri(), &[REDIRECT_PARAMETER])
         .and_then(|query| redirect::unless_leader(context, &request, &query));
     if let Err(error) = checked {
@@ -145,7 +140,7 @@ async fn ttl_ms<T: Tables>(context: &Context<T>, request: Request) -> Result<Opt
 }
 
 /// `GET /v1/sessions`: lists the open sessions, one page at a time.
-pub(super) async fn list<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn list(State(context): SharedContext, request: Request) -> ApiResult {
     let known = [AFTER_PARAMETER, LIMIT_PARAMETER, CONSISTENCY_PARAMETER, REDIRECT_PARAMETER];
     let query = Query::parse(request.uri(), &known)?;
     reject_session_headers(request.headers())?;
@@ -163,11 +158,7 @@ pub(super) async fn list<T: Tables>(State(context): SharedContext<T>, request: R
 }
 
 /// `DELETE /v1/sessions/{id}`: ends a session. Does nothing if it is not open.
-pub(super) async fn end<T: Tables>(
-    State(context): SharedContext<T>,
-    Path(id): Path<String>,
-    request: Request,
-) -> ApiResult {
+pub(super) async fn end(State(context): SharedContext, Path(id): Path<String>, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[REDIRECT_PARAMETER])?;
     redirect::unless_leader(&context, &request, &query)?;
     let session = id.parse().map_err(|error: SessionIdError| ApiError::from(error))?;

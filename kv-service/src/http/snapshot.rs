@@ -5,7 +5,7 @@
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use consensus_api::{SnapshotId, Tables};
+use consensus_api::SnapshotId;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use kv_client::protocol::{CONSISTENCY_PARAMETER, SNAPSHOT_ID_PARAMETER, SNAPSHOT_INDEX_HEADER, SnapshotReply};
 
@@ -15,7 +15,7 @@ use super::query::Query;
 use crate::backup::{self, find, snapshots_of};
 
 /// `POST /v1/snapshot`: takes a snapshot. It contains every acknowledged write, except with `?consistency=stale`.
-pub(super) async fn take<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn take(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[CONSISTENCY_PARAMETER])?;
     let snapshots = snapshots_of(&context.service)?;
     context.barrier(&query).await?;
@@ -28,7 +28,7 @@ pub(super) async fn take<T: Tables>(State(context): SharedContext<T>, request: R
 }
 
 /// `GET /v1/snapshot`: downloads the newest snapshot, or the one with `?id=`.
-pub(super) async fn download<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn download(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[SNAPSHOT_ID_PARAMETER])?;
     let wanted = query.bytes(SNAPSHOT_ID_PARAMETER).map(|id| id_of(&id)).transpose()?;
     let snapshots = snapshots_of(&context.service)?.clone();

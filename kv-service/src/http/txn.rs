@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use consensus_api::Tables;
 use hyper::header::{IF_MATCH, IF_NONE_MATCH};
 use kv_client::protocol::REDIRECT_PARAMETER;
 use kv_machine::{Command, Reply, SessionTag, Txn, TxnReply};
@@ -18,7 +17,7 @@ use super::{redirect, sessions};
 /// between nodes.
 const BODY_BYTES_MAX: usize = 8 << 20;
 
-pub(super) async fn txn<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn txn(State(context): SharedContext, request: Request) -> ApiResult {
     let session = match check_head(&context, &request) {
         Ok(session) => session,
         Err(error) => return Err(context.reject_after_body(request, error).await),
@@ -39,7 +38,7 @@ pub(super) async fn txn<T: Tables>(State(context): SharedContext<T>, request: Re
 }
 
 /// Checks everything before the body. Returns the transaction's session and number, if it has them.
-fn check_head<T: Tables>(context: &Arc<Context<T>>, request: &Request) -> Result<Option<SessionTag>, ApiError> {
+fn check_head(context: &Arc<Context>, request: &Request) -> Result<Option<SessionTag>, ApiError> {
     let query = Query::parse(request.uri(), &[REDIRECT_PARAMETER])?;
     if request.headers().contains_key(IF_MATCH) || request.headers().contains_key(IF_NONE_MATCH) {
         let message = "a transaction takes no If-Match or If-None-Match; use \"compare\" instead";

@@ -1,7 +1,7 @@
 //! Reads and changes users and their roles.
 
 use axum::extract::{Request, State};
-use consensus_api::{Data, Tables};
+use consensus_api::Data;
 use kv_client::protocol::{AuthReply, AuthRequest, Consistency, UserReply, UsersReply};
 use kv_machine::UserRole;
 
@@ -14,7 +14,7 @@ use crate::auth::Need;
 const BODY_BYTES_MAX: usize = 8 << 10;
 
 /// `GET /v1/auth`.
-pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     context.wait_until_consistent(Consistency::Linearizable).await?;
     context.authorize(Need::User).await?;
@@ -24,7 +24,7 @@ pub(super) async fn status<T: Tables>(State(context): SharedContext<T>, request:
 }
 
 /// `GET /v1/users`.
-pub(super) async fn list<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn list(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     context.wait_until_consistent(Consistency::Linearizable).await?;
     context.authorize(Need::CLUSTER_ADMIN).await?;
@@ -39,7 +39,7 @@ pub(super) async fn list<T: Tables>(State(context): SharedContext<T>, request: R
 }
 
 /// `POST /v1/auth`.
-pub(super) async fn change<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn change(State(context): SharedContext, request: Request) -> ApiResult {
     if let Err(error) = Query::parse(request.uri(), &[]) {
         return Err(context.reject_after_body(request, error).await);
     }

@@ -17,7 +17,6 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use bytes::Bytes;
-use consensus_api::Tables;
 use futures_util::{Stream, stream};
 use hyper::HeaderMap;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
@@ -33,7 +32,7 @@ use super::query::Query;
 use super::sessions::reject_session_headers;
 use crate::watch::{WatchError, WatchFormat, Watcher, push_event};
 
-pub(super) async fn watch<T: Tables>(State(context): SharedContext<T>, request: Request) -> ApiResult {
+pub(super) async fn watch(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[PREFIX_PARAMETER, FROM_REVISION_PARAMETER])?;
     reject_session_headers(request.headers())?;
     let from_revision = query.number(FROM_REVISION_PARAMETER)?;
@@ -73,7 +72,7 @@ impl From<WatchError> for ApiError {
 }
 
 /// Returns the response body of a watch: its start, the changes, and why it ended.
-fn event_stream<T: Tables>(watcher: Watcher<T>) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
+fn event_stream(watcher: Watcher) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
     stream::unfold((Some(watcher), true), |(watcher, is_start)| async move {
         let mut watcher = watcher?;
         let events = if is_start { watcher.progress() } else { watcher.next().await };

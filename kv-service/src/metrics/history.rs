@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use consensus_api::Tables;
 use futures_util::{StreamExt, stream};
 use replica::Histogram;
 use serde::Serialize;
@@ -142,7 +141,7 @@ fn push<T>(items: &mut VecDeque<T>, item: T, items_max: usize) {
 }
 
 /// Reads the node's state each second and at each change of its role. Never completes.
-pub(crate) async fn record_history<T: Tables>(service: Arc<Service<T>>) {
+pub(crate) async fn record_history(service: Arc<Service>) {
     let mut role_changes = service.log.events().chain(stream::pending());
     let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

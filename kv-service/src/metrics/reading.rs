@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use consensus_api::{NodeId, ReplicaStatus, Tables};
+use consensus_api::{NodeId, ReplicaStatus};
 use replica::Histogram;
 
 use super::Counts;
@@ -43,7 +43,7 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    pub(crate) fn of<T: Tables>(service: &Service<T>) -> Reading {
+    pub(crate) fn of(service: &Service) -> Reading {
         let observed = &service.observed;
         if let Some(count) = service.kv.try_session_count() {
             observed.sessions.store(count as u64, Ordering::Relaxed);

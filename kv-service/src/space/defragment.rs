@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use consensus_api::Tables;
 use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot};
 
 use super::{on_disk, reclaim};
@@ -31,7 +30,7 @@ impl Defragmenter {
     }
 }
 
-impl<T: Tables> Service<T> {
+impl Service {
     /// Returns once this node's files are compacted.
     pub(crate) async fn defragment(&self) -> Result<(), ServiceError> {
         let is_in_memory = self.snapshots.is_none();
@@ -45,14 +44,14 @@ impl<T: Tables> Service<T> {
     }
 }
 
-pub(super) async fn serve<T: Tables>(service: &Service<T>, disk: &Arc<dyn Disk>, request: Request) {
+pub(super) async fn serve(service: &Service, disk: &Arc<dyn Disk>, request: Request) {
     if !request.is_closed() {
         // The client may have gone.
         let _ = request.send(compact(service, disk).await);
     }
 }
 
-async fn compact<T: Tables>(service: &Service<T>, disk: &Arc<dyn Disk>) -> Result<(), ServiceError> {
+async fn compact(service: &Service, disk: &Arc<dyn Disk>) -> Result<(), ServiceError> {
     // This writes the latest deletions to the tables.
     service.log.snapshot().await?;
     on_disk(disk, |disk| disk.compact_log()).await?;

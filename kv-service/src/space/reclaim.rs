@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{EngineStatus, LogIndex, NodeId, ReadMode, ReplicatedLog, Tables};
+use consensus_api::{EngineStatus, LogIndex, NodeId, ReadMode, ReplicatedLog};
 use tokio::time::{Instant, sleep};
 
 use super::{Warning, defragment, on_disk};
@@ -56,7 +56,7 @@ impl Schedule {
 
 /// Keeps the reserve allocated, and reclaims space whenever the disk is nearly full and there may be some to gain. It
 /// also defragments, so that only one compaction runs at a time.
-pub(super) async fn run<T: Tables>(service: &Service<T>, disk: &Arc<dyn Disk>) {
+pub(super) async fn run(service: &Service, disk: &Arc<dyn Disk>) {
     let mut measurements = service.space.subscribe();
     let (mut no_reserve, mut failure) = (Warning::default(), Warning::default());
     let (mut trimmed_at_bytes, mut schedule, mut lagging) = (0, Schedule::default(), Lagging::new());
@@ -91,11 +91,7 @@ pub(super) async fn run<T: Tables>(service: &Service<T>, disk: &Arc<dyn Disk>) {
     }
 }
 
-async fn compact<T: Tables>(
-    service: &Service<T>,
-    disk: &Arc<dyn Disk>,
-    lagging: &mut Lagging,
-) -> Result<(), ServiceError> {
+async fn compact(service: &Service, disk: &Arc<dyn Disk>, lagging: &mut Lagging) -> Result<(), ServiceError> {
     // Another program could take the reserve meanwhile, so it stays if the margin is mostly there.
     let DiskSpace { available_bytes, margin_bytes, required_bytes, .. } = service.space.borrow().disk;
     if available_bytes < ROOM_BYTES_MIN.max(required_bytes - margin_bytes / 4) {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Rejection, RequestError, Tables};
+use consensus_api::{Rejection, RequestError};
 use kv_client::protocol::Consistency;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -38,13 +38,13 @@ impl Contact {
 
     /// Waits until this node has applied every write that was acknowledged before the call. The timeout is long enough
     /// to elect another leader.
-    pub(super) async fn read<T: Tables>(&self, service: &Service<T>) -> Result<(), RequestError> {
+    pub(super) async fn read(&self, service: &Service) -> Result<(), RequestError> {
         let timeout = TIMEOUT_MIN.max(4 * self.election_timeout);
         service.wait_until_consistent(Consistency::Linearizable, timeout).await
     }
 
     /// Makes sure that a read succeeds now, or did so a moment ago. All watchers share one read at a time.
-    pub(super) async fn check<T: Tables>(&self, service: &Service<T>) -> Result<(), RequestError> {
+    pub(super) async fn check(&self, service: &Service) -> Result<(), RequestError> {
         let since = Instant::now();
         let mut last = self.last.lock().await;
         if let Some((at, outcome)) = &*last

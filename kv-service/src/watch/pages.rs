@@ -13,7 +13,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Tables;
 use kv_client::WatchPosition;
 use kv_machine::{ChangePosition, Changes, KeyRange, KvReader, ScanLimits};
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
@@ -81,11 +80,7 @@ enum NoPage {
 impl Pages {
     /// Returns the changes after a position, or `None` if there is no newer revision. If another watcher is reading or
     /// sending that page, returns the same page, which may end before the newest revision.
-    pub(super) async fn get<T: Tables>(
-        &self,
-        kv: &KvReader<T>,
-        key: PageKey,
-    ) -> Result<Option<SharedPage>, WatchError> {
+    pub(super) async fn get(&self, kv: &KvReader, key: PageKey) -> Result<Option<SharedPage>, WatchError> {
         let cell = self.cell(&key);
         match cell.get_or_try_init(|| self.read(kv, &key)).await.map(drop) {
             Ok(()) => Ok(Some(SharedPage(cell))),
@@ -108,7 +103,7 @@ impl Pages {
         cell
     }
 
-    async fn read<T: Tables>(&self, kv: &KvReader<T>, key: &PageKey) -> Result<Page, NoPage> {
+    async fn read(&self, kv: &KvReader, key: &PageKey) -> Result<Page, NoPage> {
         let (mut bytes_max, mut room) = (PAGE_BYTES_MAX, None);
         loop {
             let (kv, key) = (kv.clone(), key.clone());
@@ -150,7 +145,7 @@ enum Read {
     },
 }
 
-fn read_page<T: Tables>(kv: &KvReader<T>, key: &PageKey, bytes_max: usize) -> Result<Read, NoPage> {
+fn read_page(kv: &KvReader, key: &PageKey, bytes_max: usize) -> Result<Read, NoPage> {
     let PageKey { format, range, from } = key;
     let position = ChangePosition { revision: from.revision, changes_read: from.delivered };
     let limits = ScanLimits { items_max: usize::MAX, bytes_max };

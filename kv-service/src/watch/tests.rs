@@ -5,7 +5,6 @@
 use consensus_api::{Member, Membership, NodeId, Rejection, StoreId};
 use kv_client::wire::{FrameReader, WatchEvent};
 use kv_machine::{Command, Expect, KvLimits, Operation, Txn};
-use storage_memory::MemoryTables;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -19,7 +18,7 @@ const LARGE: usize = 1 << 20;
 
 struct Node {
     log: Arc<FakeLog>,
-    service: Arc<Service<MemoryTables>>,
+    service: Arc<Service>,
 }
 
 impl Node {
@@ -47,7 +46,7 @@ impl Node {
         self.run(Command::Put { key, value, expect: Expect::Any }).await;
     }
 
-    async fn watch(&self, prefix: &str, from: WatchPosition) -> Result<Watcher<MemoryTables>, WatchError> {
+    async fn watch(&self, prefix: &str, from: WatchPosition) -> Result<Watcher, WatchError> {
         let range = KeyRange::prefix(prefix.to_owned());
         Watcher::start(self.service.clone(), anonymous(), range, Some(from), WatchFormat::Frame).await
     }

@@ -67,7 +67,7 @@ impl Slowness {
 #[derive(Debug)]
 pub(crate) struct Process<P: Protocol> {
     pub(crate) core: Core<P>,
-    pub(crate) machine: KvMachine<MemoryTables>,
+    pub(crate) machine: KvMachine,
     requests: u64,
     /// Writes that the engine has issued and the disk has not performed.
     pub(crate) writes: VecDeque<Write>,

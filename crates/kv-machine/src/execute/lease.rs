@@ -1,6 +1,6 @@
 //! Executes lease commands. Leases and sessions share the limit on the records that one entry removes.
 
-use consensus_api::{Ballot, LogTime, Tables};
+use consensus_api::{Ballot, LogTime};
 use kv_api::mvcc::{LeaseCommand, LeaseId, Outcome, Rejection};
 use kv_api::{BATCH_WRITTEN_BYTES_MAX, CommandError, Quantity};
 
@@ -14,7 +14,7 @@ const ENTRY_FULL: CommandError = CommandError::TooLarge {
     limit: BATCH_WRITTEN_BYTES_MAX as u64,
 };
 
-impl<T: Tables> Executor<'_, T> {
+impl Executor<'_> {
     /// Executes the command, and keeps its changes.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! Executes the commands of [`kv_api::mvcc`].
 
-use consensus_api::{NodeId, Tables};
+use consensus_api::NodeId;
 use kv_api::mvcc::{Command, Op, Outcome, Rejection, Reply};
 use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
 
@@ -25,7 +25,7 @@ impl From<OpError> for ExecuteError {
     }
 }
 
-impl<T: Tables> Executor<'_, T> {
+impl Executor<'_> {
     pub(super) fn stage_mvcc(&mut self, command: Command) -> Result<Reply, ExecuteError> {
         if self.revision == 0 && !matches!(command, Command::Publish { .. }) {
             let mut state = self.overlay.store().write();

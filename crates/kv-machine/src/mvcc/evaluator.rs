@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use consensus_api::{Data, Tables};
+use consensus_api::Data;
 use kv_api::mvcc::{
     Compare, DeleteRange, KEY_WORK_BYTES, LeaseId, Op, Outcome, Put, Range, Rejection, Reply, SortBy, Target, Txn,
     VALUE_WORK_BYTES,
@@ -40,9 +40,9 @@ impl Budget {
     }
 }
 
-pub(crate) struct Evaluator<'a, 's, T> {
-    store: &'s Store<T>,
-    overlay: &'a mut Overlay<'s, T>,
+pub(crate) struct Evaluator<'a, 's> {
+    store: &'s Store,
+    overlay: &'a mut Overlay<'s>,
     check_lease: CheckLease<'a>,
     /// The state before the operation.
     view: View,
@@ -53,8 +53,8 @@ pub(crate) struct Evaluator<'a, 's, T> {
     work: Budget,
 }
 
-impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
-    pub(crate) fn for_command(overlay: &'a mut Overlay<'s, T>, check_lease: CheckLease<'a>) -> Self {
+impl<'a, 's> Evaluator<'a, 's> {
+    pub(crate) fn for_command(overlay: &'a mut Overlay<'s>, check_lease: CheckLease<'a>) -> Self {
         let store = overlay.store();
         let state = store.read();
         Evaluator {
@@ -69,7 +69,7 @@ impl<'a, 's, T: Tables> Evaluator<'a, 's, T> {
         }
     }
 
-    pub(super) fn for_read(overlay: &'a mut Overlay<'s, T>) -> Self {
+    pub(super) fn for_read(overlay: &'a mut Overlay<'s>) -> Self {
         let mut evaluator = Evaluator::for_command(overlay, &|_| unreachable!("a read puts no key"));
         evaluator.is_command = false;
         evaluator.result.bytes_max = READ_RESULT_BYTES_MAX;

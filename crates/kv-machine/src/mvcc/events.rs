@@ -1,6 +1,5 @@
 //! Reads pages of events for watches. Unlike the pages of [`changes`](crate::changes), they contain whole revisions.
 
-use consensus_api::Tables;
 use kv_api::mvcc::{Event, EventPage, EventQuery, Rejection};
 use kv_api::{Change, Item, Quantity};
 
@@ -14,11 +13,7 @@ const PAGE_CHANGES: usize = 4096;
 const REVISION_BYTES_MAX: usize = 256 << 20;
 
 /// Reads a page. Revisions before `compacted` are rejected, and the events at `compacted` have no previous items.
-pub(super) fn read<T: Tables>(
-    history: &History<'_, T>,
-    query: &EventQuery,
-    compacted: u64,
-) -> Result<EventPage, OpError> {
+pub(super) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) -> Result<EventPage, OpError> {
     if query.from_revision < compacted {
         return Err(Rejection::Compacted { first_revision: compacted }.into());
     }
@@ -60,7 +55,7 @@ pub(super) fn read<T: Tables>(
     Ok(EventPage { events, next_revision: revision + 1 })
 }
 
-fn event_of<T: Tables>(history: &History<'_, T>, record: Record, with_previous: bool) -> Result<Event, OpError> {
+fn event_of(history: &History<'_>, record: Record, with_previous: bool) -> Result<Event, OpError> {
     let previous = if with_previous { history.previous(&record)? } else { None };
     let Record { revision, key, item, .. } = record;
     let item = item.map(|item| item.load(history.store, &key)).transpose()?;

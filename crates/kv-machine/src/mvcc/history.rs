@@ -4,12 +4,12 @@ use std::ops::{ControlFlow, Range};
 use std::sync::RwLockReadGuard;
 
 use bytes::Bytes;
-use consensus_api::Tables;
 use kv_api::mvcc::Rejection;
 use kv_api::{Change, Item, KeyRange};
 
 use super::OpError;
 use super::view::LazyItem;
+use crate::any_tables::AnyTables;
 use crate::change::{StoredChange, StoredValue, number_in};
 use crate::error::KvError;
 use crate::records;
@@ -52,20 +52,20 @@ impl Record {
 }
 
 /// Reads the change log. When it returns [`Rejection::Compacted`], the changes of `first_revision` are readable.
-pub(super) struct History<'a, T> {
-    pub(super) store: &'a Store<T>,
+pub(super) struct History<'a> {
+    pub(super) store: &'a Store,
     /// Whether reads may block. If false, a record that is only in the tables counts as [`OpError::Removed`], and so
     /// does every record during a long write.
     pub(super) may_block: bool,
 }
 
-impl<T: Tables> History<'_, T> {
+impl History<'_> {
     pub(super) fn state(&self) -> Result<RwLockReadGuard<'_, State>, OpError> {
         if self.may_block { Ok(self.store.read()) } else { self.store.try_read().ok_or(OpError::Removed) }
     }
 
-    fn tables(&self) -> Result<&T, OpError> {
-        if self.may_block { Ok(&self.store.tables) } else { Err(OpError::Removed) }
+    fn tables(&self) -> Result<&AnyTables, OpError> {
+        if self.may_block { Ok(&*self.store.tables) } else { Err(OpError::Removed) }
     }
 
     /// Returns the number of the first change of a revision, which must not be in the future. The revisions that a

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Data, NodeId, Tables};
+use consensus_api::{Data, NodeId};
 use kv_api::mvcc::{EventPage, EventQuery, Op, Outcome, Range, Rejection, Reply};
 use kv_api::{KeyRange, KvLimits, ScanItem};
 
@@ -15,7 +15,7 @@ use crate::overlay::Overlay;
 use crate::reader::KvReader;
 use crate::store::Removed;
 
-impl<T: Tables> KvReader<T> {
+impl KvReader {
     /// Validates and executes an operation at a single revision, with up to 64 MiB of results. A blank store has
     /// revision 1 here. May wait for the disk: a range at an older revision scans all later changes.
     ///

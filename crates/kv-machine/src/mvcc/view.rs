@@ -5,7 +5,7 @@
 //! release the lock between chunks of keys.
 
 use bytes::Bytes;
-use consensus_api::{Data, Tables};
+use consensus_api::Data;
 use kv_api::mvcc::Rejection;
 use kv_api::{Item, KeyRange};
 use twox_hash::XxHash3_64;
@@ -57,7 +57,7 @@ impl LazyItem {
         }
     }
 
-    pub(super) fn load<T: Tables>(self, store: &Store<T>, key: &[u8]) -> Result<Item, OpError> {
+    pub(super) fn load(self, store: &Store, key: &[u8]) -> Result<Item, OpError> {
         match self {
             LazyItem::Loaded(item) => Ok(item),
             LazyItem::Stored(present) => {
@@ -94,7 +94,7 @@ impl View {
     }
 
     /// Returns the view at `revision`, which must not be later than this view's revision.
-    pub(super) fn rewind<T: Tables>(self, store: &Store<T>, revision: u64) -> Result<View, OpError> {
+    pub(super) fn rewind(self, store: &Store, revision: u64) -> Result<View, OpError> {
         let history = History { store, may_block: true };
         let after =
             |revision| if revision >= self.revision { Ok(self.next_number) } else { history.seek(revision + 1) };
@@ -110,12 +110,7 @@ impl View {
 
     /// Visits each item of the range once, without holding a lock during the visit. Returns the number of changes
     /// scanned. If the state is still at this revision, that number is zero and the items arrive in order.
-    pub(super) fn for_each<T: Tables>(
-        self,
-        store: &Store<T>,
-        keys: &KeyRange,
-        visit: Visit<'_>,
-    ) -> Result<usize, OpError> {
+    pub(super) fn for_each(self, store: &Store, keys: &KeyRange, visit: Visit<'_>) -> Result<usize, OpError> {
         let chunks = match keys.single_key() {
             Some(key) => {
                 let state = store.read();
@@ -135,12 +130,7 @@ impl View {
         })
     }
 
-    fn visit_unchanged<T: Tables>(
-        self,
-        store: &Store<T>,
-        mut rest: KeyRange,
-        visit: Visit<'_>,
-    ) -> Result<Vec<Chunk>, OpError> {
+    fn visit_unchanged(self, store: &Store, mut rest: KeyRange, visit: Visit<'_>) -> Result<Vec<Chunk>, OpError> {
         let (mut chunks, mut found) = (Vec::new(), Vec::new());
         loop {
             let end = {
@@ -160,9 +150,9 @@ impl View {
     }
 
     /// Visits the items that were replaced before their chunk was read.
-    fn visit_replaced<T: Tables>(
+    fn visit_replaced(
         self,
-        store: &Store<T>,
+        store: &Store,
         keys: &KeyRange,
         chunks: &[Chunk],
         visit: Visit<'_>,
@@ -214,7 +204,7 @@ mod tests {
     #[test]
     fn a_range_has_each_item_of_its_revision_once_while_keys_change() {
         const KEYS: usize = 4 * CHUNK_KEYS;
-        let store = Store::open(Arc::new(MemoryTables::new())).unwrap();
+        let store = Store::open(crate::any_tables::erase(Arc::new(MemoryTables::new()))).unwrap();
         (0..KEYS).for_each(|key| change(&mut store.write(), 2 * key, true));
         let (view, mut revisions) = (View::present(&store.read()), Vec::new());
         let visited = view.for_each(&store, &KeyRange::default(), &mut |_, item| {

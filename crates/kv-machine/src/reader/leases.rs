@@ -2,13 +2,13 @@
 
 use std::sync::PoisonError;
 
-use consensus_api::{Data, LogTime, Tables};
+use consensus_api::{Data, LogTime};
 use kv_api::mvcc::{LeaseId, LeaseInfo};
 
 use super::KvReader;
 use crate::leases::{LeaseExpiry, Leases};
 
-impl<T: Tables> KvReader<T> {
+impl KvReader {
     /// Returns the lease, if it exists. Its remaining time is as of the last applied entry.
     pub fn lease(&self, id: LeaseId, with_keys: bool) -> Option<LeaseInfo> {
         self.read_leases(|leases, now| leases.info(id, with_keys, now))

@@ -26,7 +26,7 @@ fn put(key: usize) -> [SharedEntry; 1] {
     [Arc::new(Entry { index: LogIndex(key as u64 + 1), ballot: Ballot::ZERO, log_time: LogTime::default(), payload })]
 }
 
-fn machine_with(keys: usize) -> KvMachine<MemoryTables> {
+fn machine_with(keys: usize) -> KvMachine {
     let mut machine = KvMachine::open(Arc::new(MemoryTables::new())).unwrap();
     for key in 0..keys {
         machine.apply(&put(key)).unwrap();

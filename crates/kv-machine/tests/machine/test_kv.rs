@@ -18,7 +18,7 @@ use storage_memory::{MemorySnapshots, MemoryTables};
 
 pub(crate) struct TestKv {
     pub(crate) tables: Arc<MemoryTables>,
-    pub(crate) machine: KvMachine<MemoryTables>,
+    pub(crate) machine: KvMachine,
     /// The most bytes of changes that are not in the tables, and that stay in memory.
     memory: (usize, usize),
     /// The log time of all entries; without it, one millisecond per entry.
@@ -27,10 +27,7 @@ pub(crate) struct TestKv {
     pub(crate) sessions: BTreeMap<SessionId, SessionId>,
 }
 
-fn open_machine(
-    tables: &Arc<MemoryTables>,
-    (unwritten_bytes_max, recent_bytes_max): (usize, usize),
-) -> KvMachine<MemoryTables> {
+fn open_machine(tables: &Arc<MemoryTables>, (unwritten_bytes_max, recent_bytes_max): (usize, usize)) -> KvMachine {
     let mut machine = KvMachine::open(tables.clone()).unwrap();
     machine.limit_unwritten_changes(unwritten_bytes_max);
     machine.limit_recent_changes(recent_bytes_max);
@@ -70,7 +67,7 @@ impl TestKv {
         MemorySnapshots::new(self.tables.clone(), read_applied)
     }
 
-    pub(crate) fn reader(&self) -> KvReader<MemoryTables> {
+    pub(crate) fn reader(&self) -> KvReader {
         self.machine.reader()
     }
 

@@ -19,7 +19,7 @@ struct Node {
     log: Arc<MemoryLog>,
     tables: Arc<MemoryTables>,
     store: Arc<GatedSnapshots>,
-    kv: KvReader<MemoryTables>,
+    kv: KvReader,
 }
 
 fn start_on(id: u64, wire: PairedTransport, snapshots: SnapshotSettings) -> Node {

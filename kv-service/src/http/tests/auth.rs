@@ -77,7 +77,7 @@ async fn every_route_is_denied_unless_it_is_listed() {
         ["GET /v1/status", "GET /v1/members", "GET /v1/engine", "GET /v1/auth", "POST /v1/sessions"];
     let node = Node::new();
     let without_roles = node.enable_auth().await.add("ada", &[]).await;
-    for operation in routes::operations::<MemoryTables>() {
+    for operation in routes::operations() {
         let line = format!("{} {}", format!("{:?}", operation.method).to_uppercase(), document::filled(operation.path));
         let body = match &*line {
             "POST /v1/txn" => r#"{"then":[{"op":"get","key":"aw=="}]}"#,

@@ -132,7 +132,7 @@ async fn the_document_is_served() {
 
 #[test]
 fn the_document_lists_exactly_the_routes() {
-    let routes: BTreeSet<(String, String)> = routes::operations::<MemoryTables>()
+    let routes: BTreeSet<(String, String)> = routes::operations()
         .iter()
         .map(|operation| (format!("{:?}", operation.method).to_uppercase(), operation.path.to_owned()))
         .collect();

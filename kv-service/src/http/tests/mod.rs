@@ -30,7 +30,6 @@ use hyper::{Method, Request, StatusCode};
 use kv_client::protocol::{ErrorCode, ErrorReply};
 use kv_machine::KvLimits;
 use serde_json::Value;
-use storage_memory::MemoryTables;
 use tower::ServiceExt;
 
 use super::*;
@@ -39,7 +38,7 @@ use crate::test_service::{FakeLog, Outcome, service};
 struct Node {
     log: Arc<FakeLog>,
     router: Router,
-    service: Arc<Service<MemoryTables>>,
+    service: Arc<Service>,
 }
 
 #[derive(Debug)]
@@ -95,7 +94,7 @@ impl Node {
         Node::over(service(limits, members))
     }
 
-    fn over((log, service): (Arc<FakeLog>, Service<MemoryTables>)) -> Node {
+    fn over((log, service): (Arc<FakeLog>, Service)) -> Node {
         let service = Arc::new(service);
         Node { log, router: router(service.clone()), service }
     }
