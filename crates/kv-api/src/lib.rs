@@ -8,6 +8,9 @@
 //! The same types travel over QUIC, are stored in the log (both bincode), and form the JSON of the HTTP API (serde). A
 //! new operation is another variant of [`Operation`] or [`Command`], executed in `kv-machine`.
 //!
+//! [`protocol`] has the other bodies, the headers and the error codes of the HTTP API. [`wire`] has the frames of the client
+//! protocol over QUIC. Clients and servers share both modules.
+//!
 //! Keys and values are bytes. As in etcd, a key has a `version` (the number of writes since it was created), a
 //! `create_revision` and a `mod_revision`, and each command that changes something increases the store's revision by
 //! one.
@@ -16,15 +19,20 @@
 
 mod auth;
 mod command;
+mod credentials;
 mod limits;
 pub mod mvcc;
+pub mod protocol;
 mod range;
 mod reply;
 mod request;
 mod session;
+mod watch_position;
+pub mod wire;
 
 pub use auth::{Grant, UserRole};
 pub use command::{Command, Compare, Expect, Operation, Relation, Target, Txn};
+pub use credentials::{Credentials, Secret};
 pub use limits::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, CommandError, ITEM_OVERHEAD_BYTES, KvLimits, Quantity,
     TXN_RESULT_BYTES_MAX,
@@ -33,3 +41,4 @@ pub use range::KeyRange;
 pub use reply::{Change, Deleted, Item, OperationResult, Reply, ScanItem, ScanPage, SessionLimit, TxnReply, Written};
 pub use request::{Batch, Replies, Request};
 pub use session::{SessionId, SessionIdError, SessionInfo, SessionPage, SessionTag};
+pub use watch_position::{WatchPosition, WatchPositionError};

@@ -79,25 +79,20 @@
 
 mod backoff;
 mod client;
-mod credentials;
 mod error;
 pub mod http;
-pub mod protocol;
 mod quic;
 mod session_numbers;
 mod tls;
-mod watch_position;
-pub mod wire;
 
 pub use client::{Client, ClientBuilder, ClientError, Scan, Watch};
 pub use consensus_api::Data;
-pub use credentials::{Credentials, Secret};
 pub use error::HttpError;
 pub use http::{HttpClient, HttpSession, ReadOptions, Removal, ScanRequest, SnapshotDownload, Value, WriteOptions};
 /// The types that both clients share.
 pub use kv_api::{
-    Change, Compare, Deleted, Expect, Grant, Item, KeyRange, Operation, OperationResult, Relation, ScanItem, ScanPage,
-    SessionId, SessionInfo, SessionPage, Target, Txn, TxnReply, UserRole, Written,
+    Change, Compare, Credentials, Deleted, Expect, Grant, Item, KeyRange, Operation, OperationResult, Relation,
+    ScanItem, ScanPage, Secret, SessionId, SessionInfo, SessionPage, Target, Txn, TxnReply, UserRole, WatchPosition,
+    WatchPositionError, Written, protocol, wire,
 };
 pub use tls::{ClientTls, TlsError, TlsFiles};
-pub use watch_position::{WatchPosition, WatchPositionError};

@@ -2,7 +2,7 @@
 
 use consensus_api::ClusterId;
 use kv_client::protocol::ErrorCode;
-use kv_client::wire::hello::{WELCOME_MEMBERS_MAX, read, write};
+use kv_client::wire::hello::{self, WELCOME_MEMBERS_MAX};
 use kv_client::wire::{ClientHello, HelloError, HelloRejection, Leader, ServerHello, Welcome};
 use transport_quic::{RecvStream, SendStream};
 
@@ -26,12 +26,12 @@ pub(super) async fn exchange(
     send: &mut SendStream,
     receive: &mut RecvStream,
 ) -> Result<Principal, HelloError> {
-    let ClientHello { cluster, credentials } = match read::<ClientHello>(receive).await {
+    let ClientHello { cluster, credentials } = match read_hello(receive).await {
         Ok(hello) => hello,
         // The prefix of the response tells the client this node's version.
         Err(error @ HelloError::Version { .. }) => {
             let without_members = Welcome { leader: Leader::default(), members: Vec::new(), ..welcome(service) };
-            write(send, &ServerHello::Welcome(without_members)).await?;
+            write_hello(send, &ServerHello::Welcome(without_members)).await?;
             wait_until_read(send).await;
             return Err(error);
         }
@@ -51,7 +51,7 @@ pub(super) async fn exchange(
         }
         answer = ServerHello::Rejected(HelloRejection::Unauthenticated { message: denial.to_string() });
     }
-    write(send, &answer).await?;
+    write_hello(send, &answer).await?;
     match answer {
         ServerHello::Welcome(_) => Ok(principal),
         ServerHello::Rejected(rejected) => {
@@ -59,6 +59,18 @@ pub(super) async fn exchange(
             Err(HelloError::Rejected(rejected))
         }
     }
+}
+
+async fn read_hello(stream: &mut RecvStream) -> Result<ClientHello, HelloError> {
+    let mut prefix = [0; hello::PREFIX_BYTES];
+    stream.read_exact(&mut prefix).await.map_err(HelloError::lost)?;
+    let mut body = vec![0; hello::body_bytes(prefix)?];
+    stream.read_exact(&mut body).await.map_err(HelloError::lost)?;
+    hello::decode(&body)
+}
+
+async fn write_hello(stream: &mut SendStream, hello: &ServerHello) -> Result<(), HelloError> {
+    stream.write_all(&hello::encode(hello)?).await.map_err(HelloError::lost)
 }
 
 /// Waits until the client has read everything, because closing a connection discards data in flight. The caller sets a

@@ -9,8 +9,8 @@ use super::driver::Driver;
 use super::error::ClientError;
 use super::request_tracker::RequestTracker;
 use super::{Client, Inner};
+use crate::Credentials;
 use crate::backoff::random;
-use crate::credentials::Credentials;
 use crate::quic::Dialer;
 use crate::tls::{ClientTls, TlsFiles};
 

@@ -28,8 +28,8 @@ use kv_api::{
 };
 use tokio::sync::{Semaphore, mpsc, oneshot, watch as seen};
 
+use crate::WatchPosition;
 use crate::protocol::Consistency;
-use crate::watch_position::WatchPosition;
 use crate::wire::{Answer, FRAME_BYTES_MAX, Request};
 use driver::{Caller, DriverStatus, Submission};
 use request_tracker::RequestKind;

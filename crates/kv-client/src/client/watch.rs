@@ -20,9 +20,9 @@ use tokio::time::timeout;
 use super::driver::DriverStatus;
 use super::request_tracker::RETRY_BACKOFF;
 use super::{CLOSED, Client, ClientError};
+use crate::WatchPosition;
 use crate::backoff::random;
 use crate::protocol::ErrorCode;
-use crate::watch_position::WatchPosition;
 use crate::wire::{Failure, FrameReader, WatchEvent, WatchRequest, append_frame};
 
 /// The maximum number of undelivered changes. At this limit the client stops reading the stream.

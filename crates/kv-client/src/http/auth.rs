@@ -5,7 +5,7 @@ use std::time::Duration;
 use hyper::Method;
 
 use super::client::HttpClient;
-use crate::credentials::Credentials;
+use crate::Credentials;
 use crate::error::HttpError;
 use crate::protocol::{AuthChangeReply, AuthReply, AuthRequest, UsersReply};
 

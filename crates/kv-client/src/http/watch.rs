@@ -23,10 +23,10 @@ use tokio_util::io::StreamReader;
 
 use super::client::{HttpClient, push_parameter};
 use super::endpoints::{Call, ROUND_BACKOFF, root_cause};
+use crate::WatchPosition;
 use crate::backoff::random;
 use crate::error::HttpError;
 use crate::protocol::{LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent};
-use crate::watch_position::WatchPosition;
 
 /// A node that sends nothing for this long is considered lost. It sends its progress every few seconds.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);

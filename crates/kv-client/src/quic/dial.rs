@@ -17,7 +17,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::credentials::Credentials;
+use crate::Credentials;
 use crate::tls::ClientTls;
 use crate::wire::{ALPN, ClientHello, HelloError, HelloRejection, ServerHello, Welcome, hello};
 
@@ -192,8 +192,8 @@ fn describe(error: &ConnectionError) -> String {
 async fn exchange_hellos(connection: &Connection, ours: &ClientHello) -> Result<Dialed, HelloError> {
     let lost = |error: quinn::ConnectionError| HelloError::Lost { reason: error.to_string() };
     let (mut send, mut receive) = connection.open_bi().await.map_err(lost)?;
-    hello::write(&mut send, ours).await?;
-    match hello::read(&mut receive).await? {
+    send.write_all(&hello::encode(ours)?).await.map_err(HelloError::lost)?;
+    match read_hello(&mut receive).await? {
         ServerHello::Rejected(rejected) => Err(HelloError::Rejected(rejected)),
         ServerHello::Welcome(welcome) => match ours.cluster {
             Some(client) if client != welcome.cluster => {
@@ -216,4 +216,12 @@ fn socket(is_ipv6: bool) -> io::Result<UdpSocket> {
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
     socket.bind(&local.into())?;
     Ok(socket.into())
+}
+
+async fn read_hello(stream: &mut quinn::RecvStream) -> Result<ServerHello, HelloError> {
+    let mut prefix = [0; hello::PREFIX_BYTES];
+    stream.read_exact(&mut prefix).await.map_err(HelloError::lost)?;
+    let mut body = vec![0; hello::body_bytes(prefix)?];
+    stream.read_exact(&mut body).await.map_err(HelloError::lost)?;
+    hello::decode(&body)
 }

@@ -150,8 +150,8 @@ impl Node {
     pub async fn accept(&self) -> ClientLink {
         let connection = self.accept_raw().await;
         let (mut send, mut receive) = within(connection.accept_bi()).await.unwrap();
-        within(hello::read::<ClientHello>(&mut receive)).await.unwrap();
-        within(hello::write(&mut send, &self.welcome())).await.unwrap();
+        read_hello(&mut receive).await;
+        within(send.write_all(&hello::encode(&self.welcome()).unwrap())).await.unwrap();
         ClientLink { connection, send, receive, frames: FrameReader::new(), waiting: Vec::new(), sessions: 0 }
     }
 }
@@ -246,4 +246,12 @@ impl WatchStream {
         append_frame(event, &mut frame).unwrap();
         within(self.send.write_chunk(Bytes::from(frame))).await.unwrap();
     }
+}
+
+pub(crate) async fn read_hello(stream: &mut quinn::RecvStream) -> ClientHello {
+    let mut prefix = [0; hello::PREFIX_BYTES];
+    within(stream.read_exact(&mut prefix)).await.unwrap();
+    let mut body = vec![0; hello::body_bytes(prefix).unwrap()];
+    within(stream.read_exact(&mut body)).await.unwrap();
+    hello::decode(&body).unwrap()
 }

@@ -8,7 +8,7 @@ use kv_client::protocol::ErrorCode;
 use kv_client::wire::{Answer, ClientHello, Failure, Request, SESSION_NUMBERS_MAX, ServerHello, ServerMessage, hello};
 use kv_client::{ClientError, Expect, Written};
 
-use super::node::{TestCa, connected, within};
+use super::node::{TestCa, connected, read_hello, within};
 
 fn tag(request: &Request) -> SessionTag {
     match request {
@@ -193,7 +193,7 @@ async fn another_protocol_version_is_reported() {
     let serve = async {
         let connection = node.accept_raw().await;
         let (mut send, mut receive) = within(connection.accept_bi()).await.unwrap();
-        within(hello::read::<ClientHello>(&mut receive)).await.unwrap();
+        read_hello(&mut receive).await;
         let mut bytes = hello::encode(&node.welcome()).unwrap();
         bytes[2] = 99;
         send.write_all(&bytes).await.unwrap();
@@ -215,9 +215,9 @@ async fn a_node_of_another_cluster_is_not_used() {
     link.send(&ServerMessage::Leader(other.as_leader())).await;
     let connection = other.accept_raw().await;
     let (mut send, mut receive) = within(connection.accept_bi()).await.unwrap();
-    let said: ClientHello = within(hello::read(&mut receive)).await.unwrap();
+    let said: ClientHello = read_hello(&mut receive).await;
     assert_eq!(said.cluster, Some(super::node::CLUSTER));
-    within(hello::write::<ServerHello>(&mut send, &other.welcome())).await.unwrap();
+    within(send.write_all(&hello::encode(&other.welcome()).unwrap())).await.unwrap();
     within(connection.closed()).await;
     // The first connection still works.
     let answer = async {

@@ -1,5 +1,7 @@
 //! The first message in each direction. Its prefix never changes, so each side can tell another version from garbage.
 
+use std::fmt::Display;
+
 use bincode::de::Decoder;
 use bincode::de::read::Reader;
 use bincode::enc::Encoder;
@@ -11,7 +13,8 @@ use super::PROTOCOL_VERSION;
 use crate::credentials::Credentials;
 
 const MAGIC: [u8; 2] = *b"Qc";
-const PREFIX_BYTES: usize = 6;
+/// The size of the prefix of a hello, which has the version and the length of the body.
+pub const PREFIX_BYTES: usize = 6;
 const BODY_BYTES_MAX: usize = 4096;
 /// The maximum number of member addresses in a [`Welcome`]. This many addresses of up to 300 bytes fit in a hello.
 pub const WELCOME_MEMBERS_MAX: usize = 10;
@@ -72,7 +75,7 @@ pub struct Welcome {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum HelloRejection {
     /// The node is not a member of the cluster that the client connected to before.
-    #[error("the node belongs to cluster {}, but the client uses cluster {}; give endpoints of one cluster", .node.0, .client.0)]
+    #[error("the node belongs to cluster {node}, but the client uses cluster {client}; give endpoints of one cluster")]
     OtherCluster {
         /// The node's cluster.
         node: ClusterId,
@@ -124,51 +127,58 @@ pub enum HelloError {
     },
 }
 
-/// Encodes a hello.
+impl HelloError {
+    /// Wraps the error of a stream.
+    pub fn lost(error: impl Display) -> HelloError {
+        HelloError::Lost { reason: error.to_string() }
+    }
+
+    fn malformed(reason: impl Display) -> HelloError {
+        HelloError::Malformed { reason: reason.to_string() }
+    }
+}
+
+/// Encodes a hello, with its prefix.
 ///
 /// # Errors
-/// [`HelloError::Malformed`] if the hello cannot be encoded, or its length does not fit in 16 bits.
+/// [`HelloError::Malformed`] if the hello cannot be encoded, or its body exceeds 4,096 bytes.
 pub fn encode<T: Encode>(hello: &T) -> Result<Vec<u8>, HelloError> {
-    let malformed = |reason: String| HelloError::Malformed { reason };
     let mut out = vec![MAGIC[0], MAGIC[1], PROTOCOL_VERSION, 0, 0, 0];
-    codec::encode_into(hello, &mut out).map_err(|error| malformed(error.to_string()))?;
-    let length = u16::try_from(out.len() - PREFIX_BYTES).map_err(|_| malformed("it is too long".to_owned()))?;
+    codec::encode_into(hello, &mut out).map_err(HelloError::malformed)?;
+    // The cast is exact after the check.
+    let length = check_length(out.len() - PREFIX_BYTES)? as u16;
     out[4..6].copy_from_slice(&length.to_le_bytes());
     Ok(out)
 }
 
-/// Reads one hello from `stream`.
+/// Returns the number of bytes that follow this prefix of a hello.
 ///
 /// # Errors
 /// * [`HelloError::Version`]: the other side uses another protocol version.
-/// * [`HelloError::Malformed`]: the prefix or the body is invalid, or the body exceeds 4,096 bytes.
-/// * [`HelloError::Lost`]: the stream ended first.
-pub async fn read<T: Decode<()>>(stream: &mut quinn::RecvStream) -> Result<T, HelloError> {
-    let mut prefix = [0; PREFIX_BYTES];
-    stream.read_exact(&mut prefix).await.map_err(|error| HelloError::Lost { reason: error.to_string() })?;
+/// * [`HelloError::Malformed`]: the prefix is invalid, or the body exceeds 4,096 bytes.
+pub fn body_bytes(prefix: [u8; PREFIX_BYTES]) -> Result<usize, HelloError> {
     if prefix[..2] != MAGIC {
-        return Err(HelloError::Malformed { reason: "another protocol".to_owned() });
+        return Err(HelloError::malformed("another protocol"));
     }
     if prefix[2] != PROTOCOL_VERSION {
         return Err(HelloError::Version { found: prefix[2] });
     }
-    let length = usize::from(u16::from_le_bytes([prefix[4], prefix[5]]));
-    if length > BODY_BYTES_MAX {
-        let reason = format!("{length} bytes, over the limit of {BODY_BYTES_MAX}");
-        return Err(HelloError::Malformed { reason });
-    }
-    let mut body = vec![0; length];
-    stream.read_exact(&mut body).await.map_err(|error| HelloError::Lost { reason: error.to_string() })?;
-    codec::decode(&body).map_err(|error| HelloError::Malformed { reason: error.to_string() })
+    check_length(u16::from_le_bytes([prefix[4], prefix[5]]).into())
 }
 
-/// Writes one hello to `stream`.
+/// Decodes the bytes that follow the prefix.
 ///
 /// # Errors
-/// Fails like [`encode`], or with [`HelloError::Lost`] if the write fails.
-pub async fn write<T: Encode>(stream: &mut quinn::SendStream, hello: &T) -> Result<(), HelloError> {
-    let bytes = encode(hello)?;
-    stream.write_all(&bytes).await.map_err(|error| HelloError::Lost { reason: error.to_string() })
+/// [`HelloError::Malformed`].
+pub fn decode<T: Decode<()>>(body: &[u8]) -> Result<T, HelloError> {
+    codec::decode(body).map_err(HelloError::malformed)
+}
+
+fn check_length(bytes: usize) -> Result<usize, HelloError> {
+    if bytes > BODY_BYTES_MAX {
+        return Err(HelloError::malformed(format!("{bytes} bytes, over the limit of {BODY_BYTES_MAX}")));
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -183,5 +193,14 @@ mod tests {
         for hello in [ClientHello { credentials: Some(Credentials::token("t")), ..plain.clone() }, plain] {
             assert_eq!(codec::decode(&codec::encode(&hello).unwrap()), Ok(hello));
         }
+    }
+
+    #[test]
+    fn a_hello_that_the_other_side_would_reject_is_not_encoded() {
+        let hello = |bytes| ClientHello { cluster: None, credentials: Some(Credentials::token("t".repeat(bytes))) };
+        let encoded = encode(&hello(100)).unwrap();
+        let (prefix, body) = encoded.split_first_chunk().unwrap();
+        assert_eq!((body_bytes(*prefix), decode(body)), (Ok(body.len()), Ok(hello(100))));
+        assert!(matches!(encode(&hello(BODY_BYTES_MAX)), Err(HelloError::Malformed { .. })));
     }
 }

@@ -1,5 +1,5 @@
-//! The HTTP API: JSON bodies, names of headers and parameters, and error codes. The types of keys and commands are in
-//! [`kv_api`].
+//! The HTTP API: JSON bodies, names of headers and parameters, and error codes. The types of keys and commands are at
+//! the root of this crate.
 //!
 //! A single value travels as the raw body, with its version and revision in headers. In JSON, keys and values are
 //! base64 ([`Data`]), because they are arbitrary bytes.
@@ -9,9 +9,9 @@ mod engine;
 mod members;
 mod status;
 
+use crate::{Change, Item, SessionId};
 use bincode::{Decode, Encode};
 use consensus_api::Data;
-use kv_api::{Change, Item, SessionId};
 use serde::{Deserialize, Serialize};
 
 pub use auth::{AuthChangeReply, AuthReply, AuthRequest, UserReply, UsersReply};

@@ -24,9 +24,9 @@ pub mod hello;
 pub use frame::{FRAME_BYTES_MAX, FrameError, FrameReader, append_frame};
 pub use hello::{ClientHello, HelloError, HelloRejection, Leader, ServerHello, Welcome};
 
+use crate::{Change, Item, KeyRange, Reply, ScanPage};
 use bincode::{Decode, Encode};
 use consensus_api::Data;
-use kv_api::{Change, Item, KeyRange, Reply, ScanPage};
 
 use crate::protocol::{Consistency, ErrorCode};
 use crate::watch_position::WatchPosition;
@@ -80,7 +80,7 @@ pub struct ClientRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Request {
     /// Changes the store, or opens or closes a session.
-    Write(kv_api::Request),
+    Write(crate::Request),
     /// Reads one key.
     Get {
         /// The key to read.

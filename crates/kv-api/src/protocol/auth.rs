@@ -1,7 +1,7 @@
 //! The bodies of `/v1/auth` and `/v1/users`.
 
+use crate::{Grant, UserRole};
 use consensus_api::Data;
-use kv_api::{Grant, UserRole};
 use serde::{Deserialize, Serialize};
 
 use crate::credentials::Secret;
