@@ -7,7 +7,7 @@
 //!                                          └─▶ expiry: status, metrics, log
 //! ```
 
-pub(crate) mod expiry;
+mod expiry;
 mod reload;
 
 use std::path::PathBuf;

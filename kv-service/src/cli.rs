@@ -19,32 +19,35 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::error::ErrorKind;
 use clap::{ArgMatches, Args as _, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tokio::runtime::Builder;
 use udp_fault_proxy::cli::ControlCommand;
 
-use crate::bench::{self, BenchArgs};
 use crate::cluster::{self, ClusterArgs};
-use crate::commands::cert::{self, CertCommand};
-use crate::commands::client::ClientCommand;
-use crate::commands::context::{CommandContext, Connection};
-use crate::commands::lock::{self, LockArgs};
 #[cfg(not(feature = "rocksdb"))]
 use crate::commands::no_disk::{self, NeedsDisk};
-use crate::commands::output;
-use crate::commands::session::{self, SessionCommand};
-use crate::commands::users::{self, AuthArgs, UserArgs};
 #[cfg(feature = "rocksdb")]
 use crate::commands::{inspect, recover, snapshot};
 use crate::config::NodeConfig;
+use crate::engines;
 use crate::error::ServiceError;
 use crate::file_limit;
-use crate::repl;
 use crate::settings::Settings;
-use crate::stop;
 use crate::store;
 use crate::telemetry;
+use kv_cli::CliError;
+use kv_cli::bench::{self, BenchArgs};
+use kv_cli::commands::cert::{self, CertCommand};
+use kv_cli::commands::client::ClientCommand;
+use kv_cli::commands::context::{CommandContext, Connection};
+use kv_cli::commands::lock::{self, LockArgs};
+use kv_cli::commands::output;
+use kv_cli::commands::session::{self, SessionCommand};
+use kv_cli::commands::users::{self, AuthArgs, UserArgs};
+use kv_cli::repl;
+use kv_cli::stop;
+use kv_cli::usage::one_line;
 
 /// A replicated key-value store with interchangeable consensus engines, Raft and Multi-Paxos.
 ///
@@ -140,7 +143,7 @@ pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
     let outcome = match parser().version(version).try_get_matches_from(&arguments) {
         Ok(matches) => execute(&matches),
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
-            output::line(&error.render().ansi().to_string()).map(|()| ExitCode::SUCCESS)
+            Ok(output::line(&error.render().ansi().to_string()).map(|()| ExitCode::SUCCESS).map_err(Into::into)?)
         }
         Err(error) => Err(ServiceError::Usage(one_line(&error, &parser(), &arguments))),
     };
@@ -172,7 +175,9 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         }
         // With several threads, a slow terminal does not delay the relay, nor the prompt the renewal of its session.
         Some(Command::Cluster(arguments)) => block_on(Builder::new_multi_thread(), cluster::run(arguments)),
-        Some(Command::Repl(connection)) => block_on(Builder::new_multi_thread(), repl::run(connection)),
+        Some(Command::Repl(connection)) => {
+            block_on(Builder::new_multi_thread(), repl::run(connection, &engines::catalog()))
+        }
         Some(Command::Client(command)) => {
             let flags = matches.subcommand().map_or(matches, |(_, flags)| flags);
             let context = CommandContext::new(Connection::from_arg_matches(flags).map_err(wrong)?)?;
@@ -183,7 +188,7 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         Some(Command::User(arguments)) => block_on(Builder::new_current_thread(), users::user(arguments)),
         Some(Command::Auth(arguments)) => block_on(Builder::new_current_thread(), users::auth(arguments)),
         Some(Command::Relay(command)) => {
-            block_on(Builder::new_current_thread(), async { Ok(udp_fault_proxy::cli::control(command).await?) })
+            block_on(Builder::new_current_thread(), udp_fault_proxy::cli::control(command))
         }
         #[cfg(feature = "rocksdb")]
         Some(Command::Snapshot(command)) => block_on(Builder::new_current_thread(), snapshot::run(command)),
@@ -198,11 +203,11 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         #[cfg(not(feature = "rocksdb"))]
         Some(Command::Recover(_)) => no_disk::refuse("recover"),
         Some(Command::Bench(arguments)) => block_on(Builder::new_current_thread(), bench::run(arguments)),
-        Some(Command::Cert(command)) => cert::run(command),
+        Some(Command::Cert(command)) => Ok(cert::run(command)?),
         Some(Command::Completions { shell }) => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut parser(), "kv-service", &mut script);
-            output::write(&script)
+            Ok(output::write(&script)?)
         }
         Some(Command::Man { command, dir: None }) => manual_page(&command),
         Some(Command::Man { dir: Some(dir), .. }) => std::fs::create_dir_all(&dir)
@@ -212,15 +217,19 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn block_on<R>(mut builder: Builder, task: impl Future<Output = Result<R, ServiceError>>) -> Result<R, ServiceError> {
-    builder.enable_all().build().map_err(ServiceError::io("cannot start the runtime"))?.block_on(task)
+fn block_on<R, E: Into<ServiceError>>(
+    mut builder: Builder,
+    task: impl Future<Output = Result<R, E>>,
+) -> Result<R, ServiceError> {
+    let runtime = builder.enable_all().build().map_err(ServiceError::io("cannot start the runtime"))?;
+    runtime.block_on(task).map_err(Into::into)
 }
 
 /// A watch ends successfully at Ctrl-C; any other command is killed.
-async fn run_client(command: ClientCommand, context: &CommandContext) -> Result<(), ServiceError> {
-    let is_watch = matches!(command, ClientCommand::Watch(_));
+async fn run_client(command: ClientCommand, context: &CommandContext) -> Result<(), CliError> {
+    let (is_watch, engines) = (matches!(command, ClientCommand::Watch(_)), engines::catalog());
     tokio::select! {
-        outcome = command.run(context) => outcome,
+        outcome = command.run(context, &engines) => outcome,
         stopped = stop::requested(), if is_watch => stopped.map(drop),
     }
 }
@@ -235,50 +244,7 @@ fn manual_page(of: &[String]) -> Result<(), ServiceError> {
     let mut page = Vec::new();
     let rendered = clap_mangen::Man::new(command.clone()).render(&mut page);
     rendered.map_err(ServiceError::io("cannot write the manual page"))?;
-    output::write(&page)
-}
-
-/// Formats an error of `parser` as one line: the mistake, what may have been meant, and the help to read. `words` is
-/// what the user typed.
-pub(crate) fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsString]) -> String {
-    let text = error.render().to_string();
-    let mut parts: Vec<String> = text
-        .split("\n\n")
-        .filter(|part| !part.trim_start().starts_with("Usage:") && !part.starts_with("For more information"))
-        .map(|part| part.split_whitespace().collect::<Vec<_>>().join(" "))
-        .filter(|part| !part.is_empty())
-        .collect();
-    let (mut command, mut path) = (parser, String::new());
-    for found in words {
-        if let Some(found) = found.to_str().and_then(|word| command.find_subcommand(word)) {
-            path += &format!(" {}", found.get_name());
-            command = found;
-        }
-    }
-    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
-        && error.get(ContextKind::SuggestedSubcommand).is_none()
-    {
-        let names: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
-        if let Some(name) = nearest(word, &names) {
-            parts.push(format!("tip: a similar subcommand exists: '{name}'"));
-        } else if !path.is_empty() {
-            parts.push(format!("'{}' has {}", command.get_name(), names.join(", ")));
-        }
-    }
-    parts.push(match parser.get_name() {
-        // The parser of the prompt has no name.
-        "" => format!("see 'help{path}'"),
-        name => format!("see '{name}{path} --help'"),
-    });
-    let line = parts.join("; ");
-    line.strip_prefix("error: ").unwrap_or(&line).to_owned()
-}
-
-/// Returns the name that a misspelt word probably means. The parser's own suggestion misses swapped letters in short
-/// words.
-fn nearest<'a>(word: &str, names: &[&'a str]) -> Option<&'a str> {
-    let near = names.iter().map(|name| (strsim::osa_distance(word, name), *name));
-    near.filter(|(distance, name)| *distance <= 2 && 2 * distance < name.len().max(3)).min().map(|(_, name)| name)
+    Ok(output::write(&page)?)
 }
 
 #[cfg(test)]
@@ -327,6 +293,5 @@ mod tests {
             assert!(message.contains(expected) && message.ends_with(" --help'"), "{line}: {message}");
             assert!(!message.contains('\n'), "{message}");
         }
-        assert_eq!(["", "x", "zebra"].map(|word| nearest(word, &["put", "get", "scan"])), [None; 3]);
     }
 }

@@ -21,12 +21,12 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 
-use crate::commands::output::paint;
 use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
-use crate::stop::Stop;
 use crate::store::{self, StoreKind};
+use kv_cli::commands::output::paint;
+use kv_cli::stop::Stop;
 use nodes::{Node, Nodes};
 
 /// How long a node may take to stop before it is killed.

@@ -7,8 +7,7 @@
 //!
 //! The flags stay text until the engine is known, which a node that joins learns from its cluster.
 
-use consensus_api::{AgreedOptions, EngineName, EngineOptions, OptionError, OptionValue};
-use kv_client::protocol::{EngineOptionReply, OptionValueReply};
+use consensus_api::{AgreedOptions, EngineName, EngineOptions, OptionError};
 
 use crate::engines;
 use crate::error::ServiceError;
@@ -40,24 +39,5 @@ pub(crate) fn of_member(
     assignments: &[String],
     cluster: &AgreedOptions,
 ) -> Result<EngineOptions, OptionError> {
-    cluster.apply_to(&engines::options(engine), parse(engine, assignments)?)
-}
-
-/// Lists every option of a node that runs this engine, for the node's status.
-pub(crate) fn reply(running: EngineName, options: &EngineOptions) -> Vec<EngineOptionReply> {
-    let replies = engines::options(running).into_iter().map(|option| EngineOptionReply {
-        name: option.name.to_owned(),
-        value: value_reply(options.get(&option)),
-        default: value_reply(option.default_value()),
-        in_use: engines::reads_option(running, &option),
-        must_agree: option.must_agree,
-    });
-    replies.collect()
-}
-
-pub(crate) fn value_reply(value: OptionValue) -> OptionValueReply {
-    match value {
-        OptionValue::Bool(is_on) => OptionValueReply::Bool(is_on),
-        OptionValue::Number(number) => OptionValueReply::Number(number),
-    }
+    engines::catalog().options_of_member(engine, assignments, cluster)
 }

@@ -8,6 +8,7 @@ use consensus_api::{
     Engine, EngineName, EngineOption, Era, LogStore, ReadMode, SnapshotStore, StateMachine, Transport,
 };
 use engine_core::{ProtocolEngine, Switchable};
+use kv_api::{EngineCatalog, EngineInfo};
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
 
 use crate::error::ServiceError;
@@ -134,6 +135,16 @@ pub fn parse(name: &str) -> Result<EngineName, ServiceError> {
         .find(|known| *known == name)
         .map(EngineName::new)
         .ok_or_else(|| ServiceError::UnknownEngine { found: name.to_owned(), known: known() })
+}
+
+/// Describes all engines of this process.
+pub fn catalog() -> EngineCatalog {
+    let describe = |name| {
+        let options = options(name);
+        let used = options.iter().filter(|option| reads_option(name, option)).map(|option| option.name);
+        EngineInfo { name, switches_to: switches_to(name), used_options: used.collect(), options }
+    };
+    EngineCatalog(names().map(EngineName::new).map(describe).collect())
 }
 
 /// Returns the error of a node that needs `--engine`.

@@ -1,8 +1,7 @@
 //! The errors of the program. Each message is one line: what failed, the value, what to do.
 
 use std::error::Error;
-use std::ffi::OsString;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::SocketAddr;
 
 use consensus_api::RequestError;
@@ -32,9 +31,8 @@ pub enum ServiceError {
     /// The node had to stop.
     #[error("the node has stopped: {reason}")]
     Stopped { reason: String },
-    /// The command under a lock cannot be started.
-    #[error("cannot run '{}': {source}; check its name", .command.display())]
-    NoSuchCommand { command: OsString, source: io::Error },
+    #[error(transparent)]
+    Cli(#[from] kv_cli::CliError),
     #[error(transparent)]
     Replica(#[from] replica::ReplicaError),
     #[error(transparent)]
@@ -48,8 +46,6 @@ pub enum ServiceError {
     #[error(transparent)]
     Http(#[from] kv_client::HttpError),
     #[error(transparent)]
-    Client(#[from] kv_client::ClientError),
-    #[error(transparent)]
     Tls(#[from] kv_client::TlsError),
     #[error(transparent)]
     Relay(#[from] udp_fault_proxy::RelayError),
@@ -57,13 +53,12 @@ pub enum ServiceError {
 
 impl ServiceError {
     /// Returns the exit status: 2 for wrong usage or configuration, 1 for a failure, such as a path that does not
-    /// exist. For a command under a lock, it is the status that a shell returns.
+    /// exist.
     pub fn exit_status(&self) -> u8 {
         match self {
             ServiceError::Usage(_) | ServiceError::UnknownEngine { .. } => 2,
             ServiceError::Relay(error) => error.exit_status(),
-            ServiceError::NoSuchCommand { source, .. } if source.kind() == ErrorKind::NotFound => 127,
-            ServiceError::NoSuchCommand { .. } => 126,
+            ServiceError::Cli(error) => error.exit_status(),
             _ => 1,
         }
     }

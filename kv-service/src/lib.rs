@@ -10,11 +10,9 @@
 //!    └────▶ bench                         the load generator
 //! ```
 
-mod address;
 mod address_update;
 pub mod auth;
 pub mod backup;
-mod bench;
 pub mod bootstrap;
 pub mod caller;
 pub mod certificates;
@@ -38,11 +36,9 @@ mod memory_budget;
 pub mod metrics;
 pub mod node;
 pub mod outdated_store;
-mod repl;
 pub mod service;
 mod settings;
 pub mod space;
-mod stop;
 pub mod store;
 mod telemetry;
 #[cfg(test)]

@@ -47,10 +47,10 @@ use crate::metrics::{self, Counts};
 use crate::outdated_store;
 use crate::service::{Identity, Service};
 use crate::space::{self, Space};
-use crate::stop::{Stop, StopReason};
 use crate::store::NodeStore;
 use crate::telemetry;
 use crate::watch::Watches;
+use kv_cli::stop::{Stop, StopReason};
 
 /// The maximum number of client requests in flight at this node.
 const REQUESTS_MAX: usize = 65_536;

@@ -20,6 +20,7 @@
 mod auth;
 mod command;
 mod credentials;
+mod engine_catalog;
 mod limits;
 pub mod mvcc;
 pub mod protocol;
@@ -33,6 +34,7 @@ pub mod wire;
 pub use auth::{Grant, UserRole};
 pub use command::{Command, Compare, Expect, Operation, Relation, Target, Txn};
 pub use credentials::{Credentials, Secret};
+pub use engine_catalog::{EngineCatalog, EngineInfo, UnknownEngine};
 pub use limits::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, CommandError, ITEM_OVERHEAD_BYTES, KvLimits, Quantity,
     TXN_RESULT_BYTES_MAX,

@@ -5,8 +5,10 @@
 //! base64 ([`Data`]), because they are arbitrary bytes.
 
 mod auth;
+mod certificate;
 mod engine;
 mod members;
+mod quorum;
 mod status;
 
 use crate::{Change, Item, SessionId};
@@ -15,8 +17,10 @@ use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
 pub use auth::{AuthChangeReply, AuthReply, AuthRequest, UserReply, UsersReply};
-pub use engine::{EngineReply, MemberReadiness, SwitchReply, SwitchRequest};
-pub use members::{FounderReply, MemberAddedReply, MemberReply, MemberRequest, MembersReply};
+pub use certificate::DaysLeft;
+pub use engine::{EngineReply, MemberReadiness, SwitchReply, SwitchRequest, not_ready};
+pub use members::{FounderReply, MemberAddedReply, MemberReply, MemberRequest, MembersReply, check_address};
+pub use quorum::{missing_quorum, quorums_of};
 pub use status::{
     BallotReply, DigestReply, EngineOptionReply, OptionValueReply, QuorumReply, QuorumsReply, RoleReply, SnapshotReply,
     StatusReply, TransferReply,

@@ -1,40 +1,12 @@
 //! Warns before a certificate expires.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
+
+use kv_client::protocol::DaysLeft;
 
 use super::Certificates;
 
-const DAY_S: i64 = 24 * 60 * 60;
-const WARNING_DAYS: i64 = 30;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The time until a certificate expires, in whole days. It is negative after the expiry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DaysLeft(pub(crate) i64);
-
-impl DaysLeft {
-    pub(crate) fn until(expires_unix_s: u64) -> DaysLeft {
-        DaysLeft::between(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), expires_unix_s)
-    }
-
-    fn between(now_unix_s: u64, expires_unix_s: u64) -> DaysLeft {
-        let expires_unix_s = i64::try_from(expires_unix_s).unwrap_or(i64::MAX);
-        DaysLeft(expires_unix_s.saturating_sub_unsigned(now_unix_s).div_euclid(DAY_S))
-    }
-
-    /// Returns a warning for the operator during the last 30 days and after the expiry.
-    pub(crate) fn warning(self) -> Option<String> {
-        let state = match self.0 {
-            ..0 => "has expired, so new connections fail".to_owned(),
-            0 => "expires within a day".to_owned(),
-            days @ 1..WARNING_DAYS => format!("expires within {} days", days + 1),
-            _ => return None,
-        };
-        Some(format!(
-            "the certificate or its CA {state}; run 'kv-service cert renew' and replace the files in --tls-dir"
-        ))
-    }
-}
 
 /// Logs the warning once a day. Never returns.
 pub(super) async fn warn(certificates: &Certificates) {
@@ -48,21 +20,5 @@ pub(super) async fn warn(certificates: &Certificates) {
             tracing::warn!(expires_unix_s, "{warning}");
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_warning_begins_30_days_before_the_expiry() {
-        let warning = |now_unix_s| DaysLeft::between(now_unix_s, 30 * 86_400).warning();
-        assert_eq!(warning(0), None);
-        for (now_unix_s, expected) in
-            [(1, "within 30 days"), (30 * 86_400, "within a day"), (30 * 86_400 + 1, "has expired")]
-        {
-            assert!(warning(now_unix_s).is_some_and(|text| text.contains(expected)), "{expected}");
-        }
     }
 }

@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_ca_that_expires_first_decides_the_expiry() {
-        let left = crate::certificates::expiry::DaysLeft::until(signed("node-1.test.quorate").expires_unix_s());
+        let left = kv_client::protocol::DaysLeft::until(signed("node-1.test.quorate").expires_unix_s());
         assert!((8..=9).contains(&left.0), "{left:?}");
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::nodes::{Node, Nodes, data_dir};
 use super::{ClusterArgs, relay};
-use crate::commands::context::DEFAULT_ENDPOINTS;
+use kv_cli::commands::context::DEFAULT_ENDPOINTS;
 
 /// Returns the welcome text. `pids` has the process ids, in the order of the nodes.
 pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> String {

@@ -12,12 +12,12 @@ use consensus_api::{AppliedMembership, Ballot, Era, LogIndex, Member, Membership
 use kv_machine::{read_applied, schema};
 use serde_json::{Value, json};
 
-use super::display::hex;
 use super::log_tail::LogTail;
-use super::output;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::store::disk::{self, InspectedSnapshot, Inspection};
+use kv_cli::commands::display::hex;
+use kv_cli::commands::output;
 
 /// Only the latest ranges of one ballot are listed.
 const RUNS_MAX: usize = 20;

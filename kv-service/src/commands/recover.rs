@@ -18,11 +18,11 @@ use consensus_api::{InitialCluster, LogIndex, LogStore, Member, StateMachine, St
 use kv_machine::{KvMachine, RESTORED_REVISIONS_SKIPPED, read_applied, schema};
 
 use super::log_tail::LogTail;
-use super::output;
 use crate::error::ServiceError;
 use crate::outdated_store::successor;
 use crate::store::disk::{self, Inspection, RocksStore, StoreOptions};
 use crate::store::keep_files_private;
+use kv_cli::commands::output;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RecoverArgs {

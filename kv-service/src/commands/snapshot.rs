@@ -22,15 +22,15 @@ use kv_machine::{RESTORED_REVISIONS_SKIPPED, read_applied, schema};
 use serde_json::json;
 
 use super::backup_schedule::{self, Schedule};
-use super::context::{self, CommandContext, Connection};
-use super::credentials::CredentialArgs;
-use super::display::hex;
-use super::flags::millis;
-use super::output;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::store;
 use crate::store::disk::{Restore, StorageError, check_export, read_export};
+use kv_cli::commands::context::{self, CommandContext, Connection};
+use kv_cli::commands::credentials::CredentialArgs;
+use kv_cli::commands::display::hex;
+use kv_cli::commands::flags::millis;
+use kv_cli::commands::output;
 
 /// How long a download waits for its next piece.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -123,7 +123,7 @@ async fn save(arguments: SaveArgs, schedule: Option<&Schedule<'_>>) -> Result<()
     let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
     let taken = match context.client.take_snapshot(consistency, timeout).await {
         Ok(taken) => taken,
-        Err(error) => return Err(context.explain(error.into()).await),
+        Err(error) => return Err(context.explain(error.into()).await.into()),
     };
     schedule.map_or(Ok(()), |schedule| schedule.check_free_space(taken.bytes))?;
     let partial = partial(&file);
@@ -132,7 +132,7 @@ async fn save(arguments: SaveArgs, schedule: Option<&Schedule<'_>>) -> Result<()
     let _ = fs::remove_file(&partial);
     saved?;
     let SnapshotReply { snapshot_index, bytes, id } = &taken;
-    context.print(&taken, || format!("{}: index {snapshot_index}, {bytes} bytes, id {id}", file.display()))
+    Ok(context.print(&taken, || format!("{}: index {snapshot_index}, {bytes} bytes, id {id}", file.display()))?)
 }
 
 /// Downloads the snapshot, makes it durable and checks it.
@@ -202,7 +202,7 @@ fn status(file: &Path, json: bool) -> Result<(), ServiceError> {
         "digest": digest,
         "members": snapshot.membership.members.iter().map(member).collect::<Vec<_>>(),
     });
-    context::print(json, &object, || text(&snapshot, keys, &digest))
+    Ok(context::print(json, &object, || text(&snapshot, keys, &digest))?)
 }
 
 fn text(snapshot: &SnapshotManifest, keys: u64, digest: &str) -> String {
@@ -240,7 +240,7 @@ fn restore(arguments: &RestoreArgs) -> Result<(), ServiceError> {
          they watch",
         snapshot.id
     );
-    output::line(&text)
+    Ok(output::line(&text)?)
 }
 
 fn bad_file(file: &Path, error: &dyn std::fmt::Display) -> ServiceError {

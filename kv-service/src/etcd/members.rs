@@ -6,7 +6,6 @@
 use consensus_api::{AppliedMembership, Member, Membership, NodeId};
 use etcd_api::admin::{AdminError, MemberChange, MemberInfo};
 
-use crate::address;
 use crate::members::{NO_STORE, drop_member};
 use crate::service::Service;
 
@@ -78,7 +77,7 @@ fn unused_id(present: &Membership, applied: &AppliedMembership) -> NodeId {
 }
 
 fn check_address(present: &Membership, node: NodeId, address: &str) -> Result<(), AdminError> {
-    address::check(node, address).map_err(|_| AdminError::InvalidUrls)?;
+    kv_client::protocol::check_address(node, address).map_err(|_| AdminError::InvalidUrls)?;
     let is_taken = present.members.iter().any(|(other, member)| *other != node && member.address == address);
     if is_taken { Err(AdminError::UrlExists) } else { Ok(()) }
 }

@@ -2,7 +2,9 @@
 
 use axum::extract::{Request, State};
 use consensus_api::{ReplicaStatus, Role};
-use kv_client::protocol::{BallotReply, DigestReply, REDIRECT_PARAMETER, RoleReply, StatusReply, TransferReply};
+use kv_client::protocol::{
+    BallotReply, DigestReply, REDIRECT_PARAMETER, RoleReply, StatusReply, TransferReply, quorums_of,
+};
 use serde_json::json;
 
 use super::access::audit_detail;
@@ -10,9 +12,8 @@ use super::context::{ApiResult, SharedContext, read_answer, write_answer};
 use super::errors::ApiError;
 use super::members::members_of;
 use super::query::Query;
-use super::quorum::{check_election_quorum, quorums_of};
+use super::quorum::check_election_quorum;
 use super::redirect;
-use crate::engine_options;
 use crate::members::member_id;
 
 /// `GET /v1/status`.
@@ -38,7 +39,7 @@ pub(super) async fn status(State(context): SharedContext, request: Request) -> A
         certificate_expires_unix_s: Some(context.service.certificates.expires_unix_s()),
         members: members_of(&context.service, &engine),
         quorums: quorums_of(context.service.initial.write_quorum, engine.membership.voters.len()),
-        engine_options: engine_options::reply(engine_name, &context.service.engine_options),
+        engine_options: crate::engines::catalog().describe_options(engine_name, &context.service.engine_options),
     })
 }
 

@@ -15,6 +15,7 @@ use consensus_api::{EngineName, LogIndex, ReadMode};
 use hyper::Method;
 use kv_client::protocol::{
     EngineReply, ErrorCode, MemberReadiness, MemberReply, MembersReply, REDIRECT_PARAMETER, SwitchReply, SwitchRequest,
+    not_ready,
 };
 use tokio::time::Instant;
 
@@ -71,16 +72,6 @@ pub(super) async fn switch(State(context): SharedContext, request: Request) -> A
         era = outcome.map_err(|error| context.explain(ApiError::for_write(error, context.leader())))?;
     }
     write_answer(&SwitchReply { engine: engines::in_era(first, era).to_string(), era: era.0, switched, members })
-}
-
-/// Names the members that are not ready, and the remedy; `None` if all are ready.
-pub(crate) fn not_ready(members: &[MemberReadiness]) -> Option<String> {
-    let problems: Vec<String> = members.iter().filter_map(MemberReadiness::problem).collect();
-    let needs_leader = members.iter().any(|member| member.reachable && member.caught_up.is_none());
-    let remedy = if needs_leader { "ask the leader" } else { "retry when every member runs and has caught up" };
-    (!problems.is_empty()).then(|| {
-        format!("not ready for a switch: {}; {remedy}, or add --force (HTTP: \"force\":true)", problems.join(", "))
-    })
 }
 
 async fn read_request(context: &Context, request: Request) -> Result<SwitchRequest, ApiError> {

@@ -59,9 +59,8 @@ use crate::service::Service;
 use context::Context;
 
 pub(crate) use connections::{Answer, Busy, Connection};
-pub(crate) use engine::not_ready;
 pub(crate) use errors::ApiError;
-pub(crate) use quorum::{explain, missing_quorum};
+pub(crate) use quorum::explain;
 pub use server::HttpServer;
 pub(crate) use server::{Accepted, HEAD_BYTES_MAX, IDLE_MAX, STALL_MAX};
 pub(crate) use sessions::log_rejected_session;

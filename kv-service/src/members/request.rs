@@ -6,7 +6,6 @@ use consensus_api::{AppliedMembership, Member, Membership, NodeId, StoreId};
 use kv_client::protocol::{ErrorCode, MemberRequest};
 
 use super::{NO_STORE, drop_member, member_id};
-use crate::address;
 use crate::http::ApiError;
 
 #[derive(Debug)]
@@ -26,7 +25,8 @@ impl MemberChange {
         let node = member_id(request.id)?;
         let store = request.store.as_deref().map(parse_store).transpose()?;
         if let Some(address) = &request.address {
-            address::check(node, address).map_err(|error| ApiError::bad_input(error.to_string()))?;
+            kv_client::protocol::check_address(node, address)
+                .map_err(|error| ApiError::bad_input(error.to_string()))?;
         }
         let replaces = request.replaces.map(member_id).transpose()?;
         if replaces == Some(node) {

@@ -70,3 +70,13 @@ impl MemberReadiness {
         }
     }
 }
+
+/// Names the members that are not ready for a switch, and the remedy. Returns `None` if all are ready.
+pub fn not_ready(members: &[MemberReadiness]) -> Option<String> {
+    let problems: Vec<String> = members.iter().filter_map(MemberReadiness::problem).collect();
+    let needs_leader = members.iter().any(|member| member.reachable && member.caught_up.is_none());
+    let remedy = if needs_leader { "ask the leader" } else { "retry when every member runs and has caught up" };
+    (!problems.is_empty()).then(|| {
+        format!("not ready for a switch: {}; {remedy}, or add --force (HTTP: \"force\":true)", problems.join(", "))
+    })
+}

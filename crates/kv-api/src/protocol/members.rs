@@ -1,5 +1,6 @@
 //! The bodies of `/v1/members`.
 
+use consensus_api::{Member, Membership, NodeId, Rejection, StoreId, membership_change};
 use serde::{Deserialize, Serialize};
 
 /// A member of the cluster, as the responding node sees it.
@@ -112,4 +113,13 @@ pub struct MemberAddedReply {
     /// The engine options on which all members must agree, each as `NAME=VALUE`.
     #[serde(default)]
     pub engine_options: Vec<String>,
+}
+
+/// Checks a member's `host:port` by the rules that the cluster applies to a membership change.
+///
+/// # Errors
+/// [`Rejection::InvalidMembership`], which says what is wrong.
+pub fn check_address(node: NodeId, address: &str) -> Result<(), Rejection> {
+    let alone = Membership::of_voters([(node, Member { address: address.to_owned(), store: StoreId(1), priority: 0 })]);
+    membership_change::check(&alone, &alone)
 }

@@ -1,5 +1,6 @@
 //! The status of a node, and its responses about leadership, digests and snapshots.
 
+use consensus_api::OptionValue;
 use serde::{Deserialize, Serialize};
 
 use super::members::MemberReply;
@@ -151,4 +152,13 @@ pub struct SnapshotReply {
     pub bytes: u64,
     /// A hash over the snapshot's contents, in hexadecimal.
     pub id: String,
+}
+
+impl From<OptionValue> for OptionValueReply {
+    fn from(value: OptionValue) -> OptionValueReply {
+        match value {
+            OptionValue::Bool(is_on) => OptionValueReply::Bool(is_on),
+            OptionValue::Number(number) => OptionValueReply::Number(number),
+        }
+    }
 }

@@ -1,0 +1,100 @@
+//! Describes the consensus engines of a program, for the parts that must not name an engine.
+
+use consensus_api::{AgreedOptions, EngineName, EngineOption, EngineOptions, Era, OptionError};
+
+use crate::protocol::EngineOptionReply;
+
+/// The properties of one engine.
+#[derive(Clone, Debug)]
+pub struct EngineInfo {
+    /// The name that `--engine` takes.
+    pub name: EngineName,
+    /// The engine that a running cluster can switch to, if any.
+    pub switches_to: Option<EngineName>,
+    /// The options that a node with this engine accepts, including those of the engine that it can switch to.
+    pub options: Vec<EngineOption>,
+    /// The names of the options that have an effect while this engine runs.
+    pub used_options: Vec<&'static str>,
+}
+
+/// All engines of a program.
+#[derive(Clone, Debug, Default)]
+pub struct EngineCatalog(pub Vec<EngineInfo>);
+
+/// The error for a name that no engine of the program has.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("there is no engine '{}'; use one of: {known}", .found.escape_debug())]
+pub struct UnknownEngine {
+    /// The name that was given.
+    pub found: String,
+    /// The names of all engines, separated by commas.
+    pub known: String,
+}
+
+impl EngineCatalog {
+    /// Returns the names of all engines.
+    pub fn names(&self) -> impl Iterator<Item = EngineName> {
+        self.0.iter().map(|engine| engine.name)
+    }
+
+    /// Finds an engine by its name.
+    ///
+    /// # Errors
+    /// [`UnknownEngine`], which lists the valid names.
+    pub fn parse(&self, name: &str) -> Result<EngineName, UnknownEngine> {
+        self.names().find(|known| known.as_str() == name).ok_or_else(|| {
+            let known: Vec<&str> = self.names().map(|known| known.as_str()).collect();
+            UnknownEngine { found: name.to_owned(), known: known.join(", ") }
+        })
+    }
+
+    /// Returns the engine that a running cluster can switch to from `name`, if any.
+    pub fn switches_to(&self, name: EngineName) -> Option<EngineName> {
+        self.find(name)?.switches_to
+    }
+
+    /// Returns the engine of an era, in a cluster that was bootstrapped with `first`.
+    pub fn in_era(&self, first: EngineName, era: Era) -> EngineName {
+        self.switches_to(first).filter(|_| !era.is_even()).unwrap_or(first)
+    }
+
+    /// Returns [`EngineInfo::options`], or no options for an unknown engine.
+    pub fn options(&self, name: EngineName) -> &[EngineOption] {
+        self.find(name).map_or(&[], |engine| &engine.options)
+    }
+
+    /// Returns whether the option has an effect while this engine runs.
+    pub fn uses_option(&self, name: EngineName, option: &EngineOption) -> bool {
+        self.find(name).is_some_and(|engine| engine.used_options.contains(&option.name))
+    }
+
+    /// Returns the options of a member that has these assignments of the form `NAME=VALUE`.
+    ///
+    /// # Errors
+    /// [`OptionError`] if an assignment is invalid, or contradicts a value on which the cluster has agreed.
+    pub fn options_of_member(
+        &self,
+        name: EngineName,
+        assignments: &[String],
+        cluster: &AgreedOptions,
+    ) -> Result<EngineOptions, OptionError> {
+        let declared = self.options(name);
+        cluster.apply_to(declared, EngineOptions::parse(declared, assignments)?)
+    }
+
+    /// Lists every option of a node that runs this engine, for the node's status.
+    pub fn describe_options(&self, running: EngineName, values: &EngineOptions) -> Vec<EngineOptionReply> {
+        let describe = |option: &EngineOption| EngineOptionReply {
+            name: option.name.to_owned(),
+            value: values.get(option).into(),
+            default: option.default_value().into(),
+            in_use: self.uses_option(running, option),
+            must_agree: option.must_agree,
+        };
+        self.options(running).iter().map(describe).collect()
+    }
+
+    fn find(&self, name: EngineName) -> Option<&EngineInfo> {
+        self.0.iter().find(|engine| engine.name == name)
+    }
+}

@@ -1,0 +1,246 @@
+//! The flags of `kv-service bench`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use kv_client::protocol::Consistency;
+
+use super::keys::Distribution;
+use super::pacing::{Arrivals, Measured};
+use super::workload::{Mix, Sizes, Ycsb};
+use crate::commands::context::Connection;
+use crate::commands::flags::{Freshness, seconds};
+use crate::error::CliError;
+
+/// The maximum rate, in operations per second.
+const RATE_MAX: f64 = 10_000_000.0;
+/// The maximum number of operations in flight in an open loop, unless --in-flight-max says otherwise.
+const IN_FLIGHT: u32 = 1024;
+/// The maximum number of operations in flight in either loop.
+const IN_FLIGHT_MAX: u32 = 65_536;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Protocol {
+    /// Many operations on one connection, each write exactly once
+    Quic,
+    /// One operation at a time per connection
+    Http,
+}
+
+#[derive(Args, Clone, Debug)]
+pub struct BenchArgs {
+    #[command(flatten)]
+    pub(super) connection: Connection,
+    /// The protocol of the load
+    #[arg(long, value_enum, default_value = "quic")]
+    pub(super) protocol: Protocol,
+    /// Closed loop: the number of clients; each starts its next operation when one has ended
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(super) clients: u32,
+    /// Closed loop: operations in flight per client [default: 1]
+    #[arg(long, value_name = "OPERATIONS", conflicts_with = "rate", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    window: Option<u32>,
+    /// Open loop: operations per second in all; the latency of each counts from its intended start
+    #[arg(long, value_name = "PER_SECOND", allow_hyphen_values = true, value_parser = rate)]
+    pub(super) rate: Option<f64>,
+    /// Open loop: the distribution of the intended starts
+    #[arg(long, value_enum, requires = "rate", default_value = "even")]
+    pub(super) arrivals: Arrivals,
+    /// Open loop: the most operations in flight; further ones start late, which counts [default: 1024]
+    #[arg(long, value_name = "OPERATIONS", requires = "rate", value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX)))]
+    in_flight_max: Option<u32>,
+    /// The number of connections [default: quic 1, http one per operation in flight]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    connections: Option<u32>,
+    /// Spread http requests over all endpoints instead of asking the leader only
+    #[arg(long)]
+    pub(super) spread: bool,
+    /// The number of different keys
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    pub(super) keys: u32,
+    /// Leave the keys (bench-…) in the cluster instead of removing them at the end
+    #[arg(long)]
+    pub(super) keep_keys: bool,
+    /// How keys are chosen: uniform, zipfian[:theta], sequential, hot[:percent:percent] or latest [default: uniform, or the workload's]
+    #[arg(long)]
+    distribution: Option<Distribution>,
+    /// The size of a value: 256, 64..1024 or zipfian:64..4096
+    #[arg(long, value_name = "BYTES", default_value = "256", allow_hyphen_values = true)]
+    pub(super) value_bytes: Sizes,
+    /// The percentage of gets; the other operations are puts [default: 0]
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
+    reads: Option<u8>,
+    /// The operations and keys of a YCSB workload instead
+    #[arg(long, value_enum, conflicts_with = "reads")]
+    workload: Option<Ycsb>,
+    /// How fresh a read must be
+    #[arg(long, value_enum, default_value_t)]
+    consistency: Freshness,
+    /// Seconds in which the load grows to its full strength: the rate rises, or clients start one after another
+    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = seconds(0..=3600))]
+    pub(super) ramp_up: Duration,
+    /// Seconds at full load before the measurement begins
+    #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = seconds(0..=3600))]
+    pub(super) warmup: Duration,
+    /// Seconds of the measurement [default: 10]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=86_400))]
+    duration: Option<Duration>,
+    /// Measure this many operations instead of a time
+    #[arg(long, value_name = "OPERATIONS", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000))]
+    count: Option<u64>,
+    /// The seed of the order of keys and operations
+    #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+    pub(super) seed: u64,
+    /// Print a line of progress each second, also without a terminal
+    #[arg(long)]
+    pub(super) progress: bool,
+    /// Write a histogram per second and kind of operation to this file (HdrHistogram log, microseconds)
+    #[arg(long, value_name = "FILE")]
+    pub(super) hdr: Option<PathBuf>,
+    /// Record all operations on some of the keys in this file, for 'simulator check'
+    #[arg(long, value_name = "FILE")]
+    pub(super) history: Option<PathBuf>,
+    /// The number of keys that are recorded
+    #[arg(long, value_name = "KEYS", requires = "history", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(super) history_keys: u32,
+}
+
+impl BenchArgs {
+    /// Rejects combinations of flags that the parser cannot check.
+    pub(super) fn check(&self) -> Result<(), CliError> {
+        let is_http = self.protocol == Protocol::Http;
+        let contradictions = [
+            (!is_http && self.spread, "--spread needs --protocol http; a client over QUIC always goes to the leader"),
+            (
+                self.history.is_some() && self.consistency() == Consistency::Stale,
+                "stale reads are not linearizable, so there is nothing to check; leave out --history or --consistency stale",
+            ),
+            (
+                !is_http && self.mix().scans > 0 && self.consistency() != Consistency::Linearizable,
+                "scans over QUIC are linearizable; leave out --consistency, or add --protocol http",
+            ),
+            (
+                self.in_flight() > IN_FLIGHT_MAX as usize,
+                "--clients times --window is more than 65536 operations in flight; lower one of them",
+            ),
+        ];
+        match contradictions.iter().find(|(found, _)| *found) {
+            Some((_, message)) => Err(CliError::Usage(format!("{message}; see 'kv-service bench --help'"))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn window(&self) -> u32 {
+        self.window.unwrap_or(1)
+    }
+
+    /// Returns the maximum number of operations in flight.
+    pub(super) fn in_flight(&self) -> usize {
+        match self.rate {
+            Some(_) => self.in_flight_max.unwrap_or(IN_FLIGHT) as usize,
+            None => (self.clients * self.window()) as usize,
+        }
+    }
+
+    pub(super) fn connections(&self) -> usize {
+        let default = if self.protocol == Protocol::Http { self.in_flight() } else { 1 };
+        self.connections.map_or(default, |given| given as usize).min(self.in_flight())
+    }
+
+    pub(super) fn mix(&self) -> Mix {
+        self.workload.map_or_else(|| Mix::of_gets(self.reads.unwrap_or(0)), Ycsb::mix)
+    }
+
+    pub(super) fn distribution(&self) -> Distribution {
+        let default = self.workload.map_or(Distribution::Uniform, Ycsb::distribution);
+        self.distribution.unwrap_or(default)
+    }
+
+    pub(super) fn consistency(&self) -> Consistency {
+        self.consistency.into()
+    }
+
+    pub(super) fn measured(&self) -> Measured {
+        match self.count {
+            Some(count) => Measured::Count(count),
+            None => Measured::For(self.duration.unwrap_or(Duration::from_secs(10))),
+        }
+    }
+}
+
+fn rate(text: &str) -> Result<f64, String> {
+    let rate = text.parse().ok().filter(|rate: &f64| *rate > 0.0 && *rate <= RATE_MAX);
+    rate.ok_or_else(|| format!("'{text}' is not a rate; give operations per second, above 0, up to {RATE_MAX}"))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, clippy::expect_used)]
+
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        arguments: BenchArgs,
+    }
+
+    fn parse(line: &str) -> Result<BenchArgs, String> {
+        let words = ["bench"].into_iter().chain(line.split_whitespace());
+        let Line { arguments } = Line::try_parse_from(words).map_err(|error| error.to_string())?;
+        arguments.check().inspect_err(|error| assert_eq!(error.exit_status(), 2)).map_err(|error| error.to_string())?;
+        Ok(arguments)
+    }
+
+    #[test]
+    fn operations_in_flight_and_connections_follow_from_loop_and_protocol() {
+        for (line, in_flight, connections) in [
+            ("", 64, 1),
+            ("--protocol http", 64, 64),
+            ("--protocol http --clients 4 --window 3", 12, 12),
+            ("--protocol http --clients 4 --connections 2", 4, 2),
+            ("--protocol http --rate 100 --in-flight-max 7", 7, 7),
+        ] {
+            let arguments = parse(line).unwrap();
+            assert_eq!((arguments.in_flight(), arguments.connections()), (in_flight, connections), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_workload_sets_the_distribution_unless_a_flag_does() {
+        assert_eq!(parse("").unwrap().distribution(), Distribution::Uniform);
+        assert_eq!(parse("--workload d").unwrap().distribution(), Distribution::Latest);
+        assert_eq!(parse("--workload a --distribution hot").unwrap().distribution(), Distribution::Hot(20, 80));
+    }
+
+    #[test]
+    fn contradictions_and_bad_values_are_refused_with_the_flag_or_the_remedy() {
+        for (line, expected) in [
+            ("--rate 0", "--rate"),
+            ("--rate fast", "operations per second"),
+            ("--rate -5", "'-5'"),
+            ("--rate NaN", "not a rate"),
+            ("--rate 100 --window 2", "--window"),
+            ("--arrivals poisson", "--rate"),
+            ("--in-flight-max 5", "--rate"),
+            ("--duration 5 --count 5", "--count"),
+            ("--count 0", "--count"),
+            ("--distribution normal", "zipfian"),
+            ("--value-bytes 9..3", "64..1024"),
+            ("--workload g", "--workload"),
+            ("--workload a --reads 5", "--reads"),
+            ("--reads 101", "--reads"),
+            ("--history-keys 4", "--history"),
+            ("--history h --consistency stale", "not linearizable"),
+            ("--spread", "--protocol http"),
+            ("--workload e --consistency stale", "scans"),
+            ("--clients 10000 --window 100", "65536"),
+        ] {
+            let message = parse(line).expect_err(line);
+            assert!(message.contains(expected), "{line}: {message}");
+        }
+    }
+}

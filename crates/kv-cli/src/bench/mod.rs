@@ -1,0 +1,204 @@
+//! `kv-service bench`: a load generator for a running cluster.
+//!
+//! ```text
+//!   pacer ── start ──▶ worker × N ── operation ──▶ connections (QUIC or HTTP) ──▶ cluster
+//!                        ▲    │                                                     │
+//!   workload ── mix, ────┘    └── outcome ──▶ stats ──▶ progress, report, --hdr ◀───┘
+//!               keys, values                  history ──▶ --history
+//! ```
+//!
+//! In a *closed loop* a worker starts its next operation when the last one has ended. So a cluster that stalls gets fewer
+//! requests, which flatters its slowest percentiles. In an *open loop* (`--rate`) each operation has an intended start, and its
+//! latency counts from there.
+//!
+//! One thread runs all workers, because the cluster usually shares the machine.
+
+mod args;
+mod connections;
+mod history;
+mod keys;
+mod pacing;
+mod report;
+mod stats;
+mod worker;
+mod workload;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+use std::ops::Range;
+use std::time::{Duration, Instant, SystemTime};
+
+use rustix::time::{ClockId, clock_gettime};
+use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
+
+use crate::error::CliError;
+use crate::stop::Stop;
+use connections::{Cluster, Connections};
+use history::History;
+use keys::Keys;
+use pacing::{Measured, Pacer, Phases, Schedule};
+use report::Run;
+use stats::{OutputFile, Stats};
+use worker::{WorkerPool, rng};
+use workload::{Operation, Workload};
+
+pub use args::BenchArgs;
+
+/// Seeds of random numbers that belong to no worker.
+const VALUES_RNG: u64 = u32::MAX as u64;
+const ARRIVALS_RNG: u64 = VALUES_RNG - 1;
+
+/// Runs the load and prints the report.
+pub async fn run(arguments: BenchArgs) -> Result<(), CliError> {
+    arguments.check()?;
+    let cluster = Cluster::discover(&arguments).await?;
+    let keys = Keys::new(arguments.keys.into(), arguments.distribution());
+    let sampled = match arguments.history {
+        Some(_) => keys.sample(arguments.history_keys.into()),
+        None => BTreeSet::new(),
+    };
+    let history = arguments.history.as_deref().map(|path| History::create(path, sampled.clone(), rand::random()));
+    let log = arguments.hdr.as_deref().map(OutputFile::create).transpose()?;
+    let mut values_rng = rng(arguments.seed, VALUES_RNG);
+    let pool = WorkerPool {
+        size: arguments.in_flight(),
+        clients: arguments.clients as usize,
+        seed: arguments.seed,
+        connections: Connections::open(&arguments, &cluster).await?,
+        workload: Workload::new(arguments.mix(), keys, arguments.value_bytes, &mut values_rng),
+        history: history.transpose()?.map(RefCell::new),
+        retry_for: arguments.connection.timeout,
+        conflicts: Cell::new(0),
+    };
+    let mut stop = Stop::listen(false)?;
+    let load = tokio::select! {
+        load = run_load(&arguments, &pool, &sampled, log) => Some(load?),
+        _ = stop.requested() => None,
+    };
+    if !arguments.keep_keys {
+        remove_keys(&pool, &mut stop).await;
+    }
+    pool.connections.close().await;
+    let Some(Load { pacer, mut stats, cpu_s }) = load else {
+        return Err(CliError::Failed("interrupted, so there is no report; run it again".to_owned()));
+    };
+
+    stats.finish()?;
+    let recorded = pool.history.map(|history| history.into_inner().finish()).transpose()?;
+    let measured_from = pacer.phases.measured_from;
+    let run = Run {
+        arguments: &arguments,
+        engine: &cluster.engine,
+        targets: cluster.describe(&arguments),
+        measured_from_unix_us: unix_us(measured_from),
+        seconds: match arguments.measured() {
+            Measured::For(time) => time.as_secs_f64(),
+            Measured::Count(_) => stats.last_end.duration_since(measured_from).as_secs_f64().max(1e-6),
+        },
+        cpu_s,
+        not_started: pacer.missed_starts().await,
+        conflicts: pool.conflicts.get(),
+        history: recorded.map(|operations| (sampled.len(), operations)),
+        stats,
+    };
+    run.print()
+}
+
+/// A load that has ended.
+struct Load {
+    pacer: Pacer,
+    stats: Stats,
+    cpu_s: f64,
+}
+
+/// Writes the keys that the load needs, and runs it.
+async fn run_load(
+    arguments: &BenchArgs,
+    pool: &WorkerPool,
+    sampled: &BTreeSet<u64>,
+    log: Option<OutputFile>,
+) -> Result<Load, CliError> {
+    // Reads must find every key, and the history needs the first value of each recorded key.
+    if arguments.mix().reads() {
+        pool.for_each("keys written", numbers(0..arguments.keys.into()), Operation::Put).await?;
+    } else {
+        pool.for_each("keys written", sampled.iter().copied(), Operation::Put).await?;
+    }
+
+    let phases = Phases::new(Instant::now(), arguments.ramp_up, arguments.warmup, arguments.measured());
+    let schedule = arguments.rate.map(|rate_per_s| {
+        Schedule::new(rate_per_s, arguments.ramp_up, arguments.arrivals, rng(arguments.seed, ARRIVALS_RNG))
+    });
+    let pacer = Pacer::new(phases, schedule);
+    let stats = RefCell::new(Stats::new(pacer.phases.measured_from, log));
+    let cpu_s = measure(arguments, pool, &pacer, &stats).await;
+    // A last read of each recorded key shows the loss of an acknowledged write.
+    pool.for_each("keys read", sampled.iter().copied(), Operation::Get).await?;
+    Ok(Load { pacer, stats: stats.into_inner(), cpu_s })
+}
+
+/// Removes the keys of this run, until another Ctrl-C.
+async fn remove_keys(pool: &WorkerPool, stop: &mut Stop) {
+    let removed = tokio::select! {
+        removed = pool.for_each("keys removed", numbers(0..pool.workload.keys.count()), Operation::Delete) => {
+            removed.map_err(|error| error.to_string())
+        }
+        _ = stop.requested() => Err("interrupted".to_owned()),
+    };
+    if let Err(reason) = removed {
+        eprintln!("kv-service: {reason}; remove the remaining keys with 'kv-service del --prefix bench-'");
+    }
+}
+
+/// Returns the numbers of a range, which is never longer than memory, as an iterator that knows its length.
+fn numbers(range: Range<u64>) -> impl ExactSizeIterator<Item = u64> {
+    (range.start as usize..range.end as usize).map(|number| number as u64)
+}
+
+/// Runs the load; returns this process's CPU time within the measured time, in seconds.
+async fn measure(arguments: &BenchArgs, pool: &WorkerPool, pacer: &Pacer, stats: &RefCell<Stats>) -> f64 {
+    let stagger = if arguments.rate.is_some() { Duration::ZERO } else { arguments.ramp_up };
+    let cpu_at_start = async {
+        sleep_until(pacer.phases.measured_from.into()).await;
+        cpu_s()
+    };
+    let load = async { tokio::join!(pool.run(pacer, stagger, stats), cpu_at_start).1 };
+    let shows_progress = arguments.progress || std::io::stderr().is_terminal();
+    tokio::select! {
+        cpu_at_start = load => cpu_s() - cpu_at_start,
+        () = show_progress(&pacer.phases, stats), if shows_progress => 0.0,
+    }
+}
+
+/// Prints a line on standard error for each second that is over. Does not return.
+async fn show_progress(phases: &Phases, stats: &RefCell<Stats>) {
+    // Print a little after each second, so that the second is complete.
+    let first = phases.began + Duration::from_millis(1020);
+    let mut seconds = interval_at(first.into(), Duration::from_secs(1));
+    seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    loop {
+        let now = seconds.tick().await.into_std();
+        let mut stats = stats.borrow_mut();
+        stats.close_seconds(Instant::now());
+        let left = phases.measured_from.saturating_duration_since(now);
+        if !left.is_zero() {
+            eprintln!("measuring begins in {:.0} s", left.as_secs_f64().ceil());
+        } else if let Some(second) = stats.seconds.last() {
+            let (number, p99_ms) = (stats.seconds.len(), second.p99_us as f64 / 1000.0);
+            eprintln!("{number:>4} s {:>8} ops/s   p99 {p99_ms:>9.3} ms   {} errors", second.operations, second.errors);
+        }
+    }
+}
+
+/// Returns the CPU time of this process so far, in seconds.
+fn cpu_s() -> f64 {
+    let taken = clock_gettime(ClockId::ProcessCPUTime);
+    taken.tv_sec as f64 + taken.tv_nsec as f64 / 1e9
+}
+
+/// Returns a moment in the past, in microseconds since 1970.
+fn unix_us(moment: Instant) -> u64 {
+    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    since_1970.saturating_sub(moment.elapsed()).as_micros() as u64
+}

@@ -1,0 +1,170 @@
+//! The report of a run: a table, or one JSON object.
+
+use clap::ValueEnum;
+use serde_json::{Value, json};
+
+use super::args::{BenchArgs, Protocol};
+use super::stats::{Latencies, Stats, quantile_us};
+use crate::commands::output::{self, table};
+use crate::error::CliError;
+
+/// The maximum number of points of a distribution function in the JSON object.
+const POINTS_MAX: usize = 200;
+
+/// A run that has ended.
+pub(super) struct Run<'a> {
+    pub(super) arguments: &'a BenchArgs,
+    pub(super) engine: &'a str,
+    pub(super) targets: String,
+    /// The start of the measured time in microseconds since 1970, to align other measurements with it.
+    pub(super) measured_from_unix_us: u64,
+    /// The measured time.
+    pub(super) seconds: f64,
+    /// CPU time of this process within the measured time, in seconds.
+    pub(super) cpu_s: f64,
+    /// Operations that were due but did not start.
+    pub(super) not_started: u64,
+    pub(super) conflicts: u64,
+    /// How many keys and operations were recorded.
+    pub(super) history: Option<(usize, u64)>,
+    pub(super) stats: Stats,
+}
+
+impl Run<'_> {
+    /// Fails if no operation succeeded.
+    pub(super) fn print(&self) -> Result<(), CliError> {
+        let all = self.stats.all();
+        if all.is_empty() {
+            return Err(self.stats.nothing_measured());
+        }
+        output::line(&if self.arguments.connection.json { self.json(&all).to_string() } else { self.text(&all) })
+    }
+
+    fn protocol(&self) -> String {
+        let protocol: &Protocol = &self.arguments.protocol;
+        protocol.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    fn text(&self, all: &Latencies) -> String {
+        let Run { arguments, stats, seconds, .. } = self;
+        let load = match arguments.rate {
+            Some(rate) => format!("open loop, {rate} operations/s"),
+            None => format!("closed loop, {} clients × {}", arguments.clients, arguments.window()),
+        };
+        let mut rows: Vec<(&str, &Latencies)> =
+            stats.total.iter().map(|(kind, latencies)| (*kind, latencies)).collect();
+        if rows.len() > 1 {
+            rows.push(("all", all));
+        }
+        // In a closed loop, the service time differs only by the wait for a connection.
+        if arguments.rate.is_some() {
+            rows.push(("service", &stats.service));
+        }
+        let row = |(name, latencies): (&str, &Latencies)| {
+            let times = [0.5, 0.9, 0.99, 0.999, 1.0].map(|quantile| ms(quantile_us(latencies, quantile) as f64));
+            let rate = latencies.len() as f64 / seconds;
+            format!("{name}\t{rate:.0}\t{}\t{}", ms(latencies.mean()), times.join("\t"))
+        };
+        let head = "\tops/s\tmean ms\tp50 ms\tp90 ms\tp99 ms\tp99.9 ms\tmax ms".to_owned();
+        let mut text = format!(
+            "{load}, over {} for {seconds:.1} s against {} ({}); {} B values, {} keys, {}\n\n{}",
+            self.protocol(),
+            self.targets,
+            self.engine,
+            arguments.value_bytes,
+            arguments.keys,
+            arguments.distribution(),
+            table(std::iter::once(head).chain(rows.into_iter().map(row))),
+        );
+        for (kind, count) in &stats.errors {
+            text += &format!("{count} errors: {kind}\n");
+        }
+        if self.not_started > 0 {
+            text += &format!("{} operations were due and did not start in time\n", self.not_started);
+        }
+        if self.conflicts > 0 {
+            text += &format!("{} conflicts between a read and its write\n", self.conflicts);
+        }
+        if let (Some((keys, operations)), Some(path)) = (self.history, &arguments.history) {
+            text += &format!("{operations} operations on {keys} keys recorded in {}\n", path.display());
+        }
+        text
+    }
+
+    /// Returns the report as JSON. The field names are part of the interface.
+    fn json(&self, all: &Latencies) -> Value {
+        let Run { arguments, stats, .. } = self;
+        let row = |latencies: &Latencies| row(latencies, self.seconds);
+        let kinds: serde_json::Map<_, _> =
+            stats.total.iter().map(|(kind, latencies)| ((*kind).to_owned(), row(latencies))).collect();
+        let per_second = stats.seconds.iter().enumerate().map(|(second, of)| {
+            json!({ "second": second, "operations": of.operations, "p99_us": of.p99_us, "errors": of.errors })
+        });
+        let history = self.history.zip(arguments.history.as_ref()).map(|((keys, operations), path)| {
+            json!({ "keys": keys, "operations": operations, "file": path.display().to_string() })
+        });
+        json!({
+            "engine": self.engine,
+            "protocol": self.protocol(),
+            "loop": if arguments.rate.is_some() { "open" } else { "closed" },
+            "rate_target_per_s": arguments.rate,
+            "clients": arguments.clients,
+            "window": arguments.window(),
+            "connections": arguments.connections(),
+            "in_flight_max": arguments.in_flight(),
+            "targets": self.targets,
+            "keys": arguments.keys,
+            "distribution": arguments.distribution().to_string(),
+            "value_bytes": arguments.value_bytes.to_string(),
+            "consistency": arguments.consistency().as_str(),
+            "measured_from_unix_us": self.measured_from_unix_us,
+            "seconds": self.seconds,
+            // The operations that began within the measured time. The latencies refer to them.
+            "operations": all.len(),
+            // The operations that finished within the measured time. The rate refers to them.
+            "completed": stats.completed,
+            "rate_per_s": stats.completed as f64 / self.seconds,
+            "errors": stats.errors,
+            "errors_total": stats.errors_total(),
+            "cpu_s": self.cpu_s,
+            "lag_us_max": u64::try_from(stats.lag_max.as_micros()).unwrap_or(u64::MAX),
+            "not_started": self.not_started,
+            "conflicts": self.conflicts,
+            "kinds": kinds,
+            "all": row(all),
+            "service": row(&stats.service),
+            "failed": row(&stats.failed),
+            "per_second": per_second.collect::<Vec<_>>(),
+            "history": history,
+        })
+    }
+}
+
+fn ms(micros: f64) -> String {
+    format!("{:.3}", micros / 1000.0)
+}
+
+fn row(latencies: &Latencies, seconds: f64) -> Value {
+    json!({
+        "count": latencies.len(),
+        "rate_per_s": latencies.len() as f64 / seconds,
+        "mean_us": latencies.mean(),
+        "p50_us": quantile_us(latencies, 0.5),
+        "p90_us": quantile_us(latencies, 0.9),
+        "p99_us": quantile_us(latencies, 0.99),
+        "p999_us": quantile_us(latencies, 0.999),
+        "max_us": quantile_us(latencies, 1.0),
+        "cdf": cdf(latencies),
+    })
+}
+
+/// Points of the distribution function: microseconds, and the share of operations that took no longer. They are denser
+/// towards the tail.
+fn cdf(latencies: &Latencies) -> Vec<(u64, f64)> {
+    const POINTS_PER_HALVING: u32 = 5;
+    if latencies.is_empty() {
+        return Vec::new();
+    }
+    let points = latencies.iter_quantiles(POINTS_PER_HALVING);
+    points.map(|point| (point.value_iterated_to().min(latencies.max()), point.quantile())).take(POINTS_MAX).collect()
+}

@@ -1,0 +1,224 @@
+//! What the commands of the command line and of the prompt share: the client, the output format, the session of their writes.
+
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use kv_client::protocol::{Consistency, ErrorCode};
+use kv_client::{ClientTls, HttpClient, HttpError, HttpSession, ReadOptions, SessionId, TlsFiles};
+use serde::Serialize;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+
+use super::credentials::CredentialArgs;
+use super::diagnosis;
+use super::flags::millis;
+use super::output;
+use crate::error::CliError;
+
+/// The time to live of a session that is not kept alive any more.
+pub(crate) const SESSION_TTL: Duration = Duration::from_secs(60);
+/// How long the end of a session may delay the end of a command. A session that was not ended expires.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The first three nodes on this machine with default ports.
+pub const DEFAULT_ENDPOINTS: &str = "127.0.0.1:8001,127.0.0.1:8002,127.0.0.1:8003";
+
+// Without a doc comment, which the parser would take for the description of each command that has these flags.
+#[derive(Args, Clone, Debug)]
+pub struct Connection {
+    /// HTTP addresses of nodes (by default port 8000 + id; not the QUIC ports 7000 + id)
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_ENDPOINTS",
+        value_name = "HOST:PORT,…",
+        value_delimiter = ',',
+        default_value = DEFAULT_ENDPOINTS
+    )]
+    pub endpoints: Vec<String>,
+    /// Use HTTPS: the directory with ca.pem and, optionally, the certificate and key of a client or node
+    #[arg(long, global = true, env = "QUORATE_TLS_DIR", value_name = "DIR")]
+    pub tls_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub credentials: CredentialArgs,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+    // Longer than a node's own timeout, so that the node's more precise answer comes first.
+    /// How long to wait for an answer, in milliseconds
+    #[arg(id = "timeout_ms", long = "timeout-ms", global = true, value_name = "MS", default_value = "10000", value_parser = millis(1..=3_600_000))]
+    pub timeout: Duration,
+}
+
+#[derive(Debug)]
+pub struct CommandContext {
+    pub client: HttpClient,
+    pub(crate) connection: Connection,
+    /// At the prompt, all writes use this session, which is opened before the first write. On the command line each
+    /// write opens its own session.
+    prompt_session: Option<Mutex<Option<PromptSession>>>,
+}
+
+#[derive(Debug)]
+struct PromptSession {
+    session: HttpSession,
+    /// The task that keeps the session alive; it is aborted when this is dropped.
+    keep_alive: JoinSet<HttpError>,
+}
+
+impl Connection {
+    /// Returns the files in `--tls-dir`. On a node's machine, the node's certificate serves as the client certificate.
+    pub(crate) fn tls_files(&self) -> Option<TlsFiles> {
+        let dir = self.tls_dir.as_ref()?;
+        let client = TlsFiles::in_dir(dir);
+        let node = TlsFiles { cert: dir.join("node.pem"), key: dir.join("node.key"), ..client.clone() };
+        Some(if !client.cert.exists() && node.cert.exists() { node } else { client })
+    }
+
+    /// Creates a client for these endpoints. A malformed endpoint is a usage error.
+    pub(crate) fn client_of<S: AsRef<str>>(&self, endpoints: &[S]) -> Result<HttpClient, CliError> {
+        let client = match self.tls_files() {
+            Some(files) => HttpClient::with_tls(endpoints, ClientTls::load(files)?),
+            None => HttpClient::new(endpoints),
+        };
+        let credentials = self.credentials.read()?;
+        client.map(|client| client.with_credentials(credentials)).map_err(|error| match error {
+            HttpError::Endpoint { .. } => CliError::Usage(error.to_string()),
+            other => other.into(),
+        })
+    }
+}
+
+impl CommandContext {
+    pub fn new(connection: Connection) -> Result<CommandContext, CliError> {
+        Ok(CommandContext { client: connection.client_of(&connection.endpoints)?, connection, prompt_session: None })
+    }
+
+    pub(crate) fn for_prompt(connection: Connection) -> Result<CommandContext, CliError> {
+        Ok(CommandContext { prompt_session: Some(Mutex::default()), ..CommandContext::new(connection)? })
+    }
+
+    pub(crate) fn is_prompt(&self) -> bool {
+        self.prompt_session.is_some()
+    }
+
+    pub fn timeout(&self) -> Duration {
+        self.connection.timeout
+    }
+
+    pub(crate) fn read(&self, consistency: Consistency) -> ReadOptions {
+        ReadOptions { consistency, timeout: self.timeout() }
+    }
+
+    /// Prints `value` with --json, otherwise `text`.
+    pub fn print(&self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), CliError> {
+        print(self.connection.json, value, text)
+    }
+
+    /// Replaces the error of a request by its cause, if the nodes show one.
+    pub async fn explain(&self, error: CliError) -> CliError {
+        match error {
+            CliError::Http(error) => diagnosis::explain(error, &self.connection).await,
+            other => other,
+        }
+    }
+
+    /// Runs `write` in a session, so that a request whose response is lost is retried and still takes effect once. It
+    /// uses the session with this id, or else the prompt's session, or else a temporary session. `write` gets the time
+    /// that is left for it.
+    pub(crate) async fn write<R>(
+        &self,
+        session: Option<SessionId>,
+        write: impl AsyncFn(&HttpSession, Duration) -> Result<R, HttpError>,
+    ) -> Result<R, HttpError> {
+        let prompt = match (session, &self.prompt_session) {
+            (Some(id), _) => {
+                let deadline = Instant::now() + self.timeout();
+                let session = self.client.resume_session(id, None, self.timeout()).await?;
+                let left = deadline.saturating_duration_since(Instant::now()).max(self.timeout() / 4);
+                return write(&session, left).await;
+            }
+            (None, None) => return self.write_in_new_session(write).await,
+            (None, Some(prompt)) => prompt,
+        };
+        let session = self.prompt_session(prompt).await?;
+        match write(&session, self.timeout()).await {
+            // A request in an expired session never takes effect, so it can be repeated in a new one.
+            Err(error) if error.code() == Some(ErrorCode::SessionExpired) => {
+                prompt.lock().await.take();
+                if session.has_ephemeral_keys() {
+                    return Err(lost_keys());
+                }
+                write(&self.prompt_session(prompt).await?, self.timeout()).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn write_in_new_session<R>(
+        &self,
+        write: impl AsyncFn(&HttpSession, Duration) -> Result<R, HttpError>,
+    ) -> Result<R, HttpError> {
+        let deadline = Instant::now() + self.timeout();
+        // The session must outlive every attempt.
+        let session = self.client.open_session(SESSION_TTL.max(2 * self.timeout()), self.timeout()).await?;
+        let left = deadline.saturating_duration_since(Instant::now()).max(self.timeout() / 4);
+        let outcome = write(&session, left).await;
+        // If the write got no response, this request would get none either.
+        if outcome.as_ref().err().is_none_or(|error| error.code().is_some()) {
+            let _ = session.close(self.timeout().min(CLOSE_TIMEOUT)).await;
+        }
+        outcome
+    }
+
+    async fn prompt_session(&self, prompt: &Mutex<Option<PromptSession>>) -> Result<HttpSession, HttpError> {
+        let mut prompt = prompt.lock().await;
+        if let Some(mut open) = prompt.take() {
+            if open.keep_alive.try_join_next().is_none() {
+                return Ok(prompt.insert(open).session.clone());
+            }
+            if open.session.has_ephemeral_keys() {
+                return Err(lost_keys());
+            }
+        }
+        let session = self.client.open_session(SESSION_TTL, self.timeout()).await?;
+        let (kept, mut keep_alive) = (session.clone(), JoinSet::new());
+        keep_alive.spawn(async move { kept.keep().await });
+        *prompt = Some(PromptSession { session: session.clone(), keep_alive });
+        Ok(session)
+    }
+
+    /// Ends the session of the prompt.
+    pub(crate) async fn close(&self) {
+        if let Some(prompt) = &self.prompt_session
+            && let Some(open) = prompt.lock().await.take()
+        {
+            let _ = open.session.close(self.timeout().min(CLOSE_TIMEOUT)).await;
+        }
+    }
+}
+
+/// Returns the error of the first write after the prompt's session has ended with ephemeral keys.
+fn lost_keys() -> HttpError {
+    HttpError::Api {
+        status: ErrorCode::SessionExpired.status(),
+        code: ErrorCode::SessionExpired,
+        message:
+            "session expired: its ephemeral keys are gone, and nothing was written; create the keys again, then repeat \
+                  the command"
+                .to_owned(),
+        leader: None,
+    }
+}
+
+/// Prints `value` as one line of JSON, or `text`.
+pub fn print(json: bool, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), CliError> {
+    if !json {
+        let text = text();
+        return if text.is_empty() { Ok(()) } else { output::line(&text) };
+    }
+    let line = serde_json::to_string(value).map_err(io::Error::from);
+    output::line(&line.map_err(CliError::io("cannot write the result as JSON"))?)
+}

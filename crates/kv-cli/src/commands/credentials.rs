@@ -1,0 +1,59 @@
+//! The flags that name a user, and the prompt for a password.
+
+use std::io::{self, IsTerminal};
+use std::sync::{Arc, OnceLock};
+
+use clap::Args;
+use kv_client::{Credentials, Secret};
+
+use crate::error::CliError;
+
+// Without a doc comment, which the parser would take for the description of each command that has these flags.
+#[derive(Args, Clone, Debug, Default)]
+pub struct CredentialArgs {
+    /// Act as this user, even with a token; the password is QUORATE_PASSWORD, or is asked for
+    #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME")]
+    user: Option<String>,
+    /// Act as the user of this token; other users of this machine can see the flag, but not the variable
+    #[arg(long, global = true, env = "QUORATE_TOKEN", hide_env_values = true)]
+    token: Option<Secret>,
+    /// The password, so that a command with several clients asks once.
+    #[arg(skip)]
+    typed: Arc<OnceLock<String>>,
+}
+
+impl CredentialArgs {
+    /// Reads the credentials. An empty flag or variable counts as unset.
+    pub fn read(&self) -> Result<Option<Credentials>, CliError> {
+        let Some(user) = self.user.as_ref().filter(|user| !user.is_empty()) else {
+            return Ok(self
+                .token
+                .as_ref()
+                .filter(|token| !token.0.is_empty())
+                .map(|token| Credentials::token(&token.0)));
+        };
+        let password = match std::env::var("QUORATE_PASSWORD").ok().or_else(|| self.typed.get().cloned()) {
+            Some(password) => password,
+            None if io::stdin().is_terminal() => ask(&format!("Password of {user}: "))?,
+            None => return Err(CliError::Usage("--user needs a password; set QUORATE_PASSWORD".to_owned())),
+        };
+        Ok(Some(Credentials::password(user, self.typed.get_or_init(|| password))))
+    }
+}
+
+/// Reads a new password: asks twice on a terminal, and otherwise reads one line of standard input.
+pub fn new_password() -> Result<Secret, CliError> {
+    if !io::stdin().is_terminal() {
+        let line = io::stdin().lines().next().transpose().map_err(CliError::io("cannot read the password"))?;
+        return Ok(Secret(line.unwrap_or_default()));
+    }
+    let password = ask("New password: ")?;
+    if ask("Repeat it: ")? != password {
+        return Err(CliError::Usage("the passwords differ; try again".to_owned()));
+    }
+    Ok(Secret(password))
+}
+
+fn ask(prompt: &str) -> Result<String, CliError> {
+    rpassword::prompt_password(prompt).map_err(CliError::io("cannot read the password"))
+}

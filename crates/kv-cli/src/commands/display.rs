@@ -1,0 +1,53 @@
+//! Formats bytes as text, escaped text or hexadecimal.
+
+/// The maximum number of characters of a value in a table. Longer values are truncated.
+const SHOWN_MAX: usize = 60;
+
+/// Returns text unchanged, and escapes anything else.
+pub(crate) fn readable(bytes: &[u8]) -> String {
+    text_without(bytes, char::is_control)
+}
+
+/// As [`readable`], but keeps line feeds and tabs.
+pub(crate) fn legible(bytes: &[u8]) -> String {
+    text_without(bytes, |char| char.is_control() && char != '\n' && char != '\t')
+}
+
+fn text_without(bytes: &[u8], escaped: fn(char) -> bool) -> String {
+    match std::str::from_utf8(bytes) {
+        Ok(text) if !text.chars().any(escaped) => text.to_owned(),
+        _ => bytes.escape_ascii().to_string(),
+    }
+}
+
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// As [`readable`], cut to [`SHOWN_MAX`].
+pub(crate) fn shown(bytes: &[u8]) -> String {
+    let text = readable(&bytes[..bytes.len().min(SHOWN_MAX * 4)]);
+    let short: String = text.chars().take(SHOWN_MAX).collect();
+    if short.len() == text.len() && bytes.len() <= SHOWN_MAX * 4 {
+        text
+    } else {
+        format!("{short}… ({} bytes)", bytes.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_shown_as_it_is_and_bytes_are_escaped() {
+        assert_eq!(readable("Grüße".as_bytes()), "Grüße");
+        assert_eq!((readable(b"a\xff\n"), legible(b"a\n\tb")), ("a\\xff\\n".to_owned(), "a\n\tb".to_owned()));
+    }
+
+    #[test]
+    fn a_long_value_is_cut_and_its_length_shown() {
+        assert_eq!(shown(b"short"), "short");
+        assert_eq!(shown(&[b'a'; 1000]), format!("{}… (1000 bytes)", "a".repeat(SHOWN_MAX)));
+    }
+}

@@ -1,0 +1,212 @@
+//! `lock NAME -- COMMAND`: runs a command while it holds the lock of that name.
+//!
+//! ```text
+//!   locks/NAME/1f…  created at revision 7    ◀─ holds it
+//!   locks/NAME/a0…  created at revision 9    ◀─ waits until 7 is gone
+//!   locks/NAME/33…  created at revision 12   ◀─ waits until 7 and 9 are gone
+//! ```
+//!
+//! Each process creates an ephemeral key, and holds the lock once all keys created earlier are gone: released, or expired with
+//! their session. So the lock is fair, and a crash releases it.
+//!
+//! The lock is a lease: a command that is paused for longer than the time to live runs on for a moment while the next one
+//! begins. `QUORATE_LOCK_REVISION` is a fencing token: it grows from holder to holder, so a resource can reject an older one.
+//! If the lock is lost, the command and all processes that it has started are stopped (see `process_group`).
+
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
+use std::pin::pin;
+use std::process::{ExitCode, ExitStatus};
+
+use bytes::Bytes;
+use clap::Args;
+use kv_client::http::WatchRequest;
+use kv_client::protocol::Consistency;
+use kv_client::{Change, HttpSession, ScanRequest, WatchPosition, WriteOptions};
+use tokio::process::Command;
+
+use super::context::{CommandContext, Connection};
+use super::process_group::{ProcessGroup, Signals};
+use super::session::Lifetime;
+use crate::error::CliError;
+
+#[derive(Args, Clone, Debug)]
+pub struct LockArgs {
+    /// The lock's name
+    name: OsString,
+    #[command(flatten)]
+    lifetime: Lifetime,
+    #[command(flatten)]
+    connection: Connection,
+    /// The command, after '--'
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+/// Runs the command under the lock, and returns its exit status.
+pub async fn run(arguments: LockArgs) -> Result<ExitCode, CliError> {
+    let prefix = prefix_of(&arguments.name)?;
+    let context = CommandContext::new(arguments.connection)?;
+    let session = match context.client.open_session(arguments.lifetime.ttl, context.timeout()).await {
+        Ok(session) => session,
+        Err(error) => return Err(context.explain(error.into()).await),
+    };
+    let outcome = hold(&arguments.command, &prefix, &session, &context).await.map_err(|ended| match ended {
+        Ended::Failed(error) => error,
+        Ended::Lost(reason) => CliError::Failed(format!(
+            "the lock '{}' is lost: {reason}; check how far the command came, and run it again",
+            arguments.name.to_string_lossy()
+        )),
+    });
+    // Releases the lock. If this fails, the session expires.
+    let _ = session.close(context.timeout()).await;
+    outcome
+}
+
+/// Why there is no exit status.
+enum Ended {
+    /// The lock, or the place in its queue, is lost.
+    Lost(String),
+    Failed(CliError),
+}
+
+impl<E: Into<CliError>> From<E> for Ended {
+    fn from(error: E) -> Ended {
+        Ended::Failed(error.into())
+    }
+}
+
+async fn hold(
+    command: &[OsString],
+    prefix: &Bytes,
+    session: &HttpSession,
+    context: &CommandContext,
+) -> Result<ExitCode, Ended> {
+    let mut signals = Signals::catch().map_err(CliError::io("cannot listen for signals"))?;
+    let mut lost = pin!(session.keep());
+    let revision = tokio::select! {
+        biased;
+        reason = &mut lost => return Err(Ended::Lost(reason.to_string())),
+        signal = signals.next() => return Ok(ended_by(signal.as_raw())),
+        revision = acquire(prefix, session, context) => revision?,
+    };
+    let [program, rest @ ..] = command else {
+        return Err(CliError::Usage("there is no command; name one after '--'".to_owned()).into());
+    };
+    let mut command = Command::new(program);
+    command.args(rest).env("QUORATE_LOCK_REVISION", revision.to_string());
+    let group = ProcessGroup::spawn(command);
+    let mut group = group.map_err(|source| CliError::NoSuchCommand { command: program.clone(), source })?;
+    loop {
+        tokio::select! {
+            status = group.wait() => return Ok(exit_code(status.map_err(CliError::io("cannot wait for the command"))?)),
+            signal = signals.next() => group.signal(signal).map_err(CliError::io("cannot signal the command"))?,
+            reason = &mut lost => {
+                group.stop().await.map_err(CliError::io("the lock is lost, and the command cannot be stopped"))?;
+                return Err(Ended::Lost(reason.to_string()));
+            }
+        }
+    }
+}
+
+/// Waits until all keys created before this session's are gone; returns the revision at which its key was created.
+async fn acquire(prefix: &Bytes, session: &HttpSession, context: &CommandContext) -> Result<u64, Ended> {
+    let key: Bytes = [prefix, session.id().to_string().as_bytes()].concat().into();
+    let options = WriteOptions { ephemeral: true, timeout: context.timeout(), ..WriteOptions::default() };
+    // The value helps a user who lists the keys.
+    let holder = format!("process {}", std::process::id());
+    let own = session.put(&key, holder.into(), options).await?.revision;
+    let request = ScanRequest { prefix: Some(prefix.clone()), ..ScanRequest::default() };
+    let mut scan = context.client.scan_all(request, context.read(Consistency::Linearizable));
+    let mut queue = Queue { own: key.clone(), before: BTreeSet::new() };
+    // The watch begins at the first page, so that it reports a key that vanishes between two pages.
+    let mut seen_at = None;
+    while let Some(item) = scan.next().await? {
+        seen_at = seen_at.or(Some(scan.revision()));
+        if item.item.create_revision < own {
+            queue.before.insert(item.key.0);
+        }
+    }
+    if !queue.before.is_empty() {
+        eprintln!("kv-service: waiting for the lock; {} before", queue.before.len());
+        let from = seen_at.map(|revision| WatchPosition::before(revision + 1));
+        let request = WatchRequest { prefix: prefix.clone(), from, timeout: context.timeout() };
+        let mut watch = context.client.watch(request).await?;
+        while !queue.before.is_empty() {
+            queue.follow(&watch.next().await?)?;
+        }
+    }
+    // A process that was paused for longer than the time to live has lost its place. So the last check before the command
+    // starts is a linearizable read.
+    let found = context.client.get(&key, context.read(Consistency::Linearizable)).await?;
+    if found.is_some_and(|found| found.mod_revision == own) { Ok(own) } else { Err(place_lost()) }
+}
+
+/// The keys that were created before this process's key.
+#[derive(Debug)]
+struct Queue {
+    own: Bytes,
+    before: BTreeSet<Bytes>,
+}
+
+impl Queue {
+    /// Fails if this process's key is gone.
+    fn follow(&mut self, change: &Change) -> Result<(), Ended> {
+        if change.item.is_some() {
+            return Ok(());
+        }
+        self.before.remove(&change.key.0);
+        if change.key.0 == self.own { Err(place_lost()) } else { Ok(()) }
+    }
+}
+
+fn place_lost() -> Ended {
+    Ended::Lost("its place in the queue was gone before its turn, so the command was not started".to_owned())
+}
+
+/// Returns `locks/NAME/`. With a slash in the name, two locks could share keys.
+fn prefix_of(name: &OsStr) -> Result<Bytes, CliError> {
+    if name.is_empty() || name.as_bytes().contains(&b'/') {
+        return Err(CliError::Usage("a lock's name has at least one byte and no '/'; choose another".to_owned()));
+    }
+    Ok([&b"locks/"[..], name.as_bytes(), b"/"].concat().into())
+}
+
+/// Returns the exit code as a shell does: the command's status, or 128 plus the signal that ended it.
+fn exit_code(status: ExitStatus) -> ExitCode {
+    match (status.code(), status.signal()) {
+        // The cast is exact: an exit status has eight bits.
+        (Some(code), _) => ExitCode::from(code as u8),
+        (None, Some(signal)) => ended_by(signal),
+        (None, None) => ExitCode::FAILURE,
+    }
+}
+
+fn ended_by(signal: i32) -> ExitCode {
+    // The cast is exact: there are 64 signals.
+    ExitCode::from(128_u8.saturating_add(signal as u8))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn a_process_whose_key_is_gone_has_lost_its_place() {
+        let delete = |key: &'static str| Change { revision: 9, key: key.into(), item: None };
+        let mut queue = Queue { own: "locks/n/b".into(), before: [Bytes::from("locks/n/a")].into() };
+        assert!(queue.follow(&delete("locks/n/c")).is_ok());
+        assert!(queue.follow(&delete("locks/n/a")).is_ok() && queue.before.is_empty());
+        assert!(matches!(queue.follow(&delete("locks/n/b")), Err(Ended::Lost(_))));
+    }
+
+    #[test]
+    fn the_name_of_a_lock_has_no_slash() {
+        assert_eq!(prefix_of(OsStr::new("a")).unwrap(), "locks/a/");
+        assert!(prefix_of(OsStr::new("a/b")).is_err() && prefix_of(OsStr::new("")).is_err());
+    }
+}

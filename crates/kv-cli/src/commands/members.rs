@@ -1,0 +1,225 @@
+//! `members`: lists the members of the cluster, or changes them.
+//!
+//! A change is a loop: read the members, request the next step towards the goal (see `steps`), wait. Steps are idempotent and
+//! the loop has no other state, so an interrupted command continues when it is run again.
+
+mod steps;
+
+use std::mem::{Discriminant, discriminant};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressFinish};
+use kv_client::protocol::{ErrorCode, MemberReply, MembersReply};
+use kv_client::{HttpError, Removal};
+
+use super::context::CommandContext;
+use super::flags::seconds;
+use super::output::{BAD, GOOD, PLAIN, paint, table};
+use crate::error::CliError;
+use steps::{MemberChange, Next, Request, Step, Waits};
+
+/// How often the members are read.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The minimum timeout of a request, so that a second node can respond after the first node has timed out.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(20);
+/// How often the reason of a wait is repeated in a pipe.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Args, Clone, Debug)]
+pub struct MembersArgs {
+    #[command(subcommand)]
+    change: Option<MemberChange>,
+    /// How long the whole change may take, in seconds
+    #[arg(long, global = true, value_name = "SECONDS", default_value = "600", value_parser = seconds(1..=86_400))]
+    timeout: Duration,
+}
+
+impl MembersArgs {
+    pub(crate) fn changes(&self) -> bool {
+        self.change.is_some()
+    }
+}
+
+pub(crate) async fn run(arguments: MembersArgs, context: &CommandContext) -> Result<(), CliError> {
+    if let Some(change) = arguments.change {
+        change.check()?;
+        return apply(&change, arguments.timeout, context).await;
+    }
+    let members = context.client.members(context.timeout()).await?;
+    context.print(&members, || {
+        let has_priorities = members.members.iter().any(|member| member.priority > 0);
+        let row = |member: &MemberReply| {
+            let is_leader = members.leader_id == Some(member.id);
+            let behind = match member.behind {
+                // The responding node is connected to every member that runs, and knows its HTTP address.
+                _ if member.http.is_none() => paint(BAD, "unreachable"),
+                None => "-".to_owned(),
+                Some(behind) => paint(if steps::has_caught_up(behind) { PLAIN } else { BAD }, behind),
+            };
+            let role = if is_leader { paint(GOOD, "leader") } else { role(member).to_owned() };
+            let http = member.http.as_deref().unwrap_or("-");
+            let priority = if has_priorities { format!("\t{}", member.priority) } else { String::new() };
+            format!("{}\t{http}\t{}\t{role}\t{behind}{priority}", member.id, member.address)
+        };
+        let header = format!("node\thttp\tquic\trole\tbehind{}", if has_priorities { "\tpriority" } else { "" });
+        table(std::iter::once(header).chain(members.members.iter().map(row)))
+    })
+}
+
+fn role(member: &MemberReply) -> &'static str {
+    match (member.voter, member.outgoing) {
+        (true, _) => "voter",
+        (false, true) => "leaving",
+        (false, false) => "learner",
+    }
+}
+
+/// Requests steps until the members are as wanted.
+async fn apply(change: &MemberChange, allowed: Duration, context: &CommandContext) -> Result<(), CliError> {
+    let deadline = Instant::now() + allowed;
+    let mut progress = Progress::new();
+    let mut members = context.client.members(context.timeout()).await?;
+    // The last finished step, with the version of the members after it, if known.
+    let mut done: Option<(Step, Option<u64>)> = None;
+    let mut trouble = None;
+    loop {
+        let next = match trouble.take() {
+            Some(trouble) => Next::Wait(trouble),
+            None => change.next(&members)?,
+        };
+        let waits = match next {
+            Next::Done => break,
+            Next::Wait(waits) => waits,
+            Next::Request(step) => match &done {
+                // A node that shows the old members has not applied the change yet.
+                Some((last, version)) if last.request == step.request => match version {
+                    Some(version) if members.version > *version => return Err(undone(last, *version, members.version)),
+                    _ => Waits::Change,
+                },
+                _ => {
+                    if let Some(id) = step.removes_voter.filter(|id| members.leader_id == Some(*id)) {
+                        progress.print('!', &format!("node {id} is the leader; it transfers leadership first"));
+                    }
+                    let left = deadline.saturating_duration_since(Instant::now());
+                    let timeout = left.clamp(POLL_INTERVAL, context.timeout().max(REQUEST_TIMEOUT_MIN));
+                    match request(&step.request, context, timeout).await {
+                        Ok((version, now)) => {
+                            members = now;
+                            // The last step is printed as the result.
+                            if change.next(&members).is_ok_and(|next| next != Next::Done) {
+                                progress.print('✓', &step.outcome);
+                            }
+                            done = Some((step, version));
+                            continue;
+                        }
+                        Err(error) => Waits::after(error)?,
+                    }
+                }
+            },
+        };
+        progress.waits(&waits);
+        if Instant::now() >= deadline {
+            return Err(CliError::Failed(format!(
+                "not done within {} s: {waits}; run the same command again, it continues from there",
+                allowed.as_secs()
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match context.client.members(context.timeout()).await {
+            Ok(now) => members = now,
+            Err(error) => trouble = Some(Waits::after(error)?),
+        }
+    }
+    drop(progress);
+    context.print(&members, || format!("{}; {}", change.result(done.is_some()), summary(&members)))
+}
+
+/// Sends a step. Returns the version by which the step was done, and the members after it as the leader knows them:
+/// only the leader knows when a removed node may stop.
+async fn request(
+    request: &Request,
+    context: &CommandContext,
+    timeout: Duration,
+) -> Result<(Option<u64>, MembersReply), HttpError> {
+    let version = match request {
+        Request::Add(request) => Some(context.client.add_member(request, timeout).await?.members.version),
+        Request::Remove(id) => match context.client.remove_member(*id, timeout).await? {
+            Removal::Done(members) => Some(members.version),
+            Removal::NoMember => None,
+        },
+    };
+    Ok((version, context.client.members(timeout).await?))
+}
+
+fn undone(step: &Step, done: u64, now: u64) -> CliError {
+    CliError::Failed(format!(
+        "another client changed the members meanwhile: '{}' was reached at version {done} and undone by version {now}; \
+         check 'members', and run the same command again if you still want it",
+        step.outcome
+    ))
+}
+
+/// Voters and learners in one line.
+fn summary(reply: &MembersReply) -> String {
+    let ids = |wanted: &str| {
+        let ids = reply.members.iter().filter(|member| role(member) == wanted).map(|member| member.id.to_string());
+        ids.collect::<Vec<_>>().join(" ")
+    };
+    let learners = ids("learner");
+    let learners = if learners.is_empty() { learners } else { format!(", learners {learners}") };
+    format!("version {}: voters {}{learners}", reply.version, ids("voter"))
+}
+
+impl Waits {
+    /// Turns a transient error into a reason to wait, and returns any other error.
+    fn after(error: HttpError) -> Result<Waits, HttpError> {
+        use ErrorCode::{
+            ChangePending, LearnerLags, MembersChanged, NoLeader, NoQuorum, NotLeader, Stopping, TooBusy,
+            UnknownOutcome,
+        };
+        match error.code() {
+            Some(ChangePending | MembersChanged) => Ok(Waits::OtherChange),
+            Some(LearnerLags | NoLeader | NoQuorum | Stopping | TooBusy | NotLeader | UnknownOutcome) => {
+                Ok(Waits::Trouble(error.to_string()))
+            }
+            None if matches!(error, HttpError::Timeout { .. } | HttpError::Unreachable { .. }) => {
+                Ok(Waits::Trouble(error.to_string()))
+            }
+            _ => Err(error),
+        }
+    }
+}
+
+/// Progress on standard error: on a terminal one line that changes, in a pipe a line per step and reminder.
+struct Progress {
+    bar: ProgressBar,
+    /// The last reason that was printed in a pipe, and when.
+    waits: Option<(Discriminant<Waits>, Instant)>,
+}
+
+impl Progress {
+    fn new() -> Progress {
+        Progress { bar: ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear), waits: None }
+    }
+
+    fn print(&mut self, mark: char, text: &str) {
+        if self.bar.is_hidden() {
+            eprintln!("kv-service: {text}");
+        } else {
+            self.bar.println(format!("{mark} {text}"));
+        }
+        self.waits = None;
+    }
+
+    fn waits(&mut self, waits: &Waits) {
+        let (kind, now) = (discriminant(waits), Instant::now());
+        if !self.bar.is_hidden() {
+            self.bar.set_message(waits.to_string());
+            self.bar.tick();
+        } else if self.waits.is_none_or(|(told, at)| told != kind || now - at >= REMINDER_INTERVAL) {
+            eprintln!("kv-service: {waits}");
+            self.waits = Some((kind, now));
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! The commands of the command line and of the prompt.
+
+pub mod cert;
+pub mod client;
+pub mod context;
+pub mod credentials;
+pub(crate) mod diagnosis;
+pub mod display;
+mod engine;
+pub mod flags;
+mod keys;
+pub mod lock;
+pub(crate) mod members;
+pub(crate) mod nodes;
+mod options;
+pub mod output;
+mod process_group;
+pub mod session;
+mod txn;
+pub mod users;
+mod watch;
+pub(crate) mod words;

@@ -1,0 +1,208 @@
+//! The commands for nodes: status, log, ping, prepare and transfer.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use futures_util::future::join_all;
+use hyper::Method;
+use kv_client::protocol::{QuorumReply, RoleReply, StatusReply};
+use kv_client::{HttpClient, HttpError};
+use serde_json::{Value, json};
+
+use super::context::{CommandContext, DEFAULT_ENDPOINTS};
+use super::diagnosis::is_member;
+use super::options;
+use super::output::{self, BAD, GOOD, PLAIN, paint, table};
+use crate::error::CliError;
+use kv_client::protocol::DaysLeft;
+
+#[derive(Args, Clone, Debug)]
+pub struct NodeArgs {
+    /// The node's id; without it, the cluster chooses
+    node: Option<u64>,
+}
+
+struct Answer<'a> {
+    endpoint: &'a str,
+    status: Result<StatusReply, HttpError>,
+    round_trip: Duration,
+}
+
+impl Answer<'_> {
+    fn is_from(&self, node: u64) -> bool {
+        self.status.as_ref().is_ok_and(|status| status.node_id == node)
+    }
+}
+
+pub(crate) async fn status(context: &CommandContext) -> Result<(), CliError> {
+    let head = "endpoint\tnode\trole\tleader\tballot\tcommitted\tapplied\tlast\tsnapshot\tcertificate";
+    let answers = ask_all(context).await?;
+    // A partitioned node may have missed a switch.
+    let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
+    let first = statuses.min_by_key(|status| Reverse(status.era)).filter(|_| !context.connection.json);
+    if let Some(StatusReply { engine, era, cluster_id, members, .. }) = first {
+        output::line(&format!("{engine} cluster {cluster_id} of {} members, era {era}", members.len()))?;
+    }
+    if let Some(StatusReply { quorums, .. }) = first {
+        output::line(&format!("a write {}, an election {}", describe(quorums.write), describe(quorums.election)))?;
+    }
+    let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
+    let statuses: Vec<&StatusReply> = statuses.filter(|_| !context.connection.json).collect();
+    options::summary(&statuses).iter().try_for_each(|line| output::line(line))?;
+    for status in statuses {
+        if let Some(warning) = days_left(status).and_then(DaysLeft::warning) {
+            output::line(&paint(BAD, format!("node {}: {warning}", status.node_id)))?;
+        }
+    }
+    show(context, head, answers, |node, _| {
+        [
+            node.node_id.to_string(),
+            if is_member(node) { paint_role(node.role) } else { paint(BAD, "removed") },
+            node.leader_id.map_or_else(|| "-".to_owned(), |leader| leader.to_string()),
+            match node.era {
+                0 => format!("{}.{}", node.ballot.round, node.ballot.node),
+                era => format!("e{era}:{}.{}", node.ballot.round, node.ballot.node),
+            },
+            node.commit_index.to_string(),
+            node.applied_index.to_string(),
+            node.last_index.to_string(),
+            node.snapshot_index.to_string(),
+            days_left(node).map_or_else(|| "-".to_owned(), |DaysLeft(days)| format!("{days}d")),
+        ]
+        .join("\t")
+    })
+}
+
+fn days_left(status: &StatusReply) -> Option<DaysLeft> {
+    status.certificate_expires_unix_s.map(DaysLeft::until)
+}
+
+fn describe(QuorumReply { size, failures_tolerated }: QuorumReply) -> String {
+    format!("needs {size} of {} voters ({failures_tolerated} may fail)", size + failures_tolerated)
+}
+
+pub(crate) async fn log(context: &CommandContext) -> Result<(), CliError> {
+    let answers = ask_all(context).await?;
+    let newest = answers.iter().filter_map(|answer| Some(answer.status.as_ref().ok()?.last_index)).max();
+    let head = "endpoint\tnode\tsnapshot\tapplied\tcommitted\tlast\topen\tbehind";
+    show(
+        context,
+        head,
+        answers,
+        |StatusReply { node_id, snapshot_index, applied_index, commit_index, last_index, .. }, _| {
+            let behind = newest.unwrap_or_default() - last_index;
+            let behind = paint(if behind == 0 { PLAIN } else { BAD }, behind);
+            let open = last_index.saturating_sub(*commit_index);
+            format!("{node_id}\t{snapshot_index}\t{applied_index}\t{commit_index}\t{last_index}\t{open}\t{behind}")
+        },
+    )
+}
+
+pub(crate) async fn ping(context: &CommandContext) -> Result<(), CliError> {
+    show(context, "endpoint\tnode\trole\tround trip", ask_all(context).await?, |node, round_trip| {
+        format!("{}\t{}\t{:.2} ms", node.node_id, paint_role(node.role), round_trip.as_secs_f64() * 1e3)
+    })
+}
+
+/// Makes a node start an election.
+pub(crate) async fn prepare(arguments: NodeArgs, context: &CommandContext) -> Result<(), CliError> {
+    let client = match arguments.node {
+        None => context.client.clone(),
+        Some(node) => {
+            let answers = ask_all(context).await?;
+            let answer = answers.iter().find(|answer| answer.is_from(node)).ok_or_else(|| {
+                CliError::Failed(format!("node {node} is not among the endpoints; add its HTTP address to --endpoints"))
+            })?;
+            context.connection.client_of(&[answer.endpoint])?
+        }
+    };
+    let reply: Value = client.call(Method::POST, "/v1/leader/campaign", None::<&()>, context.timeout()).await?;
+    context.print(&reply, || "the election has begun; 'status' shows the leader".to_owned())
+}
+
+pub(crate) async fn transfer(arguments: NodeArgs, context: &CommandContext) -> Result<(), CliError> {
+    let reply = context.client.transfer(arguments.node, context.timeout()).await?;
+    context.print(&reply, || match reply.leader_id {
+        Some(leader) => format!("node {leader} leads"),
+        None => "leadership is transferred; 'status' shows the leader".to_owned(),
+    })
+}
+
+async fn ask_all(context: &CommandContext) -> Result<Vec<Answer<'_>>, CliError> {
+    let ask = async |endpoint, client: HttpClient| {
+        let mut status = client.status(context.timeout()).await;
+        // The second request does not include the connection setup.
+        let asked = Instant::now();
+        if status.is_ok() {
+            status = client.status(context.timeout()).await;
+        }
+        Answer { endpoint, status, round_trip: asked.elapsed() }
+    };
+    let endpoints = &context.connection.endpoints;
+    let clients =
+        endpoints.iter().map(|endpoint| context.connection.client_of(&[endpoint])).collect::<Result<Vec<_>, _>>()?;
+    Ok(join_all(endpoints.iter().zip(clients).map(|(endpoint, client)| ask(endpoint.as_str(), client))).await)
+}
+
+/// Prints a row for each node, and the endpoints that did not respond. Fails if no endpoint responded.
+fn show(
+    context: &CommandContext,
+    head: &str,
+    mut answers: Vec<Answer<'_>>,
+    row: impl Fn(&StatusReply, Duration) -> String,
+) -> Result<(), CliError> {
+    let found = answers.iter().filter(|answer| answer.status.is_ok()).count();
+    let has_all = |status: &StatusReply| status.members.len() <= found;
+    // A small cluster has only some of the default endpoints.
+    if context.connection.endpoints.join(",") == DEFAULT_ENDPOINTS
+        && answers.iter().any(|answer| answer.status.as_ref().is_ok_and(has_all))
+    {
+        answers.retain(|answer| answer.status.is_ok());
+    }
+    let has_answer = answers.iter().any(|answer| answer.status.is_ok());
+    if context.connection.json {
+        let nodes: Vec<Value> = answers.iter().map(object).collect();
+        output::line(&json!({ "nodes": nodes }).to_string())?;
+    } else if has_answer {
+        let (mut rows, mut failed) = (vec![head.to_owned()], String::new());
+        for Answer { endpoint, status, round_trip } in &answers {
+            match status {
+                Ok(status) => rows.push(format!("{endpoint}\t{}", row(status, *round_trip))),
+                Err(error) => failed += &format!("{endpoint}  {}\n", paint(BAD, error)),
+            }
+        }
+        output::line(&(table(rows) + &failed))?;
+    }
+    match answers.into_iter().find_map(|answer| answer.status.err()) {
+        Some(error) if !has_answer => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+fn object(answer: &Answer<'_>) -> Value {
+    let endpoint = answer.endpoint;
+    let round_trip_us = u64::try_from(answer.round_trip.as_micros()).unwrap_or(u64::MAX);
+    match &answer.status {
+        Ok(status) => json!({ "endpoint": endpoint, "status": status, "round_trip_us": round_trip_us }),
+        Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
+    }
+}
+
+pub(crate) fn role_name(role: RoleReply) -> &'static str {
+    match role {
+        RoleReply::Leader => "leader",
+        RoleReply::Follower => "follower",
+        RoleReply::Candidate => "candidate",
+        RoleReply::Learner => "learner",
+    }
+}
+
+fn paint_role(role: RoleReply) -> String {
+    let style = match role {
+        RoleReply::Leader => GOOD,
+        RoleReply::Candidate => BAD,
+        RoleReply::Follower | RoleReply::Learner => PLAIN,
+    };
+    paint(style, role_name(role))
+}

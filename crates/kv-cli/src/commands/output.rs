@@ -1,0 +1,77 @@
+//! Writes results to standard output: lines, tables, colours.
+//!
+//! `anstream` removes the colours if standard output is not a terminal, or if `NO_COLOR` is set.
+
+use std::fmt::Display;
+use std::io::{self, ErrorKind, IsTerminal, Write};
+
+use anstyle::{AnsiColor, Style};
+use tabwriter::TabWriter;
+
+use crate::error::CliError;
+
+pub(crate) const STRONG: Style = Style::new().bold();
+pub(crate) const DIM: Style = Style::new().dimmed();
+pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
+pub(crate) const BAD: Style = AnsiColor::Red.on_default();
+pub(crate) const PLAIN: Style = Style::new();
+
+pub fn paint(style: Style, text: impl Display) -> String {
+    format!("{style}{text}{style:#}")
+}
+
+/// Writes bytes as they are.
+pub fn write(bytes: &[u8]) -> Result<(), CliError> {
+    let mut stdout = io::stdout().lock();
+    is_read(stdout.write_all(bytes).and_then(|()| stdout.flush())).map(drop)
+}
+
+/// Writes text, with a line feed at the end.
+pub fn line(text: &str) -> Result<(), CliError> {
+    stream_line(text).map(drop)
+}
+
+/// As [`line`]; returns false if the reader has closed the pipe.
+pub(crate) fn stream_line(text: &str) -> Result<bool, CliError> {
+    let end = if text.ends_with('\n') { "" } else { "\n" };
+    let mut stdout = anstream::stdout().lock();
+    is_read(write!(stdout, "{text}{end}").and_then(|()| stdout.flush()))
+}
+
+/// A closed pipe (`| head`) is not an error.
+fn is_read(outcome: io::Result<()>) -> Result<bool, CliError> {
+    match outcome {
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        outcome => outcome.map(|()| true).map_err(CliError::io("cannot write the result")),
+    }
+}
+
+pub(crate) fn is_terminal() -> bool {
+    io::stdout().is_terminal()
+}
+
+/// Aligns the cells of rows, which are separated by tabs. The first row is the header.
+pub(crate) fn table(rows: impl IntoIterator<Item = String>) -> String {
+    let mut aligned = TabWriter::new(Vec::new()).ansi(true);
+    for row in rows {
+        // Writing to memory cannot fail.
+        let _ = writeln!(aligned, "{row}");
+    }
+    let aligned = aligned.into_inner().unwrap_or_default();
+    let text = String::from_utf8_lossy(&aligned);
+    let style = |number| if number == 0 { DIM } else { PLAIN };
+    text.lines().enumerate().map(|(number, line)| paint(style(number), line.trim_end()) + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_aligned_and_colours_have_no_width() {
+        let rows =
+            ["name\tcount\tnote".to_owned(), format!("{}\t100000\tx", paint(GOOD, "a")), "longer\t1\t".to_owned()];
+        let text = anstream::adapter::strip_str(&table(rows)).to_string();
+        assert_eq!(text, "name    count   note\na       100000  x\nlonger  1\n");
+    }
+}

@@ -1,0 +1,166 @@
+//! `kv-service user` and `kv-service auth`: users, their roles, and whether the cluster enforces them.
+
+use std::ffi::OsString;
+
+use clap::{Args, Subcommand};
+use kv_client::protocol::{AuthReply, AuthRequest, ErrorCode, UserReply};
+use kv_client::{Grant, HttpError, UserRole};
+
+use super::context::{CommandContext, Connection};
+use super::credentials::new_password;
+use super::output::table;
+use crate::error::CliError;
+
+#[derive(Args, Debug)]
+pub struct UserArgs {
+    #[command(subcommand)]
+    command: UserCommand,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Subcommand)]
+enum UserCommand {
+    /// Add a user without roles; a client certificate with this name acts as the user
+    Add {
+        /// The user: a-z, 0-9 and -
+        name: String,
+        /// Ask for a password, or read it from standard input
+        #[arg(long)]
+        password: bool,
+    },
+    /// Remove a user
+    Remove {
+        /// The user
+        name: String,
+    },
+    /// Set a user's password: ask for it, or read it from standard input
+    Passwd {
+        /// The user
+        name: String,
+        /// Remove the password instead
+        #[arg(long)]
+        remove: bool,
+    },
+    /// Give a user roles on the keys with a prefix
+    Grant(RoleArgs),
+    /// Take back roles that were granted on a prefix
+    Revoke(RoleArgs),
+    /// Print a new token of a user; it replaces the one with the same label
+    Token {
+        /// The user
+        name: String,
+        /// Tells the user's tokens apart
+        #[arg(long, default_value = "default")]
+        label: String,
+        /// Revoke the token instead
+        #[arg(long)]
+        revoke: bool,
+    },
+    /// List the users with their roles
+    List,
+}
+
+#[derive(Args, Debug)]
+struct RoleArgs {
+    /// The user
+    name: String,
+    /// read, write or admin, or several with commas
+    roles: String,
+    /// The prefix of the keys; '' for all keys, and with admin for the cluster
+    prefix: OsString,
+}
+
+#[derive(Args, Debug)]
+pub struct AuthArgs {
+    #[command(subcommand)]
+    command: AuthCommand,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Debug, Subcommand)]
+enum AuthCommand {
+    /// Require a user with a fitting role for each request; run it as an admin
+    Enable,
+    /// Stop checking roles; the users stay
+    Disable,
+    /// Show whether roles are checked, and your own
+    Status,
+}
+
+pub async fn user(arguments: UserArgs) -> Result<(), CliError> {
+    let context = CommandContext::new(arguments.connection)?;
+    let request = match arguments.command {
+        UserCommand::List => return list(&context).await,
+        UserCommand::Add { name: user, password } => {
+            AuthRequest::AddUser { user, password: password.then(new_password).transpose()? }
+        }
+        UserCommand::Remove { name: user } => AuthRequest::RemoveUser { user },
+        UserCommand::Passwd { name: user, remove: true } => AuthRequest::RemovePassword { user },
+        UserCommand::Passwd { name: user, remove: false } => {
+            AuthRequest::SetPassword { user, password: new_password()? }
+        }
+        UserCommand::Grant(RoleArgs { name: user, roles, prefix }) => {
+            AuthRequest::Grant { user, roles: parse_roles(&roles)?, prefix: prefix.into_encoded_bytes().into() }
+        }
+        UserCommand::Revoke(RoleArgs { name: user, roles, prefix }) => {
+            AuthRequest::Revoke { user, roles: parse_roles(&roles)?, prefix: prefix.into_encoded_bytes().into() }
+        }
+        UserCommand::Token { name: user, label, revoke: false } => AuthRequest::CreateToken { user, label },
+        UserCommand::Token { name: user, label, revoke: true } => AuthRequest::RevokeToken { user, label },
+    };
+    change(&context, &request, "").await
+}
+
+pub async fn auth(arguments: AuthArgs) -> Result<(), CliError> {
+    let context = CommandContext::new(arguments.connection)?;
+    match arguments.command {
+        AuthCommand::Enable => change(&context, &AuthRequest::Enable {}, "authentication is enabled").await,
+        AuthCommand::Disable => change(&context, &AuthRequest::Disable {}, "authentication is disabled").await,
+        AuthCommand::Status => {
+            let reply = context.client.auth(context.timeout()).await?;
+            let AuthReply { enabled, caller, grants } = &reply;
+            let state = if *enabled { "enabled" } else { "disabled" };
+            context.print(&reply, || format!("authentication is {state}; you are {caller}; roles: {}", roles(grants)))
+        }
+    }
+}
+
+/// Prints the new token if there is one, otherwise `done`.
+async fn change(context: &CommandContext, request: &AuthRequest, done: &str) -> Result<(), CliError> {
+    match context.client.change_auth(request, context.timeout()).await {
+        Ok(reply) => context.print(&reply, || reply.token.as_ref().map_or(done, |token| &token.0).to_owned()),
+        Err(HttpError::Api { code: ErrorCode::BadInput, message, .. }) => Err(CliError::Usage(message)),
+        Err(HttpError::Api { code: ErrorCode::NotFound, message, .. }) if message.starts_with("no such path") => {
+            Err(CliError::Failed("the node runs an older build, which has no users; upgrade every node first".into()))
+        }
+        Err(error) => Err(context.explain(error.into()).await),
+    }
+}
+
+async fn list(context: &CommandContext) -> Result<(), CliError> {
+    let reply = context.client.users(context.timeout()).await?;
+    let rows = reply.users.iter().map(|UserReply { name, has_password, tokens, grants }| {
+        format!("{name}\t{}\t{}\t{}", if *has_password { "yes" } else { "no" }, listed(tokens), roles(grants))
+    });
+    context.print(&reply, || table(std::iter::once("user\tpassword\ttokens\troles".to_owned()).chain(rows)))
+}
+
+fn roles(grants: &[Grant]) -> String {
+    listed(&grants.iter().map(Grant::to_string).collect::<Vec<_>>())
+}
+
+fn listed(items: &[String]) -> String {
+    if items.is_empty() { "none".to_owned() } else { items.join(", ") }
+}
+
+fn parse_roles(text: &str) -> Result<Vec<UserRole>, CliError> {
+    let parse = |word| match word {
+        "read" => Ok(UserRole::Read),
+        "write" => Ok(UserRole::Write),
+        "admin" => Ok(UserRole::Admin),
+        _ => Err(CliError::Usage(format!("there is no role '{word}'; use read, write or admin"))),
+    };
+    text.split(',').map(parse).collect()
+}

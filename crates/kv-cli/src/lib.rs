@@ -1,0 +1,16 @@
+//! The client side of the `kv-service` command line. It talks to a running cluster, and opens no data directory.
+//!
+//! ```text
+//!   commands   put, get, watch, members, users, locks, certificates
+//!   repl       the same commands at a prompt
+//!   bench      the load generator
+//! ```
+
+pub mod bench;
+pub mod commands;
+mod error;
+pub mod repl;
+pub mod stop;
+pub mod usage;
+
+pub use error::CliError;
