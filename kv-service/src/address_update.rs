@@ -10,7 +10,7 @@ use std::time::Duration;
 use consensus_api::{Membership, NodeId, ReplicatedLog};
 use transport_quic::QuicTransport;
 
-use crate::service::Identity;
+use kv_core::Identity;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);

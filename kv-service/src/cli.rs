@@ -143,7 +143,7 @@ pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
     let outcome = match parser().version(version).try_get_matches_from(&arguments) {
         Ok(matches) => execute(&matches),
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
-            Ok(output::line(&error.render().ansi().to_string()).map(|()| ExitCode::SUCCESS).map_err(Into::into)?)
+            output::line(&error.render().ansi().to_string()).map(|()| ExitCode::SUCCESS).map_err(Into::into)
         }
         Err(error) => Err(ServiceError::Usage(one_line(&error, &parser(), &arguments))),
     };

@@ -17,11 +17,11 @@ use transport_quic::REPLICATION_STREAMS_MAX;
 use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
-use crate::memory_budget::MemoryBudget;
 use crate::settings::Settings;
 use crate::store::{self, StoreKind};
 use crate::telemetry::Telemetry;
 use addresses::Addresses;
+use kv_core::memory::MemoryBudget;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
@@ -205,8 +205,10 @@ fn limits(settings: &Settings) -> Result<KvLimits, ServiceError> {
 
 fn memory(settings: &Settings) -> Result<MemoryBudget, ServiceError> {
     const MB_MAX: u64 = 1 << 20;
-    let mb = in_range("memory-mb", settings.memory_mb.unwrap_or(64), 16, MB_MAX)?;
-    let index_mb = in_range("index-memory-mb", settings.index_memory_mb.unwrap_or(4096), 1, MB_MAX)?;
+    let mb =
+        in_range("memory-mb", settings.memory_mb.unwrap_or(MemoryBudget::MB_DEFAULT), MemoryBudget::MB_MIN, MB_MAX)?;
+    let index_mb =
+        in_range("index-memory-mb", settings.index_memory_mb.unwrap_or(MemoryBudget::INDEX_MB_DEFAULT), 1, MB_MAX)?;
     Ok(MemoryBudget::from_mb(mb, index_mb))
 }
 

@@ -13,13 +13,13 @@ use consensus_api::{EngineName, Era};
 use tokio::sync::watch;
 
 use crate::bootstrap;
-use crate::certificates::Certificates;
 use crate::config::{Join, NodeConfig, check_read_mode};
 use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::join;
 use crate::store::{NodeStore, StoredEngine};
+use kv_core::certificates::Certificates;
 
 /// Opens the node's store under its cluster's first engine. A blank node that joins waits for a member without a time
 /// limit; `waiting_for` receives the reason.

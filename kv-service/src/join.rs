@@ -23,10 +23,10 @@ use kv_client::protocol::{EngineReply, ErrorCode, FounderReply, MemberAddedReply
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::certificates::Certificates;
 use crate::config::Join;
 use crate::engine_options;
 use crate::error::ServiceError;
+use kv_core::certificates::Certificates;
 
 /// How long one member may take before the next one is asked.
 const ATTEMPT: Duration = Duration::from_secs(5);
@@ -115,10 +115,11 @@ async fn call<R: DeserializeOwned>(
     let mut members: Vec<_> = join.endpoints.iter().map(|endpoint| (endpoint, String::new())).collect();
     loop {
         for (endpoint, said) in &mut members {
-            let error = match certificates.call(endpoint, method.clone(), path, body, ATTEMPT).await {
-                Ok(reply) => return Ok(((*endpoint).clone(), reply)),
-                Err(error) => error,
-            };
+            let error =
+                match crate::certificates::call(certificates, endpoint, method.clone(), path, body, ATTEMPT).await {
+                    Ok(reply) => return Ok(((*endpoint).clone(), reply)),
+                    Err(error) => error,
+                };
             if is_final(&error) {
                 return Err(refused(endpoint, &error.to_string()));
             }

@@ -19,51 +19,45 @@ use std::time::Duration;
 use consensus_api::{
     ClusterId, EngineConfig, EngineOptions, Limits, Membership, ReplicatedLog, StateMachine, Tables, Transport,
 };
+use etcd_api::EtcdPort;
 use futures_util::future::OptionFuture;
+use kv_core::listener::{Listener, ListenerConfig};
+use kv_core::memory::Share;
+use kv_core::metrics::Counts;
+use kv_core::watch::RevisionSignal;
+use kv_core::{Identity, Service, Settings};
 use kv_machine::{KvMachine, KvReader};
+use kv_server::http::{self, HttpThreads};
+use kv_server::quic;
 use replica::{Parts, Replica, ReplicaConfig};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use transport_quic::{
-    HandshakeRejection, LinkTiming, NodeTls, QuicTransport, Rejection, RejectionCause, TransportConfig, TransportLimits,
-};
+use transport_quic::{LinkTiming, NodeTls, QuicTransport, TransportConfig, TransportLimits};
 
 use crate::address_update;
-use crate::auth::Auth;
 use crate::bootstrap;
-use crate::certificates::Certificates;
-use crate::client_api;
 use crate::config::NodeConfig;
 use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
-use crate::etcd::EtcdServer;
 use crate::features;
 use crate::first_engine;
-use crate::http::{self, HttpServer, HttpThreads};
 use crate::join;
-use crate::membership_monitor;
-use crate::metrics::{self, Counts};
 use crate::outdated_store;
-use crate::service::{Identity, Service};
-use crate::space::{self, Space};
+use crate::peers::QuicPeers;
 use crate::store::NodeStore;
 use crate::telemetry;
-use crate::watch::Watches;
+use crate::{certificates, file_limit};
 use kv_cli::stop::{Stop, StopReason};
+use kv_core::certificates::Certificates;
 
 /// The maximum number of client requests in flight at this node.
 const REQUESTS_MAX: usize = 65_536;
 
 /// Runs a node until it is asked to stop or fails.
 pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
-    let http_threads = HttpThreads::start()?;
-    let bound = http_threads.handle().spawn(HttpServer::bind(config.http)).await;
-    let server = bound.map_err(panicked)??.with_address_limit(config.connections_per_address);
-    let certificates = Certificates::load(&config)?;
-    let names = [&config.http_names[..], certificates.current().node.hosts()].concat();
-    let server = Arc::new(server.with_names(&names).with_tls(certificates.clone(), config.requires_https()));
-    let etcd_server = EtcdServer::bind(&config, &server).await?;
+    let http_threads = HttpThreads::start().map_err(ServiceError::io("cannot start the threads of the HTTP server"))?;
+    let (server, etcd_server, certificates) = bind_ports(&config, &http_threads).await?;
     // These tasks end with this function.
     let mut background = JoinSet::new();
     if let Some(directory) = config.tls_dir.clone() {
@@ -77,7 +71,7 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     };
     let store = Arc::new(store?);
     bootstrap::check_flags(&config, &store.ident())?;
-    let tls = certificates.current().node.clone();
+    let tls = certificates.tls();
     let transport = Arc::new(open_transport(&config, &*store, tls, server.local_addr()).await?);
     background.spawn(certificates.clone().update_transport(transport.clone()));
     let Some(found_cluster) =
@@ -91,10 +85,10 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     transport.set_cluster(cluster, &founders);
 
     let connections = transport.clients();
-    let watches = Watches::new(config.timing.election_timeout);
+    let revisions = RevisionSignal::default();
     let ident = store.ident();
     let options = engine_options::of_member(ident.owner.engine, &config.engine_options, &ident.initial.options)?;
-    let (replica, kv) = start_replica(&config, &*store, (founders, options.clone()), transport.clone(), &watches)?;
+    let (replica, kv) = start_replica(&config, &*store, (founders, options.clone()), transport.clone(), &revisions)?;
     let replica = Arc::new(replica);
     let service = Arc::new(build_service(
         &config,
@@ -102,31 +96,31 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
         (cluster, options),
         (replica.clone(), kv),
         (transport.clone(), certificates),
-        watches,
+        revisions,
         server.local_addr(),
     ));
 
     background.spawn(address_update::run(
         replica.clone(),
         transport.clone(),
-        service.identity,
+        service.settings().identity,
         config.advertise.is_some(),
     ));
 
-    let failure = service.failure.subscribe();
+    let failure = service.failure().subscribe();
     let (outcome, ended) = oneshot::channel();
     let (stopping, stopped) = watch::channel(false);
-    let serving_clients = client_api::serve(service.clone(), connections, is_set(stopped.clone()));
+    let serving_clients = quic::serve(service.clone(), connections, is_set(stopped.clone()));
     let client_url = etcd_server.as_ref().map(|etcd| config.advertised_etcd(etcd.local_addr()));
     let serving_etcd = OptionFuture::from(etcd_server.map(|etcd| etcd.spawn(service.clone(), is_set(stopped.clone()))));
     let router = http::router(service.clone());
     let address = server.local_addr();
-    let serving = http_threads.handle().spawn(async move { server.serve(router, is_set(stopped)).await });
+    let serving = http_threads.handle().spawn(async move { http::serve(&server, router, is_set(stopped)).await });
     let stopping = async {
         // The receiver lives until the end of this function.
         let _ = outcome.send(until_stopped(&config, &replica, failure, &mut stop).await);
         // Watches do not end by themselves.
-        service.watches.stop();
+        service.watch().stop();
         stopping.send_replace(true);
     };
     let status = replica.status();
@@ -135,13 +129,9 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);
     tokio::select! {
         _ = async { tokio::join!(stopping, serving, serving_clients, serving_etcd) } => {}
-        () = metrics::record_history(service.clone()) => {}
+        () = service.run(wants_vote, client_url) => {}
         () = features::watch(&service, store.clone(), &transport) => {}
-        () = membership_monitor::watch(service.clone(), wants_vote) => {}
-        () = space::watch(&service, store.clone().disk()) => {}
-        () = crate::etcd::publish::run(&service, client_url) => {}
-        () = crate::etcd::expiry::run(&service) => {}
-        () = outdated_store::watch(&store, &transport, &*service.log, &service.failure) => {}
+        () = outdated_store::watch(&store, &transport, &*replica, service.failure()) => {}
     }
     background.shutdown().await;
     replica.shutdown().await;
@@ -149,9 +139,33 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     replica.stopped().await.map_err(|reason| ServiceError::Stopped { reason })
 }
 
+/// Binds the TCP ports. This comes first, so that a port in use is reported before anything is written.
+async fn bind_ports(
+    config: &NodeConfig,
+    threads: &HttpThreads,
+) -> Result<(Arc<Listener>, Option<EtcdPort>, Certificates), ServiceError> {
+    let (address, per_address_max) = (config.http, config.connections_per_address);
+    let binding = Listener::bind(ListenerConfig { address, files_max: file_limit::connections_max(), per_address_max });
+    let http = threads
+        .handle()
+        .spawn(binding)
+        .await
+        .map_err(panicked)?
+        .map_err(|source| ServiceError::HttpListen { address, source })?;
+    let certificates = certificates::load(config)?;
+    let names = [&config.http_names[..], certificates.tls().hosts()].concat();
+    let http = http.with_names(&names).with_tls(certificates.clone(), config.requires_https());
+    let mut etcd = None;
+    if let Some(address) = config.etcd {
+        let bound = EtcdPort::bind(address, config.requires_tls_on(address), &http).await;
+        etcd = Some(bound.map_err(|source| ServiceError::EtcdListen { address, source })?);
+    }
+    Ok((Arc::new(http), etcd, certificates))
+}
+
 /// A node that has no cluster yet.
 struct Startup<'a> {
-    server: &'a Arc<HttpServer>,
+    server: &'a Arc<Listener>,
     threads: &'a HttpThreads,
     /// What the node waits for.
     progress: &'a watch::Sender<String>,
@@ -169,7 +183,7 @@ impl Startup<'_> {
             outcome = step => Some(outcome),
             _ = async {
                 let (server, router) = (self.server.clone(), http::waiting_router(self.progress.subscribe()));
-                let serving = async move { server.serve(router, std::future::pending()).await };
+                let serving = async move { http::serve(&server, router, std::future::pending()).await };
                 temporary_server.spawn_on(serving, self.threads.handle());
                 temporary_server.join_next().await
             } => None,
@@ -296,13 +310,13 @@ fn transport_limits(config: &NodeConfig) -> TransportLimits {
 fn open_machine<T: Tables>(
     tables: Arc<T>,
     founders: &Membership,
-    watches: &Watches,
+    revisions: &RevisionSignal,
 ) -> Result<KvMachine, ServiceError> {
     let mut machine = KvMachine::open(tables)?;
     if machine.applied()?.membership.is_none() {
         machine.bootstrap(Arc::new(founders.clone()))?;
     }
-    machine.on_new_revision(Box::new(watches.announcer()));
+    machine.on_new_revision(Box::new(revisions.announcer()));
     Ok(machine)
 }
 
@@ -311,10 +325,10 @@ fn start_replica<S: NodeStore>(
     store: &S,
     (founders, options): (Membership, EngineOptions),
     transport: Arc<QuicTransport>,
-    watches: &Watches,
+    revisions: &RevisionSignal,
 ) -> Result<(Replica, KvReader), ServiceError> {
-    let mut machine = open_machine(store.tables(), &founders, watches)?;
-    machine.limit_recent_changes(config.memory.recent_changes_bytes());
+    let mut machine = open_machine(store.tables(), &founders, revisions)?;
+    machine.limit_recent_changes(config.memory.bytes(Share::RecentChanges));
     let kv = machine.reader();
     let ident = store.ident();
     let engine = EngineConfig {
@@ -323,7 +337,7 @@ fn start_replica<S: NodeStore>(
         boot: ident.boots,
         seed: config.seed.unwrap_or_else(rand::random),
         timing: config.timing.clone(),
-        limits: Limits { cache_bytes_max: config.memory.entry_cache_bytes(), ..Limits::default() },
+        limits: Limits { cache_bytes_max: config.memory.bytes(Share::EntryCache), ..Limits::default() },
         write_quorum: ident.initial.write_quorum,
         options,
     };
@@ -338,56 +352,41 @@ fn build_service<S: NodeStore>(
     (cluster_id, engine_options): (ClusterId, EngineOptions),
     (replica, kv): (Arc<Replica>, KvReader),
     (transport, certificates): (Arc<QuicTransport>, Certificates),
-    watches: Watches,
+    revisions: RevisionSignal,
     http: SocketAddr,
 ) -> Service {
     let ident = store.ident();
-    let (addresses, peers, rejections) = (transport.clone(), transport.clone(), transport.rejections());
-    let (node, own_address) = (config.node, Some(config.advertised_http(http.port())));
-    let index = kv.clone();
-    let (space, measured) = watch::channel(Space { quota_bytes: config.quota_bytes, ..Space::default() });
-    Service {
-        log: replica.clone(),
-        auth: Auth::new(&kv.auth(), transport.clone()),
-        kv,
-        peers: transport.clone(),
-        snapshots: store.backups(),
-        downloads: Default::default(),
-        defragmenter: Default::default(),
+    let settings = Settings {
         identity: Identity { cluster_id, first_engine: ident.owner.engine, node: config.node, store: ident.store },
-        certificates: certificates.clone(),
         initial: ident.initial,
+        engines: engines::catalog(),
         engine_options,
         limits: config.limits,
-        index_bytes_max: config.memory.index_bytes_max(),
-        space,
+        quota_bytes: config.quota_bytes,
+        memory: config.memory,
         reads: config.reads,
         request_timeout: config.request_timeout,
-        watches,
-        http_address_of: Box::new(
-            move |of| if of == node { own_address.clone() } else { addresses.service_address(of) },
-        ),
-        is_removed: Box::new(move || {
-            let is_removal = |rejection: &Rejection| {
-                rejection.by_peer
-                    && matches!(rejection.cause, RejectionCause::Hello(HandshakeRejection::UnknownNode { .. }))
-            };
-            // The rejection of a peer that has ended since may be outdated.
-            let is_connected = peers.peers().values().any(|peer| peer.sending || peer.receiving);
-            !is_connected && rejections.borrow().values().any(is_removal)
-        }),
-        observed: Arc::default(),
+        election_timeout: config.timing.election_timeout,
+    };
+    let http_address = config.advertised_http(http.port());
+    let peers =
+        QuicPeers { node: config.node, http_address, transport: transport.clone(), certificates: certificates.clone() };
+    Service::new(kv_core::Parts {
+        log: replica.clone(),
+        kv,
+        revisions,
+        peers: Arc::new(peers),
+        disk: store.clone().disk(),
+        backups: store.backups(),
+        certificates,
+        settings,
         counts: Box::new(move || Counts {
             store: store.counts(),
             transport: transport.counts(),
             peers: transport.peers(),
             replica: replica.counts(),
             dropped_log_lines: telemetry::dropped_lines(),
-            index_bytes: index.index_bytes() as u64,
-            items_bytes: index.items_bytes(),
-            space: *measured.borrow(),
-            certificate_expires_unix_s: certificates.expires_unix_s(),
+            ..Counts::default()
         }),
-        failure: watch::Sender::new(None),
-    }
+    })
 }

@@ -142,10 +142,10 @@ pub(crate) struct Settings {
     /// The longest value, in bytes [default: 1048576]
     #[arg(long, env = "QUORATE_VALUE_BYTES_MAX", value_name = "BYTES")]
     pub(crate) value_bytes_max: Option<u64>,
-    /// The memory for buffers and caches, in MiB [default: 64]
+    /// The memory limit of the node without its index, in MiB, at least 256 [default: 1024]
     #[arg(long, env = "QUORATE_MEMORY_MB", value_name = "MIB")]
     pub(crate) memory_mb: Option<u64>,
-    /// The most memory for the index of all keys, in MiB: about 170 bytes for each, plus the key if it is long [default: 4096]
+    /// The memory limit of the index of all keys, in MiB: about 170 bytes for each key, plus the key if it is long [default: 4096]
     #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB")]
     pub(crate) index_memory_mb: Option<u64>,
     /// Reject puts and appends once all keys and values take this many MiB; 0: no quota [default: 0]

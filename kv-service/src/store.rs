@@ -6,14 +6,12 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::error::Error;
-use std::io::Write;
 use std::sync::Arc;
 
 use consensus_api::identity::StoreStart;
-use consensus_api::{
-    Engine, EngineName, Era, NodeId, SnapshotId, SnapshotManifest, Store, StoreId, StoreIdent, StoreOwner,
-};
+use consensus_api::{Engine, EngineName, Era, NodeId, Store, StoreId, StoreIdent, StoreOwner};
+use kv_core::admin::Backups;
+use kv_core::space::Disk;
 use kv_machine::{KvMachine, read_applied};
 use replica::{Parts, Replica, ReplicaConfig, ReplicaError};
 use rustix::fs::Mode;
@@ -138,49 +136,6 @@ pub trait NodeStore: Store + Sized {
     fn into_parts(parts: PartsOn<Self>) -> NodeParts;
 }
 
-/// Snapshots that can be downloaded.
-pub trait Backups: Send + Sync {
-    /// Returns the available snapshots, newest first.
-    fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, Box<dyn Error + Send + Sync>>;
-
-    /// Writes a snapshot to `out` as one file.
-    fn export(&self, id: SnapshotId, out: &mut dyn Write) -> Result<(), Box<dyn Error + Send + Sync>>;
-}
-
-/// A measurement of a store's disk.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskSpace {
-    pub size_bytes: u64,
-    pub available_bytes: u64,
-    /// The space reserved for deletions and for flushes of the write buffers.
-    pub margin_bytes: u64,
-    /// The space that must stay available, including the margin. It does not grow with the disk.
-    pub required_bytes: u64,
-}
-
-/// Manages the disk space of a store. The fallible calls block on the disk.
-pub trait Disk: Send + Sync {
-    /// Returns the approximate number of bytes written to the log since the start.
-    fn logged_bytes(&self) -> u64;
-
-    /// Measures the disk, and limits the store's background work to what fits.
-    fn check_space(&self) -> Result<DiskSpace, ServiceError>;
-
-    /// Reserves space for a start on a full disk, if enough is free.
-    fn allocate_reserve(&self) -> Result<(), ServiceError>;
-
-    fn release_reserve(&self) -> Result<(), ServiceError>;
-
-    /// Frees the space of trimmed entries.
-    fn compact_log(&self) -> Result<(), ServiceError>;
-
-    /// Frees the space of deleted records, and deletes the snapshots. The other records have about `live_bytes`.
-    fn compact_tables(&self, live_bytes: u64) -> Result<(), ServiceError>;
-
-    /// Frees the space of some more deleted values. Returns whether another call may free more.
-    fn rewrite_values(&self) -> Result<bool, ServiceError>;
-}
-
 /// The parts of a replica on store `S`.
 pub type PartsOn<S> = Parts<<S as Store>::Log, QuicTransport, KvMachine, <S as Store>::Snapshots>;
 
@@ -250,7 +205,12 @@ impl NodeStore for MemoryStore {
 
 #[cfg(feature = "rocksdb")]
 mod rocks {
-    use consensus_api::SnapshotStore;
+    use std::io::Write;
+
+    use consensus_api::{SnapshotId, SnapshotManifest, SnapshotStore};
+    use kv_core::BoxError;
+    use kv_core::memory::Share;
+    use kv_core::space::DiskSpace;
     use kv_machine::schema;
     use storage_rocks::{RocksSnapshots, RocksStore, StoreOptions};
 
@@ -261,7 +221,7 @@ mod rocks {
             if !config.sync {
                 tracing::warn!("writes do not wait for the disk: a power failure loses acknowledged writes");
             }
-            let memory_bytes = config.memory.store_bytes();
+            let memory_bytes = config.memory.bytes(Share::Store);
             let options =
                 StoreOptions { sync: config.sync, tables: &schema::TABLES, applied: read_applied, memory_bytes };
             let owner = StoreOwner::new(config.node, first_engine);
@@ -290,11 +250,11 @@ mod rocks {
         }
 
         fn backups(&self) -> Option<Arc<dyn Backups>> {
-            Some(self.snapshots())
+            Some(Arc::new(RocksBackups(self.snapshots())))
         }
 
         fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
-            Some(self)
+            Some(Arc::new(RocksDisk(self)))
         }
 
         fn peer_starts(&self) -> Result<BTreeMap<NodeId, StoreStart>, ServiceError> {
@@ -322,47 +282,50 @@ mod rocks {
         }
     }
 
-    impl Disk for RocksStore {
+    struct RocksDisk(Arc<RocksStore>);
+
+    impl Disk for RocksDisk {
         fn logged_bytes(&self) -> u64 {
             const RECORD_BYTES: u64 = 128;
-            let counts = self.log().counts();
+            let counts = self.0.log().counts();
             counts.bytes + counts.entries * RECORD_BYTES
         }
 
-        fn check_space(&self) -> Result<DiskSpace, ServiceError> {
-            let disk::DiskSpace { size_bytes, available_bytes, margin_bytes, required_bytes } =
-                RocksStore::check_space(self).map_err(ServiceError::storage)?;
+        fn check_space(&self) -> Result<DiskSpace, BoxError> {
+            let disk::DiskSpace { size_bytes, available_bytes, margin_bytes, required_bytes } = self.0.check_space()?;
             Ok(DiskSpace { size_bytes, available_bytes, margin_bytes, required_bytes })
         }
 
-        fn allocate_reserve(&self) -> Result<(), ServiceError> {
-            RocksStore::allocate_reserve(self).map_err(ServiceError::storage)
+        fn allocate_reserve(&self) -> Result<(), BoxError> {
+            Ok(self.0.allocate_reserve()?)
         }
 
-        fn release_reserve(&self) -> Result<(), ServiceError> {
-            RocksStore::release_reserve(self).map_err(ServiceError::storage)
+        fn release_reserve(&self) -> Result<(), BoxError> {
+            Ok(self.0.release_reserve()?)
         }
 
-        fn compact_log(&self) -> Result<(), ServiceError> {
-            RocksStore::compact_log(self).map_err(ServiceError::storage)
+        fn compact_log(&self) -> Result<(), BoxError> {
+            Ok(self.0.compact_log()?)
         }
 
-        fn compact_tables(&self, live_bytes: u64) -> Result<(), ServiceError> {
-            RocksStore::compact_tables(self, live_bytes).map_err(ServiceError::storage)
+        fn compact_tables(&self, live_bytes: u64) -> Result<(), BoxError> {
+            Ok(self.0.compact_tables(live_bytes)?)
         }
 
-        fn rewrite_values(&self) -> Result<bool, ServiceError> {
-            RocksStore::rewrite_values(self).map_err(ServiceError::storage)
+        fn rewrite_values(&self) -> Result<bool, BoxError> {
+            Ok(self.0.rewrite_values()?)
         }
     }
 
-    impl Backups for RocksSnapshots {
-        fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, Box<dyn Error + Send + Sync>> {
-            Ok(SnapshotStore::list(self)?)
+    struct RocksBackups(Arc<RocksSnapshots>);
+
+    impl Backups for RocksBackups {
+        fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, BoxError> {
+            Ok(self.0.list()?)
         }
 
-        fn export(&self, id: SnapshotId, mut out: &mut dyn Write) -> Result<(), Box<dyn Error + Send + Sync>> {
-            Ok(RocksSnapshots::export(self, id, &mut out)?)
+        fn export(&self, id: SnapshotId, mut out: &mut dyn Write) -> Result<(), BoxError> {
+            Ok(self.0.export(id, &mut out)?)
         }
     }
 }

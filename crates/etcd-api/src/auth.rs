@@ -5,36 +5,32 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use etcd_proto::auth_server::Auth;
 use etcd_proto::{AuthStatusRequest, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
+use kv_core::AuthError;
+use kv_core::auth::LoginError;
 use tonic::{Request, Response, Status};
 
+use crate::backend::split;
 use crate::convert::header;
-use crate::{Client, Error, Store};
-
-/// A client that can log in.
-#[async_trait]
-pub trait Login: Client {
-    /// Returns a token that all nodes accept. The client's current credentials do not matter.
-    ///
-    /// # Errors
-    /// [`Error::AuthFailed`]; [`Error::AuthNotEnabled`], after which clients go on without a token.
-    async fn log_in(&self, user: String, password: String) -> Result<String, Error>;
-
-    /// Returns whether authentication is enabled, and the number of changes to the users. Every user may call it.
-    async fn auth_status(&self) -> Result<(bool, u64), Error>;
-}
+use crate::{Error, Need, Store};
 
 pub(crate) struct AuthService {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
 }
 
 impl AuthService {
-    pub(crate) fn new(store: Arc<dyn Store>) -> AuthService {
+    pub(crate) fn new(store: Arc<Store>) -> AuthService {
         AuthService { store }
     }
 }
 
-fn sender<M>(request: &Request<M>) -> Arc<dyn Login> {
-    request.extensions().get().cloned().unwrap_or_else(|| unreachable!("the server adds it for this service"))
+fn error_of(error: LoginError) -> Error {
+    match error {
+        // Clients go on without a token after this error.
+        LoginError::Disabled => Error::AuthNotEnabled,
+        LoginError::Auth(AuthError::WrongCredentials) => Error::AuthFailed,
+        LoginError::Auth(error) => error.into(),
+        LoginError::Signing(_) => Error::Unavailable(error.to_string()),
+    }
 }
 
 #[async_trait]
@@ -43,14 +39,18 @@ impl Auth for AuthService {
         &self,
         request: Request<AuthenticateRequest>,
     ) -> Result<Response<AuthenticateResponse>, Status> {
-        let (sender, AuthenticateRequest { name, password }) = (sender(&request), request.into_inner());
-        let token = sender.log_in(name, password).await?;
-        Ok(Response::new(AuthenticateResponse { header: header(&*self.store, self.store.revision()), token }))
+        let (client, AuthenticateRequest { name, password }) = split(request);
+        let token = self.store.service.auth().log_in(client.principal.caller().clone(), &name, password).await;
+        let token = token.map_err(error_of)?.0;
+        Ok(Response::new(AuthenticateResponse { header: header(&self.store, self.store.revision()), token }))
     }
 
     async fn auth_status(&self, request: Request<AuthStatusRequest>) -> Result<Response<AuthStatusResponse>, Status> {
-        let (enabled, auth_revision) = sender(&request).auth_status().await?;
-        let header = header(&*self.store, self.store.revision());
+        split(request).0.authorize(Need::User).await?;
+        self.store.read_barrier().await?;
+        let users = self.store.service.auth().users();
+        let (enabled, auth_revision) = (users.is_enabled, users.version.into());
+        let header = header(&self.store, self.store.revision());
         Ok(Response::new(AuthStatusResponse { header, enabled, auth_revision }))
     }
 }

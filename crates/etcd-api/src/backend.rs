@@ -1,86 +1,111 @@
-//! What the services need from a node.
+//! The service, with the errors and the revisions of etcd's API.
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use kv_api::KeyRange;
 use kv_api::mvcc::{Command, EventPage, EventQuery, Op, Reply};
+use kv_core::Service;
+use kv_core::auth::{Need, Principal};
+use kv_core::write::MvccWriter;
 
-use crate::Error;
-use crate::admin::Admin;
+use crate::error::{AdminError, Error};
 
 /// The facts about the node that go into the header of a response.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct NodeState {
-    pub cluster_id: u64,
-    pub member_id: u64,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NodeState {
+    pub(crate) cluster_id: u64,
+    pub(crate) member_id: u64,
     /// Grows with each election, across switches of the engine too.
-    pub term: u64,
-    pub leader: Option<u64>,
+    pub(crate) term: u64,
+    pub(crate) leader: Option<u64>,
 }
 
-/// The store as this node has applied it. It checks no permissions.
-#[async_trait]
-pub trait Store: Send + Sync {
-    fn node(&self) -> NodeState;
+/// The store as this node has applied it. Its reads check no permissions.
+pub(crate) struct Store {
+    pub(crate) service: Arc<Service>,
+    pub(crate) writer: MvccWriter,
+}
 
-    /// Returns the current revision, which is at least 1.
-    fn revision(&self) -> u64;
+impl Store {
+    /// Spawns tasks on the current runtime, which end when the store is dropped.
+    pub(crate) fn start(service: Arc<Service>) -> Arc<Store> {
+        Arc::new(Store { writer: service.start_mvcc_writer(), service })
+    }
 
-    /// Makes sure that the next change has a revision above [`Store::revision`], which needs a write if the store is blank.
-    async fn initialize(&self) -> Result<(), Error>;
+    pub(crate) fn node(&self) -> NodeState {
+        let (identity, engine) = (&self.service.settings().identity, self.service.status().replica().engine);
+        NodeState {
+            // The cast keeps half of a hash.
+            cluster_id: identity.cluster_id.0 as u64,
+            member_id: identity.node.0,
+            term: engine.ballot.round,
+            leader: engine.leader.map(|leader| leader.0),
+        }
+    }
+
+    /// Returns the current revision. As in etcd, a blank store has revision 1.
+    pub(crate) fn revision(&self) -> u64 {
+        self.service.read().revision().max(1)
+    }
+
+    /// Makes sure that the next change has a revision above [`Store::revision`].
+    pub(crate) async fn initialize(&self) -> Result<(), Error> {
+        Ok(self.writer.initialize().await?)
+    }
 
     /// Waits until this node has applied every write that was acknowledged before the call.
-    async fn read_barrier(&self) -> Result<(), Error>;
+    pub(crate) async fn read_barrier(&self) -> Result<(), Error> {
+        Ok(self.service.read().shared_barrier().await?)
+    }
 
     /// Executes an operation without writes, all of it on one state.
-    async fn read(&self, op: &Op) -> Result<Reply, Error>;
+    pub(crate) async fn read(&self, op: &Op) -> Result<Reply, Error> {
+        Ok(self.service.read().execute(op).await?)
+    }
 
-    async fn events(&self, query: EventQuery) -> Result<EventPage, Error>;
-
-    /// Like [`Store::events`], but also returns compacted events while the node still has them. A node may apply
-    /// changes together with their compaction, which must not cancel a watch that has caught up.
-    async fn live_events(&self, query: EventQuery) -> Result<EventPage, Error>;
-
-    /// Adds to the number of watches in the node's metrics.
-    fn count_watches(&self, _change: isize) {}
+    pub(crate) async fn events(&self, query: EventQuery) -> Result<EventPage, Error> {
+        Ok(self.service.read().events(query).await?)
+    }
 
     /// Waits until the store has reached this revision. Cancel-safe.
-    ///
-    /// # Errors
-    /// [`Error::Stopping`]; [`Error::NoLeader`] if the node is partitioned, and would wait in vain.
-    async fn wait_for_revision(&self, revision: u64) -> Result<(), Error>;
+    pub(crate) async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
+        Ok(self.service.watch().wait_for_revision(revision).await?)
+    }
 }
 
-/// What a client wants to read or do.
-#[derive(Clone, Copy, Debug)]
-pub enum Need<'a> {
-    /// Something that every user may do.
-    User,
-    Read(&'a KeyRange),
-    Op(&'a Op),
+/// The sender of a request. The server puts an `Arc<Client>` in the extensions of each request.
+pub(crate) struct Client {
+    pub(crate) store: Arc<Store>,
+    pub(crate) principal: Principal,
 }
 
-/// The sender of a request. The server puts an `Arc<dyn Client>` in the extensions of each.
-#[async_trait]
-pub trait Client: Send + Sync {
+impl Client {
     /// Checks the client's permissions. Call it after each wait, before keys are sent.
-    async fn authorize(&self, need: Need<'_>) -> Result<(), Error>;
+    pub(crate) async fn authorize(&self, need: Need<'_>) -> Result<(), Error> {
+        Ok(self.store.service.auth().authorize(&self.principal, need).await?)
+    }
 
-    /// Checks limits and permissions, and executes the command at most once.
-    ///
-    /// # Errors
-    /// After [`Error::Unknown`] the command may have been applied, or may be later. After any other error it never is.
-    async fn write(&self, command: Command) -> Result<Reply, Error>;
+    /// Executes the command at most once. After [`Error::Unknown`] it may have been applied, or may still be.
+    pub(crate) async fn write(&self, command: Command) -> Result<Reply, Error> {
+        Ok(self.store.writer.execute(&self.principal, command).await?)
+    }
 
-    /// Returns the interface for calls about the node and its cluster. Fails for a store without a node.
-    fn admin(&self) -> Result<&dyn Admin, Error> {
-        Err(Error::Unimplemented("Cluster and Maintenance need a node; ask a member of a cluster".to_owned()))
+    /// Runs `work` if the client is an admin, and writes the audit line in any case.
+    pub(crate) async fn administer<R>(
+        &self,
+        action: &str,
+        work: impl Future<Output = Result<R, AdminError>>,
+    ) -> Result<R, AdminError> {
+        let auth = self.store.service.auth();
+        let mut line = auth.audit(&self.principal, format!("etcd {action}"));
+        auth.authorize_audited(&self.principal, Need::CLUSTER_ADMIN, &mut line).await.map_err(Error::from)?;
+        let outcome = work.await;
+        line.set_outcome(outcome.as_ref().map(drop).map_err(AdminError::audit_code));
+        outcome
     }
 }
 
 /// Splits a request into its sender and its message.
-pub(crate) fn split<M>(request: tonic::Request<M>) -> (Arc<dyn Client>, M) {
+pub(crate) fn split<M>(request: tonic::Request<M>) -> (Arc<Client>, M) {
     let (_, mut extensions, message) = request.into_parts();
     (extensions.remove().unwrap_or_else(|| unreachable!("the server adds the client to each request")), message)
 }

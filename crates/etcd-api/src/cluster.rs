@@ -1,26 +1,29 @@
 //! The Cluster service. A member's id is its node id. As in etcd, the headers have no revision.
 
+mod members;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use etcd_proto::cluster_server::Cluster;
 use etcd_proto::{
-    Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
+    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
 };
 use tonic::{Request, Response, Result};
 
-use crate::admin::{AdminError, MemberChange, MemberInfo};
 use crate::backend::split;
 use crate::convert::header;
+use crate::error::AdminError;
 use crate::{Error, Store};
+use members::MemberChange;
 
 pub(crate) struct ClusterService {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
 }
 
 impl ClusterService {
-    pub(crate) fn new(store: Arc<dyn Store>) -> ClusterService {
+    pub(crate) fn new(store: Arc<Store>) -> ClusterService {
         ClusterService { store }
     }
 }
@@ -28,58 +31,42 @@ impl ClusterService {
 #[async_trait]
 impl Cluster for ClusterService {
     async fn member_list(&self, request: Request<MemberListRequest>) -> Result<Response<MemberListResponse>> {
-        let (client, request) = split(request);
-        if request.linearizable {
+        if request.get_ref().linearizable {
             self.store.read_barrier().await?;
         }
-        let members = messages(&client.admin()?.members());
-        Ok(Response::new(MemberListResponse { header: header(&*self.store, 0), members }))
+        // This call needs no user: Patroni asks before it logs in.
+        let members = members::list(&self.store.service);
+        Ok(Response::new(MemberListResponse { header: header(&self.store, 0), members }))
     }
 
     /// Adds a member, always as a learner. The flags of its node decide whether it requests a vote.
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>> {
         let (client, request) = split(request);
         let address = peer_address(&request.peer_ur_ls)?;
-        let members = client.admin()?.change_member(MemberChange::Add { address: address.clone() }).await?;
-        let added = members.iter().find(|member| member.address == address);
+        let members = members::change(&client, MemberChange::Add { address: address.clone() }).await?;
+        let added = members.iter().find(|member| member.peer_ur_ls == [members::peer_url(&address)]);
         let added = added.ok_or_else(|| Error::Unknown("the members have changed again".to_owned()))?;
-        let (member, members) = (Some(message(added)), messages(&members));
-        Ok(Response::new(MemberAddResponse { header: header(&*self.store, 0), member, members }))
+        let member = Some(added.clone());
+        Ok(Response::new(MemberAddResponse { header: header(&self.store, 0), member, members }))
     }
 
     async fn member_promote(&self, request: Request<MemberPromoteRequest>) -> Result<Response<MemberPromoteResponse>> {
         let (client, request) = split(request);
-        let members = messages(&client.admin()?.change_member(MemberChange::Promote { id: request.id }).await?);
-        Ok(Response::new(MemberPromoteResponse { header: header(&*self.store, 0), members }))
+        let members = members::change(&client, MemberChange::Promote { id: request.id }).await?;
+        Ok(Response::new(MemberPromoteResponse { header: header(&self.store, 0), members }))
     }
 
     async fn member_update(&self, request: Request<MemberUpdateRequest>) -> Result<Response<MemberUpdateResponse>> {
         let (client, request) = split(request);
         let change = MemberChange::Update { id: request.id, address: peer_address(&request.peer_ur_ls)? };
-        let members = messages(&client.admin()?.change_member(change).await?);
-        Ok(Response::new(MemberUpdateResponse { header: header(&*self.store, 0), members }))
+        let members = members::change(&client, change).await?;
+        Ok(Response::new(MemberUpdateResponse { header: header(&self.store, 0), members }))
     }
 
     async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> Result<Response<MemberRemoveResponse>> {
         let (client, request) = split(request);
-        let members = messages(&client.admin()?.change_member(MemberChange::Remove { id: request.id }).await?);
-        Ok(Response::new(MemberRemoveResponse { header: header(&*self.store, 0), members }))
-    }
-}
-
-fn messages(members: &[MemberInfo]) -> Vec<Member> {
-    members.iter().map(message).collect()
-}
-
-/// Converts a member to its message. Clients recognize an unstarted member by its empty name. Peers speak QUIC with
-/// TLS, but tools accept only etcd's schemes.
-fn message(member: &MemberInfo) -> Member {
-    Member {
-        id: member.id,
-        name: if member.is_started { format!("node{}", member.id) } else { String::new() },
-        peer_ur_ls: vec![format!("https://{}", member.address)],
-        client_ur_ls: member.client_url.iter().cloned().collect(),
-        is_learner: member.is_learner,
+        let members = members::change(&client, MemberChange::Remove { id: request.id }).await?;
+        Ok(Response::new(MemberRemoveResponse { header: header(&self.store, 0), members }))
     }
 }
 

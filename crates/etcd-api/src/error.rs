@@ -1,11 +1,18 @@
 //! Errors and their gRPC status. Clients recognize etcd's errors by the exact text, so those texts cannot name a remedy.
 
+mod admin;
+
+use consensus_api::RequestError;
 use kv_api::Quantity;
 use kv_api::mvcc::Rejection;
+use kv_api::protocol::ErrorCode;
+use kv_core::{AuthError, Unknown};
 use tonic::{Code, Status};
 
+pub(crate) use admin::AdminError;
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
+pub(crate) enum Error {
     #[error("{}", rejection_status(.0).1)]
     Rejected(#[from] Rejection),
     #[error("{0}")]
@@ -42,7 +49,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub fn code(&self) -> Code {
+    pub(crate) fn code(&self) -> Code {
         match self {
             Error::Rejected(rejection) => rejection_status(rejection).0,
             Error::Invalid(_) | Error::RequestTooLarge | Error::Anonymous => Code::InvalidArgument,
@@ -82,5 +89,47 @@ fn rejection_status(rejection: &Rejection) -> (Code, String) {
 impl From<Error> for Status {
     fn from(error: Error) -> Status {
         Status::new(error.code(), error.to_string())
+    }
+}
+
+impl From<kv_core::Error> for Error {
+    fn from(error: kv_core::Error) -> Error {
+        use kv_core::Error as Core;
+        match error {
+            Core::Mvcc(rejection) => Error::Rejected(rejection),
+            Core::Auth(error) => error.into(),
+            Core::Unknown(Unknown::Log(RequestError::Unknown { waited_ms })) => {
+                Error::Unknown(format!("no response in {waited_ms} ms"))
+            }
+            Core::Unknown(Unknown::Abandoned(reason)) => Error::Unknown(reason.to_owned()),
+            Core::Unknown(unknown) => Error::Unknown(unknown.to_string()),
+            Core::Partitioned(_) => Error::NoLeader,
+            Core::Unavailable(text) => Error::Unavailable(text),
+            error => match error.code() {
+                ErrorCode::NoLeader | ErrorCode::NoQuorum => Error::NoLeader,
+                ErrorCode::NoSpace => Error::NoSpace,
+                ErrorCode::TooBusy => Error::Busy,
+                ErrorCode::TooLarge => Error::RequestTooLarge,
+                ErrorCode::Stopping => Error::Stopping,
+                ErrorCode::BadInput => Error::Invalid(error.to_string()),
+                _ => Error::Unavailable(error.to_string()),
+            },
+        }
+    }
+}
+
+impl From<AuthError> for Error {
+    fn from(error: AuthError) -> Error {
+        use AuthError::*;
+        match error {
+            Anonymous => Error::Anonymous,
+            WrongCredentials => Error::InvalidToken,
+            MissingRole(_) | RangeNotReadable | RangeNotWritable | ForeignSession | UnknownCertificate { .. } => {
+                Error::PermissionDenied
+            }
+            Busy => Error::Busy,
+            UsersUnknown | Unconfirmed(_) | Changing | Unavailable(_) => Error::Unavailable(error.to_string()),
+            error => Error::Invalid(error.to_string()),
+        }
     }
 }

@@ -21,54 +21,53 @@ use crate::{Client, Error, Need, Store};
 /// The maximum number of renewals in flight per stream. At this limit, further requests are not read.
 const RENEWALS_MAX: usize = 256;
 
-/// The leases as this node has applied them. It checks no permissions.
-#[async_trait]
-pub trait Leases: Send + Sync {
-    /// Looks up a lease. After a change of leader, the remaining time is the full time to live.
-    async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error>;
-
-    async fn leases(&self) -> Result<Vec<LeaseId>, Error>;
-}
-
 pub(crate) struct LeaseService {
-    store: Arc<dyn Store>,
-    leases: Arc<dyn Leases>,
+    store: Arc<Store>,
 }
 
 type Messages<M> = BoxStream<'static, Result<M, Status>>;
 
 impl LeaseService {
-    pub(crate) fn new(store: Arc<dyn Store>, leases: Arc<dyn Leases>) -> LeaseService {
-        LeaseService { store, leases }
+    pub(crate) fn new(store: Arc<Store>) -> LeaseService {
+        LeaseService { store }
     }
 
-    /// Responds to the requests in order. The stream ends after the last response; the router ends it when the node
-    /// stops.
-    fn keep_alive(
-        &self,
-        client: Arc<dyn Client>,
-        requests: Messages<LeaseKeepAliveRequest>,
-    ) -> Messages<LeaseKeepAliveResponse> {
-        let store = self.store.clone();
-        let renewals = requests.map_ok(move |request| renew(store.clone(), client.clone(), request.id));
-        renewals.try_buffered(RENEWALS_MAX).boxed()
-    }
-
-    async fn prepare_read(&self, client: &dyn Client) -> Result<(), Error> {
+    async fn prepare_read(&self, client: &Client) -> Result<(), Error> {
         client.authorize(Need::User).await?;
         self.store.read_barrier().await
     }
 }
 
 /// Grants a lease. Chooses a positive id if `id` is zero.
-pub(crate) async fn grant(client: &dyn Client, id: i64, ttl_s: u64) -> Result<(LeaseId, Reply), Error> {
+pub(crate) async fn grant(client: &Client, id: i64, ttl_s: u64) -> Result<(LeaseId, Reply), Error> {
     // At the maximum number of leases, one random id in 2⁴⁵ is taken, and that grant fails.
     let lease = LeaseId(if id == 0 { rand::random_range(1..=i64::MAX) } else { id });
     Ok((lease, client.write(Command::Lease(LeaseCommand::Grant { lease, ttl_s })).await?))
 }
 
-async fn renew(store: Arc<dyn Store>, client: Arc<dyn Client>, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
-    let (revision, ttl) = match client.write(Command::Lease(LeaseCommand::Renew { lease: LeaseId(id) })).await {
+/// Responds to the requests in order. The stream ends after the last response; the router ends it when the node stops.
+fn keep_alive<F: Future<Output = Result<Reply, Error>> + Send + 'static>(
+    store: Arc<Store>,
+    requests: Messages<LeaseKeepAliveRequest>,
+    renew: impl Fn(LeaseId) -> F + Send + 'static,
+) -> Messages<LeaseKeepAliveResponse> {
+    let renewals = requests.map_ok(move |LeaseKeepAliveRequest { id }| {
+        let (store, renewal) = (store.clone(), renew(LeaseId(id)));
+        async move { response_to_renewal(&store, id, renewal.await) }
+    });
+    renewals.try_buffered(RENEWALS_MAX).boxed()
+}
+
+async fn renew(client: Arc<Client>, lease: LeaseId) -> Result<Reply, Error> {
+    client.write(Command::Lease(LeaseCommand::Renew { lease })).await
+}
+
+fn response_to_renewal(
+    store: &Store,
+    id: i64,
+    outcome: Result<Reply, Error>,
+) -> Result<LeaseKeepAliveResponse, Status> {
+    let (revision, ttl) = match outcome {
         Ok(reply) => (reply.revision, ttl_of(&reply)),
         // A denial counts as a lost lease: an error would end the stream, and so the renewals of the client's other leases.
         Err(Error::Rejected(Rejection::LeaseNotFound) | Error::PermissionDenied) => (store.revision(), 0),
@@ -77,7 +76,7 @@ async fn renew(store: Arc<dyn Store>, client: Arc<dyn Client>, id: i64) -> Resul
         Err(error @ Error::Busy) => return Err(Status::unavailable(error.to_string())),
         Err(error) => return Err(error.into()),
     };
-    Ok(LeaseKeepAliveResponse { header: header(&*store, revision), id, ttl })
+    Ok(LeaseKeepAliveResponse { header: header(store, revision), id, ttl })
 }
 
 fn ttl_of(reply: &Reply) -> i64 {
@@ -95,8 +94,8 @@ impl Lease for LeaseService {
         if ttl_s > LEASE_TTL_S_MAX {
             return Err(Status::out_of_range("etcdserver: too large lease TTL"));
         }
-        let (LeaseId(id), reply) = grant(&*client, request.id, ttl_s).await?;
-        Ok(Response::new(LeaseGrantResponse { header: header(&*self.store, reply.revision), id, ttl: ttl_of(&reply) }))
+        let (LeaseId(id), reply) = grant(&client, request.id, ttl_s).await?;
+        Ok(Response::new(LeaseGrantResponse { header: header(&self.store, reply.revision), id, ttl: ttl_of(&reply) }))
     }
 
     async fn lease_revoke(
@@ -105,7 +104,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let (client, request) = split(request);
         let reply = client.write(Command::Lease(LeaseCommand::Revoke { lease: LeaseId(request.id) })).await?;
-        Ok(Response::new(LeaseRevokeResponse { header: header(&*self.store, reply.revision) }))
+        Ok(Response::new(LeaseRevokeResponse { header: header(&self.store, reply.revision) }))
     }
 
     async fn lease_keep_alive(
@@ -114,7 +113,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let (client, requests) = split(request);
         client.authorize(Need::User).await?;
-        Ok(Response::new(self.keep_alive(client, requests.boxed())))
+        Ok(Response::new(keep_alive(self.store.clone(), requests.boxed(), move |lease| renew(client.clone(), lease))))
     }
 
     async fn lease_time_to_live(
@@ -122,14 +121,14 @@ impl Lease for LeaseService {
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let (client, LeaseTimeToLiveRequest { id, keys: with_keys }) = split(request);
-        self.prepare_read(&*client).await?;
-        let lease = self.leases.lease(LeaseId(id), with_keys).await?;
-        let header = header(&*self.store, self.store.revision());
+        self.prepare_read(&client).await?;
+        let lease = self.store.service.read().lease(LeaseId(id), with_keys).await.map_err(Error::from)?;
+        let header = header(&self.store, self.store.revision());
         let mut response = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         if let Some(LeaseInfo { granted_s, remaining_ms, keys }) = lease {
             (response.ttl, response.granted_ttl) = (signed(remaining_ms / 1000), signed(granted_s));
             for key in keys {
-                client.authorize(Need::Read(&KeyRange::key(key.clone()))).await?;
+                client.authorize(Need::Range(&KeyRange::key(key.clone()))).await?;
                 response.keys.push(key.0);
                 tokio::task::coop::consume_budget().await;
             }
@@ -142,9 +141,10 @@ impl Lease for LeaseService {
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let (client, _) = split(request);
-        self.prepare_read(&*client).await?;
-        let leases = self.leases.leases().await?.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
-        Ok(Response::new(LeaseLeasesResponse { header: header(&*self.store, self.store.revision()), leases }))
+        self.prepare_read(&client).await?;
+        let leases = self.store.service.read().leases().await.map_err(Error::from)?;
+        let leases = leases.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
+        Ok(Response::new(LeaseLeasesResponse { header: header(&self.store, self.store.revision()), leases }))
     }
 }
 

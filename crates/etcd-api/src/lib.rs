@@ -1,14 +1,11 @@
 //! etcd's v3 API on the key-value store. `docs/etcd.md` lists the calls and the differences.
 //!
 //! ```text
-//!   JSON ──▶ gateway ─┐
-//!   gRPC ─────────────┴▶ services ─┬▶ Store     the node: reads, events
-//!                                  └▶ Client    the sender of the request: permissions, writes
+//!   port ─▶ server ─┬─ JSON ─▶ gateway ─┐
+//!                   └─ gRPC ────────────┴▶ services ─┬▶ Store     the node: reads, events        ─▶ kv-core
+//!                                                    └▶ Client    the sender: permissions, writes ─▶ kv-core
 //! ```
-//!
-//! The crate opens no sockets and knows no engine. `kv-service` listens, and implements the traits.
 
-pub mod admin;
 mod auth;
 mod backend;
 mod cluster;
@@ -18,18 +15,19 @@ mod error;
 mod kv;
 mod lease;
 mod maintenance;
+mod port;
 mod server;
 pub mod socket;
 #[cfg(test)]
-mod test_store;
+mod test_node;
 mod watch;
 
-pub use auth::Login;
-pub use backend::{Client, Need, NodeState, Store};
-pub use error::Error;
-pub use lease::Leases;
+use backend::{Client, NodeState, Store};
+use error::Error;
+use kv_core::auth::Need;
+
 pub use maintenance::bytes_before_trailer;
-pub use server::{Server, is_grpc, method_name, rejection};
+pub use port::EtcdPort;
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";

@@ -5,6 +5,8 @@ mod trailer;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use consensus_api::{NodeId, Rejection};
 use etcd_proto::maintenance_server::Maintenance;
 use etcd_proto::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
@@ -14,26 +16,57 @@ use etcd_proto::{
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Result, Status};
 
-use crate::admin::{Backup, KeysHash};
 use crate::backend::split;
 use crate::convert::{enum_value, header, signed};
-use crate::{ETCD_VERSION, Error, Store};
+use crate::error::AdminError;
+use crate::{Client, ETCD_VERSION, Error, Need, Store};
 use trailer::Trailer;
 
 pub use trailer::bytes_before_trailer;
 
 pub(crate) struct MaintenanceService {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
+}
+
+/// A backup file on its way to a client.
+struct Backup {
+    /// The approximate size of the file.
+    bytes: u64,
+    /// Ends with an error if the file is incomplete.
+    chunks: BoxStream<'static, std::io::Result<Bytes>>,
 }
 
 impl MaintenanceService {
-    pub(crate) fn new(store: Arc<dyn Store>) -> MaintenanceService {
+    pub(crate) fn new(store: Arc<Store>) -> MaintenanceService {
         MaintenanceService { store }
     }
 
     fn header(&self) -> Option<ResponseHeader> {
-        header(&*self.store, self.store.revision())
+        header(&self.store, self.store.revision())
     }
+
+    /// Creates a backup that includes every acknowledged write.
+    async fn backup(&self) -> Result<Backup, AdminError> {
+        let admin = self.store.service.admin();
+        admin.check_backups()?;
+        self.store.read_barrier().await.map_err(|error| {
+            AdminError::Failed(format!("{error}; without a quorum, use 'kv-service snapshot save --stale'"))
+        })?;
+        let snapshot = admin.take_snapshot().await?;
+        Ok(Backup { bytes: snapshot.bytes(), chunks: admin.download(snapshot.id)? })
+    }
+}
+
+/// Transfers leadership to the voter `to`, and returns once that voter leads.
+pub(crate) async fn move_leader(client: &Client, to: u64) -> Result<(), AdminError> {
+    let service = &client.store.service;
+    let work = async {
+        match service.admin().transfer_leadership(Some(NodeId(to)), service.settings().request_timeout).await {
+            Err(kv_core::Error::Log(Rejection::NotAVoter { .. })) => Err(AdminError::BadTransferee),
+            outcome => Ok(outcome?),
+        }
+    };
+    client.administer(&format!("MoveLeader: to node {to}"), work).await
 }
 
 #[async_trait]
@@ -42,31 +75,40 @@ impl Maintenance for MaintenanceService {
 
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>> {
         let (client, _) = split(request);
-        let (status, node) = (client.admin()?.status().await?, self.store.node());
+        client.authorize(Need::User).await?;
+        let (status, node) = (self.store.service.status(), self.store.node());
+        let replica = status.replica();
         let no_leader = node.leader.is_none().then(|| Error::NoLeader.to_string());
-        let no_space = status.is_full.then(|| format!("memberID:{} alarm:NOSPACE ", node.member_id));
+        let no_space = status.check_space().is_err().then(|| format!("memberID:{} alarm:NOSPACE ", node.member_id));
         // Never zero, as in etcd: clients divide by it.
-        let db_size = signed(status.used_bytes.max(1));
+        let db_size = signed(status.usage().items_bytes.max(1));
         Ok(Response::new(StatusResponse {
             header: self.header(),
             version: ETCD_VERSION.to_owned(),
             db_size,
             db_size_in_use: db_size,
             leader: node.leader.unwrap_or(0),
-            raft_index: status.commit_index,
+            raft_index: replica.engine.commit_index.0,
             raft_term: node.term,
-            raft_applied_index: status.applied_index,
+            raft_applied_index: replica.applied_index.0,
             errors: no_leader.into_iter().chain(no_space).collect(),
-            is_learner: status.is_learner,
+            is_learner: !replica.engine.membership.is_voter(replica.node),
         }))
     }
 
     async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>> {
         let (client, request) = split(request);
         let kind: AlarmType = enum_value("alarm", request.alarm)?;
+        let check_space = || self.store.service.status().check_space();
         let is_listed = match enum_value("action", request.action)? {
-            AlarmAction::Get => client.admin()?.status().await?.is_full && kind != AlarmType::Corrupt,
-            AlarmAction::Deactivate => client.admin()?.disarm().await.map(|()| false)?,
+            AlarmAction::Get => {
+                client.authorize(Need::User).await.map(|()| check_space().is_err() && kind != AlarmType::Corrupt)?
+            }
+            AlarmAction::Deactivate => {
+                // An alarm clears with its cause, so there is nothing to do but to check.
+                let disarm = async { check_space().map_err(|error| AdminError::Failed(error.to_string())) };
+                client.administer("disarm", disarm).await.map(|()| false)?
+            }
             AlarmAction::Activate => {
                 let text = "the alarm action ACTIVATE is not supported; to reject puts, lower --quota-mb";
                 return Err(Error::Unimplemented(text.to_owned()).into());
@@ -78,33 +120,38 @@ impl Maintenance for MaintenanceService {
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>> {
         let (client, _) = split(request);
-        let hash = client.admin()?.hash().await?;
+        let digest = async { Ok(self.store.service.admin().digest().await.map_err(Error::from)?) };
+        let (_, [a, b, c, d, ..]) = client.administer("Hash", digest).await?;
+        let hash = u32::from_be_bytes([a, b, c, d]);
         Ok(Response::new(HashResponse { header: self.header(), hash }))
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>> {
         let (client, request) = split(request);
-        let present = self.store.revision();
-        let revision = if request.revision > 0 { request.revision.unsigned_abs() } else { present };
-        let KeysHash { hash, compacted } = client.admin()?.hash_keys(revision).await?;
-        let header = header(&*self.store, present.max(revision));
+        let current = self.store.revision();
+        let revision = if request.revision > 0 { request.revision.unsigned_abs() } else { current };
+        let reader = self.store.service.read();
+        // The cast keeps half of a hash.
+        let hash = client.administer("HashKV", async { Ok(reader.hash_at(revision).await?) }).await? as u32;
+        let compacted = reader.compacted();
+        let header = header(&self.store, current.max(revision));
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: compacted.map_or(-1, signed) }))
     }
 
     async fn defragment(&self, request: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>> {
         let (client, _) = split(request);
-        client.admin()?.defragment().await?;
+        client.administer("Defragment", async { Ok(self.store.service.admin().defragment().await?) }).await?;
         Ok(Response::new(DefragmentResponse { header: self.header() }))
     }
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>> {
         let (client, _) = split(request);
-        Ok(Response::new(messages(client.admin()?.backup().await?)))
+        Ok(Response::new(messages(client.administer("Snapshot", self.backup()).await?)))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>> {
         let (client, request) = split(request);
-        client.admin()?.move_leader(request.target_id).await?;
+        move_leader(&client, request.target_id).await?;
         Ok(Response::new(MoveLeaderResponse { header: self.header() }))
     }
 }
@@ -129,8 +176,6 @@ fn messages(backup: Backup) -> BoxStream<'static, Result<SnapshotResponse>> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     #[tokio::test]

@@ -37,11 +37,11 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::server::NamedService;
 
-use crate::auth::{AuthService, Login};
+use crate::auth::AuthService;
 use crate::cluster::ClusterService;
 use crate::concurrency::{ElectionService, LockService};
 use crate::kv::KvService;
-use crate::lease::{LeaseService, Leases};
+use crate::lease::LeaseService;
 use crate::maintenance::MaintenanceService;
 use crate::watch::WatchService;
 use crate::{Client, Error, REQUEST_BYTES_MAX, Store};
@@ -72,8 +72,8 @@ where
 }
 
 /// All services of one node.
-pub struct Server {
-    store: Arc<dyn Store>,
+pub(crate) struct Server {
+    store: Arc<Store>,
     kv: KvService,
     routes: Vec<Route>,
     memory: Memory,
@@ -82,8 +82,8 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn new(store: Arc<dyn Store>, leases: Arc<dyn Leases>) -> Server {
-        let leases = LeaseService::new(store.clone(), leases);
+    pub(crate) fn new(store: Arc<Store>) -> Server {
+        let leases = LeaseService::new(store.clone());
         let routes = vec![
             route(KvServer::new(KvService::new(store.clone()))),
             route(WatchServer::new(WatchService::new(store.clone())).max_decoding_message_size(STREAMED_BYTES_MAX)),
@@ -96,11 +96,18 @@ impl Server {
         ];
         let is_stopping = watch::Sender::new(false);
         let kv = KvService::new(store.clone());
-        Server { store, kv, routes, memory: Memory::default(), health: Health::default(), is_stopping }
+        Server {
+            memory: Memory::new(store.service.memory()),
+            store,
+            kv,
+            routes,
+            health: Health::default(),
+            is_stopping,
+        }
     }
 
     /// Serves a request. If a call fails at its start, the extensions of the response have its [`Status`].
-    pub fn call(&self, request: Request<Body>, sender: Arc<dyn Login>) -> BoxFuture<'_, Response<Body>> {
+    pub(crate) fn call(&self, request: Request<Body>, sender: Arc<Client>) -> BoxFuture<'_, Response<Body>> {
         if !is_grpc(&request) {
             return Box::pin(self.call_json(request, sender));
         }
@@ -117,7 +124,7 @@ impl Server {
     }
 
     /// Ends each stream with [`Error::Stopping`] once it has nothing to send. Other calls go on.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.is_stopping.send_replace(true);
     }
 
@@ -127,18 +134,18 @@ impl Server {
         method: Method,
         needs_leader: bool,
         body: Body,
-        sender: Arc<dyn Login>,
+        sender: Arc<Client>,
     ) -> Result<Response<Body>, Error> {
-        let (message, _room) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &*sender).await?;
+        let (message, _reservation) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &sender).await?;
         self.check_leader(needs_leader)?;
         let answer = if method.name == "Put"
             && let Some(request) = direct::decode(&message)
         {
-            direct::encode(&self.kv.on_put(&*sender, request).await?)
+            direct::encode(&self.kv.on_put(&sender, request).await?)
         } else if method.name == "Range"
             && let Some(request) = direct::decode(&message)
         {
-            direct::encode(&self.kv.on_range(&*sender, request).await?)
+            direct::encode(&self.kv.on_range(&sender, request).await?)
         } else {
             return Box::pin(self.dispatch_malformed(method, message, sender)).await;
         };
@@ -149,7 +156,7 @@ impl Server {
         &self,
         method: Method,
         message: Bytes,
-        sender: Arc<dyn Login>,
+        sender: Arc<Client>,
     ) -> Result<Response<Body>, Error> {
         let request = Request::post(format!("/{}/{}", method.service, method.name)).body(Body::new(Full::new(message)));
         self.dispatch(method, request.unwrap_or_else(|_| unreachable!("a method has a valid path")), sender).await
@@ -163,13 +170,13 @@ impl Server {
         &self,
         method: Method,
         request: Request<Body>,
-        sender: Arc<dyn Login>,
+        sender: Arc<Client>,
     ) -> Result<Response<Body>, Error> {
         if method.kind == Kind::Bidirectional {
             return self.dispatch(method, request, sender).await;
         }
         let (head, body) = request.into_parts();
-        let (message, _room) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &*sender).await?;
+        let (message, _reservation) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &sender).await?;
         self.dispatch(method, Request::from_parts(head, Body::new(Full::new(message))), sender).await
     }
 
@@ -178,16 +185,13 @@ impl Server {
         &self,
         method: Method,
         mut request: Request<Body>,
-        sender: Arc<dyn Login>,
+        sender: Arc<Client>,
     ) -> Result<Response<Body>, Error> {
         let route = self.routes.iter().find(|route| route.service == method.service);
         let route = route.ok_or_else(|| methods::unimplemented(method.name))?;
         let needs_leader = needs_leader(&request);
         self.check_leader(needs_leader)?;
-        if method.service == etcd_proto::auth_server::SERVICE_NAME {
-            request.extensions_mut().insert(sender.clone());
-        }
-        request.extensions_mut().insert::<Arc<dyn Client>>(sender);
+        request.extensions_mut().insert(sender);
         let Ok(response) = (route.call)(request).await;
         let end = method
             .kind
@@ -206,18 +210,18 @@ fn needs_leader(request: &Request<Body>) -> bool {
     request.headers().get(HAS_LEADER).is_some_and(|value| value == "true")
 }
 
-pub fn is_grpc<B>(request: &Request<B>) -> bool {
+pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
     request.version() == Version::HTTP_2
         && request.method() == http::Method::POST
         && request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Returns the name of the supported method at a gRPC or JSON path, such as `Put`.
-pub fn method_name(path: &str) -> Option<&'static str> {
+pub(crate) fn method_name(path: &str) -> Option<&'static str> {
     Some(Method::at_grpc_path(path).or_else(|| Method::at_json_path(path))?.name)
 }
 
 /// Builds the response to a request that must not reach the [`Server`].
-pub fn rejection<B>(request: &Request<B>, status: Status) -> Response<Body> {
+pub(crate) fn rejection<B>(request: &Request<B>, status: Status) -> Response<Body> {
     if is_grpc(request) { status.into_http() } else { gateway::failure(status, json::error) }
 }

@@ -43,7 +43,7 @@ impl EngineCatalog {
     /// [`UnknownEngine`], which lists the valid names.
     pub fn parse(&self, name: &str) -> Result<EngineName, UnknownEngine> {
         self.names().find(|known| known.as_str() == name).ok_or_else(|| {
-            let known: Vec<&str> = self.names().map(|known| known.as_str()).collect();
+            let known: Vec<String> = self.names().map(|known| known.to_string()).collect();
             UnknownEngine { found: name.to_owned(), known: known.join(", ") }
         })
     }

@@ -36,6 +36,9 @@ pub const SNAPSHOT_INDEX_HEADER: &str = "quorate-snapshot-index";
 pub const SNAPSHOT_ID_PARAMETER: &str = "id";
 /// The query parameter for the version that the key must have. Zero means that the key must not exist.
 pub const EXPECT_VERSION_PARAMETER: &str = "expect_version";
+/// The message of the response to plain HTTP where only HTTPS is served.
+pub const HTTPS_REQUIRED: &str =
+    "this node requires HTTPS; add --tls-dir DIR, or use https:// with the cluster's ca.pem";
 /// The query parameter for the [`Consistency`] of a read.
 pub const CONSISTENCY_PARAMETER: &str = "consistency";
 
@@ -308,7 +311,7 @@ pub enum ErrorCode {
     UnknownOutcome,
     /// 409: a member is not ready for an engine switch, or for the creation of the first user. Nothing changed.
     MemberNotReady,
-    /// 507: the quota is reached, or the disk is full. This copy was not applied. Reads and deletes still work.
+    /// 507: the quota or the limit of the index is reached, or the disk is full. This copy was not applied. Reads and deletes still work.
     NoSpace,
     /// 401: credentials are missing or wrong. Nothing changed.
     Unauthenticated,

@@ -46,6 +46,11 @@ impl KvReader {
         self.store.get_recent(key)
     }
 
+    /// Returns the size of the key's current value, if the key exists. Does not wait for the disk.
+    pub fn value_bytes(&self, key: &[u8]) -> Option<usize> {
+        self.store.read().get(key).map(|current| current.value_bytes())
+    }
+
     /// Returns the first items of the range, all as of the page's revision.
     pub fn scan(&self, range: &KeyRange, limits: ScanLimits) -> Result<ScanPage, KvError> {
         let (page, revision) = self.store.scan(range, limits, &[])?;

@@ -48,7 +48,9 @@ pub(crate) fn run(arguments: &RecoverArgs) -> Result<(), ServiceError> {
     let tail = LogTail::of(&found);
     output::line(&describe(&found, &tail))?;
     if !arguments.confirm {
-        return output::line("nothing was changed; if the other members are lost for good, add --confirm on one node");
+        return Ok(output::line(
+            "nothing was changed; if the other members are lost for good, add --confirm on one node",
+        )?);
     }
     check_user(dir)?;
     keep_files_private();
@@ -59,7 +61,8 @@ pub(crate) fn run(arguments: &RecoverArgs) -> Result<(), ServiceError> {
          next: start it with --engine {engine}, without --peer and --write-quorum; then add blank nodes with --join\n\
          all sessions have ended, and revisions continue {RESTORED_REVISIONS_SKIPPED} higher: clients must connect and \
          read their keys again"
-    ))
+    ))?;
+    Ok(())
 }
 
 /// Returns the cluster that the node bootstraps as its only founder, or `None` if the node does not know itself as a

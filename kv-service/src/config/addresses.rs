@@ -166,7 +166,7 @@ fn host(address: &str) -> Option<&str> {
 
 /// Checks an advertised address. A name is not resolved here: it may be known only to others, or only later.
 fn check_advertised(setting: &str, given: Option<String>, node: NodeId) -> Result<Option<String>, ServiceError> {
-    match given.as_deref().map(|address| crate::kv_client::protocol::check_address(node, address)) {
+    match given.as_deref().map(|address| kv_client::protocol::check_address(node, address)) {
         Some(Err(error)) => usage(format!("--{setting}: {error}")),
         _ => Ok(given),
     }

@@ -156,7 +156,15 @@ async fn a_join_is_retried_until_a_member_accepts_it() {
     let (saying, mut waiting_for) = watch::channel(String::new());
     let request = MemberRequest { id: 4, ..MemberRequest::default() };
     let join = ask_at(&[&unused, &member]);
-    let asked = tokio::spawn(async move { ask(&join, &Certificates::for_test(), &request, &saying).await });
+    let asked = tokio::spawn(async move {
+        ask(
+            &join,
+            &Certificates::new(transport_quic::dev_certs::insecure_node_tls(NodeId(1)).unwrap()).unwrap(),
+            &request,
+            &saying,
+        )
+        .await
+    });
     let mut said = String::new();
     while waiting_for.changed().await.is_ok() {
         said.push_str(&waiting_for.borrow_and_update());
@@ -171,8 +179,14 @@ async fn a_permanent_error_names_the_member_and_its_reason() {
     for code in [ErrorCode::IdInUse, ErrorCode::BadInput] {
         let member = member(vec![error(code, "remove it first")]).await;
         let saying = watch::Sender::new(String::new());
-        let refused =
-            ask(&ask_at(&[&member]), &Certificates::for_test(), &MemberRequest::default(), &saying).await.unwrap_err();
+        let refused = ask(
+            &ask_at(&[&member]),
+            &Certificates::new(transport_quic::dev_certs::insecure_node_tls(NodeId(1)).unwrap()).unwrap(),
+            &MemberRequest::default(),
+            &saying,
+        )
+        .await
+        .unwrap_err();
         let text = refused.to_string();
         assert!(text.contains(&member) && text.contains("remove it first") && text.contains("again"), "{text}");
         assert_eq!(refused.exit_status(), 1);

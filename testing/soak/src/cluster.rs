@@ -26,7 +26,7 @@ pub(crate) const PERMANENT: [u64; 2] = [1, 2];
 /// These flags make snapshots so frequent that new nodes and nodes that were down need a snapshot.
 const FLAGS: [&str; 4] = ["--snapshot-entries", "5000", "--log-tail-entries", "1000"];
 /// With so little memory the caches are full after some minutes, also under a light load.
-const LONG_FLAGS: [&str; 2] = ["--memory-mb", "16"];
+const LONG_FLAGS: [&str; 2] = ["--memory-mb", "256"];
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ pub(crate) struct ElectionService {
 }
 
 impl ElectionService {
-    pub(crate) fn new(store: Arc<dyn Store>) -> ElectionService {
+    pub(crate) fn new(store: Arc<Store>) -> ElectionService {
         ElectionService { queues: Queues::new(store) }
     }
 }
@@ -40,7 +40,7 @@ impl Election for ElectionService {
         let Acquired { key, lease, create_revision, revision } =
             self.queues.acquire(client, &name, lease, value.into()).await?;
         let leader = Some(LeaderKey { name, key: key.0, rev: signed(create_revision), lease: lease.0 });
-        Ok(Response::new(CampaignResponse { header: header(&*self.queues.store, revision), leader }))
+        Ok(Response::new(CampaignResponse { header: header(&self.queues.store, revision), leader }))
     }
 
     async fn proclaim(&self, request: Request<ProclaimRequest>) -> Result<Response<ProclaimResponse>, Status> {
@@ -53,16 +53,16 @@ impl Election for ElectionService {
         if !matches!(reply.outcome, Outcome::Txn { succeeded: true, .. }) {
             return Err(Status::unknown("election: not leader"));
         }
-        Ok(Response::new(ProclaimResponse { header: header(&*self.queues.store, reply.revision) }))
+        Ok(Response::new(ProclaimResponse { header: header(&self.queues.store, reply.revision) }))
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
         let (client, LeaderRequest { name }) = split(request);
-        let (store, queue) = (&*self.queues.store, keys_of(&name));
-        client.authorize(Need::Read(&queue)).await?;
+        let (store, queue) = (&self.queues.store, keys_of(&name));
+        client.authorize(Need::Range(&queue)).await?;
         store.read_barrier().await?;
         let reply = store.read(&Op::Range(first_of(queue.clone()))).await?;
-        client.authorize(Need::Read(&queue)).await?;
+        client.authorize(Need::Range(&queue)).await?;
         let header = header(store, reply.revision);
         let leader = only_item(reply).ok_or_else(|| Status::unknown("election: no leader"))?;
         Ok(Response::new(LeaderResponse { header, kv: Some(key_value(leader)) }))
@@ -81,6 +81,6 @@ impl Election for ElectionService {
         let leader = leader.ok_or_else(|| Status::unknown(NO_LEADER_KEY))?;
         let key = Data(leader.key);
         let reply = client.write(Command::Op(only_if(is_created_at(&key, leader.rev), delete(key)))).await?;
-        Ok(Response::new(ResignResponse { header: header(&*self.queues.store, reply.revision) }))
+        Ok(Response::new(ResignResponse { header: header(&self.queues.store, reply.revision) }))
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct LockService {
 }
 
 impl LockService {
-    pub(crate) fn new(store: Arc<dyn Store>) -> LockService {
+    pub(crate) fn new(store: Arc<Store>) -> LockService {
         LockService { queues: Queues::new(store) }
     }
 }
@@ -29,12 +29,12 @@ impl Lock for LockService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let (client, LockRequest { name, lease }) = split(request);
         let acquired = self.queues.acquire(client, &name, lease, Data::default()).await?;
-        Ok(Response::new(LockResponse { header: header(&*self.queues.store, acquired.revision), key: acquired.key.0 }))
+        Ok(Response::new(LockResponse { header: header(&self.queues.store, acquired.revision), key: acquired.key.0 }))
     }
 
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
         let (client, UnlockRequest { key }) = split(request);
         let reply = client.write(Command::Op(delete(key.into()))).await?;
-        Ok(Response::new(UnlockResponse { header: header(&*self.queues.store, reply.revision) }))
+        Ok(Response::new(UnlockResponse { header: header(&self.queues.store, reply.revision) }))
     }
 }

@@ -19,7 +19,7 @@ const PAGE_BYTES_MAX: usize = 16 << 10;
 
 pub(super) struct Observer {
     queues: Queues,
-    client: Arc<dyn Client>,
+    client: Arc<Client>,
     queue: KeyRange,
     /// The leader's key and its mod revision, as of just before `next_revision`.
     leader: Option<(Data, u64)>,
@@ -30,8 +30,8 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    pub(super) async fn start(queues: Queues, client: Arc<dyn Client>, queue: KeyRange) -> Result<Observer, Error> {
-        client.authorize(Need::Read(&queue)).await?;
+    pub(super) async fn start(queues: Queues, client: Arc<Client>, queue: KeyRange) -> Result<Observer, Error> {
+        client.authorize(Need::Range(&queue)).await?;
         let slot = queues.reserve()?;
         queues.store.initialize().await?;
         queues.store.read_barrier().await?;
@@ -44,9 +44,9 @@ impl Observer {
     pub(super) async fn next(&mut self) -> Result<LeaderResponse, Error> {
         loop {
             if let Some((revision, leader)) = self.unsent.pop_front() {
-                self.client.authorize(Need::Read(&self.queue)).await?;
+                self.client.authorize(Need::Range(&self.queue)).await?;
                 return Ok(LeaderResponse {
-                    header: header(&*self.queues.store, revision),
+                    header: header(&self.queues.store, revision),
                     kv: Some(key_value(leader)),
                 });
             }

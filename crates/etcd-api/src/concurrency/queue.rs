@@ -27,7 +27,7 @@ const TTL_S_DEFAULT: u64 = 60;
 /// What the calls of a service share.
 #[derive(Clone)]
 pub(super) struct Queues {
-    pub(super) store: Arc<dyn Store>,
+    pub(super) store: Arc<Store>,
     slots: Arc<Semaphore>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Acquired {
 }
 
 impl Queues {
-    pub(super) fn new(store: Arc<dyn Store>) -> Queues {
+    pub(super) fn new(store: Arc<Store>) -> Queues {
         Queues { store, slots: Arc::new(Semaphore::new(WAITERS_MAX)) }
     }
 
@@ -58,20 +58,20 @@ impl Queues {
     /// fails or is dropped, the key is removed; see [`Waiter::removal`].
     pub(super) async fn acquire(
         &self,
-        client: Arc<dyn Client>,
+        client: Arc<Client>,
         name: &[u8],
         lease: i64,
         value: Data,
     ) -> Result<Acquired, Status> {
         let queue = keys_of(name);
-        client.authorize(Need::Read(&queue)).await?;
+        client.authorize(Need::Range(&queue)).await?;
         let slot = self.reserve()?;
-        let lease = if lease == 0 { lease::grant(&*client, 0, TTL_S_DEFAULT).await?.0 } else { LeaseId(lease) };
+        let lease = if lease == 0 { lease::grant(&client, 0, TTL_S_DEFAULT).await?.0 } else { LeaseId(lease) };
         // Spawn a task, because a put that outlasts the call must still be undone.
         let joined = tokio::spawn(Waiter::join(client, queue, lease, value, slot)).await;
         let mut waiter = joined.map_err(|error| Error::Unknown(error.to_string()))?.map_err(status_of)?;
         let revision = self.wait_until_first(&waiter).await?;
-        waiter.client.authorize(Need::Read(&waiter.queue)).await?;
+        waiter.client.authorize(Need::Range(&waiter.queue)).await?;
         waiter.slot = None;
         Ok(Acquired { key: waiter.key.clone(), lease, create_revision: waiter.create_revision, revision })
     }
@@ -117,7 +117,7 @@ impl Queues {
 
 /// A call's key in a queue. Dropping it removes the key.
 struct Waiter {
-    client: Arc<dyn Client>,
+    client: Arc<Client>,
     queue: KeyRange,
     key: Data,
     create_revision: u64,
@@ -129,7 +129,7 @@ struct Waiter {
 
 impl Waiter {
     async fn join(
-        client: Arc<dyn Client>,
+        client: Arc<Client>,
         queue: KeyRange,
         lease: LeaseId,
         value: Data,
@@ -166,7 +166,7 @@ impl Drop for Waiter {
         let (Some(slot), Ok(runtime)) = (self.slot.take(), Handle::try_current()) else { return };
         let (client, removal) = (self.client.clone(), self.removal());
         runtime.spawn(async move {
-            if let Err(error) = remove(&*client, removal).await {
+            if let Err(error) = remove(&client, removal).await {
                 tracing::warn!(%error, "the key of a cancelled lock or campaign may stay until its lease ends");
             }
             drop(slot);
@@ -177,7 +177,7 @@ impl Drop for Waiter {
 /// Retries a [`Waiter::removal`] until the cluster responds. A waiter fails when its node is partitioned, and so does
 /// the first attempt. The lease may outlast the partition, and the key would then hold the lock for a client that was
 /// told otherwise.
-async fn remove(client: &dyn Client, removal: Op) -> Result<Reply, Error> {
+async fn remove(client: &Client, removal: Op) -> Result<Reply, Error> {
     loop {
         match client.write(Command::Op(removal.clone())).await {
             Err(Error::NoLeader | Error::Unavailable(_) | Error::Unknown(_) | Error::Busy) => {

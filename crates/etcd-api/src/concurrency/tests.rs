@@ -1,7 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,15 +15,14 @@ use tonic::{Code, Status};
 
 use super::queue::WAITERS_MAX;
 use super::{ElectionService, LockService};
-use crate::Error;
 use crate::convert::signed;
-use crate::test_store::TestStore;
+use crate::test_node::{CONTACT_INTERVAL, TestNode};
 
 type Call<R> = JoinHandle<Result<R, Status>>;
 type Values = <ElectionService as Election>::ObserveStream;
 
 struct Node {
-    store: Arc<TestStore>,
+    test: TestNode,
     locks: Arc<LockService>,
     elections: Arc<ElectionService>,
 }
@@ -36,28 +34,28 @@ async fn until_idle() {
 
 impl Node {
     fn new() -> Node {
-        let store = TestStore::new();
+        let test = TestNode::new();
         for lease in [1, 2, 3, 0xab, -0xab].map(LeaseId) {
-            store.apply(Command::Lease(LeaseCommand::Grant { lease, ttl_s: 10 })).unwrap();
+            test.apply(Command::Lease(LeaseCommand::Grant { lease, ttl_s: 10 })).unwrap();
         }
-        let (locks, elections) = (LockService::new(store.clone()), ElectionService::new(store.clone()));
-        Node { store, locks: locks.into(), elections: elections.into() }
+        let (locks, elections) = (LockService::new(test.store.clone()), ElectionService::new(test.store.clone()));
+        Node { test, locks: locks.into(), elections: elections.into() }
     }
 
     async fn lock(&self, lease: i64) -> Call<Bytes> {
-        let (locks, request) = (self.locks.clone(), self.store.request(LockRequest { name: "n".into(), lease }));
+        let (locks, request) = (self.locks.clone(), self.test.request(LockRequest { name: "n".into(), lease }));
         let call = tokio::spawn(async move { Ok(locks.lock(request).await?.into_inner().key) });
         until_idle().await;
         call
     }
 
     async fn unlock(&self, key: Bytes) {
-        self.locks.unlock(self.store.request(UnlockRequest { key })).await.unwrap();
+        self.locks.unlock(self.test.request(UnlockRequest { key })).await.unwrap();
         until_idle().await;
     }
 
     async fn campaign(&self, lease: i64, value: &'static str) -> Call<Option<LeaderKey>> {
-        let request = self.store.request(CampaignRequest { name: "n".into(), lease, value: value.into() });
+        let request = self.test.request(CampaignRequest { name: "n".into(), lease, value: value.into() });
         let elections = self.elections.clone();
         let call = tokio::spawn(async move { Ok(elections.campaign(request).await?.into_inner().leader) });
         until_idle().await;
@@ -66,25 +64,25 @@ impl Node {
 
     async fn proclaim(&self, leader: &Option<LeaderKey>, value: &'static str) -> Result<(), Status> {
         let request = ProclaimRequest { leader: leader.clone(), value: value.into() };
-        self.elections.proclaim(self.store.request(request)).await.map(drop)
+        self.elections.proclaim(self.test.request(request)).await.map(drop)
     }
 
     async fn resign(&self, leader: &Option<LeaderKey>) {
-        self.elections.resign(self.store.request(ResignRequest { leader: leader.clone() })).await.unwrap();
+        self.elections.resign(self.test.request(ResignRequest { leader: leader.clone() })).await.unwrap();
         until_idle().await;
     }
 
     async fn leader(&self) -> Result<Bytes, Status> {
-        let answer = self.elections.leader(self.store.request(LeaderRequest { name: "n".into() })).await?;
+        let answer = self.elections.leader(self.test.request(LeaderRequest { name: "n".into() })).await?;
         Ok(answer.into_inner().kv.unwrap().value)
     }
 
     async fn observe(&self) -> Result<Values, Status> {
-        Ok(self.elections.observe(self.store.request(LeaderRequest { name: "n".into() })).await?.into_inner())
+        Ok(self.elections.observe(self.test.request(LeaderRequest { name: "n".into() })).await?.into_inner())
     }
 
     fn revoke(&self, lease: i64) {
-        self.store.apply(Command::Lease(LeaseCommand::Revoke { lease: LeaseId(lease) })).unwrap();
+        self.test.apply(Command::Lease(LeaseCommand::Revoke { lease: LeaseId(lease) })).unwrap();
     }
 }
 
@@ -115,7 +113,7 @@ async fn waiters_get_the_lock_one_by_one_in_order_of_arrival() {
         assert!(!calls.iter().any(Call::is_finished));
         node.unlock(key.into()).await;
     }
-    assert_eq!(node.store.barriers.load(Ordering::Relaxed), 3, "each waiter checks that the node does not lag");
+    assert_eq!(node.test.barriers(), 3, "each waiter checks that the node does not lag");
 }
 
 #[tokio::test(start_paused = true)]
@@ -133,10 +131,10 @@ async fn a_cancelled_waiter_leaves_and_the_next_still_waits_for_the_holder() {
 async fn a_call_that_is_cancelled_during_its_put_removes_only_a_new_key() {
     let node = Node::new();
     for keys in [0, 1] {
-        let request = node.store.request(LockRequest { name: "n".into(), lease: 1 });
+        let request = node.test.request(LockRequest { name: "n".into(), lease: 1 });
         assert!(node.locks.lock(request).now_or_never().is_none());
         until_idle().await;
-        assert_eq!(node.store.kv.key_count(), keys);
+        assert_eq!(node.test.log.kv.key_count(), keys);
         ended(node.lock(1).await).unwrap();
     }
 }
@@ -153,7 +151,7 @@ async fn a_retry_keeps_its_place_when_the_first_attempt_is_cancelled() {
     other.abort();
     other_retry.abort();
     until_idle().await;
-    assert_eq!(node.store.kv.key_count(), 1);
+    assert_eq!(node.test.log.kv.key_count(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -176,19 +174,21 @@ async fn a_waiter_fails_and_leaves_when_the_node_stops() {
     let node = Node::new();
     // Each gets a lease of its own.
     let [_holder, waiter] = [node.lock(0).await, node.lock(0).await];
-    node.store.failure.send_replace(Some(Error::Stopping));
+    node.test.store.service.watch().stop();
     until_idle().await;
-    assert_eq!((ended(waiter).unwrap_err().code(), node.store.kv.key_count()), (Code::Unavailable, 1));
+    assert_eq!((ended(waiter).unwrap_err().code(), node.test.log.kv.key_count()), (Code::Unavailable, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_that_fails_without_a_quorum_leaves_when_the_quorum_is_back() {
     let node = Node::new();
     let [holder, waiter] = [node.lock(1).await, node.lock(2).await];
-    node.store.failure.send_replace(Some(Error::NoLeader));
+    node.test.set_partitioned(true);
+    tokio::time::sleep(CONTACT_INTERVAL).await;
     until_idle().await;
-    assert_eq!((ended(waiter).unwrap_err().code(), node.store.kv.key_count()), (Code::Unavailable, 2));
-    node.store.failure.send_replace(None);
+    assert_eq!((ended(waiter).unwrap_err().code(), node.test.log.kv.key_count()), (Code::Unavailable, 2));
+    node.test.set_partitioned(false);
+    tokio::time::sleep(CONTACT_INTERVAL).await;
     let next = node.lock(3).await;
     node.unlock(ended(holder).unwrap()).await;
     assert_eq!(ended(next).unwrap(), "n/3");
@@ -218,10 +218,10 @@ async fn an_observer_outlasts_a_compaction_but_not_its_permission() {
     let leader = ended(node.campaign(1, "a").await).unwrap();
     let mut values = node.observe().await.unwrap();
     let _waiters = [node.campaign(2, "").await, node.campaign(3, "").await];
-    node.store.apply(Command::Compact { revision: signed(node.store.kv.revision()) }).unwrap();
+    node.test.apply(Command::Compact { revision: signed(node.test.log.kv.revision()) }).unwrap();
     assert_eq!(received(&mut values).await, ["a"]);
     node.proclaim(&leader, "secret").await.unwrap();
-    node.store.is_denied.store(true, Ordering::Relaxed);
+    node.test.set_denied(true);
     assert_eq!(values.next().await.unwrap().unwrap_err().code(), Code::PermissionDenied);
 }
 

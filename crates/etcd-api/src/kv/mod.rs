@@ -19,20 +19,20 @@ use crate::convert::header;
 use crate::{Client, Error, Need, Store};
 
 pub(crate) struct KvService {
-    store: Arc<dyn Store>,
+    store: Arc<Store>,
 }
 
 /// Ranges at older revisions, with what they have read.
 type OldRanges = Vec<(Range, Outcome)>;
 
 impl KvService {
-    pub(crate) fn new(store: Arc<dyn Store>) -> KvService {
+    pub(crate) fn new(store: Arc<Store>) -> KvService {
         KvService { store }
     }
 
     pub(crate) async fn on_range(
         &self,
-        client: &dyn Client,
+        client: &Client,
         mut request: proto::RangeRequest,
     ) -> Result<proto::RangeResponse, Error> {
         // A negative revision is an error only within a transaction.
@@ -45,7 +45,7 @@ impl KvService {
 
     pub(crate) async fn on_put(
         &self,
-        client: &dyn Client,
+        client: &Client,
         request: proto::PutRequest,
     ) -> Result<proto::PutResponse, Error> {
         let reply = client.write(Command::Op(requests::put(request)?)).await?;
@@ -54,14 +54,14 @@ impl KvService {
     }
 
     /// Checks an operation, and waits until this node may read for it.
-    async fn prepare_read(&self, client: &dyn Client, op: &Op, is_serializable: bool) -> Result<(), Error> {
+    async fn prepare_read(&self, client: &Client, op: &Op, is_serializable: bool) -> Result<(), Error> {
         op.check(&KvLimits::APPLIED)?;
         client.authorize(Need::Op(op)).await?;
         self.store.initialize().await?;
         if is_serializable { Ok(()) } else { self.store.read_barrier().await }
     }
 
-    async fn read(&self, client: &dyn Client, op: &Op, is_serializable: bool) -> Result<Reply, Error> {
+    async fn read(&self, client: &Client, op: &Op, is_serializable: bool) -> Result<Reply, Error> {
         self.prepare_read(client, op, is_serializable).await?;
         let reply = self.store.read(op).await?;
         // Authorize again, so that no change which follows a revocation is sent.
@@ -71,7 +71,7 @@ impl KvService {
 
     /// Executes a transaction with writes. History never changes, so its ranges at older revisions can be read beforehand;
     /// see [`Range::revision`].
-    async fn write_txn(&self, client: &dyn Client, mut txn: Op) -> Result<Reply, Error> {
+    async fn write_txn(&self, client: &Client, mut txn: Op) -> Result<Reply, Error> {
         if old_ranges_in(&mut txn).is_empty() {
             return client.write(Command::Op(txn)).await;
         }
@@ -106,7 +106,7 @@ impl KvService {
     }
 
     fn respond(&self, reply: Reply) -> OpResponse {
-        responses::response(header(&*self.store, reply.revision), reply.outcome)
+        responses::response(header(&self.store, reply.revision), reply.outcome)
     }
 }
 
@@ -141,12 +141,12 @@ fn fill_in(op: &Op, reply: &mut Reply, old: &OldRanges) {
 impl proto::kv_server::Kv for KvService {
     async fn range(&self, request: Request<proto::RangeRequest>) -> Result<Response<proto::RangeResponse>, Status> {
         let (client, request) = split(request);
-        Ok(Response::new(self.on_range(&*client, request).await?))
+        Ok(Response::new(self.on_range(&client, request).await?))
     }
 
     async fn put(&self, request: Request<proto::PutRequest>) -> Result<Response<proto::PutResponse>, Status> {
         let (client, request) = split(request);
-        Ok(Response::new(self.on_put(&*client, request).await?))
+        Ok(Response::new(self.on_put(&client, request).await?))
     }
 
     async fn delete_range(
@@ -166,9 +166,9 @@ impl proto::kv_server::Kv for KvService {
         let is_serializable = requests::is_serializable(&request);
         let txn = requests::txn(request)?;
         let reply = if txn.may_write() {
-            self.write_txn(&*client, txn).await?
+            self.write_txn(&client, txn).await?
         } else {
-            self.read(&*client, &txn, is_serializable).await?
+            self.read(&client, &txn, is_serializable).await?
         };
         let OpResponse::ResponseTxn(response) = self.respond(reply) else { unreachable!("not the reply to a txn") };
         Ok(Response::new(response))
@@ -180,6 +180,6 @@ impl proto::kv_server::Kv for KvService {
     ) -> Result<Response<proto::CompactResponse>, Status> {
         let (client, request) = split(request);
         let reply = client.write(Command::Compact { revision: request.revision }).await?;
-        Ok(Response::new(proto::CompactResponse { header: header(&*self.store, reply.revision) }))
+        Ok(Response::new(proto::CompactResponse { header: header(&self.store, reply.revision) }))
     }
 }

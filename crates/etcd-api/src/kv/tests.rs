@@ -8,7 +8,7 @@ use etcd_proto::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use tonic::Code;
 
 use super::*;
-use crate::test_store::TestStore;
+use crate::test_node::TestNode;
 
 fn put(value: &'static str) -> RequestOp {
     RequestOp { request: Some(RequestPut(PutRequest { key: "k".into(), value: value.into(), ..Default::default() })) }
@@ -23,13 +23,9 @@ fn get_at(revision: i64) -> RequestOp {
 }
 
 /// The values that the transaction has read.
-async fn run(
-    store: &Arc<TestStore>,
-    success: &[RequestOp],
-    failure: &[RequestOp],
-) -> Result<Vec<bytes::Bytes>, Status> {
+async fn run(node: &TestNode, success: &[RequestOp], failure: &[RequestOp]) -> Result<Vec<bytes::Bytes>, Status> {
     let txn = TxnRequest { compare: Vec::new(), success: success.to_vec(), failure: failure.to_vec() };
-    let responses = KvService::new(store.clone()).txn(store.request(txn)).await?.into_inner().responses;
+    let responses = KvService::new(node.store.clone()).txn(node.request(txn)).await?.into_inner().responses;
     let value = |op: proto::ResponseOp| match op.response? {
         OpResponse::ResponseRange(mut range) => Some(range.kvs.pop()?.value),
         _ => None,
@@ -39,35 +35,35 @@ async fn run(
 
 #[tokio::test]
 async fn a_transaction_with_writes_reads_older_revisions() {
-    let store = TestStore::new();
-    run(&store, &[put("a")], &[]).await.unwrap();
-    run(&store, &[put("b")], &[]).await.unwrap();
-    assert_eq!(run(&store, &[put("c"), get_at(2), get_at(0), get_at(3)], &[]).await.unwrap(), ["a", "c", "b"]);
+    let node = TestNode::new();
+    run(&node, &[put("a")], &[]).await.unwrap();
+    run(&node, &[put("b")], &[]).await.unwrap();
+    assert_eq!(run(&node, &[put("c"), get_at(2), get_at(0), get_at(3)], &[]).await.unwrap(), ["a", "c", "b"]);
 }
 
 #[tokio::test]
 async fn a_revision_that_the_node_lacks_fails_only_its_branch() {
-    let store = TestStore::new();
-    store.machine().limit_change_log(0);
+    let node = TestNode::new();
+    node.log.machine.lock().limit_change_log(0);
     for _ in 0..5 {
-        run(&store, &[put("a")], &[]).await.unwrap();
+        run(&node, &[put("a")], &[]).await.unwrap();
     }
     for (revision, text) in [(2, "compacted"), (99, "future")] {
-        let before = store.revision();
-        let error = run(&store, &[put("b"), get_at(revision)], &[]).await.unwrap_err();
+        let before = node.store.revision();
+        let error = run(&node, &[put("b"), get_at(revision)], &[]).await.unwrap_err();
         assert!(error.code() == Code::OutOfRange && error.message().contains(text), "{error}");
-        run(&store, &[put("b")], &[get_at(revision)]).await.unwrap();
-        assert_eq!(store.revision(), before + 1);
+        run(&node, &[put("b")], &[get_at(revision)]).await.unwrap();
+        assert_eq!(node.store.revision(), before + 1);
     }
 }
 
 #[tokio::test]
 async fn only_serializable_ranges_skip_the_barrier() {
-    let store = TestStore::new();
+    let node = TestNode::new();
     let stale = get(RangeRequest { serializable: true, ..Default::default() });
     for (ops, barriers) in [(vec![stale.clone()], 0), (vec![stale, get_at(0)], 1), (vec![], 1)] {
-        run(&store, &ops, &[]).await.unwrap();
-        assert_eq!(store.barriers.swap(0, Ordering::Relaxed), barriers, "{ops:?}");
+        run(&node, &ops, &[]).await.unwrap();
+        assert_eq!(node.log.barriers.swap(0, Ordering::Relaxed), barriers, "{ops:?}");
     }
 }
 

@@ -62,7 +62,7 @@ impl http_body::Body for Answer {
 /// Completes when the server stops, or when the store, if one is given, has lost its leader.
 pub(super) fn end_of_stream(
     mut is_stopping: watch::Receiver<bool>,
-    store: Option<Arc<dyn Store>>,
+    store: Option<Arc<Store>>,
 ) -> BoxFuture<'static, Error> {
     let leader_lost = async move {
         let Some(store) = store else { return std::future::pending().await };

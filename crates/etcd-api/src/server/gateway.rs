@@ -19,14 +19,14 @@ use super::json::{self, ToJson};
 use super::memory::Memory;
 use super::methods::{self, Kind, Method};
 use super::{HAS_LEADER, STREAMED_BYTES_MAX, Server};
-use crate::{ETCD_VERSION, Error, Login, REQUEST_BYTES_MAX};
+use crate::{Client, ETCD_VERSION, Error, REQUEST_BYTES_MAX};
 
 /// The maximum size of a JSON request: the largest request in base64, plus the names of its fields.
 const JSON_BYTES_MAX: usize = REQUEST_BYTES_MAX * 3 / 2;
 const JSON: &str = "application/json";
 
 impl Server {
-    pub(super) async fn call_json(&self, request: Request<Body>, sender: Arc<dyn Login>) -> Response<Body> {
+    pub(super) async fn call_json(&self, request: Request<Body>, sender: Arc<Client>) -> Response<Body> {
         let (head, body) = request.into_parts();
         let (path, verb) = (head.uri.path(), head.method.as_str());
         let method = Method::at_json_path(path);
@@ -36,7 +36,7 @@ impl Server {
             return outcome.unwrap_or_else(|status| failure(status, format));
         }
         // An unread body would end the connection. Its content does not matter.
-        let _ = self.memory.read(body, 0, &*sender).await;
+        let _ = self.memory.read(body, 0, &sender).await;
         match (path, verb) {
             ("/version", "GET" | "HEAD") => version(),
             ("/health", "GET" | "HEAD") => self.health(head.uri.query().unwrap_or_default()).await,
@@ -53,7 +53,7 @@ impl Server {
         &self,
         method: Method,
         request: Request<Body>,
-        sender: Arc<dyn Login>,
+        sender: Arc<Client>,
     ) -> Result<Response<Body>, Status> {
         let Method { service, name, kind } = method;
         let descriptor = json::describe(method).ok_or_else(|| methods::unimplemented(name))?;
@@ -61,12 +61,12 @@ impl Server {
         if let Some(value) = request.headers().get("grpc-metadata-hasleader") {
             call = call.header(HAS_LEADER, value);
         }
-        let (body, _room) = if kind == Kind::Bidirectional {
-            (request_stream(descriptor.input(), request.into_body()), None)
+        let (body, _reservation) = if kind == Kind::Bidirectional {
+            (request_stream(descriptor.input(), request.into_body()), Default::default())
         } else {
-            let (text, room) = self.memory.read(request.into_body(), JSON_BYTES_MAX, &*sender).await?;
+            let (text, reservation) = self.memory.read(request.into_body(), JSON_BYTES_MAX, &sender).await?;
             let first = Deserializer::from_slice(&text).into_iter().next().transpose().map_err(json::invalid)?;
-            (Body::new(Full::new(json::to_grpc(&descriptor.input(), first.unwrap_or(Value::Null))?)), room)
+            (Body::new(Full::new(json::to_grpc(&descriptor.input(), first.unwrap_or(Value::Null))?)), reservation)
         };
         let (head, body) = self.dispatch(method, call.body(body).map_err(json::invalid)?, sender).await?.into_parts();
         if let Some(status) = Status::from_header_map(&head.headers) {

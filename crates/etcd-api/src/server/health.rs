@@ -1,10 +1,11 @@
 //! `GET /health`: whether a linearizable read succeeds.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{Error, Store};
@@ -19,13 +20,13 @@ type Probe = Shared<BoxFuture<'static, Result<(), Error>>>;
 pub(super) struct Health(Mutex<Option<(Instant, Probe)>>);
 
 impl Health {
-    pub(super) async fn check(&self, store: &Arc<dyn Store>) -> Result<(), Error> {
+    pub(super) async fn check(&self, store: &Arc<Store>) -> Result<(), Error> {
         store.node().leader.ok_or(Error::NoLeader)?;
         self.probe(store.clone()).await
     }
 
-    fn probe(&self, store: Arc<dyn Store>) -> Probe {
-        let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn probe(&self, store: Arc<Store>) -> Probe {
+        let mut latest = self.0.lock();
         latest.take_if(|(began, _)| began.elapsed() >= PROBE_INTERVAL);
         let (_, probe) = latest.get_or_insert_with(|| {
             // Spawn a task, because other reads may wait for this barrier even after the client has left.

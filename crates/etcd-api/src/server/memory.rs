@@ -1,38 +1,29 @@
-//! Limits the total memory of large requests and responses. The limit on calls bounds the memory of small messages.
+//! Counts large requests and responses towards the node's memory. The limit on calls bounds the memory of small messages.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use kv_core::memory::{MemoryPool, Reservation};
 use tonic::body::Body;
 
 use super::methods::Kind;
 use crate::{Client, Error, Need};
 
-const BYTES_MAX: usize = 256 << 20;
 /// A request, or a part of a response, needs no reservation up to this size.
 const FREE_BYTES: usize = 16 << 10;
 /// The time limit for a body with one message.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A memory reservation, which is released on drop.
-type Room = Option<OwnedSemaphorePermit>;
-
-/// One permit per byte.
 #[derive(Clone)]
-pub(super) struct Memory(Arc<Semaphore>);
-
-impl Default for Memory {
-    fn default() -> Memory {
-        Memory::new(BYTES_MAX)
-    }
+pub(super) struct Memory {
+    pub(super) requests: MemoryPool,
+    pub(super) responses: MemoryPool,
 }
 
 impl Memory {
-    pub(super) fn new(bytes_max: usize) -> Memory {
-        Memory(Arc::new(Semaphore::new(bytes_max)))
+    pub(super) fn new(node: &kv_core::memory::Memory) -> Memory {
+        Memory { requests: node.requests.clone(), responses: node.responses.clone() }
     }
 
     /// Reads a request's whole body. Keep the reservation until the request has its response. Only users can reserve
@@ -41,8 +32,8 @@ impl Memory {
         &self,
         mut body: Body,
         bytes_max: usize,
-        sender: &dyn Client,
-    ) -> Result<(Bytes, Room), Error> {
+        sender: &Client,
+    ) -> Result<(Bytes, Reservation), Error> {
         let reading = async {
             let outcome = self.collect(&mut body, bytes_max, sender).await;
             // A client that cannot send the rest would report a broken connection instead of the error.
@@ -53,8 +44,8 @@ impl Memory {
         tokio::time::timeout(BODY_TIMEOUT, reading).await.map_err(late)?
     }
 
-    async fn collect(&self, body: &mut Body, bytes_max: usize, sender: &dyn Client) -> Result<(Bytes, Room), Error> {
-        let (mut bytes, mut room): (_, Room) = (BytesMut::new(), None);
+    async fn collect(&self, body: &mut Body, bytes_max: usize, sender: &Client) -> Result<(Bytes, Reservation), Error> {
+        let (mut bytes, mut reservation) = (BytesMut::new(), Reservation::default());
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|_| Error::Invalid("the request is incomplete; send it again".into()))?;
             let Ok(data) = frame.into_data() else { continue };
@@ -62,47 +53,30 @@ impl Memory {
                 return Err(Error::RequestTooLarge);
             }
             if bytes.len() + data.len() > FREE_BYTES {
-                if room.is_none() {
+                if reservation.bytes() == 0 {
                     sender.authorize(Need::User).await?;
                 }
-                let more = self.reserve(data.len()).ok_or(Error::Busy)?;
-                match &mut room {
-                    Some(room) => room.merge(more),
-                    None => room = Some(more),
-                }
+                self.requests.try_resize(&mut reservation, bytes.len() + data.len())?;
             }
             bytes.extend_from_slice(&data);
         }
-        Ok((bytes.freeze(), room))
+        Ok((bytes.freeze(), reservation))
     }
 
     /// Reserves memory for a part of a response, until the connection has sent and dropped it.
     pub(super) fn hold(&self, bytes: Bytes, kind: Kind) -> Result<Bytes, Error> {
-        const NO_ROOM: &str = "the node has too many large answers in memory";
+        const BUFFERS_FULL: &str = "the node's response buffers are full";
         if bytes.len() <= FREE_BYTES {
             return Ok(bytes);
         }
-        match (self.reserve(bytes.len()), kind) {
-            (Some(room), _) => Ok(Bytes::from_owner(Held { bytes, _room: room })),
+        match (self.responses.try_reserve(bytes.len()).ok(), kind) {
+            (Some(reservation), _) => Ok(reservation.attach(bytes)),
             (None, Kind::Read) => Err(Error::Busy),
-            (None, Kind::Write) => Err(Error::Unknown(NO_ROOM.into())),
+            (None, Kind::Write) => Err(Error::Unknown(BUFFERS_FULL.into())),
             // After this code, clients resume their watches.
-            (None, Kind::ServerStream | Kind::Bidirectional) => Err(Error::Unavailable(format!("{NO_ROOM}; retry"))),
+            (None, Kind::ServerStream | Kind::Bidirectional) => {
+                Err(Error::Unavailable(format!("{BUFFERS_FULL}; retry")))
+            }
         }
-    }
-
-    fn reserve(&self, bytes: usize) -> Room {
-        self.0.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok()
-    }
-}
-
-struct Held {
-    bytes: Bytes,
-    _room: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for Held {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }

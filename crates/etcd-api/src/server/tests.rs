@@ -1,9 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http_body::Frame;
@@ -12,32 +10,21 @@ use serde_json::{Value, json};
 use tonic::Code;
 
 use super::*;
-use crate::test_store::TestStore;
-
-#[async_trait]
-impl Login for TestStore {
-    async fn log_in(&self, _: String, _: String) -> Result<String, Error> {
-        Err(Error::AuthNotEnabled)
-    }
-
-    async fn auth_status(&self) -> Result<(bool, u64), Error> {
-        Ok((false, 0))
-    }
-}
+use crate::test_node::TestNode;
 
 struct Node {
-    store: Arc<TestStore>,
+    test: TestNode,
     server: Server,
 }
 
 impl Node {
     fn new() -> Node {
-        let store = TestStore::new();
-        Node { server: Server::new(store.clone(), store.clone()), store }
+        let test = TestNode::new();
+        Node { server: Server::new(test.store.clone()), test }
     }
 
     async fn send(&self, request: http::request::Builder, body: Body) -> (u16, Body) {
-        let response = self.server.call(request.body(body).unwrap(), self.store.clone()).await;
+        let response = self.server.call(request.body(body).unwrap(), self.test.client.clone()).await;
         (response.status().as_u16(), response.into_body())
     }
 
@@ -50,9 +37,16 @@ impl Node {
     async fn failed_grpc(&self, path: &str, body: Body) -> (Code, String) {
         let request = Request::post(path).version(Version::HTTP_2).header(CONTENT_TYPE, "application/grpc");
         let request = request.header(HAS_LEADER, "true").body(body).unwrap();
-        let status = Status::from_header_map(self.server.call(request, self.store.clone()).await.headers()).unwrap();
+        let status =
+            Status::from_header_map(self.server.call(request, self.test.client.clone()).await.headers()).unwrap();
         (status.code(), status.message().to_owned())
     }
+}
+
+/// Uses one small pool for requests and responses.
+fn small_memory() -> Memory {
+    let pool = kv_core::memory::MemoryPool::new(50_000, "full");
+    Memory { requests: pool.clone(), responses: pool }
 }
 
 /// A body that arrives byte by byte, and never ends.
@@ -89,7 +83,7 @@ async fn json_has_exact_numbers_and_ignores_unknown_fields_but_not_unknown_enum_
     let txn = |result: Value| json!({ "compare": [{ "key": "YQ==", "rangeEnd": "Yg==", "result": result, "x": 1 }] });
     assert_eq!(node.json("POST", "/v3/kv/txn", txn(json!("EQUAL"))).await.1["succeeded"], true);
     let (status, reply) = node.json("POST", "/v3/kv/txn", txn(json!(3))).await;
-    assert_eq!((status, reply.get("succeeded"), &reply["header"]["cluster_id"]), (200, None, &json!("7")));
+    assert_eq!((status, reply.get("succeeded"), &reply["header"]["cluster_id"]), (200, None, &json!("193")));
     for invalid in [txn(json!("NOTEQUAL")).to_string(), "{".into(), "[".repeat(100_000)] {
         let (status, error) = node.json("POST", "/v3/kv/txn", invalid).await;
         assert_eq!((status, &error["code"]), (400, &json!(3)));
@@ -122,9 +116,9 @@ async fn requests_are_limited_in_size_and_time() {
 }
 
 #[tokio::test]
-async fn unread_answers_take_room_and_a_write_without_room_for_its_answer_is_unknown() {
+async fn unread_responses_take_memory_and_a_write_without_memory_for_its_response_is_unknown() {
     let mut node = Node::new();
-    node.server.memory = Memory::new(50_000);
+    node.server.memory = small_memory();
     let (large, key) = (json!({ "key": "YQ==", "value": "eHh4".repeat(10_000) }), json!({ "key": "YQ==" }));
     assert_eq!(node.json("POST", "/v3/kv/put", &large).await.0, 200);
     let unread = node.send(Request::post("/v3/kv/range"), Body::new(key.to_string())).await;
@@ -138,13 +132,13 @@ async fn unread_answers_take_room_and_a_write_without_room_for_its_answer_is_unk
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_request_of_an_anonymous_client_takes_no_room() {
-    let store = TestStore::new();
-    let memory = Memory::new(50_000);
-    let read = async || memory.read(Body::new("x".repeat(40_000)), 40_000, &*store).await;
-    store.is_denied.store(true, Ordering::Relaxed);
+async fn a_large_request_of_an_anonymous_client_takes_no_memory() {
+    let node = TestNode::new();
+    let memory = small_memory();
+    let read = async || memory.read(Body::new("x".repeat(40_000)), 40_000, &node.client).await;
+    node.set_denied(true);
     assert_eq!(read().await.unwrap_err(), Error::PermissionDenied);
-    store.is_denied.store(false, Ordering::Relaxed);
+    node.set_denied(false);
     let _held = read().await.unwrap();
     assert_eq!(read().await.unwrap_err(), Error::Busy);
 }
@@ -172,7 +166,7 @@ async fn a_stream_ends_without_a_leader_if_it_asks_for_that_and_else_at_the_stop
         body
     };
     let (mut strict, mut patient) = (open("true").await, open("false").await);
-    node.store.failure.send_replace(Some(Error::NoLeader));
+    node.test.set_partitioned(true);
     assert_eq!(line(&mut strict).await["error"]["message"], "etcdserver: no leader");
     assert_eq!(node.failed_grpc("/etcdserverpb.KV/Range", Body::empty()).await.1, "etcdserver: no leader");
     assert!(tokio::time::timeout(Duration::from_secs(60), patient.frame()).await.is_err());
@@ -186,10 +180,10 @@ async fn health_checks_share_a_read_barrier_and_need_a_leader() {
     let node = Node::new();
     for barriers in [1, 1, 2] {
         assert_eq!(node.json("GET", "/health", "").await.1["health"], "true");
-        assert_eq!(node.store.barriers.load(Ordering::Relaxed), barriers);
+        assert_eq!(node.test.barriers(), barriers);
         tokio::time::advance(Duration::from_millis(600)).await;
     }
-    node.store.failure.send_replace(Some(Error::NoLeader));
+    node.test.set_partitioned(true);
     assert_eq!(node.json("GET", "/health", "").await.0, 503);
     assert_eq!(node.json("GET", "/health?serializable=true", "").await.0, 200);
     assert_eq!(node.json("GET", "/version", "").await.1["etcdcluster"], "3.5.0");
@@ -209,7 +203,7 @@ async fn put_and_range_get_the_same_answers_with_and_without_the_generated_serve
                 let request = request.method("POST").uri(format!("/etcdserverpb.KV/{name}")).version(Version::HTTP_2);
                 let request = request.header(CONTENT_TYPE, "application/grpc");
                 let request = request.body(Body::new(Full::new(Bytes::copy_from_slice(body)))).unwrap();
-                let (head, body) = node.server.call(request, node.store.clone()).await.into_parts();
+                let (head, body) = node.server.call(request, node.test.client.clone()).await.into_parts();
                 let body = body.collect().await.unwrap();
                 (head.headers, body.trailers().cloned(), body.to_bytes())
             };

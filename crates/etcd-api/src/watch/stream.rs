@@ -8,13 +8,14 @@ use etcd_proto::watch_request::Request;
 use etcd_proto::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use futures_util::{StreamExt, stream};
 use kv_api::mvcc::Rejection;
+use kv_core::memory::Reservation;
+use kv_core::watch::{PAGE_BYTES_MAX, Subscription, Turn};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::Status;
 
-use super::feed::{Subscription, Turn};
+use super::fragments::fragments;
 use super::limits::{Limits, NODE_WATCHES_MAX, STREAM_WATCHES_MAX, STREAMS_MAX};
-use super::page::{PAGE_BYTES_MAX, Page, fragments};
 use super::watcher::{Watcher, checked_keys};
 use super::{Requests, Responses};
 use crate::convert::{header, signed};
@@ -29,18 +30,20 @@ const NO_WATCH: i64 = -1;
 /// After this many turns the stream looks for requests again.
 const BATCH_TURNS_MAX: usize = 128;
 
+type Page = kv_core::watch::Page<etcd_proto::Event>;
+
 /// Responses that go to the connection together.
 #[derive(Default)]
 struct Batch {
     responses: Vec<WatchResponse>,
     bytes: usize,
     /// The memory reserved for a large page, which ends the batch.
-    memory: Option<OwnedSemaphorePermit>,
+    memory: Reservation,
 }
 
 pub(super) struct WatchStream {
-    store: Arc<dyn Store>,
-    client: Arc<dyn Client>,
+    store: Arc<Store>,
+    client: Arc<Client>,
     limits: Arc<Limits>,
     feed: Subscription,
     /// The client has asked for etcd's error if the node has no leader.
@@ -57,17 +60,16 @@ pub(super) struct WatchStream {
 
 impl WatchStream {
     pub(super) fn new(
-        store: Arc<dyn Store>,
-        client: Arc<dyn Client>,
+        store: Arc<Store>,
+        client: Arc<Client>,
         limits: Arc<Limits>,
-        feed: Subscription,
         requires_leader: bool,
     ) -> WatchStream {
         WatchStream {
+            feed: store.service.watch().subscribe(),
             store,
             client,
             limits,
-            feed,
             requires_leader,
             watchers: HashMap::new(),
             next_id: 0,
@@ -87,7 +89,7 @@ impl WatchStream {
         let task = tokio::spawn(async move {
             let client = self.client.clone();
             tokio::select! {
-                Err(error) = check_user(&*client) => Some(final_error(error, false).into()),
+                Err(error) = check_user(&client) => Some(final_error(error, false).into()),
                 end = self.run(requests, &sender) => end.err(),
                 () = sender.closed() => None,
             }
@@ -126,7 +128,7 @@ impl WatchStream {
     }
 
     async fn fill_batch(&mut self, request: Option<Request>) -> Result<(), Error> {
-        self.header = header(&*self.store, 0);
+        self.header = header(&self.store, 0);
         match request {
             Some(Request::CreateRequest(request)) => {
                 let response = self.create(&request).await.or_else(|error| self.rejection(error))?;
@@ -148,7 +150,7 @@ impl WatchStream {
                 break;
             }
         }
-        self.answer_progress_request();
+        self.respond_to_progress_request();
         Ok(())
     }
 
@@ -159,7 +161,7 @@ impl WatchStream {
 
     async fn create(&mut self, request: &WatchCreateRequest) -> Result<WatchResponse, Error> {
         let keys = checked_keys(request)?;
-        self.client.authorize(Need::Read(&keys)).await?;
+        self.client.authorize(Need::Range(&keys)).await?;
         let slot = self.reserve_watch()?;
         let id = self.choose_id(request.watch_id)?;
         self.store.initialize().await?;
@@ -168,11 +170,10 @@ impl WatchStream {
             self.store.read_barrier().await?;
         }
         let revision = self.store.revision();
-        let watcher = Watcher::new(request, keys, revision, slot);
-        let response = self.response(id, revision.min(watcher.next_revision - 1));
-        self.feed.schedule(id, &watcher);
+        let watcher = Watcher::new(request, keys, revision, (slot, self.store.service.watch().count_watch()));
+        let response = self.response(id, revision.min(watcher.cursor.next_revision - 1));
+        self.feed.schedule(id, &watcher.cursor);
         self.watchers.insert(id, watcher);
-        self.store.count_watches(1);
         Ok(response)
     }
 
@@ -225,8 +226,7 @@ impl WatchStream {
     /// Ends a watch with this response. An unknown id gets none, as in etcd.
     fn cancel(&mut self, response: WatchResponse) {
         if let Some(watcher) = self.watchers.remove(&response.watch_id) {
-            self.feed.remove(response.watch_id, &watcher);
-            self.store.count_watches(-1);
+            self.feed.remove(response.watch_id, &watcher.cursor.keys);
             self.batch.responses.push(WatchResponse { canceled: true, ..response });
         }
     }
@@ -237,12 +237,12 @@ impl WatchStream {
 
     async fn take_turn(&mut self, Turn { id, from_revision }: Turn) -> Result<(), Error> {
         let watcher = self.watcher(id);
-        watcher.next_revision = watcher.next_revision.max(from_revision);
+        watcher.cursor.next_revision = watcher.cursor.next_revision.max(from_revision);
         match self.read_within_limits(&self.watchers[&id]).await {
             Ok((page, memory)) => {
                 self.batch.memory = memory;
                 self.send(id, page);
-                self.feed.schedule(id, &self.watchers[&id]);
+                self.feed.schedule(id, &self.watchers[&id].cursor);
             }
             Err(Error::Rejected(Rejection::Compacted { first_revision })) => {
                 self.cancel(WatchResponse { compact_revision: signed(first_revision), ..self.response(id, 0) });
@@ -259,43 +259,32 @@ impl WatchStream {
     }
 
     /// Returns the next page, and the memory for it if it is large.
-    async fn read_within_limits(&self, watcher: &Watcher) -> Result<(Page, Option<OwnedSemaphorePermit>), Error> {
+    async fn read_within_limits(&self, watcher: &Watcher) -> Result<(Page, Reservation), Error> {
         let page = self.read(watcher).await?;
         if !page.is_large() {
-            return Ok((page, None));
+            return Ok((page, Reservation::default()));
         }
         let bytes = page.bytes();
-        if let Some(memory) = self.limits.try_reserve(bytes) {
-            return Ok((page, Some(memory)));
+        if let Some(memory) = self.store.service.watch().try_reserve(bytes) {
+            return Ok((page, memory));
         }
         drop(page);
-        let memory = self.limits.reserve(bytes).await?;
-        Ok((self.read(watcher).await?, Some(memory)))
+        let memory = self.store.service.watch().reserve(bytes).await?;
+        Ok((self.read(watcher).await?, memory))
     }
 
     async fn read(&self, watcher: &Watcher) -> Result<Page, Error> {
-        let page = match self.feed.read(watcher) {
-            Some(page) => page,
-            None => {
-                let _permit = self.limits.reads.acquire().await;
-                let query = watcher.query();
-                let read =
-                    if watcher.may_be_compacted { self.store.events(query) } else { self.store.live_events(query) };
-                let page = read.await?;
-                let events = page.events.iter().filter_map(|event| watcher.select(event)).collect();
-                Page { events, next_revision: page.next_revision }
-            }
-        };
+        let page = self.feed.read(&watcher.cursor, |event| watcher.select(event)).await?;
         // Authorize after the read, so that no event which follows a revocation is sent.
-        self.client.authorize(Need::Read(&watcher.keys)).await?;
+        self.client.authorize(Need::Range(&watcher.cursor.keys)).await?;
         Ok(page)
     }
 
     fn send(&mut self, id: i64, page: Page) {
         self.batch.bytes += page.bytes();
-        let Page { events, next_revision } = page;
+        let Page { events, next_revision, .. } = page;
         let watcher = self.watcher(id);
-        (watcher.next_revision, watcher.may_be_compacted) = (next_revision, false);
+        (watcher.cursor.next_revision, watcher.cursor.may_be_compacted) = (next_revision, false);
         let is_progress_due = std::mem::take(&mut watcher.is_progress_due);
         if !events.is_empty() {
             watcher.is_quiet = false;
@@ -315,20 +304,25 @@ impl WatchStream {
         let revision = self.store.revision();
         for (id, watcher) in &mut self.watchers {
             // A watch of a future revision has no progress yet.
-            if watcher.wants_progress && watcher.is_quiet && watcher.next_revision <= revision + 1 {
+            if watcher.wants_progress && watcher.is_quiet && watcher.cursor.next_revision <= revision + 1 {
                 watcher.is_progress_due = true;
-                self.feed.wake(*id, watcher);
+                self.feed.wake(*id, &watcher.cursor.keys);
             }
             watcher.is_quiet = true;
         }
     }
 
+    /// Returns the feed's revision if all watches have caught up with it. A blank store has revision 1 here.
+    fn synced_revision(&self) -> Option<u64> {
+        self.feed.synced_revision().map(|revision| revision.max(1))
+    }
+
     /// Responds to the pending progress request. The client moves all its watches to the revision of the response, so
     /// no watch may be behind or ahead of that revision.
-    fn answer_progress_request(&mut self) {
+    fn respond_to_progress_request(&mut self) {
         let Some(lowest) = self.progress_revision else { return };
-        let Some(revision) = self.feed.synced_revision().filter(|revision| *revision >= lowest) else { return };
-        let highest = self.watchers.values().map(|watcher| watcher.next_revision - 1).max();
+        let Some(revision) = self.synced_revision().filter(|revision| *revision >= lowest) else { return };
+        let highest = self.watchers.values().map(|watcher| watcher.cursor.next_revision - 1).max();
         self.progress_revision = highest.filter(|highest| *highest > revision);
         if self.progress_revision.is_none() {
             self.batch.responses.push(self.response(NO_WATCH, revision));
@@ -338,8 +332,7 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.feed.close(&self.watchers);
-        self.store.count_watches(-self.watchers.len().cast_signed());
+        self.feed.close(self.watchers.iter().map(|(id, watcher)| (*id, &watcher.cursor.keys)));
     }
 }
 
@@ -357,7 +350,7 @@ fn final_error(error: Error, requires_leader: bool) -> Error {
     }
 }
 
-async fn check_user(client: &dyn Client) -> Result<(), Error> {
+async fn check_user(client: &Client) -> Result<(), Error> {
     tokio::time::sleep(ANONYMOUS_TIMEOUT).await;
     client.authorize(Need::User).await
 }

@@ -3,40 +3,40 @@
 
 mod random;
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use etcd_proto::watch_request::Request as Kind;
 use etcd_proto::{WatchCancelRequest, WatchCreateRequest as Create, WatchProgressRequest};
 use kv_api::mvcc::{Command, Op, Put, Txn};
+use kv_core::memory::Share;
 use prost::Message;
 use tokio::sync::mpsc;
 use tonic::Code;
 
-use super::limits::{LARGE_BYTES_MAX, NODE_WATCHES_MAX, STREAMS_MAX};
+use super::limits::{NODE_WATCHES_MAX, STREAMS_MAX};
 use super::stream::{ANONYMOUS_TIMEOUT, PROGRESS_INTERVAL};
 use super::*;
-use crate::test_store::TestStore;
+use crate::test_node::TestNode;
 use crate::{Error, REQUEST_BYTES_MAX};
 
 const QUIET: Duration = Duration::from_millis(100);
 const PROGRESS: Kind = Kind::ProgressRequest(WatchProgressRequest {});
 
 struct Node {
-    store: Arc<TestStore>,
+    test: TestNode,
     service: WatchService,
 }
 
 impl Node {
     fn new() -> Node {
-        let store = TestStore::new();
-        Node { service: WatchService::new(store.clone()), store }
+        let test = TestNode::new();
+        Node { service: WatchService::new(test.store.clone()), test }
     }
 
     fn open(&self) -> Stream {
         let (requests, mut receiver) = mpsc::unbounded_channel();
         let incoming = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context));
-        Stream { requests, responses: self.service.open(self.store.request(incoming.map(Ok).boxed())) }
+        Stream { requests, responses: self.service.open(self.test.request(incoming.map(Ok).boxed())) }
     }
 
     async fn watch(&self, request: Create) -> Stream {
@@ -51,7 +51,7 @@ impl Node {
             Op::Put(Put { key: key.to_string().into(), value: Some(vec![7; bytes].into()), ..Put::default() })
         };
         let txn = Txn { then: keys.iter().map(put).collect(), ..Txn::default() };
-        self.store.apply(Command::Op(Op::Txn(txn))).unwrap().revision as i64
+        self.test.apply(Command::Op(Op::Txn(txn))).unwrap().revision as i64
     }
 
     fn put(&self, key: &str) -> i64 {
@@ -59,7 +59,7 @@ impl Node {
     }
 
     fn compact(&self, revision: i64) {
-        self.store.apply(Command::Compact { revision }).unwrap();
+        self.test.apply(Command::Compact { revision }).unwrap();
     }
 }
 
@@ -119,7 +119,7 @@ async fn a_watch_from_now_passes_a_barrier_and_outlives_the_requests() {
     let node = Node::new();
     node.put("a");
     let mut stream = node.watch(key("a")).await;
-    assert_eq!(node.store.barriers.load(Relaxed), 1);
+    assert_eq!(node.test.barriers(), 1);
     stream.requests = mpsc::unbounded_channel().0;
     assert_eq!(stream.next().await, None);
     node.put("a");
@@ -236,7 +236,7 @@ async fn a_large_revision_is_split_only_on_request() {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_is_no_user_cannot_keep_a_stream() {
     let node = Node::new();
-    node.store.is_denied.store(true, Relaxed);
+    node.test.set_denied(true);
     let end = tokio::time::timeout(2 * ANONYMOUS_TIMEOUT, node.open().responses.next()).await;
     assert_eq!(end.unwrap().unwrap().unwrap_err().code(), Code::Unavailable);
 }
@@ -245,7 +245,7 @@ async fn a_client_that_is_no_user_cannot_keep_a_stream() {
 async fn permissions_are_checked_at_creation_and_before_events() {
     let node = Node::new();
     let mut stream = node.watch(key("a")).await;
-    node.store.is_denied.store(true, Relaxed);
+    node.test.set_denied(true);
     node.put("a");
     for response in [stream.next().await.unwrap(), stream.create(key("a")).await] {
         assert!(response.canceled && response.events.is_empty());
@@ -254,15 +254,15 @@ async fn permissions_are_checked_at_creation_and_before_events() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_off_or_stopping_node_ends_its_streams_so_that_clients_resume() {
-    let node = Node::new();
-    for error in [Error::NoLeader, Error::Stopping] {
+async fn a_partitioned_or_stopping_node_ends_its_streams_so_that_clients_resume() {
+    let failures: [fn(&TestNode); 2] = [|node| node.set_partitioned(true), |node| node.store.service.watch().stop()];
+    for fail in failures {
+        let node = Node::new();
         let mut stream = node.watch(key("a")).await;
-        node.store.failure.send_replace(Some(error));
+        fail(&node.test);
         let status = stream.responses.next().await.unwrap().unwrap_err();
         assert_eq!(status.code(), Code::Unavailable);
         assert_ne!(status.message(), Error::NoLeader.to_string());
-        node.store.failure.send_replace(None);
     }
 }
 
@@ -277,14 +277,16 @@ async fn a_full_node_rejects_watches_until_a_stream_is_dropped() {
         drop(last);
         tokio::time::sleep(QUIET).await;
         assert_eq!(slots.available_permits(), 1);
-        assert_eq!(node.service.feed.lock().unwrap().strong_count(), 0);
+        assert!(!node.test.store.service.watch().has_subscriptions());
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn large_events_wait_for_memory_and_small_ones_do_not() {
     let node = Node::new();
-    let _others = [0, 0, 0, 150_000].map(|free| node.service.limits.try_reserve(LARGE_BYTES_MAX / 4 - free).unwrap());
+    let service = &node.test.store.service;
+    let quarter = service.settings().memory.bytes(Share::Watches) / 4;
+    let _others = [0, 0, 0, 150_000].map(|free| service.watch().try_reserve(quarter - free).unwrap());
     let slow = node.watch(key("a")).await;
     let (mut large, mut small) = (node.watch(key("b")).await, node.watch(key("c")).await);
     for key in ["a", "b"] {
@@ -300,6 +302,7 @@ async fn large_events_wait_for_memory_and_small_ones_do_not() {
 #[tokio::test(start_paused = true)]
 async fn watches_in_step_share_one_read_and_a_slow_one_reads_by_itself() {
     let node = Node::new();
+    node.test.store.initialize().await.unwrap();
     let (mut fast, mut slow) = (node.open(), node.watch(key("a")).await);
     for _ in 0..10 {
         fast.create(key("a")).await;
@@ -308,7 +311,7 @@ async fn watches_in_step_share_one_read_and_a_slow_one_reads_by_itself() {
         node.put_all(&["a"], 1 << 20);
         assert_eq!(fast.drain().await.len(), 10);
     }
-    assert_eq!(node.store.event_reads.load(Relaxed), 12);
+    assert_eq!(node.test.store.service.read().live_event_reads(), 12);
     assert_eq!(slow.summary().await, (2..14).map(|revision| (0, revision, 1)).collect::<Vec<_>>());
-    assert!(node.store.event_reads.load(Relaxed) > 12);
+    assert!(node.test.store.service.read().live_event_reads() > 12);
 }

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use etcd_proto::{Event, EventType, KeyValue, WatchCreateRequest, WatchFilter};
-use kv_api::mvcc::{self, EventQuery, Rejection};
+use kv_api::mvcc::{self, Rejection};
 use kv_api::{Change, Item, KeyRange, KvLimits, ScanItem};
+use kv_core::watch::{CountedWatch, Cursor};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::page::{PAGE_BYTES_MAX, PAGE_EVENTS_MAX};
 use crate::Error;
 use crate::convert::{key_range, key_value, signed};
 
@@ -14,12 +14,7 @@ use crate::convert::{key_range, key_value, signed};
 const BOUND_BYTES_MAX: usize = KvLimits::APPLIED.key_bytes_max + 1;
 
 pub(super) struct Watcher {
-    pub(super) keys: KeyRange,
-    /// All events before this revision are sent. It does not advance while the watch waits in the feed.
-    pub(super) next_revision: u64,
-    /// The watch starts in the past, and its first read has yet to show whether that revision is compacted.
-    pub(super) may_be_compacted: bool,
-    pub(super) with_previous: bool,
+    pub(super) cursor: Cursor,
     pub(super) allows_fragments: bool,
     pub(super) wants_progress: bool,
     /// The watch has sent no events since the progress timer's last tick.
@@ -27,7 +22,7 @@ pub(super) struct Watcher {
     pub(super) is_progress_due: bool,
     skips_puts: bool,
     skips_deletes: bool,
-    _slot: OwnedSemaphorePermit,
+    _slot: (OwnedSemaphorePermit, CountedWatch),
 }
 
 /// Validates a request and returns its keys.
@@ -53,15 +48,17 @@ impl Watcher {
         request: &WatchCreateRequest,
         keys: KeyRange,
         revision: u64,
-        slot: OwnedSemaphorePermit,
+        slot: (OwnedSemaphorePermit, CountedWatch),
     ) -> Watcher {
         let next_revision =
             if request.start_revision == 0 { revision + 1 } else { request.start_revision.unsigned_abs() };
         Watcher {
-            keys,
-            next_revision,
-            may_be_compacted: next_revision <= revision,
-            with_previous: request.prev_kv,
+            cursor: Cursor {
+                keys,
+                next_revision,
+                may_be_compacted: next_revision <= revision,
+                with_previous: request.prev_kv,
+            },
             allows_fragments: request.fragment,
             wants_progress: request.progress_notify,
             is_quiet: true,
@@ -72,22 +69,11 @@ impl Watcher {
         }
     }
 
-    /// Returns the query for the next page.
-    pub(super) fn query(&self) -> EventQuery {
-        EventQuery {
-            keys: self.keys.clone(),
-            from_revision: self.next_revision,
-            with_previous: self.with_previous,
-            events_max: PAGE_EVENTS_MAX,
-            bytes_max: PAGE_BYTES_MAX,
-        }
-    }
-
     /// Returns the event as this watch sends it, or `None` if the watch skips it.
     pub(super) fn select(&self, event: &mvcc::Event) -> Option<Event> {
         let Change { revision, key, item } = &event.change;
         let is_skipped = if item.is_some() { self.skips_puts } else { self.skips_deletes };
-        if is_skipped || !self.keys.contains(key) {
+        if is_skipped {
             return None;
         }
         let with_key = |item: &Item| key_value(ScanItem { key: key.clone(), item: item.clone() });
@@ -98,7 +84,7 @@ impl Watcher {
                 KeyValue { key: key.0.clone(), mod_revision: signed(*revision), ..KeyValue::default() },
             ),
         };
-        let prev_kv = event.previous.as_ref().filter(|_| self.with_previous).map(with_key);
+        let prev_kv = event.previous.as_ref().filter(|_| self.cursor.with_previous).map(with_key);
         Some(Event { r#type: kind.into(), kv: Some(kv), prev_kv })
     }
 }

@@ -87,7 +87,7 @@ pub enum CertCommand {
 }
 
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Certificate {
+pub struct Certificate {
     /// The cluster's name, the same in all its certificates
     #[arg(long, value_name = "NAME", default_value = "quorate")]
     cluster: String,
@@ -97,7 +97,7 @@ pub(crate) struct Certificate {
 }
 
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Signature {
+pub struct Signature {
     /// The directory with ca.pem and ca.key
     #[arg(long, value_name = "DIR")]
     ca: PathBuf,
@@ -106,7 +106,7 @@ pub(crate) struct Signature {
 }
 
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Validity {
+pub struct Validity {
     /// How many days it is valid
     #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,

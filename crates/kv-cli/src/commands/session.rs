@@ -67,7 +67,7 @@ pub enum SessionCommand {
 }
 
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct Lifetime {
+pub struct Lifetime {
     /// The time to live: a session that is not renewed expires after so many seconds
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds(1..=86_400))]
     pub(crate) ttl: Duration,

@@ -135,9 +135,11 @@ async fn without_space_there_is_an_alarm_and_only_growth_is_rejected(engine: &'s
     }
     assert_eq!(alarms(), json!([{"memberID": "1", "alarm": "NOSPACE"}]));
     assert_eq!(status(node)["errors"], json!(["memberID:1 alarm:NOSPACE "]));
-    let untaken_put = json!({"failure": [{"request_put": key}]});
+    let longer = json!({"key": base64("small"), "value": base64("vv")});
+    let untaken_put = json!({"failure": [{"request_put": longer}]});
     for (path, body) in [
-        ("kv/put", &key),
+        ("kv/put", &longer),
+        ("kv/put", &json!({"key": base64("new")})),
         ("kv/txn", &untaken_put),
         ("kv/txn", &json!({"success": [{"request_txn": untaken_put}]})),
         ("lease/grant", &json!({"TTL": 60})),

@@ -37,7 +37,7 @@ fn write(node: &Node, rng: &mut StdRng, history: &mut Vec<Change>) {
         (keys, EventType::Put, node.put_all(keys, if rng.random_bool(0.3) { 30_000 } else { 1 }))
     } else {
         let delete = DeleteRange { keys: KeyRange::between(KEYS[first], "z"), returns_previous: false };
-        let reply = node.store.apply(Command::Op(Op::DeleteRange(delete))).unwrap();
+        let reply = node.test.apply(Command::Op(Op::DeleteRange(delete))).unwrap();
         (&KEYS[first..], EventType::Delete, reply.revision as i64)
     };
     for &key in keys {
@@ -112,7 +112,7 @@ async fn every_watch_gets_exactly_its_events_and_can_resume_after_every_header()
             let (stream, requests, responses) = &mut clients[rng.random_range(0..3)];
             match rng.random_range(0..40) {
                 0..2 => {
-                    let watch = random_watch(&mut rng, requests.len() as i64, node.store.revision() as i64);
+                    let watch = random_watch(&mut rng, requests.len() as i64, node.test.store.revision() as i64);
                     requests.push(watch.clone());
                     stream.send(Kind::CreateRequest(watch));
                 }

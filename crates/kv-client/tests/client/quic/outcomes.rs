@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::ClusterId;
 use kv_api::{Reply, SessionTag};
 use kv_client::protocol::ErrorCode;
-use kv_client::wire::{Answer, ClientHello, Failure, Request, SESSION_NUMBERS_MAX, ServerHello, ServerMessage, hello};
+use kv_client::wire::{Answer, ClientHello, Failure, Request, SESSION_NUMBERS_MAX, ServerMessage, hello};
 use kv_client::{ClientError, Expect, Written};
 
 use super::node::{TestCa, connected, read_hello, within};

@@ -1,0 +1,159 @@
+//! The members as etcd's API lists and changes them.
+//!
+//! A member is bound to its store, which MemberAdd cannot know. So it adds an unstarted learner, and the node brings its
+//! store when it joins.
+
+use consensus_api::membership_change::new_voters;
+use consensus_api::{AppliedMembership, Member, Membership, NodeId};
+use kv_core::Service;
+use kv_core::admin::{NO_STORE, drop_member};
+use tokio::time::Instant;
+
+use crate::Client;
+use crate::error::AdminError;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum MemberChange {
+    /// Reserves a new id for the node that will join with this address, as a learner.
+    Add {
+        address: String,
+    },
+    Promote {
+        id: u64,
+    },
+    Update {
+        id: u64,
+        address: String,
+    },
+    Remove {
+        id: u64,
+    },
+}
+
+/// Returns the members that this node knows, in order of id. Clients recognize an unstarted member by its empty name. Peers
+/// speak QUIC with TLS, but tools accept only etcd's schemes.
+pub(super) fn list(service: &Service) -> Vec<etcd_proto::Member> {
+    let (membership, mut client_urls) = (service.status().replica().engine.membership, service.read().client_urls());
+    let message = |(node, member): (&NodeId, &Member)| etcd_proto::Member {
+        id: node.0,
+        name: if member.store == NO_STORE { String::new() } else { format!("node{node}") },
+        peer_ur_ls: vec![peer_url(&member.address)],
+        client_ur_ls: client_urls.remove(node).into_iter().collect(),
+        is_learner: !membership.is_voter(*node),
+    };
+    membership.members.iter().map(message).collect()
+}
+
+pub(super) fn peer_url(address: &str) -> String {
+    format!("https://{address}")
+}
+
+/// Changes the membership. Returns the members once the change is in force at this node.
+pub(super) async fn change(client: &Client, change: MemberChange) -> Result<Vec<etcd_proto::Member>, AdminError> {
+    let (service, action) = (&client.store.service, describe(&change));
+    let work = async {
+        if matches!(change, MemberChange::Add { .. }) {
+            // An older build would not let the node of an unstarted member join.
+            client.store.writer.wait_until_enabled().await?;
+        }
+        let wanted = |current: &Membership, applied: &AppliedMembership| {
+            let target = target(change, current, applied)?;
+            // The leader would reject this too, but only after most clients have given up.
+            let has_absent_voter = new_voters(current, &target).any(|node| !service.status().is_connected(node));
+            if has_absent_voter { Err(AdminError::LearnerLags) } else { Ok(target) }
+        };
+        let deadline = Instant::now() + service.settings().request_timeout;
+        service.admin().change_members(&client.principal, None, deadline, wanted).await?;
+        Ok(list(service))
+    };
+    client.administer(&action, work).await
+}
+
+/// Returns the action for the audit line.
+fn describe(change: &MemberChange) -> String {
+    match change {
+        MemberChange::Add { address } => format!("MemberAdd: {address}"),
+        MemberChange::Promote { id } => format!("MemberPromote: node {id}"),
+        MemberChange::Update { id, address } => format!("MemberUpdate: node {id} at {address}"),
+        MemberChange::Remove { id } => format!("MemberRemove: node {id}"),
+    }
+}
+
+/// Returns the membership after the change. It rejects what etcd has an error for; the service checks
+/// safety.
+fn target(change: MemberChange, current: &Membership, applied: &AppliedMembership) -> Result<Membership, AdminError> {
+    let member = |id| current.members.get(&NodeId(id)).ok_or(AdminError::MemberNotFound);
+    let mut target = current.clone();
+    match change {
+        MemberChange::Add { address } => {
+            let node = unused_id(current, applied);
+            check_address(current, node, &address)?;
+            target.members.insert(node, Member { address, store: NO_STORE, priority: 0 });
+            target.learners.insert(node);
+        }
+        MemberChange::Promote { id } => {
+            member(id)?;
+            if !target.learners.remove(&NodeId(id)) {
+                return Err(AdminError::NotALearner);
+            }
+            target.voters.insert(NodeId(id));
+        }
+        MemberChange::Update { id, address } => {
+            let known = member(id)?.clone();
+            check_address(current, NodeId(id), &address)?;
+            target.members.insert(NodeId(id), Member { address, ..known });
+        }
+        MemberChange::Remove { id } => {
+            member(id)?;
+            drop_member(&mut target, NodeId(id));
+        }
+    }
+    Ok(target)
+}
+
+/// Returns the lowest id that no member has, and no voter has ever had.
+fn unused_id(current: &Membership, applied: &AppliedMembership) -> NodeId {
+    let mut node = NodeId(1);
+    while current.contains(node) || applied.voted.contains_key(&node) {
+        node.0 += 1;
+    }
+    node
+}
+
+fn check_address(current: &Membership, node: NodeId, address: &str) -> Result<(), AdminError> {
+    kv_api::protocol::check_address(node, address).map_err(|_| AdminError::InvalidUrls)?;
+    let is_taken = current.members.iter().any(|(other, member)| *other != node && member.address == address);
+    if is_taken { Err(AdminError::UrlExists) } else { Ok(()) }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use consensus_api::{Rejection, RequestError, StoreId};
+    use kv_core::testing::{FakeLog, Outcome};
+    use tonic::Code;
+
+    use super::*;
+    use crate::maintenance::move_leader;
+    use crate::test_node::TestNode;
+
+    #[tokio::test]
+    async fn a_change_that_may_have_been_applied_has_the_code_unknown() {
+        let member = |id: u64| {
+            (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6), priority: 0 })
+        };
+        let node = TestNode::over(FakeLog::new(Membership::of_voters([1, 2].map(member))));
+        for (failure, code, status) in [
+            (RequestError::Unknown { waited_ms: 1 }, Code::Unknown, 504),
+            (RequestError::Stopped { reason: "shutdown".into() }, Code::Unknown, 504),
+            (Rejection::NoLeader.into(), Code::Unavailable, 503),
+            (Rejection::NoLiveMajority { voters: 1, answering: 0 }.into(), Code::FailedPrecondition, 400),
+        ] {
+            *node.log.change_failure.lock() = Some(failure.clone());
+            let error = change(&node.client, MemberChange::Remove { id: 2 }).await.unwrap_err();
+            assert_eq!((error.code(), error.audit_code().status()), (code, status));
+            node.log.outcomes.lock().push_back(Outcome::Error(failure));
+            assert_eq!(move_leader(&node.client, 2).await.unwrap_err().code(), code);
+        }
+    }
+}

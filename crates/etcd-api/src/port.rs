@@ -1,0 +1,236 @@
+//! The port of `--etcd`: HTTP/2 and HTTP/1.1, with the HTTP server's connection limits and rules for TLS and web pages.
+
+mod authority;
+mod metrics;
+mod threads;
+mod unsent;
+
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Either};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, ORIGIN};
+use hyper::service::service_fn;
+use hyper::{HeaderMap, Request, Response, Version};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use kv_core::auth::{Caller, Principal};
+use kv_core::listener::{Accepted, Busy, Connection, CountedBody, HEAD_BYTES_MAX, HostNames, IDLE_MAX, Listener};
+use kv_core::metrics::Interface;
+use kv_core::{BoxError, Service};
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::server::{self, Server};
+use crate::socket::CoalescingSocket;
+use crate::{Client, Error, Store};
+use authority::AuthorityRepair;
+use threads::EtcdThreads;
+use unsent::Unsent;
+
+/// The maximum number of calls on one connection. A client queues further calls.
+const STREAMS_MAX: u32 = 4096;
+/// The maximum number of unread request bytes per connection. One request has its own limit, so it cannot block the
+/// others.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// A stream of responses waits while this much of it is not sent.
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+/// A silent HTTP/2 client gets a ping after this time, and has as long to respond.
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a closing connection stays open without a call. An idle client may never acknowledge the GOAWAY frame.
+const LINGER: Duration = Duration::from_millis(250);
+
+/// The bound port of etcd's API. Connections wait in its queue until it is served.
+pub struct EtcdPort {
+    listener: Listener,
+    threads: Arc<EtcdThreads>,
+}
+
+impl EtcdPort {
+    /// Starts the port's threads, and binds it. It shares the certificates, the names and the limits of `http`.
+    ///
+    /// # Errors
+    /// If the address cannot be bound, or the threads cannot be started.
+    pub async fn bind(address: SocketAddr, requires_tls: bool, http: &Listener) -> io::Result<EtcdPort> {
+        let threads = Arc::new(EtcdThreads::start(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN))?);
+        let socket = threads.first().spawn(tokio::net::TcpListener::bind(address)).await??;
+        Ok(EtcdPort { listener: http.with_http2_port(socket, requires_tls)?, threads })
+    }
+
+    /// Returns the bound address, with the actual port if port 0 was requested.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.listener.local_addr()
+    }
+
+    /// Serves until `stop` completes. Then ends all streams, and lets other calls finish.
+    pub fn spawn(self, service: Arc<Service>, stop: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        tracing::info!(address = %self.local_addr(), "etcd's API is on");
+        let EtcdPort { listener, threads } = self;
+        threads.first().clone().spawn(async move {
+            let store = Store::start(service);
+            let context = Arc::new(Context { api: Server::new(store.clone()), store, names: listener.names().clone() });
+            let shared = context.clone();
+            let stop = async {
+                stop.await;
+                context.api.stop();
+            };
+            let handler = move |accepted| threads.run(Box::pin(serve(shared.clone(), accepted)));
+            listener.serve(Arc::new(handler), stop).await;
+        })
+    }
+}
+
+/// What all connections share.
+struct Context {
+    api: Server,
+    store: Arc<Store>,
+    names: HostNames,
+}
+
+struct ConnectionState {
+    context: Arc<Context>,
+    caller: Caller,
+    counted: Arc<Connection>,
+    /// `None` until the first request.
+    last_sender: Mutex<Option<KnownSender>>,
+    unsent: Unsent,
+}
+
+struct KnownSender {
+    token: Option<Vec<u8>>,
+    sender: Arc<Client>,
+}
+
+fn protocols() -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .max_concurrent_streams(STREAMS_MAX)
+        // A client may cancel all its calls at once.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .max_send_buf_size(SEND_BUFFER_BYTES)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL);
+    builder
+}
+
+async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut stopped }: Accepted) {
+    let stream = AuthorityRepair::new(stream);
+    let state = Arc::new(ConnectionState {
+        context,
+        caller,
+        counted,
+        last_sender: Mutex::default(),
+        unsent: Unsent::default(),
+    });
+    let (protocols, shared) = (protocols(), state.clone());
+    // Box the future, because hyper and tokio move it several times.
+    let service = service_fn(move |request| Box::pin(shared.clone().respond(request)));
+    let mut connection = pin!(protocols.serve_connection(TokioIo::new(CoalescingSocket(stream)), service));
+    tokio::select! {
+        biased;
+        outcome = connection.as_mut() => return outcome.unwrap_or_else(|error| tracing::debug!(%error, "connection ended")),
+        () = state.unsent.stalled() => return tracing::debug!("the client does not read its responses"),
+        _ = stopped.changed() => {}
+        () = state.stays_unused() => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    loop {
+        let was_idle = state.counted.is_idle();
+        if tokio::time::timeout(LINGER, connection.as_mut()).await.is_ok() || (was_idle && state.counted.is_idle()) {
+            return;
+        }
+    }
+}
+
+impl ConnectionState {
+    /// Completes if no first request arrives in time. hyper has no time limit for the preface of HTTP/2.
+    async fn stays_unused(&self) {
+        tokio::time::sleep(IDLE_MAX).await;
+        if self.last_sender.lock().is_some() {
+            std::future::pending().await
+        }
+    }
+
+    async fn respond(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = BoxError>>, Infallible> {
+        let Context { api, store, .. } = &*self.context;
+        let timer =
+            metrics::operation(request.uri().path()).map(|it| store.service.metrics().start_timer(Interface::Etcd, it));
+        let is_http2 = request.version() == Version::HTTP_2;
+        let (response, busy) = match self.begin(&mut request) {
+            Ok(busy) => {
+                let sender = self.sender(token_in(request.headers()));
+                (api.call(request.map(Body::new), sender).await, busy)
+            }
+            Err(status) => (server::rejection(&request, status), None),
+        };
+        if let Some(timer) = timer {
+            timer.stop(metrics::outcome(&response));
+        }
+        let state = self.clone();
+        let track = move |frame: Frame<_>| frame.map_data(|bytes| state.unsent.track(bytes));
+        let tracked = |body: Body| if is_http2 { Either::Left(body.map_frame(track)) } else { Either::Right(body) };
+        Ok(response.map(|body| CountedBody::new(tracked(body), busy)))
+    }
+
+    /// Rejects the requests of web pages, and those beyond the limits.
+    fn begin(&self, request: &mut Request<Incoming>) -> Result<Option<Busy>, Status> {
+        // gRPC clients name any host. A browser adds `Origin` to every POST.
+        if !server::is_grpc(request) || request.headers().contains_key(ORIGIN) {
+            self.context.names.check(request).map_err(|error| Status::permission_denied(error.to_string()))?;
+        }
+        self.counted.begin_request(request.uri().path() == "/health").map_err(|_| Error::Busy.into())
+    }
+
+    fn sender(&self, header: Option<&HeaderValue>) -> Arc<Client> {
+        let token = header.map(HeaderValue::as_bytes);
+        let mut last = self.last_sender.lock();
+        last.take_if(|last| !is_same_token(last.token.as_deref(), token));
+        let identify = || KnownSender { token: token.map(Vec::from), sender: self.identify(header) };
+        last.get_or_insert_with(identify).sender.clone()
+    }
+
+    /// Identifies the sender of the requests with this token. It may verify a signature, so the connection caches the result.
+    fn identify(&self, token: Option<&HeaderValue>) -> Arc<Client> {
+        let (store, caller) = (self.context.store.clone(), self.caller.clone());
+        // An invalid header counts as a wrong token. If it were ignored, the client would act as its certificate.
+        let principal = match token.map(|token| token.to_str().unwrap_or_default()) {
+            Some(token) => {
+                store.service.auth().principal_with_token(caller, token.strip_prefix("Bearer ").unwrap_or(token))
+            }
+            None => Principal::new(caller, None),
+        };
+        Arc::new(Client { store, principal })
+    }
+}
+
+/// Finds the token in the headers. gRPC clients use the first header name, and JSON clients one of the others.
+fn token_in(headers: &HeaderMap) -> Option<&HeaderValue> {
+    static NAMES: [HeaderName; 3] =
+        [HeaderName::from_static("token"), AUTHORIZATION, HeaderName::from_static("grpc-metadata-token")];
+    NAMES.iter().find_map(|name| headers.get(name))
+}
+
+/// Compares tokens without stopping at the first difference: behind a proxy, several users share a connection.
+fn is_same_token(known: Option<&[u8]>, sent: Option<&[u8]>) -> bool {
+    let (Some(known), Some(sent)) = (known, sent) else { return known == sent };
+    known.len() == sent.len() && known.iter().zip(sent).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
+}

@@ -1,0 +1,110 @@
+//! Switches the consensus engine of a running cluster.
+//!
+//! ```text
+//!   append an empty entry ─▶ wait until every member has it ─▶ switch
+//!                             └ not with force                  └ not in a dry run
+//! ```
+//!
+//! The check protects availability, not safety: the new engine begins with an election, and a cluster that lacks a
+//! member tolerates fewer failures during it.
+
+use std::time::Duration;
+
+use consensus_api::{EngineName, LogIndex, ReadMode};
+use kv_api::protocol::{ErrorCode, MemberReadiness, MemberReply, SwitchReply, SwitchRequest, not_ready};
+use tokio::time::Instant;
+
+use super::Admin;
+use super::members::time_until;
+use crate::auth::{Need, Principal};
+use crate::error::Error;
+
+/// How often the members' progress is read.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long the leader may take to report that progress.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Admin {
+    /// Switches the engine, unless it runs already.
+    ///
+    /// # Errors
+    /// The code is [`ErrorCode::BadInput`] for an unknown engine, [`ErrorCode::Unsupported`] if one of the two engines cannot
+    /// switch, and [`ErrorCode::MemberNotReady`] if a member is absent or lags.
+    pub async fn switch_engine(
+        &self,
+        principal: &Principal,
+        request: SwitchRequest,
+        timeout: Duration,
+    ) -> Result<SwitchReply, Error> {
+        let (SwitchRequest { engine, dry_run, force }, backend) = (request, &self.backend);
+        let in_era = |era| backend.settings.engines.in_era(backend.settings.identity.first_engine, era);
+        let (to, deadline) = (self.switch_target(&engine)?, Instant::now() + timeout);
+
+        // The entry also makes sure that this node knows the current era.
+        let index =
+            backend.log.read_barrier(ReadMode::Log, timeout).await.map_err(|error| backend.read_error(error))?;
+        self.auth.authorize(principal, Need::CLUSTER_ADMIN).await?;
+        let mut era = backend.applied_members().era;
+        let switched = !dry_run && in_era(era) != to;
+        let is_checked = dry_run || switched && !force;
+        let members = if is_checked {
+            self.readiness(index, Instant::now() + time_until(deadline) / 2).await
+        } else {
+            Vec::new()
+        };
+        if switched {
+            if let Some(message) = not_ready(&members) {
+                return Err(Error::refused(ErrorCode::MemberNotReady, message));
+            }
+            era = backend
+                .log
+                .switch_engine(to, time_until(deadline))
+                .await
+                .map_err(|error| backend.write_error(error))?;
+        }
+        Ok(SwitchReply { engine: in_era(era).to_string(), era: era.0, switched, members })
+    }
+
+    /// Returns the engine of this name, if the cluster can switch to it.
+    fn switch_target(&self, name: &str) -> Result<EngineName, Error> {
+        let (engines, first) = (&self.backend.settings.engines, self.backend.settings.identity.first_engine);
+        let to = engines.parse(name).map_err(Error::bad_input)?;
+        match [first, to].into_iter().find(|engine| engines.switches_to(*engine).is_none()) {
+            None => Ok(to),
+            Some(engine) => Err(Error::refused(
+                ErrorCode::Unsupported,
+                format!(
+                    "engine {engine} does not support a switch; save a backup, and restore it with the other engine"
+                ),
+            )),
+        }
+    }
+
+    /// Waits until every member has the log through `index`, at most until the deadline.
+    async fn readiness(&self, index: LogIndex, deadline: Instant) -> Vec<MemberReadiness> {
+        let backend = &self.backend;
+        let of_member = |member: &MemberReply| MemberReadiness {
+            id: member.id,
+            // A node knows the HTTP address of each peer that it is connected to.
+            reachable: member.http.is_some() || member.id == backend.node().0,
+            caught_up: member.matched_index.map(|matched| matched >= index.0),
+        };
+        loop {
+            let members = self.ask_leader().await.unwrap_or_else(|| backend.members(&backend.log.status().engine));
+            let found: Vec<MemberReadiness> = members.iter().map(of_member).collect();
+            if not_ready(&found).is_none() || Instant::now() >= deadline {
+                return found;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Asks the leader for the members and their progress, which only the leader knows. Returns `None` if this node leads,
+    /// or if the leader does not respond.
+    async fn ask_leader(&self) -> Option<Vec<MemberReply>> {
+        let leader = self.backend.leader().filter(|leader| *leader != self.backend.node())?;
+        let reply = self.backend.peers.members_at(leader, LEADER_TIMEOUT).await?;
+        // A loopback address of another machine may lead to another cluster here.
+        (reply.cluster_id == self.backend.settings.identity.cluster_id.to_string()).then_some(reply.members)
+    }
+}

@@ -1,0 +1,170 @@
+//! Decides who may do what, for every interface. `docs/security.md` has the rules.
+//!
+//! ```text
+//!   certificate, credentials ─▶ Principal ─┐
+//!   users, as this node has applied them ──┴▶ Permissions ─▶ allowed
+//!                                                 └ denied ─▶ hash the password, catch up with the leader, decide again
+//! ```
+//!
+//! A front end makes a [`Principal`] for each connection or request. Reads, writes and watches check it themselves. An
+//! administrative request is checked by [`Auth::authorize_audited`].
+
+mod audit;
+mod caller;
+mod changes;
+mod login;
+mod passwords;
+mod permissions;
+mod principal;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use kv_machine::AuthState;
+
+use crate::backend::Backend;
+use crate::certificates::Certificates;
+use crate::error::AuthError;
+use crate::feature::Feature;
+use passwords::Passwords;
+use permissions::Enforcement;
+
+pub use audit::AuditLine;
+pub use caller::Caller;
+pub use login::LoginError;
+pub use permissions::{Need, Permissions};
+pub use principal::Principal;
+
+/// How long a decision waits for the current users.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of times that an entry is proposed while the users keep changing.
+pub(crate) const ATTEMPTS_MAX: usize = 8;
+
+/// Checks credentials and permissions against the replicated users, and changes the users.
+pub struct Auth {
+    backend: Arc<Backend>,
+    certificates: Certificates,
+    passwords: Passwords,
+    /// A node that starts without users may apply outdated users while it catches up.
+    started_without_users: bool,
+    /// Whether the node has had the current users at some time since its start.
+    has_caught_up: AtomicBool,
+}
+
+impl Auth {
+    pub(crate) fn new(backend: Arc<Backend>, certificates: Certificates) -> Auth {
+        Auth {
+            certificates,
+            passwords: Passwords::new(),
+            started_without_users: backend.kv.auth().version == 0,
+            has_caught_up: AtomicBool::new(false),
+            backend,
+        }
+    }
+
+    /// Returns the users that this node has applied.
+    pub fn users(&self) -> Arc<AuthState> {
+        self.backend.kv.auth()
+    }
+
+    /// Returns whether the cluster has ever had users, even if this node has not applied that yet.
+    fn is_in_use(&self, state: &AuthState) -> bool {
+        state.version > 0 || self.backend.peers.is_required(Feature::Users)
+    }
+
+    /// Returns the principal's permissions according to the users that this node has applied. Never waits.
+    pub fn permissions(&self, principal: &Principal) -> Permissions {
+        // The order matters: the state must not be older than the flag.
+        let has_caught_up = self.has_caught_up.load(Ordering::Acquire);
+        let state = self.users();
+        let may_be_behind = !has_caught_up && self.is_in_use(&state);
+        let enforcement = match may_be_behind {
+            true if self.started_without_users => Enforcement::UsersUnknown,
+            true => Enforcement::Roles,
+            false if state.is_enabled => Enforcement::Roles,
+            false => Enforcement::Off,
+        };
+        Permissions::new(principal, state, enforcement)
+    }
+
+    /// Checks that the principal may do this. Before administration, the node catches up if it reaches a quorum.
+    ///
+    /// # Errors
+    /// [`AuthError`]: a denial, or why the node cannot decide now.
+    pub async fn authorize(&self, principal: &Principal, need: Need<'_>) -> Result<(), AuthError> {
+        if matches!(need, Need::Admin(_)) && !principal.is_built_in_admin() && self.is_in_use(&self.users()) {
+            // Without a quorum the stored users count, so that an admin can still save a backup.
+            self.catch_up().await;
+        }
+        self.permissions_for(principal, &|permissions| permissions.check(need)).await?.check(need)
+    }
+
+    /// Returns the local permissions if they pass `check`; otherwise catches up with the leader first. So a new user or
+    /// role takes effect at once on every node.
+    ///
+    /// # Errors
+    /// [`AuthError::Busy`], [`AuthError::Unconfirmed`].
+    pub async fn permissions_for(
+        &self,
+        principal: &Principal,
+        check: &(dyn Fn(&Permissions) -> Result<(), AuthError> + Sync),
+    ) -> Result<Permissions, AuthError> {
+        let permissions = self.permissions(principal);
+        if check(&permissions).is_ok() || !self.is_in_use(&permissions.state) {
+            return Ok(permissions);
+        }
+        // Box this future, to keep the futures of allowed requests small.
+        Box::pin(async move {
+            let hashed_at = permissions.state.version;
+            self.passwords.verify(principal, &permissions.state).await?;
+            let permissions = self.permissions(principal);
+            let Err(denial) = check(&permissions) else { return Ok(permissions) };
+            if !self.catch_up().await {
+                let is_certain = principal.is_anonymous() && permissions.state.is_enabled;
+                return if is_certain { Ok(permissions) } else { Err(AuthError::Unconfirmed(Box::new(denial))) };
+            }
+            let state = self.users();
+            if state.version != hashed_at {
+                self.passwords.verify(principal, &state).await?;
+            }
+            Ok(self.permissions(principal))
+        })
+        .await
+    }
+
+    /// Starts the audit line of a request. `action` may contain text from the client, but no secret.
+    pub fn audit(&self, principal: &Principal, action: String) -> AuditLine {
+        AuditLine::new(principal, &self.users(), action)
+    }
+
+    /// Like [`Auth::authorize`], but records the decision in the line.
+    ///
+    /// # Errors
+    /// As [`Auth::authorize`].
+    pub async fn authorize_audited(
+        &self,
+        principal: &Principal,
+        need: Need<'_>,
+        line: &mut AuditLine,
+    ) -> Result<(), AuthError> {
+        let decision = self.authorize(principal, need).await;
+        match &decision {
+            Ok(()) => line.let_in(principal, &self.users()),
+            Err(denial) => line.set_outcome(Err(denial.code())),
+        }
+        decision
+    }
+
+    /// Waits until this node has applied all acknowledged changes, and returns whether it has. The read barrier is shared,
+    /// because clients without credentials can cause it.
+    pub async fn catch_up(&self) -> bool {
+        if self.backend.leader().is_none() {
+            return false;
+        }
+        let has_caught_up =
+            matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, self.backend.shared_barrier()).await, Ok(Ok(())));
+        self.has_caught_up.fetch_or(has_caught_up, Ordering::Release);
+        has_caught_up
+    }
+}

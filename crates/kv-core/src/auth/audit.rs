@@ -1,0 +1,109 @@
+//! The audit log: one line for each administrative request, with the target `audit`.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use kv_api::protocol::ErrorCode;
+use kv_machine::AuthState;
+use parking_lot::Mutex;
+
+use super::principal::Principal;
+
+/// The maximum length of an action, in characters. Longer texts are truncated.
+const ACTION_CHARS_MAX: usize = 1500;
+/// The maximum number of lines per second for denied requests. Any host can send such requests, to displace other
+/// lines.
+const DENIALS_PER_SECOND_MAX: u32 = 20;
+
+static DENIALS: Mutex<DenialLimit> = Mutex::new(DenialLimit::UNUSED);
+
+struct DenialLimit {
+    second_began: Option<Instant>,
+    logged: u32,
+    /// The lines that were left out since the last line.
+    omitted: u64,
+}
+
+impl DenialLimit {
+    const UNUSED: DenialLimit = DenialLimit { second_began: None, logged: 0, omitted: 0 };
+
+    /// Returns `None` to omit a line, otherwise how many were omitted before it.
+    fn pass(&mut self, is_denial: bool, now: Instant) -> Option<u64> {
+        if self.second_began.is_none_or(|began| now >= began + Duration::from_secs(1)) {
+            (self.second_began, self.logged) = (Some(now), 0);
+        }
+        if is_denial && self.logged == DENIALS_PER_SECOND_MAX {
+            self.omitted += 1;
+            return None;
+        }
+        self.logged += u32::from(is_denial);
+        Some(std::mem::take(&mut self.omitted))
+    }
+}
+
+/// A pending audit line. It is logged on drop, so a client cannot avoid it by disconnecting. The outcome is then
+/// unknown.
+#[derive(Debug)]
+pub struct AuditLine {
+    who: String,
+    from: IpAddr,
+    action: String,
+    outcome: Option<Result<(), ErrorCode>>,
+    is_let_in: bool,
+}
+
+impl AuditLine {
+    pub(crate) fn new(principal: &Principal, state: &AuthState, action: String) -> AuditLine {
+        AuditLine { who: principal.describe(state), from: principal.address(), action, outcome: None, is_let_in: false }
+    }
+
+    /// Records that the principal has passed the check. Updates its name, because this node may have learned of its
+    /// user.
+    pub(crate) fn let_in(&mut self, principal: &Principal, state: &AuthState) {
+        self.is_let_in = true;
+        self.who = principal.describe(state);
+    }
+
+    /// Appends to the action.
+    pub fn add_detail(&mut self, detail: &str) {
+        self.action = format!("{}: {detail}", self.action);
+    }
+
+    /// Records how the request ended.
+    pub fn set_outcome(&mut self, outcome: Result<(), ErrorCode>) {
+        self.outcome = Some(outcome);
+    }
+}
+
+impl Drop for AuditLine {
+    fn drop(&mut self) {
+        let outcome = match self.outcome {
+            Some(Ok(())) => "ok",
+            Some(Err(ErrorCode::NotLeader)) => "redirected",
+            Some(Err(ErrorCode::Unauthenticated | ErrorCode::Forbidden)) => "denied",
+            Some(Err(ErrorCode::UnknownOutcome)) | None => "unknown",
+            Some(Err(_)) => "failed",
+        };
+        let is_denial = !self.is_let_in || outcome == "denied";
+        let passed = DENIALS.lock().pass(is_denial, Instant::now());
+        let Some(omitted) = passed else { return };
+        let status = self.outcome.map(|outcome| outcome.map_or_else(ErrorCode::status, |()| 200));
+        let omitted = (omitted > 0).then_some(omitted);
+        // Both log formats quote and escape a string, so it can neither end the line nor add a field.
+        let action: String = self.action.chars().take(ACTION_CHARS_MAX).collect();
+        tracing::info!(target: "audit", who = self.who, from = %self.from, action, outcome, status, omitted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_denials_is_counted_and_displaces_no_other_line() {
+        let (mut limit, now) = (DenialLimit::UNUSED, Instant::now());
+        assert_eq!((0..100).filter_map(|_| limit.pass(true, now)).count(), 20);
+        assert_eq!([limit.pass(false, now), limit.pass(true, now)], [Some(80), None]);
+        assert_eq!(limit.pass(true, now + Duration::from_secs(1)), Some(1));
+    }
+}

@@ -1,0 +1,192 @@
+//! Changes the users: checks a request against the current users, and proposes the result for exactly that version.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::Data;
+use kv_api::Secret;
+use kv_api::protocol::{AuthChangeReply, AuthRequest, Consistency};
+use kv_machine::{AuthChange, AuthState, Grant, PasswordHash, User, UserRole};
+use tokio::time::Instant;
+
+use super::permissions::{Enforcement, is_cluster_admin};
+use super::principal::{ADMIN, new_token, token_hash};
+use super::{ATTEMPTS_MAX, Auth, Need, Permissions, Principal};
+use crate::error::{AuthError, Error};
+use crate::feature::Feature;
+
+pub(super) const USERS_MAX: usize = 1024;
+/// The maximum number of grants per user.
+const GRANTS_MAX: usize = 32;
+const TOKENS_MAX: usize = 16;
+
+impl Auth {
+    /// Changes the users if the principal may.
+    ///
+    /// # Errors
+    /// [`Error::Auth`] if it is denied or rejected, or an error of the log.
+    pub async fn change(
+        &self,
+        principal: &Principal,
+        request: &AuthRequest,
+        timeout: Duration,
+    ) -> Result<AuthChangeReply, Error> {
+        let need = match request {
+            AuthRequest::Grant { prefix, .. } | AuthRequest::Revoke { prefix, .. } => Need::Admin(prefix),
+            _ => Need::CLUSTER_ADMIN,
+        };
+        let check = |permissions: &Permissions| permissions.check(need);
+        check(&self.permissions_for(principal, &check).await?)?;
+        let secrets = self.new_secrets(principal, request).await?;
+        // Start the timeout after hashing, which could use it all up on a busy machine.
+        let deadline = Instant::now() + timeout;
+        let left = || deadline.saturating_duration_since(Instant::now());
+        for _ in 0..ATTEMPTS_MAX {
+            let barrier = self.backend.barrier(Consistency::Linearizable, left()).await;
+            barrier.map_err(|error| AuthError::Unavailable(error.to_string()))?;
+            let permissions = self.permissions_for(principal, &check).await?;
+            check(&permissions)?;
+            let state = permissions.state;
+            let change = change_for(request, &state, &secrets)?;
+            // Above all, disabling what was never enabled must not raise the feature level.
+            if change == AuthChange::SetEnabled(state.is_enabled) {
+                return Ok(AuthChangeReply { version: state.version, token: None });
+            }
+            if state.version == 0 {
+                self.backend.check_members(Feature::Users).map_err(AuthError::NotReady)?;
+            }
+            let entry = state.encode_change(&change);
+            check_lock_out(principal, &state, change)?;
+            if self.backend.propose(entry, left()).await?.is_some() {
+                return Ok(AuthChangeReply { version: state.version + 1, token: secrets.token });
+            }
+        }
+        Err(AuthError::Changing.into())
+    }
+}
+
+/// What a request sets. Only hashes enter the log.
+#[derive(Default)]
+struct NewSecrets {
+    password: Option<PasswordHash>,
+    token: Option<Secret>,
+}
+
+impl Auth {
+    async fn new_secrets(&self, principal: &Principal, request: &AuthRequest) -> Result<NewSecrets, AuthError> {
+        Ok(match request {
+            AuthRequest::AddUser { password: Some(password), .. } | AuthRequest::SetPassword { password, .. } => {
+                require((8..=256).contains(&password.0.chars().count()), "password", "8 to 256 characters")?;
+                let hash = self.passwords.hash(principal.address(), password.clone()).await?;
+                NewSecrets { password: Some(hash), token: None }
+            }
+            AuthRequest::CreateToken { user, .. } => NewSecrets { password: None, token: Some(new_token(user)) },
+            _ => NewSecrets::default(),
+        })
+    }
+}
+
+/// Prevents a lockout. Only a proven admin may enable authentication, and an admin may give up its access only if some
+/// admin can still log in. The admin certificate does not count: it may not exist, and plain HTTP cannot present it.
+fn check_lock_out(principal: &Principal, state: &Arc<AuthState>, change: AuthChange) -> Result<(), AuthError> {
+    let is_admin = |state: &Arc<AuthState>| {
+        let permissions = Permissions::new(principal, state.clone(), Enforcement::Roles);
+        permissions.check(Need::CLUSTER_ADMIN).is_ok()
+    };
+    let next = Arc::new(state.after(change));
+    if !next.is_enabled || is_admin(&next) {
+        return Ok(());
+    }
+    if !state.is_enabled {
+        return Err(AuthError::LocksOutCaller);
+    }
+    let can_log_in = |user: &User| user.password.is_some() || !user.tokens.is_empty();
+    let has_admin = next.users.values().any(|user| is_cluster_admin(user) && can_log_in(user));
+    if has_admin || !is_admin(state) { Ok(()) } else { Err(AuthError::LocksOutAll) }
+}
+
+fn change_for(request: &AuthRequest, state: &AuthState, secrets: &NewSecrets) -> Result<AuthChange, AuthError> {
+    match request {
+        AuthRequest::Enable {} => Ok(AuthChange::SetEnabled(true)),
+        AuthRequest::Disable {} => Ok(AuthChange::SetEnabled(false)),
+        AuthRequest::AddUser { user, .. } => add_user(state, user, secrets.password),
+        AuthRequest::RemoveUser { user } => find(state, user).map(|_| AuthChange::RemoveUser { name: user.clone() }),
+        AuthRequest::SetPassword { user, .. } | AuthRequest::RemovePassword { user } => edit(state, user, |user| {
+            user.password = secrets.password;
+            Ok(())
+        }),
+        AuthRequest::Grant { user, roles, prefix } => edit(state, user, |user| {
+            let grants = grants_of(roles, prefix)?;
+            user.grants.retain(|grant| !grants.contains(grant));
+            user.grants.extend(grants);
+            check_count(user.grants.len(), GRANTS_MAX, "roles of this user")
+        }),
+        AuthRequest::Revoke { user, roles, prefix } => edit(state, user, |user| {
+            let grants = grants_of(roles, prefix)?;
+            // A mistyped prefix must not look like a revocation.
+            if let Some(missing) = grants.iter().find(|grant| !user.grants.contains(grant)) {
+                return Err(AuthError::NotFound(format!("role {missing} of this user")));
+            }
+            user.grants.retain(|grant| !grants.contains(grant));
+            Ok(())
+        }),
+        AuthRequest::CreateToken { user, label } => edit(state, user, |user| {
+            check_name("label", label)?;
+            user.tokens.extend(secrets.token.as_ref().map(|token| (label.clone(), token_hash(token))));
+            check_count(user.tokens.len(), TOKENS_MAX, "tokens of this user")
+        }),
+        AuthRequest::RevokeToken { user, label } => edit(state, user, |user| {
+            check_name("label", label)?;
+            user.tokens
+                .remove(label)
+                .map(drop)
+                .ok_or_else(|| AuthError::NotFound(format!("token '{label}' of this user")))
+        }),
+    }
+}
+
+fn add_user(state: &AuthState, name: &str, password: Option<PasswordHash>) -> Result<AuthChange, AuthError> {
+    check_name("user name", name)?;
+    let name = name.to_owned();
+    if name == ADMIN || state.users.contains_key(&name) {
+        return Err(AuthError::NameInUse { name });
+    }
+    check_count(state.users.len() + 1, USERS_MAX, "users")?;
+    Ok(AuthChange::PutUser { name, user: User { id: state.version + 1, password, ..User::default() } })
+}
+
+fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a User, AuthError> {
+    check_name("user name", name)?;
+    state.users.get(name).map(Arc::as_ref).ok_or_else(|| AuthError::NotFound(format!("user '{name}'")))
+}
+
+fn edit(
+    state: &AuthState,
+    name: &str,
+    change: impl FnOnce(&mut User) -> Result<(), AuthError>,
+) -> Result<AuthChange, AuthError> {
+    let mut user = find(state, name)?.clone();
+    change(&mut user)?;
+    Ok(AuthChange::PutUser { name: name.to_owned(), user })
+}
+
+fn grants_of(roles: &[UserRole], prefix: &Data) -> Result<Vec<Grant>, AuthError> {
+    require((1..=3).contains(&roles.len()), "roles", "one to three of read, write and admin")?;
+    require(prefix.len() <= 255, "prefix", "at most 255 bytes")?;
+    let distinct = [UserRole::Read, UserRole::Write, UserRole::Admin].into_iter().filter(|role| roles.contains(role));
+    Ok(distinct.map(|role| Grant { role, prefix: prefix.clone() }).collect())
+}
+
+/// Accepts the name of every client certificate.
+fn check_name(what: &'static str, name: &str) -> Result<(), AuthError> {
+    let has_valid_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    require(has_valid_bytes && (1..=56).contains(&name.len()), what, "1 to 56 of a-z, 0-9 and -")
+}
+
+fn require(is_valid: bool, what: &'static str, rule: &'static str) -> Result<(), AuthError> {
+    if is_valid { Ok(()) } else { Err(AuthError::Invalid { what, rule }) }
+}
+
+fn check_count(count: usize, max: usize, what: &'static str) -> Result<(), AuthError> {
+    if count <= max { Ok(()) } else { Err(AuthError::TooMany { what, max }) }
+}

@@ -1,0 +1,117 @@
+//! Login tokens, for clients that send their password only once.
+//!
+//! ```text
+//!   user . fingerprint of the stored password hash : signature . certificate of the signing node
+//! ```
+//!
+//! Every node can verify a token, and none stores it. Each new password has a new salt, and so another fingerprint. The salt
+//! is not in the token, so a token does not help to guess the password. The signature is needed because a backup has the
+//! stored hashes; it has no key of a node.
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
+use kv_api::{Credentials, Secret};
+use kv_machine::PasswordHash;
+use ring::digest::{Context, Digest, SHA256};
+use transport_quic::{NodeSignature, NodeTls, TransportError};
+
+use super::{Auth, Caller, Principal};
+use crate::error::AuthError;
+
+/// The maximum number of certificates in a token, which bounds the work for a forged token.
+const CHAIN_MAX: usize = 4;
+
+/// Why a client gets no login token.
+#[derive(Debug, thiserror::Error)]
+pub enum LoginError {
+    #[error("authentication is disabled; send requests without a token")]
+    Disabled,
+    #[error(transparent)]
+    Auth(#[from] AuthError),
+    #[error("this node cannot sign a token ({0}); ask another node")]
+    Signing(#[from] TransportError),
+}
+
+impl Auth {
+    /// Creates a principal from a user's token or a login token. It may verify a signature, so cache the result.
+    pub fn principal_with_token(&self, caller: Caller, token: &str) -> Principal {
+        Principal::with_any_token(caller, token, &self.certificates.current().node)
+    }
+
+    /// Exchanges a password for a login token. Without a quorum the stored users apply, but no rejection is final.
+    ///
+    /// # Errors
+    /// [`LoginError`].
+    pub async fn log_in(&self, caller: Caller, user: &str, password: String) -> Result<Secret, LoginError> {
+        let is_current = !self.is_in_use(&self.users()) || self.catch_up().await;
+        let state = self.users();
+        if !state.is_enabled {
+            return Err(if is_current { LoginError::Disabled } else { AuthError::UsersUnknown.into() });
+        }
+        let principal = Principal::new(caller, Some(Credentials::password(user, password)));
+        self.passwords.verify(&principal, &state).await?;
+        match state.users.get(user).and_then(|user| user.password).filter(|stored| principal.has_matched(stored)) {
+            Some(stored) => Ok(issue(&self.certificates.current().node, user, &stored)?),
+            None if is_current => Err(AuthError::WrongCredentials.into()),
+            None => Err(AuthError::Unconfirmed(Box::new(AuthError::WrongCredentials)).into()),
+        }
+    }
+}
+
+pub(super) fn fingerprint(stored: &PasswordHash) -> Digest {
+    let mut hash = Context::new(&SHA256);
+    hash.update(&stored.salt);
+    hash.update(&stored.hash);
+    hash.finish()
+}
+
+fn issue(tls: &NodeTls, user: &str, stored: &PasswordHash) -> Result<Secret, TransportError> {
+    let claim = format!("{user}.{}", BASE64.encode(fingerprint(stored)));
+    let NodeSignature { bytes, chain } = tls.sign(claim.as_bytes())?;
+    let parts: Vec<String> = [bytes].into_iter().chain(chain).map(|part| BASE64.encode(part)).collect();
+    Ok(Secret(format!("{claim}:{}", parts.join("."))))
+}
+
+/// Returns the fingerprint in a login token, if a node has signed it.
+pub(super) fn verify(tls: &NodeTls, token: &str) -> Option<Vec<u8>> {
+    let (claim, proof) = token.split_once(':')?;
+    let fingerprint = BASE64.decode(claim.split_once('.')?.1).ok()?;
+    let mut parts = proof.splitn(1 + CHAIN_MAX, '.').map(|part| BASE64.decode(part).ok());
+    let signature = NodeSignature { bytes: parts.next()??, chain: parts.collect::<Option<_>>()? };
+    tls.is_signed_by_a_node(claim.as_bytes(), &signature).then_some(fingerprint)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::num::NonZeroU32;
+    use std::path::Path;
+
+    use consensus_api::NodeId;
+    use transport_quic::{Authority, CertificateName};
+
+    use super::*;
+
+    #[test]
+    fn only_a_node_of_the_cluster_can_issue_a_token() {
+        let [ours, foreign] = [(); 2].map(|()| Authority::generate("a", 9).unwrap());
+        let tls = |ca: &Authority, name: CertificateName| ca.node_tls(Path::new(""), &name, 9).unwrap();
+        let node = |id, cluster| CertificateName::node(NodeId(id), cluster).unwrap();
+        let stored = PasswordHash { iterations: NonZeroU32::MIN, salt: [1; 16], hash: [2; 32] };
+        let token_of = |ca, name| issue(&tls(ca, name), "ada", &stored).unwrap().0;
+        let (verifier, token) = (tls(&ours, node(1, "a")), token_of(&ours, node(2, "a")));
+        assert_eq!(verify(&verifier, &token).unwrap(), fingerprint(&stored).as_ref());
+
+        let (without_certificate, certificate) = token.rsplit_once('.').unwrap();
+        let of_foreign_node = token_of(&foreign, node(2, "a"));
+        for forged in [
+            token.replacen("ada", "root", 1),
+            without_certificate.to_owned(),
+            format!("{}.{certificate}", of_foreign_node.rsplit_once('.').unwrap().0),
+            of_foreign_node,
+            token_of(&ours, node(2, "b")),
+            token_of(&ours, CertificateName::client("ada", "a").unwrap()),
+        ] {
+            assert_eq!(verify(&verifier, &forged), None, "{forged}");
+        }
+    }
+}

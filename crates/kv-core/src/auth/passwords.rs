@@ -1,0 +1,168 @@
+//! Hashes passwords, one at a time on a blocking thread, and caches the correct passwords.
+//!
+//! ```text
+//!   request ─▶ queue of its address ─▶ cache ─ miss ─▶ queue of the node ─▶ PBKDF2 ─ right ─▶ cache
+//! ```
+//!
+//! A miss blocks its address for one hash, even if the client disconnects; otherwise the cache would test guesses at any
+//! rate. Each address has one place in the node's queue, so a client that guesses delays another address by one hash.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_api::{Credentials, Secret};
+use kv_machine::{AuthState, PasswordHash};
+use parking_lot::RwLock;
+use ring::hmac;
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::task::spawn_blocking;
+
+use super::principal::Principal;
+use crate::error::AuthError;
+
+/// The iteration count from OWASP's Password Storage Cheat Sheet. Each hash stores its count, so it can be raised.
+// The compiler evaluates this `unwrap`, so it cannot fail in a node.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
+/// Stands in for a missing user or password, so that the check takes as long as for a wrong password.
+const NO_PASSWORD: PasswordHash = PasswordHash { iterations: ITERATIONS, salt: [0; 16], hash: [0; 32] };
+/// Addresses share this many queues.
+const QUEUES: usize = 64;
+/// The longest wait in the queue of an address. The limits on connections bound its length.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Passwords {
+    /// An HMAC key that is random in each process.
+    key: hmac::Key,
+    /// For each stored hash, the HMAC of the password that has matched it. The size is bounded by the maximum number of
+    /// users.
+    verified: Arc<RwLock<HashMap<[u8; 32], hmac::Tag>>>,
+    queue_of: RandomState,
+    address_queues: [Arc<Mutex<()>>; QUEUES],
+    node_queue: Arc<Mutex<()>>,
+}
+
+impl Passwords {
+    pub(super) fn new() -> Passwords {
+        Passwords {
+            key: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
+            verified: Arc::default(),
+            queue_of: RandomState::new(),
+            address_queues: std::array::from_fn(|_| Arc::default()),
+            node_queue: Arc::default(),
+        }
+    }
+
+    /// Marks the principal as verified if it has the correct password. A wrong password is not an error here.
+    pub(super) async fn verify(&self, principal: &Principal, state: &Arc<AuthState>) -> Result<(), AuthError> {
+        let Some(Credentials::Password { user, password }) = principal.credentials() else { return Ok(()) };
+        let stored = state.users.get(user).and_then(|user| user.password).unwrap_or(NO_PASSWORD);
+        if principal.has_matched(&stored) {
+            return Ok(());
+        }
+        let turn = self.wait_for_turn(principal.address()).await?;
+        if self.is_remembered(&stored, password) || self.compare(turn, stored, password, state).await? {
+            principal.set_matched(stored);
+        }
+        Ok(())
+    }
+
+    fn is_remembered(&self, stored: &PasswordHash, password: &Secret) -> bool {
+        let verified = self.verified.read();
+        verified
+            .get(&stored.hash)
+            .is_some_and(|tag| hmac::verify(&self.key, password.0.as_bytes(), tag.as_ref()).is_ok())
+    }
+
+    /// Hashes the password, and remembers it if it is right.
+    async fn compare(
+        &self,
+        turn: OwnedMutexGuard<()>,
+        stored: PasswordHash,
+        password: &Secret,
+        state: &Arc<AuthState>,
+    ) -> Result<bool, AuthError> {
+        let PasswordHash { iterations, salt, hash } = stored;
+        let tag = hmac::sign(&self.key, password.0.as_bytes());
+        let (verified, state, password) = (self.verified.clone(), state.clone(), password.clone());
+        self.run(turn, move || {
+            let is_right = pbkdf2::verify(PBKDF2_HMAC_SHA256, iterations, &salt, password.0.as_bytes(), &hash).is_ok();
+            if is_right {
+                let mut verified = verified.write();
+                if verified.len() >= super::changes::USERS_MAX {
+                    let present = state.users.values().filter_map(|user| user.password);
+                    *verified = present.filter_map(|stored| verified.remove_entry(&stored.hash)).collect();
+                }
+                verified.insert(hash, tag);
+            }
+            is_right
+        })
+        .await
+    }
+
+    /// Hashes a new password with a random salt.
+    pub(super) async fn hash(&self, from: IpAddr, password: Secret) -> Result<PasswordHash, AuthError> {
+        let turn = self.wait_for_turn(from).await?;
+        self.run(turn, move || {
+            let mut new = PasswordHash { salt: rand::random(), ..NO_PASSWORD };
+            pbkdf2::derive(PBKDF2_HMAC_SHA256, new.iterations, &new.salt, password.0.as_bytes(), &mut new.hash);
+            new
+        })
+        .await
+    }
+
+    async fn wait_for_turn(&self, from: IpAddr) -> Result<OwnedMutexGuard<()>, AuthError> {
+        // The cast may truncate a hash.
+        let queue = self.address_queues[self.queue_of.hash_one(from) as usize % QUEUES].clone();
+        tokio::time::timeout(QUEUE_TIMEOUT, queue.lock_owned()).await.map_err(|_| AuthError::Busy)
+    }
+
+    /// Runs `work` after the queued work of other addresses. It keeps the turn until it is done, even if the caller
+    /// gives up.
+    async fn run<R: Send + 'static>(
+        &self,
+        turn: OwnedMutexGuard<()>,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> Result<R, AuthError> {
+        let node_queue = self.node_queue.clone();
+        let task = tokio::spawn(async move {
+            let _turns = (turn, node_queue.lock_owned().await);
+            spawn_blocking(work).await
+        });
+        // The tasks fail only if the runtime shuts down.
+        task.await.flatten().map_err(|_| AuthError::Busy)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use futures_util::FutureExt;
+    use kv_machine::{AuthChange, User};
+
+    use super::*;
+    use crate::auth::Caller;
+
+    #[tokio::test]
+    async fn a_remembered_password_needs_no_hash_but_waits_for_an_abandoned_guess_of_its_address() {
+        let (passwords, address) = (Passwords::new(), IpAddr::from([10, 0, 0, 1]));
+        let password = Some(passwords.hash(address, Secret("right".into())).await.unwrap());
+        let user = User { password, ..User::default() };
+        let state = Arc::new(AuthState::default().after(AuthChange::PutUser { name: "ada".into(), user }));
+        let verify = async |user, password| {
+            let caller = Caller { address, certificate: None, is_encrypted: true };
+            passwords.verify(&Principal::new(caller, Some(Credentials::password(user, password))), &state).await
+        };
+        verify("ada", "right").await.unwrap();
+
+        tokio::time::pause();
+        let _turn = passwords.node_queue.lock().await;
+        assert_eq!(verify("ada", "right").await, Ok(()));
+        assert_eq!(verify("ada", "wrong").now_or_never(), None);
+        assert_eq!(verify("ada", "right").await, Err(AuthError::Busy));
+    }
+}

@@ -1,0 +1,204 @@
+//! The rules: which role each request needs.
+
+use std::sync::Arc;
+
+use kv_machine::UserRole::{Admin, Read, Write};
+use kv_machine::mvcc::{self, LeaseCommand, Op};
+use kv_machine::{AuthState, Command, Expect, Grant, KeyRange, Operation, Request, SessionId, User, UserRole};
+
+use super::principal::{Principal, Subject};
+use crate::error::AuthError;
+
+/// A denial quotes at most this much of a key.
+const QUOTED_BYTES_MAX: usize = 128;
+
+/// What a client wants to do.
+#[derive(Clone, Copy, Debug)]
+pub enum Need<'a> {
+    /// Something that every user may do, and that shows no keys.
+    User,
+    Get(&'a [u8]),
+    /// A scan or a watch.
+    Range(&'a KeyRange),
+    Write(&'a Request),
+    /// Both branches of a transaction count.
+    Op(&'a Op),
+    /// A write through etcd's API. The keys of its leases are checked separately.
+    Mvcc(&'a mvcc::Command),
+    /// Administration of the keys with this prefix.
+    Admin(&'a [u8]),
+}
+
+impl Need<'_> {
+    pub const CLUSTER_ADMIN: Need<'static> = Need::Admin(b"");
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Enforcement {
+    Off,
+    /// Authentication is enabled, or may have been while this node was down.
+    Roles,
+    /// The node is still receiving the users. Only built-in admins are certain.
+    UsersUnknown,
+}
+
+/// What a principal may do at one version of the users.
+#[derive(Debug)]
+pub struct Permissions {
+    pub(crate) state: Arc<AuthState>,
+    subject: Result<Subject, AuthError>,
+    is_trusted: bool,
+    enforcement: Enforcement,
+}
+
+impl Permissions {
+    pub(super) fn new(principal: &Principal, state: Arc<AuthState>, enforcement: Enforcement) -> Permissions {
+        // Until the first user exists, credentials are ignored: they may be meant for a proxy.
+        let is_ignored = state.version == 0 && !principal.is_built_in_admin();
+        let subject = if is_ignored { Err(AuthError::Anonymous) } else { principal.subject(&state) };
+        Permissions { state, subject, is_trusted: principal.is_trusted(), enforcement }
+    }
+
+    pub fn check(&self, need: Need<'_>) -> Result<(), AuthError> {
+        let enforcement = match need {
+            // An operator needs the status of a node that has not caught up.
+            Need::User if self.state.is_enabled => Enforcement::Roles,
+            Need::User => Enforcement::Off,
+            _ => self.enforcement,
+        };
+        match (&self.subject, enforcement) {
+            (Ok(Subject::BuiltInAdmin), _) => Ok(()),
+            (_, Enforcement::UsersUnknown) => Err(AuthError::UsersUnknown),
+            _ if !self.state.is_enabled && !self.is_trusted => Err(AuthError::CertificateNeeded),
+            (Err(error @ AuthError::WrongCredentials), _) | (Err(error), Enforcement::Roles) => Err(error.clone()),
+            (_, Enforcement::Off) => Ok(()),
+            (Ok(Subject::User(user)), Enforcement::Roles) => check_user(user, need),
+        }
+    }
+
+    /// Returns the roles that apply while authentication is enabled.
+    pub fn grants(&self) -> Vec<Grant> {
+        match &self.subject {
+            Ok(Subject::BuiltInAdmin) => vec![Grant { role: Admin, prefix: Default::default() }],
+            Ok(Subject::User(user)) => user.grants.clone(),
+            Err(_) => Vec::new(),
+        }
+    }
+
+    /// Returns the lower half of a new session's id. For a user, it begins with the user's id: each reader of an
+    /// ephemeral key sees its session, so knowing a session must not be enough to use it.
+    pub(crate) fn session_nonce(&self) -> u64 {
+        self.owner_id().map_or_else(rand::random, |id| u64::from(id) << 32 | u64::from(rand::random::<u32>()))
+    }
+
+    pub(crate) fn owns(&self, session: SessionId) -> bool {
+        self.owner_id() == Some(owner_of(session))
+    }
+
+    fn owner_id(&self) -> Option<u32> {
+        match &self.subject {
+            // The ids of users begin at 1.
+            Ok(Subject::BuiltInAdmin) if self.state.version > 0 => Some(0),
+            Ok(Subject::User(user)) => Some(user.id),
+            _ => None,
+        }
+    }
+}
+
+fn owner_of(session: SessionId) -> u32 {
+    // The cast drops the upper half of the id.
+    (session.0 >> 32) as u32
+}
+
+pub(super) fn is_cluster_admin(user: &User) -> bool {
+    user.grants.iter().any(|grant| grant.covers(Admin, b""))
+}
+
+fn check_user(user: &User, need: Need<'_>) -> Result<(), AuthError> {
+    match need {
+        Need::User => Ok(()),
+        Need::Get(key) => check_key(user, Read, key),
+        Need::Range(range) => check_range(user, &range.start, range.end.as_deref()),
+        Need::Op(op) | Need::Mvcc(mvcc::Command::Op(op)) => check_op(user, op),
+        Need::Mvcc(mvcc::Command::Lease(
+            LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. } | LeaseCommand::Revoke { .. },
+        )) => Ok(()),
+        // A compaction takes history away from all users. The other commands are those of nodes.
+        Need::Mvcc(_) => check_key(user, Admin, b""),
+        Need::Admin(prefix) => check_key(user, Admin, prefix),
+        Need::Write(Request { session, command }) => {
+            check_command(user, command)?;
+            session.map_or(Ok(()), |tag| check_session(user, tag.session))
+        }
+    }
+}
+
+/// Checks a command against the user's roles. Conditions and appends also need the read role, because their outcome
+/// depends on the current item.
+fn check_command(user: &User, command: &Command) -> Result<(), AuthError> {
+    match command {
+        Command::Put { key, expect, .. }
+        | Command::PutEphemeral { key, expect, .. }
+        | Command::Delete { key, expect } => {
+            check_key(user, Write, key)?;
+            if *expect == Expect::Any { Ok(()) } else { check_key(user, Read, key) }
+        }
+        Command::Append { key, .. } => check_key(user, Write, key).and(check_key(user, Read, key)),
+        Command::Txn(txn) => {
+            txn.compare.iter().try_for_each(|compare| check_key(user, Read, &compare.key))?;
+            txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| check_operation(user, operation))
+        }
+        Command::Mvcc(_) => Err(AuthError::MissingRole(Grant { role: Admin, prefix: Default::default() })),
+        Command::OpenSession { .. } => Ok(()),
+        Command::KeepAlive { session, .. } | Command::CloseSession { session } => check_session(user, *session),
+    }
+}
+
+fn check_operation(user: &User, operation: &Operation) -> Result<(), AuthError> {
+    match operation {
+        Operation::Get { key } => check_key(user, Read, key),
+        Operation::Scan { start, end, .. } => check_range(user, start, end.as_deref()),
+        Operation::Append { key, .. } => check_key(user, Write, key).and(check_key(user, Read, key)),
+        Operation::Put { key, .. } | Operation::PutEphemeral { key, .. } | Operation::Delete { key } => {
+            check_key(user, Write, key)
+        }
+    }
+}
+
+fn check_op(user: &User, op: &Op) -> Result<(), AuthError> {
+    let check_read = |keys: &KeyRange| check_range(user, &keys.start, keys.end.as_deref());
+    match op {
+        Op::Range(range) => check_read(&range.keys),
+        Op::Put(put) => {
+            check_key(user, Write, &put.key)?;
+            if put.returns_previous { check_key(user, Read, &put.key) } else { Ok(()) }
+        }
+        Op::DeleteRange(delete) => {
+            let KeyRange { start, end } = &delete.keys;
+            if !user.grants.iter().any(|grant| grant.covers_range(Write, start, end.as_deref())) {
+                return Err(AuthError::RangeNotWritable);
+            }
+            if delete.returns_previous { check_read(&delete.keys) } else { Ok(()) }
+        }
+        Op::Txn(txn) => {
+            txn.compare.iter().try_for_each(|compare| check_read(&compare.keys))?;
+            txn.then.iter().chain(&txn.otherwise).try_for_each(|op| check_op(user, op))
+        }
+    }
+}
+
+fn check_key(user: &User, role: UserRole, key: &[u8]) -> Result<(), AuthError> {
+    if user.grants.iter().any(|grant| grant.covers(role, key)) {
+        return Ok(());
+    }
+    Err(AuthError::MissingRole(Grant { role, prefix: key[..key.len().min(QUOTED_BYTES_MAX)].to_vec().into() }))
+}
+
+fn check_range(user: &User, start: &[u8], end: Option<&[u8]>) -> Result<(), AuthError> {
+    let is_covered = user.grants.iter().any(|grant| grant.covers_range(Read, start, end));
+    if is_covered { Ok(()) } else { Err(AuthError::RangeNotReadable) }
+}
+
+fn check_session(user: &User, session: SessionId) -> Result<(), AuthError> {
+    if owner_of(session) == user.id || is_cluster_admin(user) { Ok(()) } else { Err(AuthError::ForeignSession) }
+}

@@ -1,0 +1,142 @@
+//! The credentials of a client, and the user that they prove it to be.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use kv_api::{Credentials, Secret};
+use kv_machine::{AuthState, PasswordHash, User};
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+use transport_quic::{CertificateName, CertificateRole, NodeTls};
+
+use super::login;
+use crate::auth::Caller;
+use crate::error::AuthError;
+
+/// The client certificate with this name is an admin. No user can have the name.
+pub(super) const ADMIN: &str = "admin";
+
+/// A client and its credentials. They are checked anew for each decision, so a revocation reaches open connections.
+#[derive(Debug)]
+pub struct Principal {
+    caller: Caller,
+    credentials: Option<Credentials>,
+    /// The stored hash that the password has matched.
+    matched: Mutex<Option<PasswordHash>>,
+    /// The fingerprint from a login token with a valid signature.
+    fingerprint: Option<Vec<u8>>,
+}
+
+/// A proven identity.
+#[derive(Clone, Debug)]
+pub(super) enum Subject {
+    /// The client has a node's certificate or the [`ADMIN`] certificate.
+    BuiltInAdmin,
+    User(Arc<User>),
+}
+
+impl Principal {
+    pub fn new(caller: Caller, credentials: Option<Credentials>) -> Principal {
+        Principal { caller, credentials, matched: Mutex::default(), fingerprint: None }
+    }
+
+    /// Creates a principal from a user's token or a login token. `tls` verifies the signature of a login token now.
+    pub(super) fn with_any_token(caller: Caller, token: &str, tls: &NodeTls) -> Principal {
+        Principal { fingerprint: login::verify(tls, token), ..Principal::new(caller, Some(Credentials::token(token))) }
+    }
+
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    pub fn address(&self) -> IpAddr {
+        self.caller.address
+    }
+
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.credentials.as_ref()
+    }
+
+    fn certificate(&self) -> Option<&CertificateRole> {
+        self.caller.certificate.as_ref().map(CertificateName::role)
+    }
+
+    pub(super) fn is_anonymous(&self) -> bool {
+        self.credentials.is_none() && self.caller.certificate.is_none()
+    }
+
+    /// Returns whether the client may do everything while authentication is disabled. A node speaks plain HTTP only on
+    /// loopback or with `--insecure`.
+    pub(super) fn is_trusted(&self) -> bool {
+        !self.caller.is_encrypted || self.caller.certificate.is_some()
+    }
+
+    pub(super) fn is_built_in_admin(&self) -> bool {
+        match (&self.credentials, self.certificate()) {
+            (None, Some(CertificateRole::Node(_))) => true,
+            (None, Some(CertificateRole::Client(name))) => name == ADMIN,
+            _ => false,
+        }
+    }
+
+    pub(super) fn has_matched(&self, stored: &PasswordHash) -> bool {
+        *self.matched.lock() == Some(*stored)
+    }
+
+    pub(super) fn set_matched(&self, stored: PasswordHash) {
+        *self.matched.lock() = Some(stored);
+    }
+
+    /// Returns the proven identity. A password counts only after it has matched the user's current hash.
+    pub(super) fn subject(&self, state: &AuthState) -> Result<Subject, AuthError> {
+        let proven = match (&self.credentials, self.certificate()) {
+            _ if self.is_built_in_admin() => return Ok(Subject::BuiltInAdmin),
+            (Some(Credentials::Password { user, .. }), _) => {
+                state.users.get(user).filter(|user| user.password.is_some_and(|stored| self.has_matched(&stored)))
+            }
+            (Some(Credentials::Token(token)), _) if self.fingerprint.is_some() => {
+                let is_signed = |stored| self.fingerprint.as_deref() == Some(login::fingerprint(&stored).as_ref());
+                state.users.get(user_in(token)).filter(|user| user.password.is_some_and(is_signed))
+            }
+            (Some(Credentials::Token(token)), _) => {
+                // The timing of the comparison only leaks information about hashes, which do not reveal a token.
+                let hash = token_hash(token);
+                state.users.get(user_in(token)).filter(|user| user.tokens.values().any(|known| *known == hash))
+            }
+            (None, Some(CertificateRole::Client(name))) => {
+                Some(state.users.get(name).ok_or_else(|| AuthError::UnknownCertificate { name: name.clone() })?)
+            }
+            (None, _) => return Err(AuthError::Anonymous),
+        };
+        proven.cloned().map(Subject::User).ok_or(AuthError::WrongCredentials)
+    }
+
+    /// Describes the claimed identity for the audit log. An unknown user name is left out: it may be a mistyped
+    /// password.
+    pub fn describe(&self, state: &AuthState) -> String {
+        let (kind, name) = match (&self.credentials, self.certificate()) {
+            (Some(Credentials::Password { user, .. }), _) => ("password", user.as_str()),
+            (Some(Credentials::Token(token)), _) => ("token", user_in(token)),
+            (None, Some(CertificateRole::Client(name))) => return format!("certificate:{name}"),
+            (None, Some(CertificateRole::Node(node))) => return format!("node:{node}"),
+            (None, None) => return "anonymous".to_owned(),
+        };
+        format!("{kind}:{}", if state.users.contains_key(name) { name } else { "?" })
+    }
+}
+
+/// Creates a token from the user's name, a dot, and 256 bits from a cryptographic generator.
+pub(super) fn new_token(user: &str) -> Secret {
+    Secret(format!("{user}.{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()))
+}
+
+fn user_in(token: &Secret) -> &str {
+    token.0.split_once('.').map_or("", |(user, _)| user)
+}
+
+/// Hashes a token. A token is too long to guess, so its hash needs neither salt nor iterations.
+pub(super) fn token_hash(token: &Secret) -> [u8; 32] {
+    let mut hash = [0; 32];
+    hash.copy_from_slice(digest(&SHA256, token.0.as_bytes()).as_ref());
+    hash
+}

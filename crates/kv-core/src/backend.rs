@@ -1,0 +1,199 @@
+//! What every part of the service works on: the replicated log, the state machine's reader, the peers and the settings.
+
+mod quorum;
+mod shared_barrier;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use consensus_api::codec::CodecError;
+use consensus_api::{
+    AppliedMembership, ClusterId, EngineName, EngineOptions, InitialCluster, Membership, NodeId, ReadMode,
+    ReplicatedLog, StoreId,
+};
+use kv_api::protocol::{Consistency, ErrorCode, MembersReply};
+use kv_api::{EngineCatalog, KvLimits};
+use kv_machine::{AUTH_CHANGED_REPLY, KvError, KvReader};
+use tokio::sync::watch;
+
+use crate::error::Error;
+use crate::feature::{Feature, NotReady};
+use crate::memory::MemoryBudget;
+use shared_barrier::SharedBarrier;
+
+/// Describes a node that is not a member.
+pub(crate) const NOT_A_MEMBER: &str = "this node is not a member of the cluster: it was removed, or has not yet received the \
+                                       change that adds it; stop it, or add it with 'kv-service members' or POST /v1/members";
+
+/// A node's identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub cluster_id: ClusterId,
+    /// The engine that the cluster was bootstrapped with. The log's status names the current engine.
+    pub first_engine: EngineName,
+    pub node: NodeId,
+    /// The id of the data directory. A member with the same node id and another store id is a different node.
+    pub store: StoreId,
+}
+
+impl Identity {
+    /// Returns whether the membership contains this node with this data directory.
+    pub fn is_in(&self, membership: &Membership) -> bool {
+        membership.members.get(&self.node).is_some_and(|member| member.store == self.store)
+    }
+}
+
+/// What is fixed while a node runs.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub identity: Identity,
+    /// The founders of the cluster, for nodes that join it.
+    pub initial: InitialCluster,
+    /// The engines of this program.
+    pub engines: EngineCatalog,
+    /// The options with which the engine runs at this node.
+    pub engine_options: EngineOptions,
+    /// The limits that are checked before a command is proposed.
+    pub limits: KvLimits,
+    /// The maximum total size of all keys and values.
+    pub quota_bytes: Option<u64>,
+    pub memory: MemoryBudget,
+    /// How reads are made linearizable, unless a request asks for a lease.
+    pub reads: ReadMode,
+    /// The longest time that a request may take.
+    pub request_timeout: Duration,
+    pub election_timeout: Duration,
+}
+
+/// What a node knows about the other nodes from its connections.
+#[async_trait]
+pub trait Peers: Send + Sync {
+    /// Returns the highest feature level that a peer's build supports, or `None` if the peer is not connected.
+    fn feature_level_of(&self, node: NodeId) -> Option<u8>;
+
+    /// Returns whether the cluster uses the feature, even if this node has not applied its first entry yet.
+    fn is_required(&self, feature: Feature) -> bool;
+
+    /// Returns the HTTP address of this node or of a connected peer: `host:port`, after `https://` if it requires HTTPS.
+    fn http_address_of(&self, node: NodeId) -> Option<String>;
+
+    /// Returns whether this node has no connections, because a peer says that it was removed from the cluster. The node
+    /// itself may not have received that change.
+    fn is_removed(&self) -> bool;
+
+    /// Asks a peer for the members and their progress. Returns `None` if it does not respond in time.
+    async fn members_at(&self, node: NodeId, timeout: Duration) -> Option<MembersReply>;
+}
+
+pub(crate) struct Backend {
+    pub(crate) log: Arc<dyn ReplicatedLog>,
+    pub(crate) kv: KvReader,
+    pub(crate) peers: Arc<dyn Peers>,
+    pub(crate) settings: Settings,
+    /// The reason why the node must stop, once there is one.
+    pub(crate) failure: watch::Sender<Option<String>>,
+    shared_barrier: SharedBarrier,
+}
+
+impl Backend {
+    pub(crate) fn new(log: Arc<dyn ReplicatedLog>, kv: KvReader, peers: Arc<dyn Peers>, settings: Settings) -> Backend {
+        Backend {
+            log,
+            kv,
+            peers,
+            settings,
+            failure: watch::Sender::new(None),
+            shared_barrier: SharedBarrier::default(),
+        }
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.settings.identity.node
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        self.log.status().engine.leader
+    }
+
+    /// Waits until a read of the state machine has the given consistency.
+    pub(crate) async fn barrier(&self, consistency: Consistency, timeout: Duration) -> Result<(), Error> {
+        let mode = match consistency {
+            Consistency::Linearizable => self.settings.reads,
+            Consistency::Lease => ReadMode::Lease,
+            Consistency::Stale => return Ok(()),
+        };
+        self.log.read_barrier(mode, timeout).await.map(drop).map_err(|error| self.read_error(error))
+    }
+
+    /// Proposes an entry that is encoded for one version of the users. Returns the state machine's reply, or `None` if the
+    /// users have changed and nothing was applied.
+    pub(crate) async fn propose(
+        &self,
+        entry: Result<Bytes, CodecError>,
+        timeout: Duration,
+    ) -> Result<Option<Bytes>, Error> {
+        let too_large = |error| {
+            Error::refused(ErrorCode::TooLarge, format!("the request cannot be encoded: {error}; make it smaller"))
+        };
+        let applied =
+            self.log.propose(entry.map_err(too_large)?, timeout).await.map_err(|error| self.write_error(error))?;
+        Ok(Some(applied.reply).filter(|reply| *reply != AUTH_CHANGED_REPLY))
+    }
+
+    /// Converts an error of the state machine, and stops the node if its tables are damaged.
+    pub(crate) fn machine_error(&self, error: KvError) -> Error {
+        if matches!(error, KvError::BeingReplaced) {
+            return Error::Stopping(error.to_string());
+        }
+        tracing::error!(%error, "tables cannot be read");
+        if matches!(error, KvError::Tables(_) | KvError::Damaged { .. }) {
+            self.failure.send_replace(Some(error.to_string()));
+        }
+        Error::internal(error)
+    }
+
+    /// Returns the membership as this node has applied it, and the nodes that have ever voted.
+    pub(crate) fn applied_members(&self) -> AppliedMembership {
+        self.kv.membership().unwrap_or_else(|| AppliedMembership::initial(Arc::default()))
+    }
+
+    /// Returns whether the cluster has ever used the feature, even if this node has not applied that yet.
+    pub(crate) fn uses(&self, feature: Feature) -> bool {
+        let is_applied = match feature {
+            Feature::Users => self.kv.auth().version > 0,
+            Feature::Mvcc => self.kv.uses_mvcc(),
+        };
+        is_applied || self.peers.is_required(feature)
+    }
+
+    /// Checks that all other members support the feature. Call it after a read barrier, or the membership may be stale.
+    pub(crate) fn check_members(&self, feature: Feature) -> Result<(), NotReady> {
+        let membership = self.log.status().engine.membership;
+        membership.peers_of(self.node()).try_for_each(|node| match self.peers.feature_level_of(node) {
+            None => Err(NotReady::AbsentMember { node, feature }),
+            Some(level) if level < feature as u8 => Err(NotReady::OlderMember { node, feature }),
+            Some(_) => Ok(()),
+        })
+    }
+
+    /// Checks that the cluster uses multi-version commands already, or can begin to.
+    pub(crate) fn check_mvcc(&self) -> Result<(), NotReady> {
+        if self.uses(Feature::Mvcc) { Ok(()) } else { self.check_members(Feature::Mvcc) }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::testing::FakeLog;
+
+    #[tokio::test]
+    async fn a_write_that_cannot_be_encoded_was_not_applied() {
+        let backend = FakeLog::alone().service().backend.clone();
+        let error = backend.propose(Err(CodecError::TooLarge { bytes: 1 }), Duration::ZERO).await.unwrap_err();
+        assert_eq!(error.code(), ErrorCode::TooLarge);
+    }
+}

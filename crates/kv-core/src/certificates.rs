@@ -1,0 +1,80 @@
+//! The certificates of a running node, which all its listeners and dialers share.
+//!
+//! ```text
+//!   --tls-dir ──▶ reload ──▶ Certificates ─┬─▶ QUIC: peers and clients
+//!                                          ├─▶ the HTTPS server
+//!                                          ├─▶ HTTP requests to other nodes
+//!                                          └─▶ expiry: status, metrics, log
+//! ```
+
+mod expiry;
+mod reload;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+use transport_quic::{NodeTls, QuicTransport, TransportError};
+
+/// A handle to the node's certificates. Clones share the certificates, and see each reload.
+#[derive(Clone)]
+pub struct Certificates(watch::Sender<Arc<Loaded>>);
+
+/// One version of the certificates.
+pub(crate) struct Loaded {
+    pub(crate) node: NodeTls,
+    pub(crate) acceptor: TlsAcceptor,
+    /// A TLS acceptor that also offers HTTP/2.
+    pub(crate) http2_acceptor: TlsAcceptor,
+}
+
+impl Loaded {
+    /// Fails if the key does not belong to the certificate.
+    fn new(node: NodeTls) -> Result<Arc<Loaded>, TransportError> {
+        let acceptor = Arc::new(node.acceptor_config(&[b"http/1.1", b"http/1.0"])?).into();
+        let http2_acceptor = Arc::new(node.acceptor_config(&[b"h2", b"http/1.1", b"http/1.0"])?).into();
+        Ok(Arc::new(Loaded { node, acceptor, http2_acceptor }))
+    }
+}
+
+impl Certificates {
+    /// Prepares the certificates for all listeners.
+    ///
+    /// # Errors
+    /// If the key does not belong to the certificate.
+    pub fn new(node: NodeTls) -> Result<Certificates, TransportError> {
+        Ok(Certificates(watch::Sender::new(Loaded::new(node)?)))
+    }
+
+    /// Returns the current certificates.
+    pub fn tls(&self) -> NodeTls {
+        self.current().node.clone()
+    }
+
+    pub(crate) fn current(&self) -> Arc<Loaded> {
+        self.0.borrow().clone()
+    }
+
+    /// See [`NodeTls::expires_unix_s`].
+    pub fn expires_unix_s(&self) -> u64 {
+        self.current().node.expires_unix_s()
+    }
+
+    /// Reloads the certificates when the files change, and warns before they expire. Runs until it is dropped.
+    pub async fn watch(self, directory: PathBuf) {
+        tokio::join!(reload::watch(&self, directory), expiry::warn(&self));
+    }
+
+    /// Passes each version to the transport. Runs until it is dropped.
+    pub async fn update_transport(self, transport: Arc<QuicTransport>) {
+        let mut versions = self.0.subscribe();
+        // They may have changed since the transport was bound.
+        versions.mark_changed();
+        while versions.changed().await.is_ok() {
+            if let Err(error) = transport.set_tls(&self.current().node) {
+                tracing::error!(%error, "QUIC keeps the earlier certificates");
+            }
+        }
+    }
+}

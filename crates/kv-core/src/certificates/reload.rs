@@ -1,0 +1,93 @@
+//! Reloads the certificates when their files change.
+//!
+//! The contents are polled. That works however the files are replaced: in place, by a rename, or by a symbolic link as in
+//! Kubernetes. Three files cannot change at once, so new contents count only if two polls agree and the files fit together.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use transport_quic::{NodePem, NodeTls, TransportError};
+
+use super::{Certificates, Loaded};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs until it is dropped.
+pub(super) async fn watch(certificates: &Certificates, directory: PathBuf) {
+    let (mut last_read, mut is_logged) = (None, false);
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let path = directory.clone();
+        // An error means that the runtime stops.
+        let Ok(read) = spawn_blocking(move || NodePem::read(&path)).await else { return };
+        if read.as_ref().ok() != last_read.as_ref() {
+            (last_read, is_logged) = (read.ok(), false);
+            continue;
+        }
+        // Rejected files are tried again, because a certificate may not be valid yet.
+        let outcome = read.and_then(|pem| replace(certificates, &directory, pem));
+        if let Err(error) = outcome
+            && !std::mem::replace(&mut is_logged, true)
+        {
+            tracing::warn!(%error, "certificates not reloaded; the earlier ones stay in use");
+        }
+    }
+}
+
+fn replace(certificates: &Certificates, directory: &Path, pem: NodePem) -> Result<(), TransportError> {
+    let present = certificates.current();
+    if pem != *present.node.pem() {
+        let new = NodeTls::from_pem(directory, pem)?;
+        new.check_replaces(&present.node)?;
+        certificates.0.send_replace(Loaded::new(new)?);
+        tracing::info!(expires_unix_s = certificates.expires_unix_s(), "certificates reloaded");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use transport_quic::Authority;
+
+    use super::*;
+
+    /// A certificate of a new authority.
+    fn signed(name: &str) -> NodeTls {
+        Authority::generate("test", 9).unwrap().node_tls(Path::new(""), &name.parse().unwrap(), 90).unwrap()
+    }
+
+    #[test]
+    fn only_complete_files_that_fit_together_and_name_this_node_are_loaded() {
+        let certificates = Certificates::new(signed("node-1.test.quorate")).unwrap();
+        let (old, new) = (certificates.current().node.pem().clone(), signed("node-1.test.quorate").pem().clone());
+        let mut wrong = ["node-2.test.quorate", "node-1.other.quorate"].map(|name| signed(name).pem().clone()).to_vec();
+        let files: [fn(&mut NodePem) -> &mut Vec<u8>; 3] =
+            [|pem| &mut pem.ca, |pem| &mut pem.certificate, |pem| &mut pem.key];
+        for file in files {
+            let (mut one_new, mut one_old) = (old.clone(), new.clone());
+            std::mem::swap(file(&mut one_new), file(&mut one_old));
+            wrong.extend([one_new, one_old]);
+            let mut cut = new.clone();
+            // The last line break is optional.
+            file(&mut cut).pop();
+            while file(&mut cut).pop().is_some() {
+                wrong.push(cut.clone());
+            }
+        }
+        for (case, pem) in wrong.into_iter().enumerate() {
+            assert!(replace(&certificates, Path::new(""), pem).is_err(), "case {case}");
+            assert!(*certificates.current().node.pem() == old, "case {case}");
+        }
+        replace(&certificates, Path::new(""), new.clone()).unwrap();
+        assert!(*certificates.current().node.pem() == new);
+    }
+
+    #[test]
+    fn a_ca_that_expires_first_decides_the_expiry() {
+        let left = kv_api::protocol::DaysLeft::until(signed("node-1.test.quorate").expires_unix_s());
+        assert!((8..=9).contains(&left.0), "{left:?}");
+    }
+}

@@ -1,0 +1,41 @@
+//! The key-value service of one node, independent of any client protocol and of any engine or store.
+//!
+//! ```text
+//!   HTTP │ QUIC │ etcd's API         decode, call the service, encode
+//!   ─────────────────────────────────────────────────────────────────
+//!   Service ─┬─ write    admission, permissions, batches, retries
+//!            ├─ read     read barriers; memory first, then a thread that may block
+//!            ├─ watch    the feed of changes
+//!            ├─ admin    members, leadership, engines, backups
+//!            └─ status   what this node knows of its cluster
+//!   ─────────────────────────────────────────────────────────────────
+//!   ReplicatedLog · KvReader · Peers
+//! ```
+//!
+//! A front end cannot reach the log or the state machine, so every rule about limits and permissions stands here, once. All
+//! calls fail with the same [`Error`], and all front ends take their buffers from the same [`memory`].
+
+pub mod admin;
+pub mod auth;
+mod backend;
+pub mod certificates;
+mod error;
+mod feature;
+pub mod listener;
+pub mod memory;
+pub mod metrics;
+pub mod read;
+mod service;
+pub mod space;
+mod status;
+mod tasks;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod watch;
+pub mod write;
+
+pub use backend::{Identity, Peers, Settings};
+pub use error::{AuthError, BoxError, Error, NoSpace, Unknown};
+pub use feature::{Feature, NotReady};
+pub use service::{Parts, Service};
+pub use status::Status;

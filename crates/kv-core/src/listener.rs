@@ -1,0 +1,213 @@
+//! The TCP ports of a node: the accept loop, TLS, and the limits on connections that HTTP and etcd's API share.
+
+mod connections;
+mod tls;
+mod web_pages;
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+use crate::auth::Caller;
+use crate::certificates::Certificates;
+use connections::Connections;
+use tls::TlsPolicy;
+
+pub use connections::{Busy, Connection, CountedBody};
+pub use tls::Stream;
+pub use web_pages::{HostNames, single_header};
+
+/// The maximum number of connections, if the limit of open files allows them. Further connections evict idle
+/// connections.
+const CONNECTIONS_MAX: usize = 4096;
+/// The time limit for the first byte of a connection and its TLS handshake.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The time limit for a request's head, and for an idle connection. Clients usually close idle connections earlier. If
+/// the node closed first, it could race with a write that was just sent, whose outcome would be unknown.
+pub const IDLE_MAX: Duration = Duration::from_secs(120);
+/// A client that reads nothing of its response for this long is disconnected.
+pub const STALL_MAX: Duration = Duration::from_secs(30);
+/// The maximum size of a request's head: three percent-encoded keys of maximum length, and headers. A longer head gets
+/// 431, and a longer path 414.
+pub const HEAD_BYTES_MAX: usize = 64 << 10;
+/// How long requests in progress may take once the server stops.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+/// The delay after a failed accept, for example without free file descriptors.
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
+
+/// A connection after its TLS handshake.
+pub struct Accepted {
+    pub stream: Box<dyn Stream>,
+    pub caller: Caller,
+    pub counted: Arc<Connection>,
+    /// Changes when the server stops.
+    pub stopped: watch::Receiver<()>,
+}
+
+/// Serves a connection until it ends.
+pub type Handler = Arc<dyn Fn(Accepted) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// The limits that all TCP ports of a node share.
+#[derive(Clone, Debug)]
+struct Limits {
+    /// One permit for each socket that is served.
+    slots: Arc<Semaphore>,
+    connections: Arc<Connections>,
+}
+
+/// The settings of a node's first port.
+pub struct ListenerConfig {
+    pub address: SocketAddr,
+    /// How many files are left for connections. At most 4,096 are used.
+    pub files_max: usize,
+    /// The maximum number of connections from one IP address. `None` means half of all connections.
+    pub per_address_max: Option<usize>,
+}
+
+/// A bound port. Connections wait in its queue until it is served.
+#[derive(Debug)]
+pub struct Listener {
+    listener: TcpListener,
+    address: SocketAddr,
+    names: HostNames,
+    limits: Limits,
+    tls: TlsPolicy,
+}
+
+impl Listener {
+    /// Binds a port on the current runtime. It serves no TLS until [`Listener::with_tls`].
+    ///
+    /// # Errors
+    /// If the address cannot be bound.
+    pub async fn bind(config: ListenerConfig) -> io::Result<Listener> {
+        let connections_max = config.files_max.clamp(1, CONNECTIONS_MAX);
+        // One slot is for the connection that evicts another.
+        let connections = Connections::new(connections_max - 1, config.per_address_max.unwrap_or(connections_max / 2));
+        let limits = Limits { slots: Arc::new(Semaphore::new(connections_max)), connections };
+        let listener = TcpListener::bind(config.address).await?;
+        Ok(Listener {
+            address: listener.local_addr()?,
+            listener,
+            names: HostNames::new(&[]),
+            limits,
+            tls: TlsPolicy::default(),
+        })
+    }
+
+    /// Serves TLS as well. If `is_required` is set, serves only TLS.
+    pub fn with_tls(self, certificates: Certificates, is_required: bool) -> Listener {
+        warn_if_exposed(self.address, is_required);
+        Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, offers_http2: false }, ..self }
+    }
+
+    /// Accepts requests for these host names. IP addresses, names without a dot and this machine's name are always
+    /// accepted.
+    pub fn with_names(self, names: &[String]) -> Listener {
+        Listener { names: HostNames::new(names), ..self }
+    }
+
+    /// Creates a listener on a further port, whose TLS offers HTTP/2. It shares certificates, names and limits with this
+    /// listener.
+    ///
+    /// # Errors
+    /// If the socket has no address.
+    pub fn with_http2_port(&self, listener: TcpListener, requires_tls: bool) -> io::Result<Listener> {
+        let address = listener.local_addr()?;
+        warn_if_exposed(address, requires_tls);
+        let tls = TlsPolicy { is_required: requires_tls, offers_http2: true, ..self.tls.clone() };
+        Ok(Listener { listener, address, names: self.names.clone(), limits: self.limits.clone(), tls })
+    }
+
+    /// Returns the host names that requests may name.
+    pub fn names(&self) -> &HostNames {
+        &self.names
+    }
+
+    /// Returns the bound address, with the actual port if port 0 was requested.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Serves until `stop` completes. Then accepts no connections, waits up to five seconds for requests in progress,
+    /// and returns. The port stays bound and can be served again.
+    pub async fn serve(&self, handler: Handler, stop: impl Future<Output = ()>) {
+        let Limits { slots, connections } = &self.limits;
+        // A client that finds the listener's queue full waits for a second. If this fails, the queue stays shorter.
+        let _ = rustix::net::listen(&self.listener, CONNECTIONS_MAX as i32);
+        let stopping = watch::Sender::new(());
+        let mut stop = pin!(stop);
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut stop => break,
+                (stream, from, slot) = accept(&self.listener, slots) => {
+                    let counted = connections.add(from.ip().to_canonical());
+                    let serving = serve_connection(stream, counted.clone(), handler.clone(), self.tls.clone(), stopping.subscribe());
+                    tokio::spawn(until_evicted(Box::pin(serving), counted, slot));
+                }
+            }
+        }
+        stopping.send_replace(());
+        // Each connection has a receiver.
+        if tokio::time::timeout(STOP_GRACE, stopping.closed()).await.is_err() {
+            tracing::warn!("connections closed with requests in progress");
+        }
+    }
+}
+
+fn warn_if_exposed(address: SocketAddr, requires_tls: bool) {
+    if !requires_tls && !address.ip().is_loopback() {
+        tracing::warn!(%address, "--insecure: other machines can use HTTP without encryption");
+    }
+}
+
+/// Serves a connection, and returns its slot once its socket is closed.
+async fn until_evicted(serving: impl Future<Output = ()>, counted: Arc<Connection>, _slot: OwnedSemaphorePermit) {
+    tokio::select! {
+        () = serving => {}
+        () = counted.evicted() => tracing::debug!("idle connection evicted"),
+    }
+}
+
+/// Accepts the next connection, and waits until the limit allows it. In the other order, a quiet port would keep the last
+/// slot from a busy one.
+async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (TcpStream, SocketAddr, OwnedSemaphorePermit) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, from)) => {
+                // The semaphore is never closed.
+                let Ok(slot) = slots.clone().acquire_owned().await else { continue };
+                return (stream, from, slot);
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn serve_connection(
+    stream: TcpStream,
+    counted: Arc<Connection>,
+    handler: Handler,
+    tls: TlsPolicy,
+    mut stopped: watch::Receiver<()>,
+) {
+    // Send small responses at once. An error means that the connection is gone.
+    let _ = stream.set_nodelay(true);
+    #[cfg(target_os = "linux")]
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, STALL_MAX.as_millis() as u32);
+    let accepted = tokio::select! {
+        accepted = tokio::time::timeout(SILENCE_MAX, tls.accept(stream)) => accepted.ok().flatten(),
+        _ = stopped.changed() => None,
+    };
+    let Some((stream, caller)) = accepted else { return };
+    handler(Accepted { stream, caller, counted, stopped }).await;
+}

@@ -1,0 +1,329 @@
+//! Limits connections and requests in progress, in total and for each client address.
+//!
+//! A new connection is always accepted. At a limit it evicts the longest-idle connection of the address with the most
+//! idle connections. A connection is idle until the head of a request is complete, which includes the TLS handshake.
+//!
+//! Only three quarters of the connections may have a request in progress; further requests get 429. So there is always
+//! a connection to evict. Health checks and metrics are served beyond that limit, whatever other clients hold.
+//!
+//! An HTTP/2 connection has many requests at a time. Beyond its first few, they count towards one limit for all.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use crate::error::Error;
+
+/// The number of requests in progress that a connection may always have, regardless of other clients.
+const OWN_REQUESTS: usize = 8;
+/// The maximum number of further requests in progress, across all connections. One address may have half of them.
+const SHARED_REQUESTS_MAX: usize = 16_384;
+
+/// The open connections of a server.
+#[derive(Debug)]
+pub(super) struct Connections {
+    total_max: usize,
+    per_address_max: usize,
+    table: Mutex<Table>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    addresses: HashMap<IpAddr, Address>,
+    idle: usize,
+    busy: usize,
+    shared_requests: usize,
+    /// Counts the times that a connection became idle.
+    clock: u64,
+}
+
+#[derive(Debug, Default)]
+struct Address {
+    /// How to evict each idle connection, by [`Connection::idle_since`].
+    idle: BTreeMap<u64, Arc<Notify>>,
+    busy: usize,
+    shared_requests: usize,
+}
+
+/// A connection, which counts as open until it is evicted or dropped.
+pub struct Connection {
+    all: Arc<Connections>,
+    address: IpAddr,
+    /// The value of [`Table::clock`] when the connection became idle. It changes only under the table's lock.
+    idle_since: AtomicU64,
+    eviction: Arc<Notify>,
+    /// The number of requests in progress. Take this lock before the table's lock.
+    requests: Mutex<usize>,
+}
+
+/// A request in progress, which protects its connection from eviction.
+pub struct Busy(Arc<Connection>);
+
+impl Connections {
+    pub(super) fn new(total_max: usize, per_address_max: usize) -> Arc<Connections> {
+        Arc::new(Connections { total_max, per_address_max, table: Mutex::default() })
+    }
+
+    /// Adds a connection, and evicts another one if a limit is reached.
+    pub(super) fn add(self: &Arc<Self>, address: IpAddr) -> Arc<Connection> {
+        let mut table = self.table();
+        if table.addresses.get(&address).is_some_and(|own| own.idle.len() + own.busy >= self.per_address_max) {
+            table.evict(address);
+        } else if table.idle + table.busy >= self.total_max
+            && let Some(address) = table.most_idle()
+        {
+            table.evict(address);
+        }
+        let connection = Connection {
+            all: self.clone(),
+            address,
+            idle_since: AtomicU64::new(0),
+            eviction: Arc::default(),
+            requests: Mutex::new(0),
+        };
+        table.add_idle(&connection);
+        Arc::new(connection)
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock()
+    }
+}
+
+impl Table {
+    fn most_idle(&self) -> Option<IpAddr> {
+        let most = self.addresses.iter().max_by_key(|(_, own)| (own.idle.len(), Reverse(own.idle.keys().next())));
+        most.map(|(address, _)| *address)
+    }
+
+    fn evict(&mut self, address: IpAddr) {
+        if let Some((_, eviction)) = self.addresses.get_mut(&address).and_then(|own| own.idle.pop_first()) {
+            self.idle -= 1;
+            eviction.notify_one();
+        }
+    }
+
+    fn add_idle(&mut self, connection: &Connection) {
+        self.clock += 1;
+        self.idle += 1;
+        connection.idle_since.store(self.clock, Ordering::Relaxed);
+        self.addresses.entry(connection.address).or_default().idle.insert(self.clock, connection.eviction.clone());
+    }
+
+    /// Returns false if the connection was evicted.
+    fn remove_idle(&mut self, connection: &Connection) -> bool {
+        let since = connection.idle_since.load(Ordering::Relaxed);
+        let was_idle = self.addresses.get_mut(&connection.address).is_some_and(|own| own.idle.remove(&since).is_some());
+        self.idle -= usize::from(was_idle);
+        was_idle
+    }
+}
+
+impl Connection {
+    /// Completes when the connection must be closed.
+    pub(super) async fn evicted(&self) {
+        self.eviction.notified().await;
+    }
+
+    /// Counts a request, until the result is dropped. A monitoring request always passes.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] names the limit that the request exceeds.
+    pub fn begin_request(self: &Arc<Self>, is_monitoring: bool) -> Result<Option<Busy>, Error> {
+        if is_monitoring {
+            self.touch();
+            Ok(self.begin().ok())
+        } else {
+            self.begin().map(Some).map_err(Error::Busy)
+        }
+    }
+
+    /// Returns whether no request is in progress.
+    pub fn is_idle(&self) -> bool {
+        *self.requests() == 0
+    }
+
+    fn requests(&self) -> MutexGuard<'_, usize> {
+        self.requests.lock()
+    }
+
+    /// Makes this connection the last of its address to be evicted.
+    fn touch(&self) {
+        let mut table = self.all.table();
+        if table.remove_idle(self) {
+            table.add_idle(self);
+        }
+    }
+
+    fn begin(self: &Arc<Self>) -> Result<Busy, &'static str> {
+        let mut requests = self.requests();
+        match *requests {
+            0 => self.become_busy()?,
+            1..OWN_REQUESTS => {}
+            _ => self.add_shared_request()?,
+        }
+        *requests += 1;
+        Ok(Busy(self.clone()))
+    }
+
+    fn add_shared_request(&self) -> Result<(), &'static str> {
+        let table = &mut *self.all.table();
+        let own = table.addresses.entry(self.address).or_default();
+        if table.shared_requests >= SHARED_REQUESTS_MAX || own.shared_requests >= SHARED_REQUESTS_MAX / 2 {
+            return Err("the node has too many requests in progress; retry later");
+        }
+        own.shared_requests += 1;
+        table.shared_requests += 1;
+        Ok(())
+    }
+
+    fn become_busy(&self) -> Result<(), &'static str> {
+        let busy_max = |connections_max: usize| connections_max * 3 / 4;
+        let mut table = self.all.table();
+        if table.addresses.get(&self.address).is_some_and(|own| own.busy >= busy_max(self.all.per_address_max)) {
+            return Err(
+                "this client's address has too many requests in progress; retry later, or raise --connections-per-address",
+            );
+        }
+        if table.busy >= busy_max(self.all.total_max) || !table.remove_idle(self) {
+            return Err("the node has too many connections in use; retry later, or at another node");
+        }
+        table.busy += 1;
+        table.addresses.entry(self.address).or_default().busy += 1;
+        Ok(())
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let mut table = self.all.table();
+        table.remove_idle(self);
+        if table.addresses.get(&self.address).is_some_and(|own| own.idle.is_empty() && own.busy == 0) {
+            table.addresses.remove(&self.address);
+        }
+    }
+}
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        let connection = &self.0;
+        let mut requests = connection.requests();
+        *requests -= 1;
+        if *requests == 0 {
+            let mut table = connection.all.table();
+            table.busy -= 1;
+            table.addresses.entry(connection.address).or_default().busy -= 1;
+            table.add_idle(connection);
+        } else if *requests >= OWN_REQUESTS {
+            let mut table = connection.all.table();
+            table.shared_requests -= 1;
+            table.addresses.entry(connection.address).or_default().shared_requests -= 1;
+        }
+    }
+}
+
+/// The body of a response. Its request is in progress until the server drops it.
+pub struct CountedBody<B> {
+    body: B,
+    _busy: Option<Busy>,
+}
+
+impl<B> CountedBody<B> {
+    /// Wraps the body of the response to the request that `busy` counts.
+    pub fn new(body: B, busy: Option<Busy>) -> CountedBody<B> {
+        CountedBody { body, _busy: busy }
+    }
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for CountedBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn connect(all: &Arc<Connections>, hosts: &[u8]) -> Vec<Arc<Connection>> {
+        hosts.iter().map(|host| all.add([10, 0, 0, *host].into())).collect()
+    }
+
+    fn evicted(connections: &[Arc<Connection>]) -> Vec<usize> {
+        (0..connections.len()).filter(|at| connections[*at].evicted().now_or_never().is_some()).collect()
+    }
+
+    #[test]
+    fn an_address_at_its_limit_loses_its_longest_idle_connection_which_then_serves_nothing() {
+        let all = Connections::new(100, 4);
+        let open = connect(&all, &[2, 1, 1, 1, 1]);
+        let _busy = open[1].begin().unwrap();
+        drop(open[2].begin().unwrap());
+        let _new = connect(&all, &[1]);
+        assert_eq!(evicted(&open), [3]);
+        assert!(open[3].begin().is_err());
+    }
+
+    #[test]
+    fn a_connection_is_busy_until_its_last_request_ends_and_leaves_others_their_first_requests() {
+        let all = Connections::new(100, 100);
+        let open = connect(&all, &[1, 2, 3]);
+        let fill = |at: usize| std::iter::from_fn(|| open[at].begin().ok()).collect::<Vec<_>>();
+        let [mut first, second, third] = [0, 1, 2].map(fill);
+        let most = OWN_REQUESTS + SHARED_REQUESTS_MAX / 2;
+        assert_eq!([first.len(), second.len(), third.len()], [most, most, OWN_REQUESTS]);
+        drop((second, third));
+        first.truncate(1);
+        assert_eq!(all.table().busy, 1);
+        first.clear();
+        assert_eq!(all.table().busy, 0);
+        assert_eq!(fill(0).len(), most);
+    }
+
+    #[test]
+    fn a_full_server_evicts_from_the_address_with_the_most_idle_connections() {
+        let all = Connections::new(4, 4);
+        let open = connect(&all, &[1, 2, 2, 2, 3, 4]);
+        assert_eq!(evicted(&open), [1, 2]);
+        drop(open);
+        let table = all.table();
+        assert_eq!((table.addresses.len(), table.idle, table.busy), (0, 0, 0));
+    }
+
+    #[test]
+    fn requests_in_progress_leave_a_quarter_of_the_connections() {
+        let all = Connections::new(8, 4);
+        let open = connect(&all, &[1, 1, 1, 1, 2, 2, 2, 3]);
+        let begun: Vec<_> = open.iter().map(Connection::begin).collect();
+        assert_eq!(
+            begun.iter().map(Result::is_ok).collect::<Vec<_>>(),
+            [true, true, true, false, true, true, true, false]
+        );
+        drop(begun);
+        assert!(open[7].begin().is_ok());
+    }
+}

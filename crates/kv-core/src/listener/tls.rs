@@ -1,0 +1,92 @@
+//! TLS for the TCP ports. The first byte of a connection tells HTTPS from plain HTTP, so one port can serve both.
+//!
+//! The listening address decides whether plain HTTP is served, not the client's address: a relay on this machine makes every
+//! client look local.
+
+use std::time::Duration;
+
+use kv_api::protocol::{ErrorCode, HTTPS_REQUIRED};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use transport_quic::CertificateName;
+
+use crate::auth::Caller;
+use crate::certificates::Certificates;
+
+/// The first byte of a TLS connection (RFC 8446 §5.1). No HTTP request begins with it.
+const HANDSHAKE_RECORD: u8 = 22;
+/// How long a rejected client may go on sending, and how much.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES_MAX: u64 = 4 << 20;
+
+/// A connection, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// Which protocols a port serves. The default is plain HTTP alone.
+#[derive(Clone, Default)]
+pub(super) struct TlsPolicy {
+    pub(super) certificates: Option<Certificates>,
+    pub(super) is_required: bool,
+    pub(super) offers_http2: bool,
+}
+
+impl std::fmt::Debug for TlsPolicy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TlsPolicy").field("is_required", &self.is_required).finish_non_exhaustive()
+    }
+}
+
+impl TlsPolicy {
+    /// Waits for the first byte, and for the handshake if it begins one. `None` if the connection is closed or rejected. The
+    /// caller sets a timeout.
+    pub(super) async fn accept(&self, stream: TcpStream) -> Option<(Box<dyn Stream>, Caller)> {
+        let address = stream.peer_addr().ok()?.ip().to_canonical();
+        let mut first = [0];
+        stream.peek(&mut first).await.ok().filter(|read| *read == 1)?;
+        let loaded = match &self.certificates {
+            Some(certificates) if first == [HANDSHAKE_RECORD] => certificates.current(),
+            _ if self.is_required => {
+                reject(stream, &https_required()).await;
+                return None;
+            }
+            _ => return Some((Box::new(stream), Caller { address, certificate: None, is_encrypted: false })),
+        };
+        let acceptor = if self.offers_http2 { &loaded.http2_acceptor } else { &loaded.acceptor };
+        // Box the handshake, so that plain connections do not pay for its size.
+        match Box::pin(acceptor.accept(stream).into_fallible()).await {
+            Ok(stream) => {
+                let verified = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                let name = verified.and_then(|der| CertificateName::of_certificate(der).ok());
+                let certificate = name.filter(|name| name.cluster() == loaded.node.name().cluster());
+                Some((Box::new(stream), Caller { address, certificate, is_encrypted: true }))
+            }
+            Err((error, stream)) => {
+                tracing::debug!(%address, ?error, "TLS handshake failed");
+                // The alert was sent already.
+                reject(stream, "").await;
+                None
+            }
+        }
+    }
+}
+
+fn https_required() -> String {
+    let body = serde_json::json!({ "error": ErrorCode::BadInput, "message": HTTPS_REQUIRED }).to_string();
+    let head = "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\nconnection: close";
+    format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+}
+
+/// Sends `response` and reads on for a while. A close with unread data would reset the connection, and the client could miss
+/// the reason (RFC 9112 §9.6).
+async fn reject(mut stream: TcpStream, response: &str) {
+    let closing = async {
+        stream.write_all(response.as_bytes()).await?;
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream.take(LINGER_BYTES_MAX), &mut tokio::io::sink()).await
+    };
+    // The connection ends either way.
+    let _ = timeout(LINGER, closing).await;
+}

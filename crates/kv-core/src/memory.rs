@@ -1,0 +1,166 @@
+//! How a node divides `--memory-mb`. `docs/operations.md` has the same table.
+//!
+//! The caches keep to their shares themselves. Each other use has a [`MemoryPool`], which all front ends share. The index of
+//! the keys is not part of the total, because it grows with the data and has its own limit.
+
+mod pool;
+
+pub use pool::{MemoryPool, Reservation};
+
+/// A use of the node's memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    /// The write buffers and the block cache of the store.
+    Store,
+    /// The newest entries of the log, for followers that are slightly behind.
+    EntryCache,
+    /// The newest changes of the keys, for reads and watches.
+    RecentChanges,
+    /// Requests, from their arrival until their response.
+    Requests,
+    /// Lease renewals. They have their own share, so that leases do not expire behind a backlog of writes.
+    Renewals,
+    /// The results of scans and transactions, which are reserved in advance at their largest possible size.
+    Results,
+    /// Large responses that wait for their clients.
+    Responses,
+    /// Large events that wait for the clients of watches.
+    Watches,
+    /// Everything that is limited by a count: connections, small messages, the queues to peers, and the program itself.
+    Other,
+}
+
+/// Each share with its name in the metrics, its MiB of the first GiB, and its MiB of each further GiB. Most further memory
+/// goes to the caches, because only they can use any amount.
+const SHARES: [(Share, &str, usize, usize); 9] = [
+    (Share::Store, "store", 32, 384),
+    (Share::EntryCache, "entry_cache", 8, 64),
+    (Share::RecentChanges, "recent_changes", 16, 128),
+    (Share::Requests, "requests", 192, 96),
+    (Share::Renewals, "renewals", 32, 0),
+    (Share::Results, "results", 128, 64),
+    (Share::Responses, "responses", 256, 96),
+    (Share::Watches, "watches", 128, 64),
+    (Share::Other, "other", 232, 128),
+];
+
+/// The memory limits of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryBudget {
+    mb: usize,
+    index_mb: u64,
+}
+
+impl MemoryBudget {
+    /// The default of `--memory-mb`.
+    pub const MB_DEFAULT: u64 = 1024;
+    /// The smallest `--memory-mb`.
+    pub const MB_MIN: u64 = 256;
+    /// The default of `--index-memory-mb`.
+    pub const INDEX_MB_DEFAULT: u64 = 4096;
+
+    /// Creates a budget from `--memory-mb` and `--index-memory-mb`. Each must be at most a tebibyte.
+    pub fn from_mb(mb: u64, index_mb: u64) -> MemoryBudget {
+        MemoryBudget { mb: mb as usize, index_mb }
+    }
+
+    /// Returns the size of a share.
+    pub fn bytes(self, share: Share) -> usize {
+        let (_, _, first, further) = SHARES[share as usize];
+        (first * self.mb.min(1024) + further * self.mb.saturating_sub(1024)) << 10
+    }
+
+    /// Returns the size of the index beyond which no key can be created.
+    pub fn index_bytes_max(self) -> u64 {
+        self.index_mb << 20
+    }
+}
+
+impl Default for MemoryBudget {
+    fn default() -> MemoryBudget {
+        MemoryBudget::from_mb(MemoryBudget::MB_DEFAULT, MemoryBudget::INDEX_MB_DEFAULT)
+    }
+}
+
+/// The pools of a node. Each field has the size of the [`Share`] with its name.
+#[derive(Clone, Debug)]
+pub struct Memory {
+    budget: MemoryBudget,
+    pub requests: MemoryPool,
+    pub results: MemoryPool,
+    pub responses: MemoryPool,
+    pub(crate) renewals: MemoryPool,
+    pub(crate) watches: MemoryPool,
+}
+
+/// The size of a share, for the metrics.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShareUsage {
+    pub(crate) name: &'static str,
+    pub(crate) limit_bytes: usize,
+    /// `None` if the share has no pool.
+    pub(crate) reserved_bytes: Option<usize>,
+}
+
+impl Memory {
+    /// Creates empty pools. They allocate nothing.
+    pub fn new(budget: MemoryBudget) -> Memory {
+        let pool = |share, exhausted| MemoryPool::new(budget.bytes(share), exhausted);
+        Memory {
+            budget,
+            requests: pool(
+                Share::Requests,
+                "the node's request buffers are full; retry later, or send smaller requests",
+            ),
+            results: pool(Share::Results, "the node's result buffers are full; retry later"),
+            responses: pool(Share::Responses, "the node's response buffers are full; retry later"),
+            renewals: pool(Share::Renewals, "too many lease renewals are waiting; retry later"),
+            watches: pool(
+                Share::Watches,
+                "the watches of this node wait for too many slow clients; watch at another node",
+            ),
+        }
+    }
+
+    pub(crate) fn usage(&self) -> [ShareUsage; SHARES.len()] {
+        SHARES.map(|(share, name, ..)| {
+            let pool = match share {
+                Share::Requests => Some(&self.requests),
+                Share::Renewals => Some(&self.renewals),
+                Share::Results => Some(&self.results),
+                Share::Responses => Some(&self.responses),
+                Share::Watches => Some(&self.watches),
+                Share::Store | Share::EntryCache | Share::RecentChanges | Share::Other => None,
+            };
+            ShareUsage {
+                name,
+                limit_bytes: self.budget.bytes(share),
+                reserved_bytes: pool.map(MemoryPool::reserved_bytes),
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shares_add_up_to_the_limit() {
+        assert!(SHARES.iter().enumerate().all(|(row, (share, ..))| *share as usize == row));
+        for mb in [MemoryBudget::MB_MIN, 1000, 1024, 1025, 1 << 20] {
+            let usage = Memory::new(MemoryBudget::from_mb(mb, 1)).usage();
+            assert_eq!(usage.iter().map(|share| share.limit_bytes).sum::<usize>(), (mb as usize) << 20);
+        }
+    }
+
+    #[test]
+    fn the_documentation_has_the_same_shares() {
+        let document =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations.md")).unwrap();
+        for (_, name, first, further) in SHARES {
+            assert!(document.contains(&format!("| `{name}` | {first} | {further} |")), "{name}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! A limit on the bytes that many tasks hold together. A pool only counts: the tasks allocate the memory themselves.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::error::Error;
+
+/// A number of bytes that can be reserved. Clones share it.
+///
+/// A reservation that exceeds the capacity takes the whole pool, so that every valid request can be served at any setting.
+#[derive(Clone, Debug)]
+pub struct MemoryPool {
+    /// One permit per byte.
+    permits: Arc<Semaphore>,
+    capacity_bytes: usize,
+    exhausted: &'static str,
+}
+
+/// Bytes of a [`MemoryPool`], which return to the pool on drop. The default value reserves nothing.
+#[derive(Debug, Default)]
+pub struct Reservation(Option<OwnedSemaphorePermit>);
+
+impl MemoryPool {
+    /// Creates a pool. `exhausted` is the text of its [`Error::Busy`].
+    pub fn new(capacity_bytes: usize, exhausted: &'static str) -> MemoryPool {
+        MemoryPool { permits: Arc::new(Semaphore::new(capacity_bytes)), capacity_bytes, exhausted }
+    }
+
+    /// Returns the size of the pool.
+    pub fn capacity_bytes(&self) -> usize {
+        self.capacity_bytes
+    }
+
+    /// Returns the sum of all reservations.
+    pub fn reserved_bytes(&self) -> usize {
+        self.capacity_bytes - self.permits.available_permits()
+    }
+
+    /// Reserves bytes without waiting.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] if they are not free.
+    pub fn try_reserve(&self, bytes: usize) -> Result<Reservation, Error> {
+        let mut reservation = Reservation::default();
+        self.try_resize(&mut reservation, bytes).map(|()| reservation)
+    }
+
+    /// Grows or shrinks a reservation of this pool without waiting.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] if the additional bytes are not free. The reservation is then unchanged.
+    pub fn try_resize(&self, reservation: &mut Reservation, bytes: usize) -> Result<(), Error> {
+        let Some(more @ 1..) = (self.permits_for(bytes) as usize).checked_sub(reservation.bytes()) else {
+            reservation.shrink_to(bytes);
+            return Ok(());
+        };
+        let more = self.permits.clone().try_acquire_many_owned(self.permits_for(more));
+        let more = more.map_err(|_| Error::Busy(self.exhausted))?;
+        match &mut reservation.0 {
+            Some(held) => held.merge(more),
+            None => reservation.0 = Some(more),
+        }
+        Ok(())
+    }
+
+    /// Waits until the bytes are free. Waiting tasks are served in order.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] after the timeout.
+    pub async fn reserve(&self, bytes: usize, timeout: Duration) -> Result<Reservation, Error> {
+        if bytes == 0 {
+            return Ok(Reservation::default());
+        }
+        match tokio::time::timeout(timeout, self.permits.clone().acquire_many_owned(self.permits_for(bytes))).await {
+            Ok(Ok(permits)) => Ok(Reservation(Some(permits))),
+            _ => Err(Error::Busy(self.exhausted)),
+        }
+    }
+
+    fn permits_for(&self, bytes: usize) -> u32 {
+        bytes.min(self.capacity_bytes).try_into().unwrap_or(u32::MAX)
+    }
+}
+
+impl Reservation {
+    /// Returns the number of reserved bytes.
+    pub fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+    }
+
+    /// Releases what is reserved beyond `bytes`.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        if let Some(held) = self.0.as_mut().filter(|held| held.num_permits() > bytes) {
+            drop(held.split(held.num_permits() - bytes));
+        }
+    }
+
+    /// Keeps the reservation until the last clone of the returned bytes is dropped.
+    pub fn attach(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Reserved { bytes, _reservation: self })
+    }
+}
+
+struct Reserved {
+    bytes: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Reserved {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reservation_grows_within_the_capacity_and_ends_with_its_bytes() {
+        let pool = MemoryPool::new(100, "full");
+        let (mut first, _second) = (pool.try_reserve(10).unwrap(), pool.try_reserve(40).unwrap());
+        for (bytes, outcome, reserved) in [(60, Ok(()), 100), (61, Err(Error::Busy("full")), 100), (5, Ok(()), 45)] {
+            assert_eq!((pool.try_resize(&mut first, bytes), pool.reserved_bytes()), (outcome, reserved));
+        }
+        let part = first.attach(Bytes::from("value")).slice(1..);
+        assert_eq!(pool.reserved_bytes(), 45);
+        drop(part);
+        assert_eq!(pool.reserved_bytes(), 40);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reservation_beyond_the_capacity_waits_for_the_whole_pool() {
+        let (pool, timeout) = (MemoryPool::new(100, "full"), Duration::from_secs(1));
+        let other = pool.try_reserve(1).unwrap();
+        assert_eq!(pool.reserve(1000, timeout).await.unwrap_err(), Error::Busy("full"));
+        let (whole, ()) = tokio::join!(pool.reserve(1000, timeout), async { drop(other) });
+        assert_eq!(whole.unwrap().bytes(), 100);
+    }
+}

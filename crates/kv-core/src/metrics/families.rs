@@ -1,0 +1,157 @@
+//! Encodes a [`Reading`]: the log's position, the queues, the peers and the histograms.
+
+use std::fmt;
+
+use consensus_api::Role;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, EncodeMetric, MetricEncoder, NoLabelSet, text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::info::Info;
+use prometheus_client::registry::Registry;
+use replica::Histogram;
+
+use super::format::{Format, to_classic};
+use super::{Reading, process};
+
+impl Reading {
+    /// Encodes all metrics.
+    ///
+    /// # Errors
+    /// If the encoder fails.
+    pub fn into_text(self, format: Format) -> Result<String, fmt::Error> {
+        let mut registry = Registry::default();
+        let engine = [("engine", self.status.engine_name.to_string())];
+        registry.register("quorate_engine", "The engine that runs", Info::new(engine));
+        let node = [("node", self.status.node.to_string()), ("version", env!("CARGO_PKG_VERSION").to_owned())];
+        registry.register("quorate_node", "The node's id and version", Info::new(node));
+        registry.register_collector(Box::new(self));
+        let mut text = String::new();
+        text::encode(&mut text, &registry)?;
+        Ok(match format {
+            Format::Classic => to_classic(&text),
+            Format::OpenMetrics => text,
+        })
+    }
+
+    fn encode_state(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let (status, engine) = (&self.status, &self.status.engine);
+        for (name, help, value) in [
+            ("quorate_era", "How often the engine was switched", u64::from(engine.ballot.era().0)),
+            ("quorate_is_leader", "1 if this node leads", u64::from(engine.role == Role::Leader)),
+            ("quorate_has_leader", "1 if this node knows a leader", u64::from(engine.leader.is_some())),
+            ("quorate_ballot_round", "The term, or the round of the ballot", engine.ballot.round_in_era()),
+            ("quorate_voters", "Members that vote", engine.membership.voters.len() as u64),
+            ("quorate_last_index", "The last index of the log", engine.last_index.0),
+            ("quorate_commit_index", "The last index known to be committed", engine.commit_index.0),
+            ("quorate_applied_index", "The last applied index", status.applied_index.0),
+            ("quorate_snapshot_index", "The last index that a snapshot covers", status.snapshot_index.0),
+            ("quorate_trimmed_index", "The last index removed from the log", engine.base_index.0),
+            ("quorate_log_missing_entries", "Entries in the holes of the log", self.counts.replica.holes.entries),
+            ("quorate_keys", "Keys in the store", self.keys),
+            ("quorate_revision", "The revision of the store", self.revision),
+            ("quorate_sessions", "Open sessions of the cluster", self.sessions),
+            ("quorate_watches", "Open watches of this node", self.watches),
+            ("quorate_start_timestamp_seconds", "When the node began to serve", self.start_unix_s),
+        ] {
+            gauge(encoder, name, help, value)?;
+        }
+        Ok(())
+    }
+
+    fn encode_queues(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let (replica, engine, stalls) = (&self.counts.replica, &self.status.engine, self.status.stalls);
+        let queues = [
+            ("requests", replica.pending_requests),
+            ("messages", replica.pending_messages),
+            ("disk", replica.pending_writes),
+            ("commit", engine.last_index.0.saturating_sub(engine.commit_index.0)),
+            ("apply", self.unapplied_entries()),
+        ];
+        gauges_by(encoder, "quorate_queue_length", "Items that wait in a queue", "queue", queues)?;
+        let stalls = [("engine", stalls.engine), ("disk", stalls.disk), ("applier", stalls.applier)];
+        let stalls = stalls.map(|(part, time)| (part, time.as_secs_f64()));
+        gauges_by(encoder, "quorate_stall_seconds", "How long a part has made no progress", "part", stalls)
+    }
+
+    fn encode_memory(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let limits = self.memory.iter().map(|share| (share.name, share.limit_bytes as u64));
+        gauges_by(encoder, "quorate_memory_limit_bytes", "The size of a share of --memory-mb", "share", limits)?;
+        let reserved = self.memory.iter().filter_map(|share| Some((share.name, share.reserved_bytes? as u64)));
+        gauges_by(encoder, "quorate_memory_reserved_bytes", "The part of a share that is reserved", "share", reserved)
+    }
+
+    fn encode_peers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let connected = self.peers().map(|peer| (peer, u64::from(self.is_connected(peer))));
+        gauges_by(encoder, "quorate_peer_connected", "1 if connected in both directions", "peer", connected)?;
+        let times = self.peers().filter_map(|peer| Some((peer, self.round_trip(peer)?.as_secs_f64())));
+        gauges_by(encoder, "quorate_peer_round_trip_seconds", "QUIC's smoothed round-trip time", "peer", times)?;
+        let lags = self.peers().filter_map(|peer| Some((peer, self.lag_entries(peer)?)));
+        gauges_by(encoder, "quorate_peer_lag_entries", "At a leader: committed entries that a peer lacks", "peer", lags)
+    }
+
+    fn encode_durations(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let replica = &self.counts.replica;
+        for (name, help, durations) in [
+            ("quorate_log_sync_duration_seconds", "Time to write and sync a batch", &replica.sync_durations),
+            ("quorate_apply_duration_seconds", "Time to apply a batch of entries", &replica.apply_durations),
+        ] {
+            histogram(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?, durations)?;
+        }
+        let (name, help) = ("quorate_request_duration_seconds", "Time from a request's arrival to its response");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        let value = |variant: &dyn fmt::Debug| format!("{variant:?}").to_lowercase();
+        for ((interface, operation, outcome), durations) in &self.requests {
+            let labels =
+                [("interface", value(interface)), ("operation", value(operation)), ("outcome", value(outcome))];
+            histogram(family.encode_family(&labels)?, durations)?;
+        }
+        Ok(())
+    }
+}
+
+impl Collector for Reading {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        self.encode_state(&mut encoder)?;
+        self.encode_queues(&mut encoder)?;
+        self.encode_memory(&mut encoder)?;
+        self.encode_peers(&mut encoder)?;
+        self.encode_durations(&mut encoder)?;
+        encode_process(&mut encoder)?;
+        self.counts.encode(encoder)
+    }
+}
+
+fn encode_process(encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    gauge(encoder, "process_open_fds", "Open files and sockets", process::open_files().unwrap_or(0))?;
+    gauge(encoder, "process_max_fds", "The limit of open files", process::open_files_max().unwrap_or(u64::MAX))?;
+    let metric = encoder.encode_descriptor("process_cpu_seconds", "CPU time used", None, MetricType::Counter)?;
+    ConstCounter::new(process::cpu_seconds()).encode(metric)
+}
+
+fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> fmt::Result {
+    let value = i64::try_from(value).unwrap_or(i64::MAX);
+    encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
+}
+
+/// Returns a gauge for each value of one label.
+fn gauges_by(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    label: &str,
+    values: impl IntoIterator<Item = (impl ToString, impl EncodeGaugeValue)>,
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for (key, value) in values {
+        family.encode_family(&[(label, key.to_string())])?.encode_gauge(&value)?;
+    }
+    Ok(())
+}
+
+fn histogram(mut metric: MetricEncoder<'_>, durations: &Histogram) -> fmt::Result {
+    // The encoder writes the largest number as `+Inf`.
+    let bounds = Histogram::BOUNDS_US.into_iter().map(|micros| f64::from(micros) / 1e6).chain([f64::MAX]);
+    let buckets: Vec<(f64, u64)> = bounds.zip(durations.buckets).collect();
+    metric.encode_histogram::<NoLabelSet>(durations.sum.as_secs_f64(), durations.count(), &buckets, None)
+}

@@ -1,0 +1,116 @@
+//! The durations of client requests, by interface, operation and outcome. Clients cannot create label values.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use replica::Histogram;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interface {
+    Http,
+    Quic,
+    Etcd,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Operation {
+    Get,
+    Scan,
+    Put,
+    Append,
+    Delete,
+    Txn,
+    Session,
+    /// The start of a watch.
+    Watch,
+    /// Status and administration.
+    Other,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Outcome {
+    Ok,
+    /// The request is invalid or not allowed, or its condition does not hold.
+    Rejected,
+    /// A limit or the quota is reached.
+    Limited,
+    Unavailable,
+    Unknown,
+    Error,
+    /// The client left before the response.
+    Cancelled,
+}
+
+impl Outcome {
+    /// Returns the outcome of an HTTP status. The error codes of the client protocol also have a status.
+    pub fn of_status(status: u16) -> Outcome {
+        match status {
+            ..400 => Outcome::Ok,
+            429 | 507 => Outcome::Limited,
+            503 => Outcome::Unavailable,
+            504 => Outcome::Unknown,
+            400..=499 | 501 => Outcome::Rejected,
+            _ => Outcome::Error,
+        }
+    }
+
+    /// Returns whether the service is the cause, and not the client.
+    pub(crate) fn is_failure(self) -> bool {
+        !matches!(self, Outcome::Ok | Outcome::Rejected | Outcome::Cancelled)
+    }
+}
+
+/// The labels of a histogram. Their values are the variants' names in lower case.
+pub type Series = (Interface, Operation, Outcome);
+
+#[derive(Debug)]
+pub(crate) struct RequestDurations(Mutex<BTreeMap<Series, Histogram>>);
+
+impl Default for RequestDurations {
+    /// Creates the most common series at once. The other series appear with their first request.
+    fn default() -> RequestDurations {
+        let common = |interface| [Operation::Get, Operation::Put].map(|operation| (interface, operation, Outcome::Ok));
+        let series = [Interface::Http, Interface::Quic].into_iter().flat_map(common);
+        RequestDurations(Mutex::new(series.map(|series| (series, Histogram::default())).collect()))
+    }
+}
+
+impl RequestDurations {
+    pub(crate) fn record(&self, requests: impl IntoIterator<Item = (Series, Duration)>) {
+        let mut histograms = self.0.lock();
+        for (series, duration) in requests {
+            histograms.entry(series).or_default().record(duration);
+        }
+    }
+
+    pub(crate) fn read(&self) -> BTreeMap<Series, Histogram> {
+        self.0.lock().clone()
+    }
+}
+
+/// Records a request on drop: a server drops the handler if the client leaves.
+pub struct Timer<'a> {
+    durations: &'a RequestDurations,
+    interface: Interface,
+    operation: Operation,
+    outcome: Outcome,
+    since: Instant,
+}
+
+impl Timer<'_> {
+    pub(super) fn start(durations: &RequestDurations, interface: Interface, operation: Operation) -> Timer<'_> {
+        Timer { durations, interface, operation, outcome: Outcome::Cancelled, since: Instant::now() }
+    }
+
+    /// Records the request with this outcome.
+    pub fn stop(mut self, outcome: Outcome) {
+        self.outcome = outcome;
+    }
+}
+
+impl Drop for Timer<'_> {
+    fn drop(&mut self) {
+        self.durations.record([((self.interface, self.operation, self.outcome), self.since.elapsed())]);
+    }
+}

@@ -1,0 +1,256 @@
+//! Reads the state machine for clients.
+//!
+//! ```text
+//!   barrier ─▶ permissions ─▶ in memory? ─ yes ─▶ the result, on the caller's thread
+//!                                 └─ no ─▶ a queue ─▶ a thread that may wait for the disk
+//! ```
+//!
+//! A read is linearizable if it follows a barrier. Permissions are checked after the barrier, so that a revocation which was
+//! acknowledged before the read applies to it.
+
+mod queue;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use consensus_api::{Data, NodeId};
+use kv_api::mvcc::{EventPage, EventQuery, LeaseId, LeaseInfo, Op, Rejection, Reply};
+use kv_api::protocol::Consistency;
+use kv_api::{CommandError, Item, KeyRange, KvLimits, Quantity, ScanPage, SessionId, SessionPage};
+use kv_machine::{KvError, KvReader, ScanLimits};
+
+use crate::auth::{Auth, Need, Permissions, Principal};
+use crate::backend::Backend;
+use crate::error::Error;
+use queue::ReadQueue;
+
+/// The maximum number of items in a page of a scan, or of the list of sessions.
+pub const PAGE_ITEMS_MAX: u64 = 1000;
+/// The maximum number of reads of single keys that go to a thread together. Each may return a megabyte.
+const KEY_BATCH_MAX: usize = 32;
+
+/// Serves the reads of all front ends.
+///
+/// # Errors
+/// Besides the errors that a method names, a read fails with [`Error::Busy`] if too many reads wait, with
+/// [`Error::Stopping`] if the node stops or installs a snapshot, and with an internal error if the tables are damaged.
+pub struct Reader {
+    backend: Arc<Backend>,
+    auth: Arc<Auth>,
+    keys: ReadQueue,
+    ranges: ReadQueue,
+    events: ReadQueue,
+    /// Short reads that only wait for the state machine. Lease renewals need them, so they do not queue behind ranges.
+    state: ReadQueue,
+    live_event_reads: AtomicU64,
+}
+
+/// The result of [`Reader::try_get`].
+#[derive(Debug)]
+pub enum Lookup {
+    /// The item of the key, if the key exists.
+    Found(Option<Item>),
+    /// The read has to wait. Pass it to [`Reader::finish_gets`].
+    Pending(PendingGet),
+}
+
+/// A permitted read of a key whose value is not in memory.
+#[derive(Debug)]
+pub struct PendingGet {
+    key: Data,
+    /// An upper bound for the size of the value.
+    pub value_bytes: usize,
+}
+
+impl Reader {
+    pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>) -> Reader {
+        let [keys, ranges, events, state] =
+            [KEY_BATCH_MAX, 1, 1, 1].map(|batch_max| ReadQueue::new(backend.kv.clone(), batch_max));
+        Reader { backend, auth, keys, ranges, events, state, live_event_reads: AtomicU64::new(0) }
+    }
+
+    /// Waits until a read has the given consistency.
+    ///
+    /// # Errors
+    /// If no quorum confirms the leader in time.
+    pub async fn barrier(&self, consistency: Consistency, timeout: Duration) -> Result<(), Error> {
+        self.backend.barrier(consistency, timeout).await
+    }
+
+    /// Like a linearizable [`Reader::barrier`], for callers without a timeout of their own. All of them share one barrier at
+    /// a time.
+    ///
+    /// # Errors
+    /// As [`Reader::barrier`], within two request timeouts.
+    pub async fn shared_barrier(&self) -> Result<(), Error> {
+        self.backend.shared_barrier().await
+    }
+
+    /// Returns the current revision, which is zero for a blank store. A later read sees at least this revision.
+    pub fn revision(&self) -> u64 {
+        self.backend.kv.revision()
+    }
+
+    /// Returns the item of a key.
+    ///
+    /// # Errors
+    /// [`Error::Auth`].
+    pub async fn get(&self, principal: &Principal, key: Data) -> Result<Option<Item>, Error> {
+        let permissions =
+            self.auth.permissions_for(principal, &|permissions| permissions.check(Need::Get(&key))).await?;
+        match self.try_get(&permissions, key)? {
+            Lookup::Found(item) => Ok(item),
+            Lookup::Pending(get) => self.finish_gets(vec![get]).await?.remove(0),
+        }
+    }
+
+    /// Like [`Reader::get`], but never waits.
+    ///
+    /// # Errors
+    /// [`Error::Auth`].
+    pub fn try_get(&self, permissions: &Permissions, key: Data) -> Result<Lookup, Error> {
+        permissions.check(Need::Get(&key))?;
+        Ok(match self.backend.kv.get_recent(&key) {
+            Ok(item) => Lookup::Found(item),
+            Err(value_bytes) => Lookup::Pending(PendingGet { key, value_bytes }),
+        })
+    }
+
+    /// Reads these keys together, and returns a result for each.
+    pub async fn finish_gets(&self, gets: Vec<PendingGet>) -> Result<Vec<Result<Option<Item>, Error>>, Error> {
+        let found: Vec<_> = self.keys.run(move |kv| gets.iter().map(|get| kv.get(&get.key)).collect()).await?;
+        Ok(found.into_iter().map(|found| found.map_err(|error| self.backend.machine_error(error))).collect())
+    }
+
+    /// Limits the bounds of a range to the longest key, plus the byte that makes the next key.
+    ///
+    /// # Errors
+    /// [`CommandError::TooLarge`].
+    pub fn check_range(&self, range: &KeyRange) -> Result<(), CommandError> {
+        let longest = range.start.len().max(range.end.as_ref().map_or(0, |end| end.len()));
+        Quantity::KeyBytes
+            .check(longest, self.backend.settings.limits.key_bytes_max.min(KvLimits::APPLIED.key_bytes_max) + 1)
+    }
+
+    /// Returns the maximum size of the items in a page of a scan.
+    pub fn page_bytes_max(&self) -> usize {
+        ScanLimits::default().bytes_max
+    }
+
+    /// Returns the first items of a range: at least one if there is any, and at most `limit` and [`PAGE_ITEMS_MAX`].
+    ///
+    /// # Errors
+    /// [`Error::Command`], [`Error::Auth`].
+    pub async fn scan(&self, principal: &Principal, range: KeyRange, limit: u64) -> Result<ScanPage, Error> {
+        self.check_range(&range)?;
+        self.auth.authorize(principal, Need::Range(&range)).await?;
+        let limits = ScanLimits { items_max: page_items(limit), ..ScanLimits::default() };
+        self.ranges.run(move |kv| kv.scan(&range, limits)).await?.map_err(|error| self.backend.machine_error(error))
+    }
+
+    /// Returns a page of the open sessions that follow `after`. The caller checks that the client is an admin.
+    pub async fn sessions(&self, after: Option<SessionId>, limit: u64) -> Result<SessionPage, Error> {
+        self.ranges.run(move |kv| kv.open_sessions(after, page_items(limit))).await
+    }
+}
+
+/// Multi-version reads. Locks and elections are built from several of them, so the caller checks the permissions before it
+/// sends a result.
+impl Reader {
+    /// Executes an operation without writes, all of it on one state.
+    ///
+    /// # Errors
+    /// [`Error::Mvcc`].
+    pub async fn execute(&self, op: &Op) -> Result<Reply, Error> {
+        if let Some(reply) = self.backend.kv.read_recent(op) {
+            return Ok(reply);
+        }
+        let is_key = matches!(op, Op::Range(range) if range.revision == 0 && range.keys.single_key().is_some());
+        let (queue, op) = (if is_key { &self.keys } else { &self.ranges }, op.clone());
+        // Box this future, to keep the futures of reads from memory small.
+        Box::pin(self.run(queue, move |kv| kv.read(&op))).await
+    }
+
+    /// Returns a page of events.
+    ///
+    /// # Errors
+    /// [`Error::Mvcc`] if the first revision is compacted, or a revision is too large.
+    pub async fn events(&self, query: EventQuery) -> Result<EventPage, Error> {
+        self.run(&self.events, move |kv| kv.events(&query)).await
+    }
+
+    /// Like [`Reader::events`], but also returns compacted events while the node still has them. A node may apply changes
+    /// together with their compaction, which must not cancel a watch that has caught up.
+    pub(crate) async fn live_events(&self, query: EventQuery) -> Result<EventPage, Error> {
+        self.live_event_reads.fetch_add(1, Ordering::Relaxed);
+        match self.backend.kv.events_recent(&query) {
+            Some(page) => Ok(page),
+            None => self.run(&self.events, move |kv| kv.live_events(&query)).await,
+        }
+    }
+
+    /// Returns how many pages of events the feed and the lagging watches have read.
+    pub fn live_event_reads(&self) -> u64 {
+        self.live_event_reads.load(Ordering::Relaxed)
+    }
+
+    /// Returns a hash of the keys as they were at this revision.
+    ///
+    /// # Errors
+    /// [`Error::Mvcc`] if the revision is compacted or in the future.
+    pub async fn hash_at(&self, revision: u64) -> Result<u64, Error> {
+        let revision = revision.try_into().unwrap_or(i64::MAX);
+        self.run(&self.ranges, move |kv| kv.hash_at(revision)).await
+    }
+
+    /// Returns the revision of the last compaction, if any.
+    pub fn compacted(&self) -> Option<u64> {
+        self.backend.kv.compacted()
+    }
+
+    /// Returns the etcd client URL of each current member that has published one.
+    pub fn client_urls(&self) -> BTreeMap<NodeId, String> {
+        self.backend.kv.client_urls()
+    }
+
+    /// Looks up a lease. After a change of leader, the remaining time is the full time to live.
+    pub async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error> {
+        let engine = self.backend.log.status().engine;
+        let (expiry, mut lease) = self.state(move |kv| (kv.lease_expiry(), kv.lease(id, with_keys))).await?;
+        // The new leader's first `Expire` is still to come. In Raft, a follower's ballot names its vote, not its leader.
+        if let (Some(expiry), Some(lease)) = (expiry, &mut lease)
+            && (expiry.leader.round < engine.ballot.round || engine.leader.is_some_and(|id| id != expiry.leader.node))
+        {
+            lease.remaining_ms = 1000 * lease.granted_s;
+        }
+        Ok(lease)
+    }
+
+    /// Returns the ids of all leases.
+    pub async fn leases(&self) -> Result<Vec<LeaseId>, Error> {
+        self.state(|kv| kv.leases()).await
+    }
+
+    /// Makes a short read that may wait for the state machine, but not for the disk.
+    pub(crate) async fn state<R: Send + 'static>(
+        &self,
+        read: impl FnOnce(&KvReader) -> R + Send + 'static,
+    ) -> Result<R, Error> {
+        self.state.run(read).await
+    }
+
+    async fn run<R: Send + 'static>(
+        &self,
+        queue: &ReadQueue,
+        read: impl FnOnce(&KvReader) -> Result<Result<R, Rejection>, KvError> + Send + 'static,
+    ) -> Result<R, Error> {
+        Ok(queue.run(read).await?.map_err(|error| self.backend.machine_error(error))??)
+    }
+}
+
+fn page_items(limit: u64) -> usize {
+    // The cast is exact.
+    limit.clamp(1, PAGE_ITEMS_MAX) as usize
+}

@@ -1,0 +1,120 @@
+//! Runs reads that may wait for the disk or for a large revision on threads that may block.
+//!
+//! Most reads of a single key take less time than waking another thread, so reads that are ready together can go to that
+//! thread as one batch.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use kv_machine::KvReader;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::error::Error;
+
+const WAITING_MAX: usize = 65_536;
+/// The maximum number of batches in progress. Each takes a thread, and its results may take megabytes.
+const WORKERS_MAX: usize = 4;
+
+/// A read. It returns the function that delivers its result, which runs on the runtime again: that costs one wake-up for the
+/// whole batch.
+type Read = Box<dyn FnOnce(&KvReader) -> Box<dyn FnOnce() + Send> + Send>;
+
+#[derive(Clone)]
+pub(super) struct ReadQueue(Arc<Shared>);
+
+struct Shared {
+    kv: KvReader,
+    batch_max: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    waiting: VecDeque<Read>,
+    workers: usize,
+}
+
+impl ReadQueue {
+    pub(super) fn new(kv: KvReader, batch_max: usize) -> ReadQueue {
+        ReadQueue(Arc::new(Shared { kv, batch_max, state: Mutex::default() }))
+    }
+
+    /// Runs a read. If the future is dropped before the read begins, the read is skipped.
+    pub(super) async fn run<R: Send + 'static>(
+        &self,
+        read: impl FnOnce(&KvReader) -> R + Send + 'static,
+    ) -> Result<R, Error> {
+        let (sender, result) = oneshot::channel();
+        self.push(Box::new(move |kv| {
+            let result = (!sender.is_closed()).then(|| read(kv));
+            // The client may be gone.
+            Box::new(move || drop(result.map(|result| sender.send(result))))
+        }))?;
+        result.await.map_err(|_| Error::stopping())
+    }
+
+    fn push(&self, read: Read) -> Result<(), Error> {
+        let mut state = self.0.state.lock();
+        if state.waiting.len() == WAITING_MAX {
+            return Err(Error::Busy("too many reads wait for the disk; retry later"));
+        }
+        let begins_batch = state.waiting.len().is_multiple_of(self.0.batch_max);
+        state.waiting.push_back(read);
+        if begins_batch && state.workers < WORKERS_MAX {
+            state.workers += 1;
+            drop(state);
+            tokio::spawn(self.clone().work());
+        }
+        Ok(())
+    }
+
+    async fn work(self) {
+        while let Some(batch) = self.next_batch() {
+            let shared = self.0.clone();
+            let reading = tokio::task::spawn_blocking(move || batch.into_iter().map(|read| read(&shared.kv)).collect());
+            // The task fails only if the node stops.
+            let deliveries: Vec<_> = reading.await.unwrap_or_default();
+            deliveries.into_iter().for_each(|deliver| deliver());
+        }
+    }
+
+    /// Takes the next batch. If there is none, the worker must end.
+    fn next_batch(&self) -> Option<Vec<Read>> {
+        let mut state = self.0.state.lock();
+        let count = state.waiting.len().min(self.0.batch_max);
+        state.workers -= usize::from(count == 0);
+        (count > 0).then(|| state.waiting.drain(..count).collect())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use futures_util::FutureExt;
+    use futures_util::future::try_join_all;
+
+    use super::*;
+    use crate::testing::FakeLog;
+
+    #[tokio::test]
+    async fn each_read_of_several_batches_gets_its_own_result() {
+        let queue = ReadQueue::new(FakeLog::alone().kv.clone(), 8);
+        for count in [1, WORKERS_MAX * 8 + 1, 1] {
+            let results = try_join_all((0..count).map(|number| queue.run(move |_| number))).await.unwrap();
+            assert_eq!(results, Vec::from_iter(0..count));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_read_is_skipped() {
+        let (queue, ran) = (ReadQueue::new(FakeLog::alone().kv.clone(), 8), Arc::new(Mutex::new(Vec::new())));
+        let read = |name| {
+            let ran = ran.clone();
+            queue.run(move |_| ran.lock().push(name))
+        };
+        assert!(read("cancelled").now_or_never().is_none());
+        read("awaited").await.unwrap();
+        assert_eq!(*ran.lock(), ["awaited"]);
+    }
+}

@@ -1,0 +1,140 @@
+//! Connects the parts of the service.
+
+use std::sync::Arc;
+
+use consensus_api::ReplicatedLog;
+use kv_machine::KvReader;
+use tokio::sync::watch;
+
+use crate::admin::{Admin, Backups};
+use crate::auth::Auth;
+use crate::backend::{Backend, Peers, Settings};
+use crate::certificates::Certificates;
+use crate::memory::Memory;
+use crate::metrics::{CountsSource, Metrics};
+use crate::read::Reader;
+use crate::space::{Disk, SpaceMonitor};
+use crate::status::Status;
+use crate::tasks::{lease_expiry, membership_monitor, publish};
+use crate::watch::{RevisionSignal, Watches};
+use crate::write::{MvccWriter, Writer};
+
+/// What a service is made of.
+pub struct Parts {
+    /// The log whose state machine is a [`KvMachine`](kv_machine::KvMachine).
+    pub log: Arc<dyn ReplicatedLog>,
+    /// The reader of that state machine.
+    pub kv: KvReader,
+    /// The signal to which that state machine announces its revisions.
+    pub revisions: RevisionSignal,
+    pub peers: Arc<dyn Peers>,
+    /// `None` for a store in memory.
+    pub disk: Option<Arc<dyn Disk>>,
+    /// `None` if the store has no snapshots that can be downloaded.
+    pub backups: Option<Arc<dyn Backups>>,
+    pub certificates: Certificates,
+    pub counts: CountsSource,
+    pub settings: Settings,
+}
+
+/// The key-value service of one node, for any engine and store.
+pub struct Service {
+    pub(crate) backend: Arc<Backend>,
+    pub(crate) space: Arc<SpaceMonitor>,
+    pub(crate) writer: Arc<Writer>,
+    auth: Arc<Auth>,
+    reader: Arc<Reader>,
+    watches: Arc<Watches>,
+    admin: Admin,
+    status: Status,
+    metrics: Arc<Metrics>,
+    memory: Memory,
+}
+
+impl Service {
+    /// Creates the service. It starts no task: see [`Service::run`].
+    pub fn new(parts: Parts) -> Service {
+        let Parts { log, kv, revisions, peers, disk, backups, certificates, counts, settings } = parts;
+        let memory = Memory::new(settings.memory);
+        let backend = Arc::new(Backend::new(log, kv, peers, settings));
+        let space = Arc::new(SpaceMonitor::new(backend.clone(), disk));
+        let auth = Arc::new(Auth::new(backend.clone(), certificates.clone()));
+        let reader = Arc::new(Reader::new(backend.clone(), auth.clone()));
+        let writer = Arc::new(Writer::new(backend.clone(), auth.clone(), reader.clone(), space.clone()));
+        let watches =
+            Arc::new(Watches::new(backend.clone(), auth.clone(), reader.clone(), revisions, memory.watches.clone()));
+        let admin = Admin::new(backend.clone(), auth.clone(), space.clone(), backups);
+        let status = Status::new(backend.clone(), space.clone(), certificates.clone());
+        let metrics =
+            Metrics::new(backend.clone(), space.clone(), watches.clone(), memory.clone(), certificates, counts);
+        Service { backend, space, writer, auth, reader, watches, admin, status, metrics: Arc::new(metrics), memory }
+    }
+
+    /// Does the node's own work until it is dropped: it monitors the space, expires leases, records the history, and keeps
+    /// `etcd_url` published. With `wants_vote`, a learner that has never voted requests its promotion.
+    pub async fn run(&self, wants_vote: bool, etcd_url: Option<String>) {
+        tokio::join!(
+            self.space.run(),
+            self.metrics.record_history(),
+            membership_monitor::run(&self.backend, wants_vote),
+            lease_expiry::run(&self.backend, &self.writer),
+            publish::run(&self.backend, &self.writer, etcd_url),
+        );
+    }
+
+    /// Returns the interface for writes.
+    pub fn write(&self) -> &Writer {
+        &self.writer
+    }
+
+    /// Starts the batching of multi-version writes on the current runtime. It ends when the result is dropped.
+    pub fn start_mvcc_writer(&self) -> MvccWriter {
+        MvccWriter::start(self.writer.clone(), &self.memory)
+    }
+
+    /// Returns the interface for reads.
+    pub fn read(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// Returns the interface for watches.
+    pub fn watch(&self) -> &Arc<Watches> {
+        &self.watches
+    }
+
+    /// Returns the interface for administration.
+    pub fn admin(&self) -> &Admin {
+        &self.admin
+    }
+
+    /// Returns the state of this node.
+    pub fn status(&self) -> &Status {
+        &self.status
+    }
+
+    /// Returns the interface for credentials, permissions and users.
+    pub fn auth(&self) -> &Auth {
+        &self.auth
+    }
+
+    /// Returns the pools for the buffers of front ends.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    /// Returns the measurements of this node.
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// Returns the settings that the service was created with.
+    pub fn settings(&self) -> &Settings {
+        &self.backend.settings
+    }
+
+    /// Returns the reason why the node must stop, which is `None` until there is one. The service sets it if the tables are
+    /// damaged.
+    pub fn failure(&self) -> &watch::Sender<Option<String>> {
+        &self.backend.failure
+    }
+}

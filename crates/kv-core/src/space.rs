@@ -1,0 +1,252 @@
+//! Monitors the quota, the size of the index and the free disk space: warns early, and rejects growth while deletions fit.
+//!
+//! ```text
+//!   80 % used ──▶ warning
+//!   a limit is reached ─▶ writes that would exceed it get `no_space`; all else goes on
+//!   disk nearly full ──▶ reclaim: trim the log, compact ──▶ puts are accepted again
+//! ```
+//!
+//! The node that receives a write decides, before it proposes it. So nodes with different quotas and disks apply the same
+//! entries, and writes in flight may exceed the quota.
+
+mod defragment;
+mod disk;
+mod reclaim;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::backend::Backend;
+use crate::error::{BoxError, NoSpace};
+use defragment::Defragmenter;
+
+pub use disk::{Disk, DiskSpace};
+
+const WARNING_PERCENT: u64 = 80;
+/// A warning is repeated this often while its cause lasts.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+/// The disk is measured again before writes at this rate could fill it, within the two limits below.
+const BYTES_PER_MS_MAX: u64 = 1 << 20;
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// How much of its limits the state uses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The bytes that count towards the quota.
+    pub items_bytes: u64,
+    /// The approximate memory of the index of all keys.
+    pub index_bytes: u64,
+}
+
+/// What a write that stores something may add to the state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Growth {
+    pub(crate) adds_bytes: bool,
+    pub(crate) adds_key: bool,
+}
+
+impl Growth {
+    pub(crate) const NEW_KEY: Growth = Growth { adds_bytes: true, adds_key: true };
+}
+
+/// What a node may use, and the latest measurement of its disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Space {
+    /// The maximum total size of all keys and values.
+    pub quota_bytes: Option<u64>,
+    /// The size of the index beyond which no key is created.
+    pub index_bytes_max: Option<u64>,
+    /// The latest measurement. It is all zero for a store in memory.
+    pub disk: DiskSpace,
+    pub is_disk_full: bool,
+}
+
+impl Space {
+    /// Checks that a new key can be stored.
+    ///
+    /// # Errors
+    /// The limit that is reached.
+    pub fn check(&self, usage: Usage) -> Result<(), NoSpace> {
+        self.check_growth(usage, Growth::NEW_KEY)
+    }
+
+    /// Checks that a write can be stored. A full disk rejects even a smaller value, because the log and the history keep it
+    /// beside the old one.
+    pub(crate) fn check_growth(&self, usage: Usage, growth: Growth) -> Result<(), NoSpace> {
+        if let Some(bytes) = self.quota_bytes.filter(|bytes| growth.adds_bytes && usage.items_bytes >= *bytes) {
+            return Err(NoSpace::Quota { mb: bytes >> 20 });
+        }
+        if let Some(bytes) = self.index_bytes_max.filter(|bytes| growth.adds_key && usage.index_bytes > *bytes) {
+            return Err(NoSpace::Index { mb: bytes >> 20 });
+        }
+        if self.is_disk_full { Err(NoSpace::Disk { mb: self.disk.available_bytes >> 20 }) } else { Ok(()) }
+    }
+
+    /// Records a measurement. A full disk needs more than the minimum free space to accept writes again, or the next
+    /// write would fill it.
+    fn record(&mut self, disk: DiskSpace) {
+        let extra_bytes = if self.is_disk_full { disk.margin_bytes / 4 } else { 0 };
+        self.is_disk_full = disk.available_bytes < disk.required_bytes + extra_bytes;
+        self.disk = disk;
+    }
+
+    /// Returns how much may be written until the disk counts as full.
+    fn free_bytes(&self) -> u64 {
+        self.disk.available_bytes.saturating_sub(self.disk.required_bytes)
+    }
+
+    /// Returns the disk usage in percent. The required space does not count as free, so that the warning comes before
+    /// the first rejection on any disk.
+    fn disk_percent(&self) -> u64 {
+        let used_bytes = self.disk.size_bytes.saturating_sub(self.disk.available_bytes);
+        percent(used_bytes, used_bytes + self.free_bytes())
+    }
+}
+
+fn percent(part: u64, whole: u64) -> u64 {
+    part.saturating_mul(100).checked_div(whole).unwrap_or(0)
+}
+
+/// Keeps the [`Space`] of a node up to date.
+pub(crate) struct SpaceMonitor {
+    backend: Arc<Backend>,
+    /// `None` for a store in memory.
+    disk: Option<Arc<dyn Disk>>,
+    pub(crate) latest: watch::Sender<Space>,
+    defragmenter: Defragmenter,
+}
+
+impl SpaceMonitor {
+    pub(crate) fn new(backend: Arc<Backend>, disk: Option<Arc<dyn Disk>>) -> SpaceMonitor {
+        let (quota_bytes, index_bytes_max) = (backend.settings.quota_bytes, backend.settings.memory.index_bytes_max());
+        let space = Space { quota_bytes, index_bytes_max: Some(index_bytes_max), ..Space::default() };
+        SpaceMonitor { backend, disk, latest: watch::Sender::new(space), defragmenter: Defragmenter::default() }
+    }
+
+    pub(crate) fn space(&self) -> Space {
+        *self.latest.borrow()
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        Usage { items_bytes: self.backend.kv.items_bytes(), index_bytes: self.backend.kv.index_bytes() as u64 }
+    }
+
+    /// Measures, warns and reclaims until it is dropped.
+    pub(crate) async fn run(&self) {
+        let reclaiming = async {
+            if let Some(disk) = &self.disk {
+                reclaim::run(self, disk).await;
+            }
+        };
+        tokio::join!(self.measure(), reclaiming);
+    }
+
+    async fn measure(&self) {
+        let (mut warnings, mut failure) = (Warnings::default(), Warning::default());
+        loop {
+            let mut pause = CHECK_INTERVAL_MAX;
+            if let Some(disk) = &self.disk {
+                match on_disk(disk, |disk| disk.check_space()).await {
+                    Ok(found) => self.latest.send_modify(|space| space.record(found)),
+                    Err(error) if failure.is_due() => tracing::warn!(%error, "cannot measure the disk"),
+                    Err(_) => {}
+                }
+                pause = Duration::from_millis(self.space().free_bytes() / BYTES_PER_MS_MAX);
+            }
+            warnings.log(&self.space(), self.usage());
+            tokio::time::sleep(pause.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)).await;
+        }
+    }
+}
+
+/// Runs `work` on a thread that may block.
+async fn on_disk<R: Send + 'static>(
+    disk: &Arc<dyn Disk>,
+    work: impl FnOnce(&dyn Disk) -> Result<R, BoxError> + Send + 'static,
+) -> Result<R, BoxError> {
+    let disk = disk.clone();
+    let done = tokio::task::spawn_blocking(move || work(&*disk)).await;
+    done.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+}
+
+/// When a warning was last logged.
+#[derive(Default)]
+struct Warning(Option<Instant>);
+
+impl Warning {
+    fn is_due(&mut self) -> bool {
+        let is_due = self.0.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
+        if is_due {
+            self.0 = Some(Instant::now());
+        }
+        is_due
+    }
+}
+
+#[derive(Default)]
+struct Warnings {
+    quota: Warning,
+    index: Warning,
+    disk: Warning,
+    is_rejecting: bool,
+}
+
+impl Warnings {
+    fn log(&mut self, space: &Space, usage: Usage) {
+        let index_percent = percent(usage.index_bytes, space.index_bytes_max.unwrap_or(0));
+        if index_percent >= WARNING_PERCENT && self.index.is_due() {
+            tracing::warn!(
+                percent = index_percent,
+                "the index is nearly full; delete keys, or raise --index-memory-mb"
+            );
+        }
+        let percent = percent(usage.items_bytes, space.quota_bytes.unwrap_or(0));
+        if percent >= WARNING_PERCENT && self.quota.is_due() {
+            tracing::warn!(percent, "the quota is nearly reached; delete keys, or raise --quota-mb");
+        }
+        let (percent, free_mb) = (space.disk_percent(), space.free_bytes() >> 20);
+        if percent >= WARNING_PERCENT && self.disk.is_due() {
+            tracing::warn!(percent, free_mb, "the disk is filling up; delete keys, or free space on it");
+        }
+        let outcome = space.check(usage);
+        match (std::mem::replace(&mut self.is_rejecting, outcome.is_err()), outcome) {
+            (false, Err(reason)) => tracing::warn!(%reason, "puts and appends are rejected"),
+            (true, Ok(())) => tracing::info!("puts and appends are accepted again"),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(size_mb: u64, available_mb: u64) -> DiskSpace {
+        let (size_bytes, available_bytes) = (size_mb << 20, available_mb << 20);
+        DiskSpace { size_bytes, available_bytes, margin_bytes: 96 << 20, required_bytes: 100 << 20 }
+    }
+
+    #[test]
+    fn a_large_disk_that_is_95_percent_used_causes_only_a_warning() {
+        let mut space = Space::default();
+        space.record(disk(100_000, 5_000));
+        assert_eq!((space.disk_percent(), space.check(Usage::default())), (95, Ok(())));
+    }
+
+    #[test]
+    fn a_small_disk_causes_a_warning_first_and_needs_extra_space_once_it_was_full() {
+        let mut space = Space::default();
+        for (available_mb, percent, is_full) in [(160, 80, false), (99, 100, true), (115, 95, true), (130, 90, false)] {
+            space.record(disk(400, available_mb));
+            assert_eq!(
+                (space.disk_percent(), space.check(Usage::default()).is_err()),
+                (percent, is_full),
+                "{available_mb}"
+            );
+        }
+    }
+}

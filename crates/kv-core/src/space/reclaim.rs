@@ -1,0 +1,158 @@
+//! Reclaims disk space. A deleted value stays in the log, the change log, the snapshots and the tables' files until
+//! later writes displace it, and a full disk accepts no such writes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::{EngineStatus, LogIndex, NodeId, ReadMode, ReplicatedLog};
+use tokio::time::{Instant, sleep};
+
+use super::{Disk, DiskSpace, SpaceMonitor, Warning, defragment, on_disk};
+use crate::error::BoxError;
+
+/// The shortest time between two rounds.
+const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// The shortest time between two compactions, unless the items have shrunk by [`DELETED_BYTES_MIN`].
+const IDLE_PAUSE: Duration = Duration::from_secs(60);
+const DELETED_BYTES_MIN: u64 = 1 << 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a leader keeps entries for a member. Afterwards the member needs a snapshot, for which its disk may have no
+/// space.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The free space needed for a snapshot, or to rewrite one file of values.
+const FREE_BYTES_MIN: u64 = 48 << 20;
+/// The maximum number of steps in which one round rewrites values.
+const STEPS_MAX: usize = 1000;
+
+/// The members that a leader has waited for in vain, with their progress at that time.
+type Lagging = BTreeMap<NodeId, LogIndex>;
+
+/// When to compact: once the disk is full, after deletes, and otherwise rarely. A later round may free more, for example
+/// after the download of a snapshot has ended.
+#[derive(Default)]
+struct Schedule {
+    /// The largest size of the items since the last round began.
+    peak_bytes: u64,
+    next: Option<Instant>,
+}
+
+impl Schedule {
+    fn is_due(&mut self, is_full: bool, items_bytes: u64) -> bool {
+        self.peak_bytes = self.peak_bytes.max(items_bytes);
+        self.next = self.next.filter(|_| is_full);
+        let has_shrunk = self.peak_bytes - items_bytes >= DELETED_BYTES_MIN;
+        is_full && (has_shrunk || self.next.is_none_or(|next| Instant::now() >= next))
+    }
+
+    fn compacted(&mut self, items_bytes: u64, took: Duration) {
+        *self = Schedule { peak_bytes: items_bytes, next: Some(Instant::now() + IDLE_PAUSE.max(10 * took)) };
+    }
+}
+
+/// Keeps the reserve allocated, and reclaims space whenever the disk is nearly full and there may be some to gain. It
+/// also defragments, so that only one compaction runs at a time.
+pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
+    let mut measurements = monitor.latest.subscribe();
+    let (mut no_reserve, mut failure) = (Warning::default(), Warning::default());
+    let (mut trimmed_at_bytes, mut schedule, mut lagging) = (0, Schedule::default(), Lagging::new());
+    let mut requests = monitor.defragmenter.requests().await;
+    loop {
+        tokio::select! {
+            Ok(()) = measurements.changed() => {}
+            Some(request) = requests.recv() => defragment::serve(&monitor.backend, disk, request).await,
+            else => return,
+        }
+        if let Err(error) = on_disk(disk, |disk| disk.allocate_reserve()).await
+            && no_reserve.is_due()
+        {
+            tracing::warn!(%error, "there is no reserve, so this node may not start on a full disk");
+        }
+        let space = *measurements.borrow();
+        let (began, items_bytes) = (Instant::now(), monitor.backend.kv.items_bytes());
+        let (logged_bytes, margin_bytes) = (disk.logged_bytes(), space.disk.margin_bytes);
+        let outcome = if schedule.is_due(space.is_disk_full, items_bytes) {
+            compact(monitor, disk, &mut lagging).await.inspect(|()| schedule.compacted(items_bytes, began.elapsed()))
+        } else if space.free_bytes() < margin_bytes && logged_bytes - trimmed_at_bytes > margin_bytes / 8 {
+            trim_log(&*monitor.backend.log, disk, &mut lagging).await
+        } else {
+            continue;
+        };
+        match &outcome {
+            Ok(()) => trimmed_at_bytes = logged_bytes,
+            Err(error) if failure.is_due() => tracing::warn!(%error, "disk space not reclaimed; the node tries again"),
+            Err(_) => {}
+        }
+        sleep(if outcome.is_ok() { PAUSE } else { RETRY_PAUSE }).await;
+    }
+}
+
+async fn compact(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>, lagging: &mut Lagging) -> Result<(), BoxError> {
+    // Another program could take the reserve meanwhile, so it stays if the margin is mostly there.
+    let DiskSpace { available_bytes, margin_bytes, required_bytes, .. } = monitor.latest.borrow().disk;
+    if available_bytes < FREE_BYTES_MIN.max(required_bytes - margin_bytes / 4) {
+        on_disk(disk, |disk| disk.release_reserve()).await?;
+    }
+    monitor.backend.kv.request_purge();
+    // Trimming needs a quorum and space for a snapshot. The other steps may free that space for the next round.
+    let trimmed = trim_log(&*monitor.backend.log, disk, lagging).await;
+    compact_tables(disk, monitor.backend.kv.items_bytes()).await?;
+    trimmed?;
+    monitor.backend.log.snapshot().await?;
+    tracing::info!("disk space reclaimed");
+    Ok(())
+}
+
+/// Compacts the tables, and deletes the snapshots.
+pub(super) async fn compact_tables(disk: &Arc<dyn Disk>, live_bytes: u64) -> Result<(), BoxError> {
+    on_disk(disk, move |disk| disk.compact_tables(live_bytes)).await?;
+    for _ in 0..STEPS_MAX {
+        if !on_disk(disk, |disk| disk.rewrite_values()).await? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Trims the log. It keeps nothing that the older of two snapshots covers.
+async fn trim_log(log: &dyn ReplicatedLog, disk: &Arc<dyn Disk>, lagging: &mut Lagging) -> Result<(), BoxError> {
+    let older = new_snapshot(log).await?;
+    let is_awaited = |(node, held): (&NodeId, &LogIndex)| *held < older && lagging.get(node) != Some(held);
+    wait_until(log, MEMBER_TIMEOUT, |status| !status.progress.iter().any(is_awaited)).await;
+    *lagging = log.status().engine.progress;
+    lagging.retain(|_, held| *held < older);
+    new_snapshot(log).await?;
+    wait_until(log, TIMEOUT, |status| status.base_index >= older).await;
+    on_disk(disk, |disk| disk.compact_log()).await
+}
+
+/// Takes a new snapshot. Appends an empty entry first, because a store takes only one snapshot at each index.
+async fn new_snapshot(log: &dyn ReplicatedLog) -> Result<LogIndex, BoxError> {
+    log.read_barrier(ReadMode::Log, TIMEOUT).await?;
+    Ok(log.snapshot().await?)
+}
+
+async fn wait_until(log: &dyn ReplicatedLog, timeout: Duration, is_reached: impl Fn(&EngineStatus) -> bool) {
+    let deadline = Instant::now() + timeout;
+    while !is_reached(&log.status().engine) && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_disk_is_compacted_at_once_after_deletes_and_otherwise_rarely() {
+        let mut schedule = Schedule::default();
+        assert!(!schedule.is_due(false, 9 << 20) && schedule.is_due(true, 9 << 20));
+        schedule.compacted(9 << 20, Duration::ZERO);
+        assert!(!schedule.is_due(true, 10 << 20) && schedule.is_due(true, 9 << 20));
+        schedule.compacted(9 << 20, Duration::ZERO);
+        sleep(IDLE_PAUSE).await;
+        assert!(schedule.is_due(true, 9 << 20));
+    }
+}

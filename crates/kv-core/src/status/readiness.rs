@@ -1,0 +1,100 @@
+//! Whether a write through this node would succeed now.
+//!
+//! The only proof is a write: an empty command that is committed, and applied at this node. All checks within a second share
+//! one, so health checks cost at most one entry per second.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use consensus_api::{ReadMode, Rejection, ReplicatedLog, RequestError, Stalls};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::Status;
+use crate::backend::NOT_A_MEMBER;
+use crate::error::Error;
+
+/// The shortest time between two probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// A node whose writes take longer is not ready.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A disk or state machine that is busy for longer than this explains a failed probe.
+const STALL_MIN: Duration = Duration::from_secs(1);
+
+impl Status {
+    /// Checks that a write through this node would succeed now.
+    ///
+    /// # Errors
+    /// The reason why it would not.
+    pub async fn check_ready(&self) -> Result<(), Error> {
+        let (backend, status) = (&self.backend, self.replica());
+        if !backend.settings.identity.is_in(&status.engine.membership) {
+            return Err(Error::Unavailable(NOT_A_MEMBER.to_owned()));
+        }
+        if let Some(reason) = stall(status.stalls, PROBE_TIMEOUT) {
+            return Err(Error::Unavailable(reason));
+        }
+        let outcome = match status.engine.leader {
+            None => Err(Rejection::NoLeader.into()),
+            Some(_) => self.probes.share(&backend.log).await,
+        };
+        outcome.map_err(|error| {
+            stall(self.replica().stalls, STALL_MIN).map_or_else(|| backend.read_error(error), Error::Unavailable)
+        })
+    }
+}
+
+/// Returns what has been busy for at least this long.
+fn stall(stalls: Stalls, min: Duration) -> Option<String> {
+    let Stalls { engine: _, disk, applier } = stalls;
+    if disk >= min {
+        let seconds = disk.as_secs();
+        return Some(format!("this node's disk has not completed a write for {seconds} s; check the disk"));
+    }
+    let seconds = applier.as_secs();
+    (applier >= min).then(|| {
+        format!("this node has been applying one batch or one snapshot for {seconds} s; check its disk and load")
+    })
+}
+
+type Outcome = Result<(), RequestError>;
+
+/// The latest probe, which all checks share.
+#[derive(Default)]
+pub(super) struct Probes(Mutex<Option<Probe>>);
+
+struct Probe {
+    began: Instant,
+    outcome: watch::Receiver<Option<Outcome>>,
+}
+
+impl Probes {
+    /// Returns the outcome of a probe that is in progress or began within the last second; otherwise starts a new
+    /// probe.
+    async fn share(&self, log: &Arc<dyn ReplicatedLog>) -> Outcome {
+        let mut outcome = self.latest(log);
+        match outcome.wait_for(Option::is_some).await.as_deref() {
+            Ok(Some(outcome)) => outcome.clone(),
+            // The runtime is shutting down.
+            _ => Err(RequestError::Stopped { reason: "it is shutting down".to_owned() }),
+        }
+    }
+
+    fn latest(&self, log: &Arc<dyn ReplicatedLog>) -> watch::Receiver<Option<Outcome>> {
+        let mut latest = self.0.lock();
+        if let Some(Probe { began, outcome }) = &*latest
+            && (began.elapsed() < PROBE_INTERVAL || outcome.borrow().is_none())
+        {
+            return outcome.clone();
+        }
+        let (sender, outcome) = watch::channel(None);
+        let log = log.clone();
+        // Spawn a separate task: clients that give up early must not cause more probes.
+        tokio::spawn(async move {
+            let written = log.read_barrier(ReadMode::Log, PROBE_TIMEOUT).await;
+            sender.send_replace(Some(written.map(drop)));
+        });
+        *latest = Some(Probe { began: Instant::now(), outcome: outcome.clone() });
+        outcome
+    }
+}

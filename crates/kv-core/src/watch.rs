@@ -1,0 +1,150 @@
+//! Watches: the changes of a range, in order.
+//!
+//! ```text
+//!   state machine ─ new events, read once ─▶ feed ─ wakes the watches of their keys ─▶ Subscription ─▶ client
+//!        └───────── older events, for a watch that lags ─────────────────────────────────────┘
+//! ```
+//!
+//! - **Events are not queued for watches.** A watch is a position. It reads one page when it has unsent events and its client
+//!   has taken the earlier page. If it is too slow, its position is compacted.
+//! - **A watch without events costs nothing.** It waits in the feed's index of ranges.
+//! - **A partitioned node ends its watches** (`contact`). Otherwise the clients would wait there for changes that the node
+//!   does not get.
+//!
+//! A [`Subscription`] serves many watches in pages of whole revisions, as etcd's API needs them. A [`Watcher`] is one watch on
+//! its own subscription, whose pages may end within a revision.
+
+mod contact;
+mod feed;
+mod pages;
+mod range_index;
+mod recent;
+mod source;
+mod subscription;
+#[cfg(test)]
+mod tests;
+mod watcher;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::auth::Auth;
+use crate::backend::Backend;
+use crate::error::Error;
+use crate::memory::{MemoryPool, Reservation};
+use crate::read::Reader;
+use feed::Feed;
+use pages::Pages;
+use source::Source;
+
+pub use feed::Turn;
+pub use pages::Encoder;
+pub use recent::{Cursor, PAGE_BYTES_MAX, PAGE_EVENTS_MAX, Page};
+pub use source::RevisionSignal;
+pub use subscription::Subscription;
+pub use watcher::{WATCHERS_MAX, Watcher};
+
+/// How long a watch waits for memory before its client is sent to another node. It is longer than the front ends wait for a
+/// client that reads nothing (30 s), so that such clients are disconnected first.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// What the watches of a node share.
+pub struct Watches {
+    source: Arc<Source>,
+    auth: Arc<Auth>,
+    /// The subscriptions own the feed, so a node without watches reads no events.
+    feed: Mutex<Weak<Feed>>,
+    count: Arc<AtomicUsize>,
+    watcher_slots: Arc<Semaphore>,
+    pages: Pages,
+    memory: MemoryPool,
+}
+
+/// Counts one watch in the node's metrics until it is dropped.
+#[derive(Debug)]
+pub struct CountedWatch(Arc<AtomicUsize>);
+
+impl Drop for CountedWatch {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Watches {
+    pub(crate) fn new(
+        backend: Arc<Backend>,
+        auth: Arc<Auth>,
+        reader: Arc<Reader>,
+        signal: RevisionSignal,
+        memory: MemoryPool,
+    ) -> Watches {
+        Watches {
+            source: Arc::new(Source::new(backend, reader, signal)),
+            auth,
+            feed: Mutex::default(),
+            count: Arc::default(),
+            watcher_slots: Arc::new(Semaphore::new(WATCHERS_MAX)),
+            pages: Pages::default(),
+            memory,
+        }
+    }
+
+    /// Subscribes to the events after the current revision. The first subscription starts the feed on the current runtime.
+    pub fn subscribe(&self) -> Subscription {
+        let mut current = self.feed.lock();
+        let feed =
+            current.upgrade().filter(|feed| !feed.has_failed()).unwrap_or_else(|| Feed::start(self.source.clone()));
+        *current = Arc::downgrade(&feed);
+        Subscription::new(feed, self.source.clone())
+    }
+
+    /// Returns whether the node reads new events for some subscription.
+    pub fn has_subscriptions(&self) -> bool {
+        self.feed.lock().strong_count() > 0
+    }
+
+    /// Waits until the node has applied this revision. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`Error::Stopping`]; [`Error::Partitioned`] if the node would wait in vain.
+    pub async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
+        self.source.wait_for_revision(revision).await
+    }
+
+    /// Reserves memory for a page that exceeds [`PAGE_BYTES_MAX`], without waiting.
+    pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
+        self.memory.try_reserve(self.charge(bytes)).ok()
+    }
+
+    /// Like [`Watches::try_reserve`], but waits for slow clients to read or to be disconnected.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] after 40 s.
+    pub async fn reserve(&self, bytes: usize) -> Result<Reservation, Error> {
+        self.memory.reserve(self.charge(bytes), MEMORY_TIMEOUT).await
+    }
+
+    /// No page counts as more than a quarter of the memory, so that a single slow client leaves memory for the others.
+    fn charge(&self, bytes: usize) -> usize {
+        bytes.min(self.memory.capacity_bytes() / 4)
+    }
+
+    /// Adds a watch to the node's metrics.
+    pub fn count_watch(&self) -> CountedWatch {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        CountedWatch(self.count.clone())
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Ends all watches with [`Error::Stopping`], also those that start later.
+    pub fn stop(&self) {
+        self.source.signal.stop();
+    }
+}

@@ -1,0 +1,174 @@
+//! Reads the node's new events once, and wakes the watches that they concern.
+//!
+//! Between its turns, a watch is in one of two places. It *waits* in the index if it has sent all its events that the feed
+//! has read, and costs nothing there. Otherwise it is *ready*, in the queue of its subscription.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_api::KeyRange;
+use kv_api::mvcc::{EventPage, EventQuery, Rejection};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+
+use super::range_index::RangeIndex;
+use super::recent::{Recent, memory_bytes};
+use super::source::Source;
+use crate::error::Error;
+
+/// A quiet watch should send its progress after this many bytes of changes in other ranges, because the node removes old
+/// changes by their size. It is a small part of what a node keeps.
+pub(super) const PROGRESS_BYTES: u64 = kv_machine::CHANGE_LOG_BYTES_DEFAULT / 16;
+const READ_EVENTS_MAX: usize = 4096;
+const READ_BYTES_MAX: usize = 1 << 20;
+/// The feed pauses when it has caught up, so that a read and a response carry many revisions under load. A response costs
+/// far more than an event in it, so the pause grows with the watches that were woken.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_PER_WATCH: Duration = Duration::from_micros(20);
+const PAUSE_MAX: Duration = Duration::from_millis(25);
+
+pub(super) struct Feed {
+    state: Arc<Mutex<State>>,
+    task: JoinHandle<()>,
+}
+
+pub(super) struct State {
+    pub(super) recent: Recent,
+    /// The last revision of `recent`.
+    pub(super) revision: watch::Sender<u64>,
+    /// The size of all events so far. Receivers are notified at each multiple of [`PROGRESS_BYTES`].
+    pub(super) read_bytes: watch::Sender<u64>,
+    /// The ids of the subscription and of the watch.
+    pub(super) waiting: RangeIndex<(u64, i64)>,
+    pub(super) queues: HashMap<u64, Queue>,
+    pub(super) last_subscription: u64,
+    /// Previous items cost reads, so the feed omits them until a watch wants them.
+    pub(super) with_previous: bool,
+    pub(super) failure: Option<Error>,
+}
+
+pub(super) struct Queue {
+    pub(super) turns: VecDeque<Turn>,
+    pub(super) notify: Arc<Notify>,
+}
+
+/// A watch that is ready.
+#[derive(Debug)]
+pub struct Turn {
+    /// The id with which the watch was scheduled.
+    pub id: i64,
+    /// The watch has no unsent events before this revision.
+    pub from_revision: u64,
+}
+
+impl Feed {
+    /// Starts a feed that reads the events after the current revision, until it is dropped or fails.
+    pub(super) fn start(source: Arc<Source>) -> Arc<Feed> {
+        let revision = source.reader.revision();
+        let state = Arc::new(Mutex::new(State {
+            recent: Recent::new(revision + 1),
+            revision: watch::Sender::new(revision),
+            waiting: RangeIndex::default(),
+            queues: HashMap::new(),
+            last_subscription: 0,
+            read_bytes: watch::Sender::new(0),
+            with_previous: false,
+            failure: None,
+        }));
+        Arc::new(Feed { task: tokio::spawn(run(source, state.clone())), state })
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.lock().failure.is_some()
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn run(source: Arc<Source>, state: Arc<Mutex<State>>) {
+    let failure = loop {
+        match read_next(&source, &state).await {
+            Ok(()) => {}
+            // This happens after a snapshot, for example. Another node may still have the events.
+            Err(Error::Mvcc(Rejection::Compacted { .. })) => {
+                break Error::Unavailable("this node has skipped revisions".into());
+            }
+            Err(error) => break error,
+        }
+    };
+    let mut state = state.lock();
+    state.failure = Some(failure);
+    state.queues.values().for_each(|queue| queue.notify.notify_one());
+}
+
+async fn read_next(source: &Source, state: &Mutex<State>) -> Result<(), Error> {
+    let from_revision = state.lock().recent.next_revision();
+    source.wait_for_revision(from_revision).await?;
+    let (revision, with_previous) = (source.reader.revision(), state.lock().with_previous);
+    let mut query = EventQuery {
+        keys: KeyRange::default(),
+        from_revision,
+        with_previous,
+        events_max: READ_EVENTS_MAX,
+        bytes_max: READ_BYTES_MAX,
+    };
+    let page = match source.reader.live_events(query.clone()).await {
+        // Previous items may be too large, or removed. That must not cancel the watches that do not want them.
+        Err(Error::Mvcc(_)) if with_previous => {
+            query.with_previous = false;
+            source.reader.live_events(query.clone()).await?
+        }
+        page => page?,
+    };
+    let has_caught_up = page.next_revision > revision;
+    let woken = state.lock().publish(page, query.with_previous);
+    // The pause begins after the turns of the woken watches, which may take longer than it.
+    tokio::task::yield_now().await;
+    if has_caught_up {
+        tokio::time::sleep((PAUSE_PER_WATCH * woken).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+    Ok(())
+}
+
+impl State {
+    /// Returns the number of watches that it has woken.
+    fn publish(&mut self, page: EventPage, has_previous: bool) -> u32 {
+        let mut woken = 0;
+        for event in &page.events {
+            for (subscription, id) in self.waiting.take(&event.change.key) {
+                self.enqueue(subscription, Turn { id, from_revision: event.change.revision });
+                woken += 1;
+            }
+        }
+        self.revision.send_replace(page.next_revision - 1);
+        let bytes = page.events.iter().map(memory_bytes).sum::<usize>() as u64;
+        self.read_bytes.send_if_modified(|total| {
+            let before = std::mem::replace(total, *total + bytes);
+            before / PROGRESS_BYTES != *total / PROGRESS_BYTES
+        });
+        self.recent.append(page, has_previous);
+        woken
+    }
+
+    pub(super) fn enqueue(&mut self, subscription: u64, turn: Turn) {
+        let queue = self.queue(subscription);
+        queue.turns.push_back(turn);
+        queue.notify.notify_one();
+    }
+
+    pub(super) fn queue(&mut self, subscription: u64) -> &mut Queue {
+        self.queues
+            .get_mut(&subscription)
+            .unwrap_or_else(|| unreachable!("a subscription closes together with its watches"))
+    }
+}

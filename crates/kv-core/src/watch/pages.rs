@@ -1,0 +1,204 @@
+//! The encoded changes that wait for clients, with one limit for the memory of all watchers.
+//!
+//! Clients may read slowly, or not at all, and one change may have a megabyte. So:
+//! - A page is read and encoded once for all watchers of the same range at the same position. It lives until the last
+//!   client has taken it.
+//! - A page has at most [`PAGE_BYTES_MAX`], and the number of watchers is limited. So slow readers of small changes never
+//!   keep others from reading.
+//! - A single larger change is a page of its own, and all such pages share the memory of watches. A watcher waits for
+//!   memory before it reads such a change. The servers disconnect clients that read nothing, which frees memory again.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use kv_api::{Change, KeyRange, WatchPosition};
+use kv_machine::{ChangePosition, Changes, ScanLimits};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+use super::{PAGE_BYTES_MAX, Watches};
+use crate::backend::Backend;
+use crate::error::Error;
+use crate::memory::Reservation;
+
+/// A large change takes up to this many times its size while it is encoded: the value, its base64, and two buffers that
+/// double as they grow.
+const ENCODING_FACTOR: usize = 6;
+/// The table of pages is searched for dropped ones when it has grown to this size, or to twice the pages in use.
+const PURGE_MIN: usize = 1024;
+
+/// How a front end encodes changes for its clients.
+#[derive(Clone, Copy, Debug)]
+pub struct Encoder {
+    /// Watchers share their pages if their encoders have the same name.
+    pub name: &'static str,
+    /// Encodes the changes between two positions. Without changes, the result only says how far the watch is.
+    pub encode: Encode,
+}
+
+type Encode = fn(WatchPosition, Vec<Change>, WatchPosition) -> Result<Vec<u8>, Error>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct PageKey {
+    pub(super) format: &'static str,
+    pub(super) range: KeyRange,
+    pub(super) from: WatchPosition,
+}
+
+#[derive(Debug)]
+struct Page {
+    /// Empty if the range did not change.
+    encoded: Vec<u8>,
+    next: WatchPosition,
+    more: bool,
+    log_bytes: u64,
+    /// Empty for a page of up to [`PAGE_BYTES_MAX`].
+    _memory: Reservation,
+}
+
+#[derive(Debug)]
+struct Table {
+    pages: HashMap<PageKey, Weak<OnceCell<Page>>>,
+    /// The size at which to remove dropped pages.
+    purge_at: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Pages(Mutex<Table>);
+
+impl Default for Pages {
+    fn default() -> Pages {
+        Pages(Mutex::new(Table { pages: HashMap::new(), purge_at: PURGE_MIN }))
+    }
+}
+
+impl Pages {
+    fn cell(&self, key: &PageKey) -> Arc<OnceCell<Page>> {
+        let mut table = self.0.lock();
+        if let Some(cell) = table.pages.get(key).and_then(Weak::upgrade) {
+            return cell;
+        }
+        if table.pages.len() >= table.purge_at {
+            table.pages.retain(|_, page| page.strong_count() > 0);
+            table.purge_at = PURGE_MIN.max(2 * table.pages.len());
+        }
+        let cell = Arc::default();
+        table.pages.insert(key.clone(), Arc::downgrade(&cell));
+        cell
+    }
+}
+
+/// Why there is no page.
+enum NoPage {
+    /// There is no revision after the position. This is not shared: it may change at any time.
+    NoNewRevision,
+    Failed(Error),
+}
+
+impl From<Error> for NoPage {
+    fn from(error: Error) -> NoPage {
+        NoPage::Failed(error)
+    }
+}
+
+impl Watches {
+    /// Returns the changes after a position, or `None` if there is no newer revision. If another watcher is reading or
+    /// sending that page, returns the same page, which may end before the newest revision.
+    pub(super) async fn page(&self, key: PageKey, encoder: Encoder) -> Result<Option<SharedPage>, Error> {
+        let cell = self.pages.cell(&key);
+        match cell.get_or_try_init(|| self.read_page(&key, encoder)).await.map(drop) {
+            Ok(()) => Ok(Some(SharedPage(cell))),
+            Err(NoPage::NoNewRevision) => Ok(None),
+            Err(NoPage::Failed(error)) => Err(error),
+        }
+    }
+
+    async fn read_page(&self, key: &PageKey, encoder: Encoder) -> Result<Page, NoPage> {
+        let (mut bytes_max, mut memory) = (PAGE_BYTES_MAX, Reservation::default());
+        loop {
+            let (backend, key) = (self.source.backend.clone(), key.clone());
+            // A page may take milliseconds, too long for the runtime's threads.
+            let read = tokio::task::spawn_blocking(move || read_and_encode(&backend, &key, encoder, bytes_max)).await;
+            // The task fails only if the runtime shuts down.
+            match read.map_err(|_| Error::stopping())?? {
+                Read::Page(page) => {
+                    memory.shrink_to(page.encoded.len());
+                    return Ok(Page { _memory: memory, ..page });
+                }
+                Read::TooLarge { bytes } => {
+                    // Release the memory of the previous attempt, or two watchers could wait for each other.
+                    drop(memory);
+                    (bytes_max, memory) = (bytes, self.reserve(bytes * ENCODING_FACTOR).await?);
+                }
+            }
+        }
+    }
+}
+
+enum Read {
+    Page(Page),
+    /// The next change alone has more bytes than the limit.
+    TooLarge {
+        bytes: usize,
+    },
+}
+
+fn read_and_encode(backend: &Backend, key: &PageKey, encoder: Encoder, bytes_max: usize) -> Result<Read, NoPage> {
+    let PageKey { range, from, .. } = key;
+    let position = ChangePosition { revision: from.revision, changes_read: from.delivered };
+    let limits = ScanLimits { items_max: usize::MAX, bytes_max };
+    match backend.kv.changes(range, position, limits).map_err(|error| backend.machine_error(error))? {
+        Changes::Compacted { first_revision } => Err(Error::Compacted { first_revision }.into()),
+        Changes::TooLarge { bytes } => Ok(Read::TooLarge { bytes }),
+        Changes::Page { next, .. } if next == position => Err(NoPage::NoNewRevision),
+        Changes::Page { changes, next, more, log_bytes } => {
+            let next = WatchPosition { revision: next.revision, delivered: next.changes_read, ..*from };
+            let mut encoded = Vec::new();
+            if !changes.is_empty() {
+                encoded = (encoder.encode)(*from, changes, next)?;
+                encoded.shrink_to_fit();
+            }
+            Ok(Read::Page(Page { encoded, next, more, log_bytes, _memory: Reservation::default() }))
+        }
+    }
+}
+
+/// A page that several watchers may be sending.
+#[derive(Debug)]
+pub(super) struct SharedPage(Arc<OnceCell<Page>>);
+
+impl SharedPage {
+    fn page(&self) -> &Page {
+        self.0.get().unwrap_or_else(|| unreachable!("only read pages are shared"))
+    }
+
+    /// Returns whether the range did not change up to [`SharedPage::next`].
+    pub(super) fn is_empty(&self) -> bool {
+        self.page().encoded.is_empty()
+    }
+
+    pub(super) fn next(&self) -> WatchPosition {
+        self.page().next
+    }
+
+    /// Returns whether more changes can be read at once.
+    pub(super) fn has_more(&self) -> bool {
+        self.page().more
+    }
+
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.page().log_bytes
+    }
+
+    /// Returns the encoded changes. The page lives until the last copy of these bytes is dropped.
+    pub(super) fn into_bytes(self) -> Bytes {
+        Bytes::from_owner(self)
+    }
+}
+
+impl AsRef<[u8]> for SharedPage {
+    fn as_ref(&self) -> &[u8] {
+        &self.page().encoded
+    }
+}

@@ -1,0 +1,137 @@
+//! One client's access to the feed.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use kv_api::KeyRange;
+use kv_api::mvcc::{Event, EventQuery};
+use tokio::sync::Notify;
+
+use super::feed::{Feed, Queue, Turn};
+use super::recent::{Cursor, PAGE_BYTES_MAX, PAGE_EVENTS_MAX, Page};
+use super::source::Source;
+use crate::error::Error;
+
+/// Schedules the watches of one client. The caller chooses their ids, checks their permissions before it sends a page, and
+/// must end with [`Subscription::close`].
+pub struct Subscription {
+    feed: Arc<Feed>,
+    source: Arc<Source>,
+    id: u64,
+    notify: Arc<Notify>,
+}
+
+impl Subscription {
+    pub(super) fn new(feed: Arc<Feed>, source: Arc<Source>) -> Subscription {
+        let mut state = feed.lock();
+        state.last_subscription += 1;
+        let (id, notify) = (state.last_subscription, Arc::new(Notify::new()));
+        state.queues.insert(id, Queue { turns: VecDeque::new(), notify: notify.clone() });
+        drop(state);
+        Subscription { feed, source, id, notify }
+    }
+
+    /// Queues the watch if it has unsent events; otherwise parks it in the index.
+    pub fn schedule(&self, id: i64, cursor: &Cursor) {
+        let mut state = self.feed.lock();
+        state.with_previous |= cursor.with_previous;
+        if cursor.may_be_compacted || cursor.next_revision < state.recent.next_revision() {
+            state.enqueue(self.id, Turn { id, from_revision: cursor.next_revision });
+        } else {
+            state.waiting.insert(&cursor.keys, (self.id, id));
+        }
+    }
+
+    /// Gives a parked watch a turn although it has no events.
+    pub fn wake(&self, id: i64, keys: &KeyRange) {
+        let mut state = self.feed.lock();
+        if state.waiting.remove(keys, &(self.id, id)) {
+            let from_revision = state.recent.next_revision();
+            state.enqueue(self.id, Turn { id, from_revision });
+        }
+    }
+
+    /// Takes a watch out of the index or the queue. Returns the revision before which it has no unsent events, or `None` if it
+    /// was not scheduled.
+    pub fn remove(&self, id: i64, keys: &KeyRange) -> Option<u64> {
+        let mut state = self.feed.lock();
+        if state.waiting.remove(keys, &(self.id, id)) {
+            return Some(state.recent.next_revision());
+        }
+        let turns = &mut state.queue(self.id).turns;
+        turns.remove(turns.iter().position(|turn| turn.id == id)?).map(|turn| turn.from_revision)
+    }
+
+    /// Ends the subscription and these watches, which must be all that it has.
+    pub fn close<'a>(&self, watches: impl IntoIterator<Item = (i64, &'a KeyRange)>) {
+        for (id, keys) in watches {
+            self.feed.lock().waiting.remove(keys, &(self.id, id));
+        }
+        self.feed.lock().queues.remove(&self.id);
+    }
+
+    /// Takes the watch that has been ready the longest. Schedule it again after its turn.
+    ///
+    /// # Errors
+    /// The error that has ended the feed.
+    pub fn next_turn(&self) -> Result<Option<Turn>, Error> {
+        let mut state = self.feed.lock();
+        match &state.failure {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(state.queue(self.id).turns.pop_front()),
+        }
+    }
+
+    /// Reads the next page of a watch. `select` converts an event of its range, or skips it.
+    ///
+    /// # Errors
+    /// As [`Reader::events`](crate::read::Reader::events).
+    pub async fn read<E>(&self, cursor: &Cursor, select: impl Fn(&Event) -> Option<E>) -> Result<Page<E>, Error> {
+        let recent = self.feed.lock().recent.read(cursor, &select);
+        if let Some(page) = recent {
+            return Ok(page);
+        }
+        let _permit = self.source.lagging_reads.acquire().await;
+        let query = EventQuery {
+            keys: cursor.keys.clone(),
+            from_revision: cursor.next_revision,
+            with_previous: cursor.with_previous,
+            events_max: PAGE_EVENTS_MAX,
+            bytes_max: PAGE_BYTES_MAX,
+        };
+        let reader = &self.source.reader;
+        let read =
+            if cursor.may_be_compacted { reader.events(query).await? } else { reader.live_events(query).await? };
+        let mut page = Page::new(read.next_revision);
+        read.events.iter().for_each(|event| page.offer(event, cursor, &select));
+        Ok(page)
+    }
+
+    /// Returns the feed's revision if all watches of the subscription have caught up with it.
+    pub fn synced_revision(&self) -> Option<u64> {
+        let mut state = self.feed.lock();
+        state.queue(self.id).turns.is_empty().then(|| state.recent.next_revision() - 1)
+    }
+
+    /// Waits until [`Subscription::next_turn`] has something to return. Cancel-safe.
+    pub async fn wait_for_turn(&self) {
+        while self.synced_revision().is_some() && !self.feed.has_failed() {
+            self.notify.notified().await;
+        }
+    }
+
+    /// Waits until the feed has read this revision; with `None`, forever. Cancel-safe.
+    pub async fn wait_for_revision(&self, revision: Option<u64>) {
+        let Some(revision) = revision else { return std::future::pending().await };
+        let mut receiver = self.feed.lock().revision.subscribe();
+        // It cannot fail: the feed has the sender.
+        let _ = receiver.wait_for(|read| *read >= revision).await;
+    }
+
+    /// Returns a future that completes when the feed has read so many further events that a quiet watch should send its
+    /// progress.
+    pub(super) fn progress_due(&self) -> impl Future<Output = ()> + use<> {
+        let mut receiver = self.feed.lock().read_bytes.subscribe();
+        async move { drop(receiver.changed().await) }
+    }
+}

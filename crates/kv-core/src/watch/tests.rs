@@ -1,0 +1,214 @@
+//! Watchers of a node with its log in memory.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use bytes::Bytes;
+use consensus_api::Rejection;
+use kv_api::wire::{FrameReader, WatchEvent, append_frame};
+use kv_api::{Command, Expect, KeyRange, Operation, Txn, WatchPosition};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::watcher::PROGRESS_INTERVAL;
+use super::*;
+use crate::Service;
+use crate::memory::{MemoryBudget, Share};
+use crate::testing::{FakeLog, Outcome, anonymous};
+
+const FRAMES: Encoder = Encoder {
+    name: "frames",
+    encode: |_, changes, next| {
+        let mut frame = Vec::new();
+        append_frame(&WatchEvent::Changes { changes, through: next.revision - 1 }, &mut frame).unwrap();
+        Ok(frame)
+    },
+};
+
+/// The time limit for every step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
+const LARGE: usize = 1 << 20;
+
+struct Node {
+    log: Arc<FakeLog>,
+    service: Arc<Service>,
+}
+
+impl Node {
+    fn new() -> Node {
+        Node::with_election_timeout(Duration::from_secs(60))
+    }
+
+    fn with_election_timeout(election_timeout: Duration) -> Node {
+        let log = FakeLog::alone();
+        log.machine.lock().limit_change_log(1 << 30);
+        let service = log.service_with(|parts| {
+            (parts.settings.election_timeout, parts.settings.memory) =
+                (election_timeout, MemoryBudget::from_mb(512, 1024));
+        });
+        Node { log, service }
+    }
+
+    async fn run(&self, command: Command) {
+        self.service.write().execute(&anonymous(), command.into(), STEP_TIMEOUT).await.unwrap();
+    }
+
+    async fn put(&self, key: &str, value_bytes: usize) {
+        let (key, value) = (key.to_owned().into(), vec![b'x'; value_bytes].into());
+        self.run(Command::Put { key, value, expect: Expect::Any }).await;
+    }
+
+    async fn watch(&self, prefix: &str, from: WatchPosition) -> Result<Watcher, Error> {
+        let range = KeyRange::prefix(prefix.to_owned());
+        self.service.watch().start(anonymous(), range, Some(from), FRAMES).await
+    }
+}
+
+/// The revisions of the changes in a frame, and the revision that is complete after it.
+fn decode(frame: &Bytes) -> (Vec<u64>, u64) {
+    let mut frames = FrameReader::new();
+    frames.push(frame);
+    match frames.next_message().unwrap() {
+        Some(WatchEvent::Changes { changes, through }) => {
+            (changes.iter().map(|change| change.revision).collect(), through)
+        }
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn pages_for_clients_that_do_not_read_stay_within_the_limit_of_the_node() {
+    const CLIENTS: usize = 100;
+    let node = Node::new();
+    for client in 0..CLIENTS {
+        node.put(&format!("{client:03}"), LARGE).await;
+    }
+    let mut reading = JoinSet::new();
+    for client in 0..CLIENTS {
+        let service = node.service.clone();
+        reading.spawn(async move {
+            let (range, from) = (KeyRange::prefix(format!("{client:03}")), Some(WatchPosition::before(1)));
+            let mut watcher = service.watch().start(anonymous(), range, from, FRAMES).await.unwrap();
+            watcher.next().await.unwrap()
+        });
+    }
+    let (mut held, mut served) = (Vec::new(), 0);
+    while served < CLIENTS {
+        match timeout(Duration::from_millis(300), reading.join_next()).await {
+            Ok(page) => {
+                held.push(page.expect("some clients are left").unwrap());
+                served += 1;
+                let bytes: usize = held.iter().map(Bytes::len).sum();
+                assert!(
+                    bytes <= node.service.settings().memory.bytes(Share::Watches),
+                    "{bytes} bytes wait for clients"
+                );
+            }
+            // The other watchers wait for memory. All clients read.
+            Err(_) => held.clear(),
+        }
+    }
+}
+
+#[tokio::test]
+async fn watchers_at_the_same_position_share_their_page() {
+    let node = Node::new();
+    node.put("k", LARGE).await;
+    let mut pages = Vec::new();
+    // Without sharing, the others would wait for memory.
+    for _ in 0..200 {
+        let mut watcher = timeout(STEP_TIMEOUT, node.watch("k", WatchPosition::before(1))).await.unwrap().unwrap();
+        pages.push(watcher.next().await.unwrap());
+    }
+    assert!(pages.iter().all(|page| page.as_ptr() == pages[0].as_ptr()));
+}
+
+#[tokio::test]
+async fn a_large_transaction_comes_in_parts_and_can_be_resumed_after_each() {
+    let node = Node::new();
+    node.put("k", 1).await;
+    let txn = (0..5).fold(Txn::new(), |txn, key| txn.then(Operation::put(format!("k{key}"), vec![b'x'; LARGE])));
+    node.run(Command::Txn(txn)).await;
+    node.put("k", 1).await;
+    let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
+    let mut parts = Vec::new();
+    while watcher.position().revision < 4 {
+        let part = decode(&watcher.next().await.unwrap());
+        let position = watcher.position();
+        parts.push((part.clone(), position));
+        // Another watch, for example at another node, continues with the rest.
+        if position.revision < 4 {
+            let mut resumed = node.watch("k", position).await.unwrap();
+            let (revisions, _) = decode(&resumed.next().await.unwrap());
+            assert_eq!(revisions[0], position.revision, "after {position}");
+        }
+    }
+    let revisions: Vec<u64> = parts.iter().flat_map(|((revisions, _), _)| revisions.clone()).collect();
+    assert_eq!(revisions, [1, 2, 2, 2, 2, 2, 3]);
+    for pair in parts.windows(2) {
+        let (((_, through), _), ((next, _), _)) = (&pair[0], &pair[1]);
+        assert!(next.iter().all(|revision| revision > through), "{through} was not complete");
+    }
+}
+
+#[tokio::test]
+async fn a_quiet_watch_sends_its_progress_after_many_bytes_elsewhere() {
+    let node = Node::new();
+    let mut watcher = node.watch("quiet", WatchPosition::before(1)).await.unwrap();
+    for round in 1..=3 {
+        for _ in 0..5 {
+            node.put("elsewhere", LARGE).await;
+        }
+        // By time it would come later.
+        let progress = timeout(PROGRESS_INTERVAL / 2, watcher.next()).await.expect("no progress").unwrap();
+        assert_eq!(decode(&progress), (vec![], 5 * round));
+    }
+}
+
+#[tokio::test]
+async fn a_partitioned_node_ends_its_watches_and_starts_none() {
+    let node = Node::with_election_timeout(Duration::from_millis(50));
+    let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
+    let fail = |count| {
+        let rejections = (0..count).map(|_| Outcome::Error(Rejection::NoLeader.into()));
+        node.log.outcomes.lock().extend(rejections);
+    };
+    fail(1);
+    let error = timeout(STEP_TIMEOUT, watcher.next()).await.unwrap().unwrap_err();
+    assert_eq!(error, Error::Partitioned(Box::new(Error::Log(Rejection::NoLeader))));
+    fail(1);
+    let error = node.watch("k", WatchPosition::before(1)).await.map(drop).unwrap_err();
+    assert!(matches!(error, Error::Partitioned(_)), "{error}");
+}
+
+#[tokio::test]
+async fn a_position_of_another_cluster_is_rejected() {
+    let node = Node::new();
+    node.put("k", 1).await;
+    let mut watcher = node.watch("k", WatchPosition::before(1)).await.unwrap();
+    watcher.next().await.unwrap();
+    let position = watcher.position();
+    assert_eq!(position.to_string(), "1@00000000");
+    assert!(node.watch("k", position).await.is_ok());
+    let error = node.watch("k", "101@3f2a9c01".parse().unwrap()).await.map(drop).unwrap_err();
+    assert!(matches!(error, Error::OtherCluster { .. }), "{error}");
+    // A person who names a revision means this cluster.
+    assert!(node.watch("k", "101".parse().unwrap()).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_watcher_skips_revisions_that_the_node_has_removed_since() {
+    let node = Node::new();
+    node.log.machine.lock().limit_change_log(1);
+    let mut watcher = node.watch("quiet", WatchPosition::before(1)).await.unwrap();
+    let writes = async {
+        for key in ["a", "b", "c", "quiet"] {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            node.put(key, 1).await;
+        }
+    };
+    let (frame, ()) = tokio::join!(watcher.next(), writes);
+    assert_eq!(decode(&frame.unwrap()), (vec![4], 4));
+    assert_eq!(node.service.watch().count(), 1);
+    drop(watcher);
+    assert_eq!((node.service.watch().count(), node.service.watch().has_subscriptions()), (0, false));
+}

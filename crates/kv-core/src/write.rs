@@ -1,0 +1,208 @@
+//! Executes the writes of clients.
+//!
+//! ```text
+//!   request ─▶ admission ─▶ batcher ─▶ permissions ─▶ the log ─▶ replies
+//!   multi-version command ─▶ permissions ─▶ admission ─▶ batcher ─▶ a session of the node ─▶ the log
+//! ```
+//!
+//! An entry names the version of the users that has allowed it. If the users have changed before the entry is applied, the
+//! state machine skips it, and the permissions are checked again. So the users at the entry's place in the log decide, however
+//! far this node lags.
+
+mod admission;
+mod batcher;
+mod lease_access;
+mod mvcc;
+mod node_session;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_api::{Batch, Command, Replies, Reply, Request, SessionLimit};
+use kv_machine::AuthState;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::auth::{ATTEMPTS_MAX, AuditLine, Auth, Need, Permissions, Principal};
+use crate::backend::Backend;
+use crate::error::{AuthError, Error, Unknown};
+use crate::read::Reader;
+use crate::space::SpaceMonitor;
+
+pub use admission::Admitted;
+pub use batcher::{Batcher, WriteBatch};
+pub use kv_machine::{SESSION_REPLIES_MAX, SESSION_TTL_MS_DEFAULT};
+pub use mvcc::MvccWriter;
+
+/// A rejected session is logged at most this often.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+type Outcome = Result<Reply, AuthError>;
+
+/// Serves the writes of all front ends.
+pub struct Writer {
+    backend: Arc<Backend>,
+    auth: Arc<Auth>,
+    reader: Arc<Reader>,
+    space: Arc<SpaceMonitor>,
+    rejection_logged_at: Mutex<Option<Instant>>,
+}
+
+impl Writer {
+    pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, reader: Arc<Reader>, space: Arc<SpaceMonitor>) -> Writer {
+        Writer { backend, auth, reader, space, rejection_logged_at: Mutex::default() }
+    }
+
+    /// Admits one request, and proposes it as an entry of its own.
+    ///
+    /// # Errors
+    /// As [`Writer::admit`] and [`Writer::submit`]; [`Error::Auth`] if the request is denied.
+    pub async fn execute(&self, principal: &Principal, request: Request, timeout: Duration) -> Result<Reply, Error> {
+        let admitted = self.admit(principal, request).await?;
+        Ok(self.submit(principal, vec![admitted], timeout).await?.remove(0)?)
+    }
+
+    /// Proposes the allowed requests as one entry, and returns a reply or a denial for each request. A [`Batcher`] says how
+    /// many requests fit.
+    ///
+    /// # Errors
+    /// An error of the log, which holds for all requests.
+    pub async fn submit(
+        &self,
+        principal: &Principal,
+        requests: Vec<Admitted>,
+        timeout: Duration,
+    ) -> Result<Vec<Outcome>, Error> {
+        let (since, mut left) = (Instant::now(), timeout);
+        let mut batch = Batch { requests: requests.into_iter().map(Admitted::into_request).collect() };
+        for _ in 0..ATTEMPTS_MAX {
+            let check_all = |permissions: &Permissions| {
+                batch.requests.iter().try_for_each(|request| permissions.check(Need::Write(request)))
+            };
+            let mut permissions = self.auth.permissions(principal);
+            let is_allowed = check_all(&permissions).is_ok();
+            if !is_allowed {
+                permissions = self.auth.permissions_for(principal, &check_all).await?;
+                left = timeout.saturating_sub(since.elapsed());
+            }
+            let audited = prepare_sessions(principal, &permissions, &mut batch);
+            let outcomes = if is_allowed {
+                let replies = self.propose(&permissions.state, &batch, left).await?;
+                replies.map(|replies| replies.into_iter().map(Ok).collect())
+            } else {
+                Box::pin(self.propose_allowed(&permissions, &batch, left)).await?
+            };
+            for (at, mut line) in audited {
+                line.set_outcome(match outcomes.as_ref().map(|outcomes: &Vec<Outcome>| &outcomes[at]) {
+                    Some(Ok(Reply::SessionClosed { .. })) => Ok(()),
+                    Some(Err(denial)) => Err(denial.code()),
+                    _ => Err(AuthError::Changing.code()),
+                });
+            }
+            if let Some(outcomes) = outcomes {
+                self.log_rejected_sessions(principal.address(), &outcomes);
+                return Ok(outcomes);
+            }
+            left = timeout.saturating_sub(since.elapsed());
+        }
+        Err(AuthError::Changing.into())
+    }
+
+    /// Proposes a part of the batch. Returns `None` if the users have changed.
+    async fn propose_allowed(
+        &self,
+        permissions: &Permissions,
+        batch: &Batch,
+        timeout: Duration,
+    ) -> Result<Option<Vec<Outcome>>, Error> {
+        let denials: Vec<_> = batch.requests.iter().map(|request| denial_of(permissions, request)).collect();
+        let allowed = batch.requests.iter().zip(&denials).filter(|(_, denial)| denial.is_none());
+        let allowed = Batch { requests: allowed.map(|(request, _)| request.clone()).collect() };
+        let replies = match allowed.requests.len() {
+            0 => Some(Vec::new()),
+            _ => self.propose(&permissions.state, &allowed, timeout).await?,
+        };
+        let Some(mut replies) = replies.map(Vec::into_iter) else { return Ok(None) };
+        Ok(Some(denials.into_iter().filter_map(|denial| denial.or_else(|| replies.next().map(Ok))).collect()))
+    }
+
+    /// Proposes a batch that `users` allow. Returns `None` if the users have changed and nothing was applied.
+    async fn propose(&self, users: &AuthState, batch: &Batch, timeout: Duration) -> Result<Option<Vec<Reply>>, Error> {
+        let Some(reply) = self.backend.propose(users.encode_batch(batch), timeout).await? else { return Ok(None) };
+        let replies = Replies::decode(&reply).map_err(|error| Unknown::InvalidReply(error.to_string()))?.replies;
+        if replies.len() != batch.requests.len() {
+            return Err(Unknown::InvalidReply(format!(
+                "{} replies to {} requests",
+                replies.len(),
+                batch.requests.len()
+            ))
+            .into());
+        }
+        Ok(Some(replies))
+    }
+
+    /// Proposes a command of the node itself, without a session and without checks.
+    async fn propose_own(&self, command: Command, timeout: Duration) -> Result<Reply, Error> {
+        let batch = Batch { requests: vec![command.into()] };
+        for _ in 0..ATTEMPTS_MAX {
+            if let Some(mut replies) = self.propose(&self.auth.users(), &batch, timeout).await? {
+                return Ok(replies.remove(0));
+            }
+        }
+        Err(AuthError::Changing.into())
+    }
+
+    /// Proposes a multi-version command of the node itself. It must be harmless if it is executed twice.
+    pub(crate) async fn propose_own_mvcc(&self, command: kv_api::mvcc::Command) -> Result<kv_api::mvcc::Reply, Error> {
+        node_session::outcome_in(self.propose_own(command.into(), self.backend.settings.request_timeout).await?)
+    }
+
+    /// Logs that a client cannot open a session: its user may not see the response, and another client may be the cause.
+    fn log_rejected_sessions(&self, client: IpAddr, outcomes: &[Outcome]) {
+        use SessionLimit::{Sessions, SessionsOfClient};
+        for outcome in outcomes {
+            let Ok(Reply::SessionFull { limit: limit @ (Sessions { .. } | SessionsOfClient { .. }) }) = outcome else {
+                continue;
+            };
+            let mut logged_at = self.rejection_logged_at.lock();
+            if logged_at.is_none_or(|logged_at| logged_at.elapsed() >= REJECTION_LOG_INTERVAL) {
+                *logged_at = Some(Instant::now());
+                tracing::warn!(%client, reason = limit.to_string(), "session rejected");
+            }
+        }
+    }
+}
+
+fn denial_of(permissions: &Permissions, request: &Request) -> Option<Outcome> {
+    let is_close = matches!(request.command, Command::CloseSession { .. });
+    Some(match permissions.check(Need::Write(request)).err()? {
+        // This reply makes a client whose session is older than its user open a new session.
+        AuthError::ForeignSession if !is_close => Ok(Reply::SessionExpired),
+        denial => Err(denial),
+    })
+}
+
+/// Gives each new session its address and owner, whatever the client has sent. Returns an audit line for each request that
+/// ends a session of another user, with its position.
+fn prepare_sessions(principal: &Principal, permissions: &Permissions, batch: &mut Batch) -> Vec<(usize, AuditLine)> {
+    let mut audited = Vec::new();
+    for (at, request) in batch.requests.iter_mut().enumerate() {
+        match &mut request.command {
+            Command::OpenSession { client, nonce, .. } => {
+                (*client, *nonce) = (principal.address(), permissions.session_nonce());
+            }
+            Command::CloseSession { session } if permissions.state.is_enabled && !permissions.owns(*session) => {
+                let mut line = AuditLine::new(principal, &permissions.state, format!("end session {session}"));
+                if permissions.check(Need::CLUSTER_ADMIN).is_ok() {
+                    line.let_in(principal, &permissions.state);
+                }
+                audited.push((at, line));
+            }
+            _ => {}
+        }
+    }
+    audited
+}

@@ -1,0 +1,74 @@
+//! Packs admitted requests into entries of the log, in order.
+//!
+//! A batch takes what is waiting and never waits for more, so batches grow with the load and a single request is not delayed.
+
+use std::collections::VecDeque;
+
+use kv_api::{BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX};
+
+use super::Admitted;
+
+const BATCH_REQUESTS_MAX: usize = 1024;
+/// The maximum size of a batch. A single request may be larger.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// A queue of requests. Each has a tag, by which the caller finds its client.
+#[derive(Debug)]
+pub struct Batcher<T> {
+    waiting: VecDeque<(Admitted, T)>,
+}
+
+/// The requests for one entry.
+#[derive(Debug)]
+pub struct WriteBatch<T> {
+    pub requests: Vec<Admitted>,
+    /// The tag of each request.
+    pub tags: Vec<T>,
+    /// The sum of [`Command::bytes`](kv_api::Command::bytes).
+    pub bytes: usize,
+    /// The maximum number of bytes that the reads of all requests may return.
+    pub result_bytes: usize,
+}
+
+impl<T> Default for Batcher<T> {
+    fn default() -> Batcher<T> {
+        Batcher { waiting: VecDeque::new() }
+    }
+}
+
+impl<T> Batcher<T> {
+    /// Queues a request. The caller bounds the length of the queue.
+    pub fn push(&mut self, request: Admitted, tag: T) {
+        self.waiting.push_back((request, tag));
+    }
+
+    /// Takes as many requests as fit into one entry, and at least one. Returns `None` if the queue is empty.
+    pub fn next_batch(&mut self) -> Option<WriteBatch<T>> {
+        self.next_batch_of(|_, _| true)
+    }
+
+    /// Like [`Batcher::next_batch`], but ends the batch before a request whose tag does not match the first tag.
+    pub(super) fn next_batch_of(&mut self, matches: impl Fn(&T, &T) -> bool) -> Option<WriteBatch<T>> {
+        let mut batch = WriteBatch { requests: Vec::new(), tags: Vec::new(), bytes: 0, result_bytes: 0 };
+        let mut written_bytes = 0;
+        while let Some((request, tag)) = self.waiting.pop_front() {
+            let command = request.command();
+            let (bytes, result_bytes) =
+                (batch.bytes + command.bytes(), batch.result_bytes + command.result_bytes_max());
+            written_bytes += command.written_bytes_max();
+            // The reads of an entry share one limit and its writes another. A request must not fail because of the others.
+            let fits = batch.requests.len() < BATCH_REQUESTS_MAX
+                && bytes <= BATCH_BYTES_MAX
+                && result_bytes <= BATCH_RESULT_BYTES_MAX
+                && written_bytes <= BATCH_WRITTEN_BYTES_MAX;
+            if batch.tags.first().is_some_and(|first| !fits || !matches(first, &tag)) {
+                self.waiting.push_front((request, tag));
+                break;
+            }
+            batch.requests.push(request);
+            batch.tags.push(tag);
+            (batch.bytes, batch.result_bytes) = (bytes, result_bytes);
+        }
+        (!batch.requests.is_empty()).then_some(batch)
+    }
+}

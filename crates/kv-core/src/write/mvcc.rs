@@ -1,0 +1,116 @@
+//! The writes of clients that have no sessions: the multi-version commands of etcd's API.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::Rejection;
+use kv_api::mvcc::{Command, LeaseCommand, Op, Reply, Txn};
+use tokio::time::Instant;
+
+use super::Writer;
+use super::node_session::{NodeSessions, Response};
+use crate::auth::{ATTEMPTS_MAX, Need, Permissions, Principal};
+use crate::error::{AuthError, Error};
+use crate::feature::START_GRACE;
+use crate::memory::Memory;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Executes multi-version commands in batches, and each at most once.
+pub struct MvccWriter {
+    writer: Arc<Writer>,
+    writes: NodeSessions,
+    /// Lease renewals have their own queue. Otherwise leases would expire behind a backlog of writes.
+    renewals: NodeSessions,
+}
+
+impl MvccWriter {
+    pub(crate) fn start(writer: Arc<Writer>, memory: &Memory) -> MvccWriter {
+        let writes = NodeSessions::start(writer.clone(), memory.requests.clone());
+        MvccWriter { writes, renewals: NodeSessions::start(writer.clone(), memory.renewals.clone()), writer }
+    }
+
+    /// Checks limits and permissions, and executes the command. A compaction is audited.
+    ///
+    /// # Errors
+    /// [`Error::Mvcc`], [`Error::Auth`], [`Error::NoSpace`], [`Error::Busy`], [`Error::NotReady`], or an error of the log.
+    pub async fn execute(&self, principal: &Principal, command: Command) -> Result<Reply, Error> {
+        match &command {
+            Command::Compact { revision } => return Box::pin(self.compact(principal, *revision)).await,
+            Command::Op(op) => op.check(&self.writer.backend.settings.limits)?,
+            Command::Lease(_) | Command::Publish { .. } => {}
+        }
+        self.submit(principal, &command).await
+    }
+
+    /// Makes sure that the next change has a revision above 1, which clients of etcd's API expect. A blank store needs a write
+    /// for that.
+    ///
+    /// # Errors
+    /// As [`MvccWriter::execute`], but never [`Error::Unknown`]: the client's own request has not begun.
+    pub async fn initialize(&self) -> Result<(), Error> {
+        if self.writer.reader.revision() > 0 {
+            return Ok(());
+        }
+        self.wait_until_enabled().await?;
+        match Box::pin(self.writer.propose_own_mvcc(Command::Op(Op::Txn(Txn::default())))).await {
+            Err(Error::Unknown(_)) => Err(Error::Log(Rejection::NoLeader)),
+            outcome => outcome.map(drop),
+        }
+    }
+
+    /// Waits until all members are known to execute multi-version commands.
+    ///
+    /// # Errors
+    /// [`Error::NotReady`] names a member that prevents it. After the request timeout, the error is that of a missing leader.
+    pub async fn wait_until_enabled(&self) -> Result<(), Error> {
+        // Box this future, to keep the futures of writes small.
+        if self.writer.backend.kv.uses_mvcc() { Ok(()) } else { Box::pin(self.poll_until_enabled()).await }
+    }
+
+    async fn poll_until_enabled(&self) -> Result<(), Error> {
+        let backend = &self.writer.backend;
+        let (since, timeout) = (Instant::now(), backend.settings.request_timeout);
+        while !backend.kv.uses_mvcc() {
+            // Fail early, because the client may have the same timeout, and would never see the cause.
+            if since.elapsed() >= START_GRACE.min(timeout) {
+                backend.check_mvcc()?;
+            }
+            if since.elapsed() >= timeout {
+                return Err(Error::Log(Rejection::NoLeader));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn submit(&self, principal: &Principal, command: &Command) -> Result<Reply, Error> {
+        let writer = &self.writer;
+        let is_renewal = matches!(command, Command::Lease(LeaseCommand::Renew { .. }));
+        let sessions = if is_renewal { &self.renewals } else { &self.writes };
+        for _ in 0..ATTEMPTS_MAX {
+            let check = |permissions: &Permissions| permissions.check(Need::Mvcc(command));
+            let permissions = writer.auth.permissions_for(principal, &check).await?;
+            check(&permissions)?;
+            writer.check_lease_keys(principal, command).await?;
+            self.wait_until_enabled().await?;
+            let admitted = writer.admit_mvcc(command.clone()).await?;
+            match sessions.write(admitted, permissions.state, writer.backend.settings.request_timeout).await {
+                Response::Done(outcome) => return outcome,
+                Response::UsersChanged => {}
+            }
+        }
+        Err(AuthError::Changing.into())
+    }
+
+    async fn compact(&self, principal: &Principal, revision: i64) -> Result<Reply, Error> {
+        let auth = &self.writer.auth;
+        let mut line = auth.audit(principal, format!("compact to revision {revision}"));
+        let outcome = self.submit(principal, &Command::Compact { revision }).await;
+        if !matches!(outcome, Err(Error::Auth(_))) {
+            line.let_in(principal, &auth.users());
+        }
+        line.set_outcome(outcome.as_ref().map(drop).map_err(Error::code));
+        outcome
+    }
+}

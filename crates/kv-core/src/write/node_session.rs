@@ -1,0 +1,322 @@
+//! Proposes the writes of all clients in batches, and each at most once.
+//!
+//! The clients of etcd's API have no sessions, so the node uses its own (Raft thesis §6.3). If a leader fails with a batch, the node
+//! sends the batch again under the same numbers, and the state machine repeats the replies to what it has executed.
+//!
+//! ```text
+//!   writes ──▶ queue ──▶ batch + an idle session ──▶ the log
+//!                               ▲────── no reply ──────┘         until the deadline; then `Error::Unknown`
+//! ```
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::RequestError;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use kv_api::{Batch, Command, Reply, Request, SessionId, SessionTag, mvcc};
+use kv_machine::{AuthState, SESSION_TTL_MS_DEFAULT};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::{Admitted, Batcher, WriteBatch, Writer};
+use crate::error::{AuthError, Error, Unknown};
+use crate::memory::{MemoryPool, Reservation};
+
+/// The maximum number of batches in progress. Each batch has a session.
+const BATCHES_MAX: usize = 4;
+/// The memory that a waiting write takes in addition to its command. So the pool also bounds the length of the queue.
+const WRITE_BYTES: usize = 512;
+const SESSIONS_FULL: Error = Error::Busy("the sessions of the cluster are full; retry later");
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Response {
+    Done(Result<mvcc::Reply, Error>),
+    /// Nothing was applied. Check the permissions again.
+    UsersChanged,
+}
+
+/// The client of a write.
+struct Waiter {
+    /// The version of the users that allows the write.
+    users: Arc<AuthState>,
+    deadline: Instant,
+    response: oneshot::Sender<Response>,
+    _memory: Reservation,
+}
+
+impl Waiter {
+    fn respond(self, response: Response) {
+        // The client may be gone.
+        let _ = self.response.send(response);
+    }
+}
+
+pub(super) struct NodeSessions {
+    queue: mpsc::UnboundedSender<(Admitted, Waiter)>,
+    memory: MemoryPool,
+}
+
+impl NodeSessions {
+    /// Spawns a task that ends when the result is dropped.
+    pub(super) fn start(writer: Arc<Writer>, memory: MemoryPool) -> NodeSessions {
+        let (queue, writes) = mpsc::unbounded_channel();
+        tokio::spawn(run(writer, writes));
+        NodeSessions { queue, memory }
+    }
+
+    /// Proposes a write. Returns within twice the timeout, because a batch has the deadline of its last write.
+    pub(super) async fn write(&self, request: Admitted, users: Arc<AuthState>, timeout: Duration) -> Response {
+        let memory = match self.memory.try_reserve(WRITE_BYTES + request.command().bytes()) {
+            Ok(memory) => memory,
+            Err(error) => return Response::Done(Err(error)),
+        };
+        let (response, responded) = oneshot::channel();
+        let waiter = Waiter { users, deadline: Instant::now() + timeout, response, _memory: memory };
+        if self.queue.send((request, waiter)).is_err() {
+            return Response::Done(Err(Error::stopping()));
+        }
+        responded.await.unwrap_or_else(|_| Response::Done(Err(Unknown::Abandoned("the node has stopped").into())))
+    }
+}
+
+async fn run(writer: Arc<Writer>, mut queue: mpsc::UnboundedReceiver<(Admitted, Waiter)>) {
+    let (mut waiting, mut idle, mut batches) = (Batcher::default(), Vec::<Session>::new(), FuturesUnordered::new());
+    loop {
+        tokio::select! {
+            biased;
+            Some(session) = batches.next() => idle.push(session),
+            write = queue.recv(), if batches.len() < BATCHES_MAX => match write {
+                Some((request, waiter)) => waiting.push(request, waiter),
+                None => return,
+            },
+        }
+        // Yield, so that requests which have arrived meanwhile join the batch.
+        tokio::task::yield_now().await;
+        while let Ok((request, waiter)) = queue.try_recv() {
+            waiting.push(request, waiter);
+        }
+        while batches.len() < BATCHES_MAX
+            && let Some(batch) = waiting.next_batch_of(|first, next| first.users.version == next.users.version)
+        {
+            batches.push(idle.pop().unwrap_or_default().execute(&writer, still_wanted(batch)));
+        }
+    }
+}
+
+/// Fails the writes that have timed out in the queue or whose clients have left, and returns the others.
+fn still_wanted(batch: WriteBatch<Waiter>) -> Vec<(Admitted, Waiter)> {
+    let (now, mut wanted) = (Instant::now(), Vec::with_capacity(batch.tags.len()));
+    for (request, waiter) in batch.requests.into_iter().zip(batch.tags) {
+        if waiter.deadline <= now || waiter.response.is_closed() {
+            waiter.respond(Response::Done(Err(Error::Unavailable("earlier writes took too long; retry".into()))));
+        } else {
+            wanted.push((request, waiter));
+        }
+    }
+    wanted
+}
+
+/// A session with one batch at a time. It is opened when it is needed, and expires while it is idle.
+#[derive(Default)]
+struct Session {
+    id: Option<SessionId>,
+    last_number: u64,
+    /// The outstanding writes of the batch, with their sequence numbers.
+    writes: Vec<(u64, (Admitted, Waiter))>,
+    /// Whether an attempt to propose the writes got no reply. From then on no error proves that they were not applied.
+    is_in_doubt: bool,
+}
+
+impl Session {
+    /// Executes the writes, and sends each its result.
+    async fn execute(mut self, writer: &Writer, writes: Vec<(Admitted, Waiter)>) -> Session {
+        let Some((users, deadline)) = writes.last().map(|(_, last)| (last.users.clone(), last.deadline)) else {
+            return self;
+        };
+        self.writes = (self.last_number + 1..).zip(writes).collect();
+        self.last_number += self.writes.len() as u64;
+        self.is_in_doubt = false;
+        while !self.writes.is_empty() {
+            let timeout = deadline.saturating_duration_since(Instant::now());
+            match self.id {
+                _ if timeout.is_zero() => self.fail(Error::Unavailable("no quorum responded in time; retry".into())),
+                None => self.open(writer, timeout).await,
+                Some(id) => self.propose(writer, id, &users, timeout).await,
+            }
+        }
+        self
+    }
+
+    async fn open(&mut self, writer: &Writer, timeout: Duration) {
+        // The upper half of the nonce names the owner, and zero is no user.
+        let (client, nonce) = (Ipv4Addr::UNSPECIFIED.into(), rand::random::<u32>().into());
+        match writer.propose_own(Command::OpenSession { ttl_ms: SESSION_TTL_MS_DEFAULT, client, nonce }, timeout).await
+        {
+            Ok(Reply::SessionOpened { session, .. }) => self.id = Some(session),
+            Ok(_) => self.fail(SESSIONS_FULL),
+            // A session whose reply is lost expires.
+            Err(Error::Unknown(Unknown::Log(RequestError::Unknown { .. }))) => {}
+            Err(error) => self.fail(error),
+        }
+    }
+
+    async fn propose(&mut self, writer: &Writer, id: SessionId, users: &AuthState, timeout: Duration) {
+        let acked_below = self.writes[0].0;
+        let requests = self.writes.iter().map(|(number, (request, _))| Request {
+            session: Some(SessionTag { session: id, number: *number, acked_below }),
+            command: request.command().clone(),
+        });
+        let batch = Batch { requests: requests.collect() };
+        match writer.propose(users, &batch, timeout).await {
+            Ok(Some(replies)) => self.on_replies(replies),
+            Ok(None) if self.is_in_doubt => self.fail(AuthError::Changing.into()),
+            Ok(None) => self.respond_to_all(&Response::UsersChanged),
+            Err(Error::Unknown(Unknown::Log(RequestError::Unknown { .. }))) => self.is_in_doubt = true,
+            Err(error) => self.fail(error),
+        }
+    }
+
+    fn on_replies(&mut self, replies: Vec<Reply>) {
+        let count = replies.len();
+        for ((number, (request, waiter)), reply) in std::mem::take(&mut self.writes).into_iter().zip(replies) {
+            if reply == Reply::SessionExpired {
+                self.id = None;
+            }
+            if reply == Reply::SessionExpired || reply.is_retryable() {
+                self.writes.push((number, (request, waiter)));
+            } else {
+                waiter.respond(Response::Done(outcome_in(reply)));
+            }
+        }
+        match self.id {
+            // Another session would not recognize what the attempt without a reply has executed.
+            None if self.is_in_doubt => self.fail(Unknown::Abandoned("the node's session has expired").into()),
+            Some(_) if self.writes.len() == count => self.fail(SESSIONS_FULL),
+            _ => {}
+        }
+    }
+
+    fn fail(&mut self, error: Error) {
+        let is_wrongly_definite = self.is_in_doubt && !matches!(error, Error::Unknown(_));
+        // Drop the original message: a client could mistake it for a definite failure.
+        let error = if is_wrongly_definite { Unknown::Abandoned("the leader did not respond").into() } else { error };
+        self.respond_to_all(&Response::Done(Err(error)));
+    }
+
+    fn respond_to_all(&mut self, response: &Response) {
+        self.writes.drain(..).for_each(|(_, (_, waiter))| waiter.respond(response.clone()));
+    }
+}
+
+/// Returns the outcome in the state machine's reply to a multi-version command.
+pub(super) fn outcome_in(reply: Reply) -> Result<mvcc::Reply, Error> {
+    match reply {
+        Reply::Mvcc(outcome) => Ok((*outcome)?),
+        reply if reply.is_retryable() => Err(SESSIONS_FULL),
+        Reply::TooLarge { what, found, limit } => Err(mvcc::Rejection::TooLarge { what, found, limit }.into()),
+        reply => Err(Unknown::InvalidReply(format!("{reply:?}")).into()),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use consensus_api::Rejection;
+    use futures_util::future::join_all;
+    use kv_machine::AuthChange;
+
+    use super::*;
+    use crate::testing::{FakeLog, Outcome};
+
+    struct Node {
+        log: Arc<FakeLog>,
+        writer: Arc<Writer>,
+        sessions: NodeSessions,
+    }
+
+    impl Node {
+        /// Starts a node with an open session, and with the key at version 1.
+        async fn start() -> Node {
+            let log = FakeLog::alone();
+            let service = log.service();
+            let sessions = NodeSessions::start(service.writer.clone(), service.memory().requests.clone());
+            let node = Node { log, writer: service.writer.clone(), sessions };
+            assert!(matches!(node.put([]).await, Response::Done(Ok(_))));
+            node
+        }
+
+        async fn put(&self, outcomes: impl IntoIterator<Item = Outcome>) -> Response {
+            self.log.outcomes.lock().extend(outcomes);
+            let put = mvcc::Put { key: "k".into(), value: Some("v".into()), ..Default::default() };
+            let request = self.writer.admit_mvcc(mvcc::Command::Op(mvcc::Op::Put(put))).await.unwrap();
+            self.sessions.write(request, self.log.kv.auth(), Duration::from_secs(60)).await
+        }
+
+        fn version(&self) -> u64 {
+            self.log.kv.get(b"k").unwrap().unwrap().version
+        }
+
+        fn end_session(&self) {
+            let session = self.log.kv.open_sessions(None, 1).sessions[0].session;
+            self.log.unapplied.lock().push(Command::CloseSession { session }.encode().unwrap());
+        }
+
+        fn change_users(&self) {
+            let change = self.log.kv.auth().encode_change(&AuthChange::SetEnabled(true)).unwrap();
+            self.log.unapplied.lock().push(change);
+        }
+    }
+
+    fn lost() -> Outcome {
+        Outcome::Error(RequestError::Unknown { waited_ms: 1 })
+    }
+
+    #[tokio::test]
+    async fn a_write_without_a_reply_is_repeated_and_applied_once() {
+        let node = Node::start().await;
+        let response = node.put([lost(), Outcome::AppliedUnknown, Outcome::AppliedUnknown]).await;
+        assert!(matches!(response, Response::Done(Ok(mvcc::Reply { revision: 3, .. }))), "{response:?}");
+        assert_eq!(node.version(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_rejection_is_definite_only_if_every_copy_got_a_reply() {
+        let node = Node::start().await;
+        let rejected = || Outcome::Error(Rejection::NoLeader.into());
+        assert!(matches!(
+            node.put([Outcome::AppliedUnknown, rejected()]).await,
+            Response::Done(Err(Error::Unknown(_)))
+        ));
+        assert_eq!(node.put([rejected()]).await, Response::Done(Err(Error::Log(Rejection::NoLeader))));
+        assert_eq!(node.version(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_write_in_doubt_never_moves_to_another_session() {
+        let node = Node::start().await;
+        node.end_session();
+        assert!(matches!(node.put([]).await, Response::Done(Ok(_))));
+        node.end_session();
+        assert!(matches!(node.put([lost()]).await, Response::Done(Err(Error::Unknown(_)))));
+        assert_eq!(node.version(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_write_in_doubt_is_not_submitted_anew_for_other_users() {
+        let node = Node::start().await;
+        node.change_users();
+        assert_eq!(node.put([]).await, Response::UsersChanged);
+        node.change_users();
+        assert!(matches!(node.put([lost()]).await, Response::Done(Err(Error::Unknown(_)))));
+        assert_eq!(node.version(), 1);
+    }
+
+    #[tokio::test]
+    async fn waiting_writes_share_an_entry() {
+        let node = Node::start().await;
+        join_all((0..20).map(|_| node.put([]))).await;
+        assert_eq!((node.log.batches.lock().pop(), node.version()), (Some(20), 21));
+    }
+}

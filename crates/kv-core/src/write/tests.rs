@@ -1,0 +1,145 @@
+//! What is admitted, and how it is batched.
+
+#![allow(clippy::unwrap_used)]
+
+use consensus_api::Data;
+use kv_api::mvcc::{self, LeaseCommand, LeaseId, Op};
+use kv_api::{
+    BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Expect, Operation, SessionTag, TXN_RESULT_BYTES_MAX, Txn,
+};
+use kv_machine::AuthChange;
+
+use super::*;
+use crate::Service;
+use crate::error::NoSpace;
+use crate::space::Space;
+use crate::testing::{FakeLog, anonymous};
+
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+fn put(key: &'static str, value_bytes: usize) -> Command {
+    Command::Put { key: key.into(), value: vec![0; value_bytes].into(), expect: Expect::Any }
+}
+
+fn append(key: &'static str, suffix: &'static str) -> Command {
+    Command::Append { key: key.into(), suffix: suffix.into(), expect: Expect::Any }
+}
+
+fn mvcc_put(key: &'static str, value: Option<&'static str>) -> Op {
+    Op::Put(mvcc::Put { key: key.into(), value: value.map(Data::from), ..Default::default() })
+}
+
+/// Returns a service in which the key `old` has a value of three bytes.
+async fn with_old_key(log: &Arc<FakeLog>) -> Arc<Service> {
+    let service = log.service();
+    service.write().execute(&anonymous(), put("old", 3).into(), TIMEOUT).await.unwrap();
+    service
+}
+
+async fn admission_of(service: &Service, command: Command) -> Result<(), Error> {
+    match command {
+        Command::Mvcc(command) => service.write().admit_mvcc(*command).await.map(drop),
+        command => service.write().admit(&anonymous(), command.into()).await.map(drop),
+    }
+}
+
+#[tokio::test]
+async fn each_limit_rejects_only_what_would_exceed_it() {
+    let limits = [
+        (Space { quota_bytes: Some(1), ..Space::default() }, NoSpace::Quota { mb: 0 }),
+        (Space { index_bytes_max: Some(0), ..Space::default() }, NoSpace::Index { mb: 0 }),
+        (Space { is_disk_full: true, ..Space::default() }, NoSpace::Disk { mb: 0 }),
+    ];
+    let op = |op| Command::from(mvcc::Command::Op(op));
+    let in_else = |put| op(Op::Txn(mvcc::Txn { otherwise: vec![put], ..Default::default() }));
+    let grant = mvcc::Command::Lease(LeaseCommand::Grant { lease: LeaseId(1), ttl_s: 5 });
+    // Whether the command passes the quota, the index and the disk.
+    let (new_key, longer, not_longer, nothing) = ([false; 3], [false, true, false], [true, true, false], [true; 3]);
+    let service = with_old_key(&FakeLog::alone()).await;
+    for (command, passes) in [
+        (put("new", 0), new_key),
+        (put("old", 4), longer),
+        (put("old", 3), not_longer),
+        (append("new", ""), new_key),
+        (append("old", "x"), longer),
+        (append("old", ""), not_longer),
+        (Command::Txn(Txn::new().then(Operation::put("old", "")).otherwise(Operation::put("new", ""))), new_key),
+        (Command::Txn(Txn::new().then(Operation::put("old", "")).then(Operation::get("new"))), not_longer),
+        (op(mvcc_put("new", Some(""))), new_key),
+        (in_else(mvcc_put("old", Some("four"))), longer),
+        (in_else(mvcc_put("old", Some("one"))), not_longer),
+        (op(mvcc_put("old", None)), not_longer),
+        (grant.into(), longer),
+        (Command::Delete { key: "old".into(), expect: Expect::Any }, nothing),
+        (Command::open_session(1000), nothing),
+    ] {
+        for ((space, error), passes) in limits.into_iter().zip(passes) {
+            service.space.latest.send_replace(space);
+            let expected = if passes { Ok(()) } else { Err(error.into()) };
+            assert_eq!(admission_of(&service, command.clone()).await, expected, "{command:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_passes_a_limit_that_its_first_copy_has_reached() {
+    let service = with_old_key(&FakeLog::alone()).await;
+    let execute = async |request| service.write().execute(&anonymous(), request, TIMEOUT).await;
+    let Ok(Reply::SessionOpened { session, .. }) = execute(Command::open_session(60_000).into()).await else {
+        panic!()
+    };
+    let request =
+        |number| Request { session: Some(SessionTag { session, number, acked_below: 1 }), command: append("old", "x") };
+    let first = execute(request(1)).await.unwrap();
+    service.space.latest.send_modify(|space| space.quota_bytes = Some(1));
+    assert_eq!(execute(request(1)).await, Ok(first));
+    assert_eq!(execute(request(2)).await, Err(NoSpace::Quota { mb: 0 }.into()));
+}
+
+#[tokio::test]
+async fn a_limit_does_not_tell_a_denied_client_whether_a_key_exists() {
+    let log = FakeLog::alone();
+    let service = with_old_key(&log).await;
+    log.change_users(&AuthChange::SetEnabled(true));
+    service.space.latest.send_modify(|space| space.quota_bytes = Some(1));
+    for key in ["old", "new"] {
+        assert_eq!(
+            service.write().execute(&anonymous(), put(key, 0).into(), TIMEOUT).await,
+            Err(AuthError::Anonymous.into())
+        );
+    }
+}
+
+/// Returns the positions of the commands in each batch.
+async fn batches(commands: impl IntoIterator<Item = Command>) -> Vec<Vec<usize>> {
+    let (service, mut batcher) = (FakeLog::alone().service(), Batcher::default());
+    for (position, command) in commands.into_iter().enumerate() {
+        batcher.push(service.write().admit(&anonymous(), command.into()).await.unwrap(), position);
+    }
+    std::iter::from_fn(|| batcher.next_batch()).map(|batch| batch.tags).collect()
+}
+
+async fn batch_sizes(command: Command, count: usize) -> Vec<usize> {
+    batches(vec![command; count]).await.iter().map(Vec::len).collect()
+}
+
+#[tokio::test]
+async fn a_batch_has_limits_but_takes_any_single_request() {
+    assert_eq!(batch_sizes(put("k", 400 << 10), 5).await, [2, 2, 1]);
+    assert_eq!(batch_sizes(put("k", 1 << 20), 2).await, [1, 1]);
+    assert_eq!(batch_sizes(put("k", 1), 1500).await, [1024, 476]);
+}
+
+#[tokio::test]
+async fn a_batch_has_no_more_reads_than_its_replies_may_return() {
+    let fit = BATCH_RESULT_BYTES_MAX / TXN_RESULT_BYTES_MAX;
+    let scan = Command::Txn(Txn::new().then(Operation::Scan { start: "".into(), end: None, limit: 1 }));
+    let commands = vec![scan; fit + 1].into_iter().chain([put("k", 1)]);
+    assert_eq!(batches(commands).await, [(0..fit).collect(), vec![fit, fit + 1]]);
+}
+
+#[tokio::test]
+async fn a_batch_has_no_more_appends_than_one_entry_may_write() {
+    let fit = BATCH_WRITTEN_BYTES_MAX / ((1 << 20) + 1);
+    assert_eq!(batch_sizes(append("k", "x"), fit + 1).await, [fit, 1]);
+}

@@ -1,0 +1,124 @@
+//! Who may use which route. A route that is not listed here is for admins, and is audited.
+
+use std::cell::RefCell;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use hyper::Method;
+use hyper::header::AUTHORIZATION;
+use kv_api::Credentials;
+
+use super::context::{Context, SharedContext};
+use super::errors::ApiError;
+use kv_api::protocol::ErrorCode;
+use kv_core::AuthError;
+use kv_core::auth::{AuditLine, Caller, Need, Principal};
+
+/// The caller of a request that comes from this process instead of a connection.
+const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certificate: None, is_encrypted: false };
+
+tokio::task_local! {
+    /// The sender of the current request, unless its route is public.
+    static PRINCIPAL: Arc<Principal>;
+    /// The line of the current request, if it is audited.
+    static AUDIT: RefCell<AuditLine>;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Access {
+    Public,
+    /// Every user has access. The handler checks the keys.
+    User,
+    /// The route is audited. The handler checks which prefix the user must be an admin of.
+    PrefixAdmin,
+    /// The route is for admins of the cluster, and is audited.
+    ClusterAdmin,
+}
+
+/// Returns the access rule of a route. `path` is as the router sees it: not decoded, and not normalized.
+fn access_of(method: &Method, path: &str) -> Access {
+    let is_get = method == Method::GET || method == Method::HEAD;
+    match path {
+        _ if path.starts_with("/v1/kv/") || path.starts_with("/v1/sessions/") => Access::User,
+        "/" | "/v1/overview" | "/health/live" | "/health/ready" | "/metrics" | "/v1/openapi.json" if is_get => {
+            Access::Public
+        }
+        "/v1/kv" | "/v1/watch" | "/v1/status" | "/v1/members" | "/v1/engine" | "/v1/auth" if is_get => Access::User,
+        "/v1/txn" | "/v1/sessions" if method == Method::POST => Access::User,
+        "/v1/auth" if method == Method::POST => Access::PrefixAdmin,
+        _ => Access::ClusterAdmin,
+    }
+}
+
+/// Middleware that lets a request reach its handler only if the sender may use the route.
+pub(super) async fn guard(State(context): SharedContext, request: Request, next: Next) -> Response {
+    let access = access_of(request.method(), request.uri().path());
+    if access == Access::Public {
+        return next.run(request).await;
+    }
+    let (principal, auth) = (Arc::new(principal_of(&request)), context.service.auth());
+    let need = if access == Access::ClusterAdmin { Need::CLUSTER_ADMIN } else { Need::User };
+    // Omit the query, where a client may have put a secret by mistake.
+    let mut line = (access != Access::User)
+        .then(|| auth.audit(&principal, format!("{} {}", request.method(), request.uri().path())));
+    let decision = match &mut line {
+        Some(line) => Box::pin(auth.authorize_audited(&principal, need, line)).await,
+        None => auth.authorize(&principal, need).await,
+    };
+    if let Err(denial) = decision {
+        return Box::pin(context.reject_after_body(request, denial.into())).await.into_response();
+    }
+    let response = std::pin::pin!(async {
+        let response = PRINCIPAL.scope(principal, next.run(request)).await;
+        audit(|line| line.set_outcome(outcome_of(&response)));
+        response
+    });
+    match line {
+        Some(line) => AUDIT.scope(RefCell::new(line), response).await,
+        None => response.await,
+    }
+}
+
+fn outcome_of(response: &Response) -> Result<(), ErrorCode> {
+    match response.extensions().get() {
+        Some(code) => Err(*code),
+        None if response.status().is_success() => Ok(()),
+        // The router has rejected the path.
+        None => Err(ErrorCode::BadInput),
+    }
+}
+
+fn principal_of(request: &Request) -> Principal {
+    // An invalid header counts as a wrong token. If it were ignored, the client would act as its certificate.
+    let credentials = request
+        .headers()
+        .get(AUTHORIZATION)
+        .map(|value| value.to_str().ok().and_then(Credentials::from_header).unwrap_or_else(|| Credentials::token("")));
+    Principal::new(request.extensions().get().cloned().unwrap_or(LOCAL), credentials)
+}
+
+/// Returns the sender of the current request. Fails on a public route.
+pub(super) fn principal() -> Result<Arc<Principal>, ApiError> {
+    PRINCIPAL.try_with(Arc::clone).map_err(|_| AuthError::Anonymous.into())
+}
+
+/// Adds what the body or the query asks for to the request's audit line.
+pub(super) fn audit_detail(detail: &str) {
+    audit(|line| line.add_detail(detail));
+}
+
+fn audit(change: impl FnOnce(&mut AuditLine)) {
+    // An error means that the request is not audited.
+    let _ = AUDIT.try_with(|line| change(&mut line.borrow_mut()));
+}
+
+impl Context {
+    /// Checks that the sender of the current request may do this. Call it after the read barrier.
+    pub(super) async fn authorize(&self, need: Need<'_>) -> Result<(), ApiError> {
+        let principal = principal()?;
+        Ok(self.service.auth().authorize(&principal, need).await?)
+    }
+}

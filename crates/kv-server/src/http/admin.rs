@@ -1,0 +1,81 @@
+//! Status, digest and leadership of a node.
+
+use axum::extract::{Request, State};
+use consensus_api::{ReplicaStatus, Role};
+use kv_api::protocol::{
+    BallotReply, DigestReply, REDIRECT_PARAMETER, RoleReply, StatusReply, TransferReply, quorums_of,
+};
+use serde_json::json;
+
+use super::access::audit_detail;
+use super::context::{ApiResult, SharedContext, read_response, write_response};
+use super::query::Query;
+use super::redirect;
+use kv_core::admin::member_id;
+
+/// `GET /v1/status`.
+pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    let identity = context.service.settings().identity;
+    let ReplicaStatus { engine_name, engine, applied_index, snapshot_index, .. } = context.service.status().replica();
+    read_response(&StatusReply {
+        engine: engine_name.to_string(),
+        era: engine.ballot.era().0,
+        feature_level: transport_quic::FEATURE_LEVEL,
+        node_id: identity.node.0,
+        cluster_id: identity.cluster_id.to_string(),
+        role: role(engine.role),
+        leader_id: engine.leader.map(|node| node.0),
+        ballot: BallotReply { round: engine.ballot.round_in_era(), node: engine.ballot.node.0 },
+        commit_index: engine.commit_index.0,
+        applied_index: applied_index.0,
+        last_index: engine.last_index.0,
+        snapshot_index: snapshot_index.0,
+        members_version: engine.membership.version,
+        members_changing: engine.is_changing,
+        certificate_expires_unix_s: Some(context.service.status().certificate_expires_unix_s()),
+        members: context.service.status().members(&engine),
+        quorums: quorums_of(context.service.settings().initial.write_quorum, engine.membership.voters.len()),
+        engine_options: context
+            .service
+            .settings()
+            .engines
+            .describe_options(engine_name, &context.service.settings().engine_options),
+    })
+}
+
+/// `GET /v1/digest`.
+pub(super) async fn digest(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    let (index, digest) = context.service.admin().digest().await?;
+    let digest = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    read_response(&DigestReply { index: index.0, digest })
+}
+
+/// `POST /v1/leader/transfer`: to `?to=ID`, or to the most advanced voter.
+pub(super) async fn transfer(State(context): SharedContext, request: Request) -> ApiResult {
+    let query = Query::parse(request.uri(), &["to", REDIRECT_PARAMETER])?;
+    redirect::unless_leader(&context, &request, &query)?;
+    let to = query.number("to")?.map(member_id).transpose()?;
+    audit_detail(&to.map_or_else(|| "to any voter".to_owned(), |node| format!("to node {node}")));
+    let outcome = context.service.admin().transfer_leadership(to, context.timeout()).await;
+    outcome.map_err(|error| context.error(error))?;
+    write_response(&TransferReply { leader_id: context.leader().map(|node| node.0) })
+}
+
+/// `POST /v1/leader/campaign`: starts an election at this node, if enough voters respond.
+pub(super) async fn campaign(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    let outcome = context.service.admin().campaign().await;
+    outcome.map_err(|error| context.error(error))?;
+    write_response(&json!({ "node_id": context.service.settings().identity.node.0 }))
+}
+
+fn role(role: Role) -> RoleReply {
+    match role {
+        Role::Leader => RoleReply::Leader,
+        Role::Follower => RoleReply::Follower,
+        Role::Candidate => RoleReply::Candidate,
+        Role::Learner => RoleReply::Learner,
+    }
+}

@@ -1,0 +1,54 @@
+//! Health checks. A node is live while its engine runs. It is ready if a write through it would succeed now.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::response::Response;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+
+use super::context::{SharedContext, json};
+
+/// The engine runs at least once per second.
+const ENGINE_STALL_MAX: Duration = Duration::from_secs(5);
+
+/// `GET /health/live`: the engine runs.
+pub(super) async fn live(State(context): SharedContext) -> Response {
+    let stalled = context.service.status().replica().stalls.engine;
+    if stalled < ENGINE_STALL_MAX {
+        return json("{\"live\":true}");
+    }
+    let message = format!("the engine has not run for {} s; restart the node", stalled.as_secs());
+    unavailable(&json!({ "live": false, "message": message }))
+}
+
+/// `GET /health/live` of a node that has no cluster yet, and so no engine.
+pub(super) async fn live_without_cluster() -> Response {
+    json("{\"live\":true}")
+}
+
+/// `GET /health/ready`: a write through this node would succeed now.
+pub(super) async fn ready(State(context): SharedContext) -> Response {
+    let outcome = context.service.status().check_ready().await;
+    let status = context.service.status().replica();
+    let mut body = json!({
+        "ready": outcome.is_ok(),
+        "member": context.service.settings().identity.is_in(&status.engine.membership),
+        "leader_known": status.engine.leader.is_some(),
+        "commit_index": status.engine.commit_index.0,
+        "applied_index": status.applied_index.0,
+    });
+    match outcome {
+        Ok(()) => json(body.to_string()),
+        Err(reason) => {
+            body["message"] = json!(reason.to_string());
+            unavailable(&body)
+        }
+    }
+}
+
+fn unavailable(body: &Value) -> Response {
+    let mut response = json(body.to_string());
+    *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+    response
+}

@@ -1,0 +1,91 @@
+//! Reads and changes the membership.
+//!
+//! A request describes the wanted membership, not a step, so it can be retried if the response is lost.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Path, Request, State};
+use consensus_api::{Member, NodeId};
+use kv_api::protocol::{
+    FounderReply, MemberAddedReply, MemberRequest, MembersReply, REDIRECT_PARAMETER, TIMEOUT_PARAMETER,
+};
+use tokio::time::Instant;
+
+use super::access::{audit_detail, principal};
+use super::context::{ApiResult, Context, SharedContext, read_response, write_response};
+use super::errors::ApiError;
+use super::query::Query;
+use super::redirect;
+use kv_core::admin::member_id;
+
+const BODY_BYTES_MAX: usize = 64 << 10;
+/// The longest timeout of a change. A new node may need to receive a snapshot first.
+const TIMEOUT_MAX: Duration = Duration::from_secs(600);
+
+/// `GET /v1/members`.
+pub(super) async fn members(State(context): SharedContext, request: Request) -> ApiResult {
+    let query = Query::parse(request.uri(), &[REDIRECT_PARAMETER])?;
+    redirect::unless_leader(&context, &request, &query)?;
+    read_response(&reply(&context))
+}
+
+/// `POST /v1/members`: adds a member, promotes a learner, or changes a member's address or priority.
+pub(super) async fn add(State(context): SharedContext, request: Request) -> ApiResult {
+    let deadline = match deadline(&context, &request) {
+        Ok(deadline) => deadline,
+        Err(error) => return Err(context.reject_after_body(request, error).await),
+    };
+    let body = context.body(request, BODY_BYTES_MAX).await?;
+    let request: MemberRequest =
+        super::json_body::parse(&body).map_err(|error| ApiError::bad_input(format!("invalid member: {error}")))?;
+    audit_detail(&serde_json::to_string(&request).unwrap_or_default());
+    let principal = principal()?;
+    context.service.admin().put_member(&principal, request, deadline).await.map_err(|error| context.error(error))?;
+    let initial = &context.service.settings().initial;
+    let founder = |(node, member): &(NodeId, Member)| FounderReply {
+        id: node.0,
+        address: member.address.clone(),
+        store: member.store.to_string(),
+    };
+    write_response(&MemberAddedReply {
+        members: reply(&context),
+        founders: initial.founders.iter().map(founder).collect(),
+        restored_from: initial.restored_from.map(|id| id.to_string()),
+        write_quorum: initial.write_quorum.fixed_size(),
+        engine_options: initial.options.assignments(),
+    })
+}
+
+/// `DELETE /v1/members/{id}`.
+pub(super) async fn remove(State(context): SharedContext, Path(id): Path<String>, request: Request) -> ApiResult {
+    let deadline = deadline(&context, &request)?;
+    let node = member_id(id.parse().unwrap_or(0))?;
+    let principal = principal()?;
+    context.service.admin().remove_member(&principal, node, deadline).await.map_err(|error| context.error(error))?;
+    write_response(&reply(&context))
+}
+
+fn reply(context: &Context) -> MembersReply {
+    let identity = context.service.settings().identity;
+    let status = context.service.status().replica().engine;
+    MembersReply {
+        version: status.membership.version,
+        changing: status.is_changing,
+        leader_id: status.leader.map(|node| node.0),
+        cluster_id: identity.cluster_id.to_string(),
+        members: context.service.status().members(&status),
+    }
+}
+
+/// Returns the deadline of the change.
+fn deadline(context: &Arc<Context>, request: &Request) -> Result<Instant, ApiError> {
+    let query = Query::parse(request.uri(), &[TIMEOUT_PARAMETER, REDIRECT_PARAMETER])?;
+    redirect::unless_leader(context, request, &query)?;
+    let timeout = match query.number(TIMEOUT_PARAMETER)? {
+        None => context.timeout(),
+        Some(0) => return Err(ApiError::bad_input("invalid timeout_ms; use at least 1")),
+        Some(millis) => Duration::from_millis(millis).min(TIMEOUT_MAX),
+    };
+    Ok(Instant::now() + timeout)
+}

@@ -1,0 +1,51 @@
+//! `GET /metrics`, and the middleware that measures requests for it.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use hyper::header::{ACCEPT, CONTENT_TYPE, VARY};
+use hyper::{Method, StatusCode};
+
+use super::context::{ApiResult, SharedContext};
+use super::errors::ApiError;
+use super::query::Query;
+use kv_core::Service;
+use kv_core::metrics::{Format, Interface, Operation, Outcome};
+
+pub(super) async fn metrics(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    let accept = request.headers().get(ACCEPT).and_then(|accept| accept.to_str().ok());
+    let format = Format::accepted(accept.unwrap_or_default());
+    let text = context.service.metrics().read().into_text(format);
+    let text = text.map_err(|error| ApiError::internal(format!("the metrics cannot be written: {error}")))?;
+    Ok(([(CONTENT_TYPE, format.content_type()), (VARY, "accept")], text).into_response())
+}
+
+/// Middleware that records the time until the head of the response is ready.
+pub(super) async fn measure(State(service): State<Arc<Service>>, request: Request, next: Next) -> Response {
+    let Some(operation) = operation(request.method(), request.uri().path()) else { return next.run(request).await };
+    let timer = service.metrics().start_timer(Interface::Http, operation);
+    let response = next.run(request).await;
+    let is_absent_key = operation == Operation::Get && response.status() == StatusCode::NOT_FOUND;
+    timer.stop(if is_absent_key { Outcome::Ok } else { Outcome::of_status(response.status().as_u16()) });
+    response
+}
+
+/// Returns the operation of a request, or `None` for monitoring requests.
+fn operation(method: &Method, path: &str) -> Option<Operation> {
+    let path = path.strip_prefix("/v1/")?;
+    Some(match (path.split('/').next()?, method.as_str()) {
+        ("kv", _) if path == "kv" => Operation::Scan,
+        ("kv", "GET" | "HEAD") => Operation::Get,
+        ("kv", "PUT") => Operation::Put,
+        ("kv", "POST") => Operation::Append,
+        ("kv", "DELETE") => Operation::Delete,
+        ("txn", _) => Operation::Txn,
+        ("watch", _) => Operation::Watch,
+        ("sessions", _) => Operation::Session,
+        ("overview", _) => return None,
+        _ => Operation::Other,
+    })
+}

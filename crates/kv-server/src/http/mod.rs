@@ -1,0 +1,88 @@
+//! The HTTP API. `docs/http.md` describes it with examples, and `openapi.json` in full.
+//!
+//! ```text
+//!   connection ─▶ server ─▶ request id, web pages, deadline ─▶ handler ─┬─ write: conditions, session ─▶ the service ─▶ reply
+//!                                                                       ├─ read: read barrier ─▶ the service
+//!                                                                       └─ watch: changes ─▶ events
+//! ```
+//!
+//! A key is the rest of the path, including slashes, percent-decoded once: `/v1/kv/a/b` is the key `a/b`. Only `POST`
+//! has a verb after the key: its path must end in `/append`. So a key that itself ends in `/append` is appended to at
+//! `/v1/kv/…/append/append`.
+//!
+//! Unknown parameters are rejected. If a misspelt condition were ignored, the write would be unconditional.
+
+mod access;
+mod admin;
+mod conditions;
+mod context;
+mod deadline;
+mod engine;
+mod errors;
+mod event_stream;
+mod headers;
+mod health;
+mod json_body;
+mod kv;
+mod members;
+mod memory;
+mod metrics;
+mod openapi;
+mod overview;
+mod page;
+mod query;
+mod redirect;
+mod request_ids;
+mod routes;
+mod scan;
+mod server;
+mod sessions;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+mod threads;
+mod txn;
+mod users;
+mod watch;
+mod web_pages;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::middleware::{from_fn, from_fn_with_state};
+use axum::routing::{any, get};
+use kv_api::protocol::ErrorCode;
+
+use context::Context;
+use errors::ApiError;
+use kv_core::Service;
+
+pub use server::serve;
+pub use threads::HttpThreads;
+
+/// Returns the routes of a running node.
+pub fn router(service: Arc<Service>) -> Router {
+    let context = Arc::new(Context::new(service.clone()));
+    routes::routes()
+        .route_layer(from_fn_with_state(context.clone(), access::guard))
+        .route("/v1/kv/", any(|| async { ApiError::from(kv_api::CommandError::EmptyKey) }))
+        .fallback(|| async { ApiError::no_such_path() })
+        .method_not_allowed_fallback(|uri: hyper::Uri| async move { kv::method_not_allowed(&uri) })
+        .layer(from_fn(deadline::read))
+        .layer(from_fn(web_pages::reject))
+        .layer(from_fn_with_state(service, metrics::measure))
+        .layer(from_fn(request_ids::assign))
+        .with_state(context)
+}
+
+/// Returns the routes of a node without a cluster: everything but the page and `/health/live` is a 503 that says what
+/// the node waits for.
+pub fn waiting_router(waiting_for: tokio::sync::watch::Receiver<String>) -> Router {
+    let waiting = move || async move { ApiError::new(ErrorCode::NoLeader, waiting_for.borrow().clone()) };
+    Router::new()
+        .route("/health/live", get(health::live_without_cluster))
+        .route("/", get(page::page))
+        .fallback(waiting)
+        .layer(from_fn(web_pages::reject))
+        .layer(from_fn(request_ids::assign))
+}

@@ -1,0 +1,116 @@
+//! `GET /v1/overview`: the data of the web page. It is public, so it contains no key, value, session id or user.
+
+use axum::extract::{Request, State};
+use consensus_api::{NodeId, Role};
+use serde::Serialize;
+
+use super::context::{ApiResult, SharedContext, read_response};
+use super::query::Query;
+use kv_core::metrics::{Reading, Recent};
+
+#[derive(Serialize)]
+struct Overview {
+    node_id: u64,
+    engine: String,
+    leader_id: Option<u64>,
+    round: u64,
+    uptime_ms: u128,
+    keys: u64,
+    sessions: u64,
+    watches: u64,
+    members: Vec<MemberOverview>,
+    log: LogOverview,
+    history: Recent,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct MemberOverview {
+    id: u64,
+    http: Option<String>,
+    role: &'static str,
+    priority: u8,
+    connected: bool,
+    round_trip_us: Option<u128>,
+    lag_entries: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct LogOverview {
+    trimmed_index: u64,
+    snapshot_index: u64,
+    applied_index: u64,
+    commit_index: u64,
+    last_index: u64,
+    holes: Vec<[u64; 2]>,
+    missing_entries: u64,
+}
+
+pub(super) async fn overview(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    let (service, now) = (&context.service, context.service.metrics().read());
+    let (engine, metrics) = (&now.status.engine, service.metrics());
+    read_response(&Overview {
+        node_id: now.status.node.0,
+        engine: now.status.engine_name.to_string(),
+        leader_id: engine.leader.map(|node| node.0),
+        round: engine.ballot.round_in_era(),
+        keys: now.keys,
+        sessions: now.sessions,
+        watches: now.watches,
+        members: engine
+            .membership
+            .members
+            .keys()
+            .map(|id| member(&now, *id, service.status().http_address_of(*id)))
+            .collect(),
+        log: log(&now),
+        warnings: warnings(&now),
+        history: metrics.recent(),
+        uptime_ms: metrics.uptime().as_millis(),
+    })
+}
+
+/// Why this node rejects or delays writes although it may have a leader.
+fn warnings(now: &Reading) -> Vec<String> {
+    let no_space = now.counts.space.check(now.counts.usage).err().map(|error| error.to_string());
+    let stalled_s = now.status.stalls.disk.as_secs();
+    let stalled = (stalled_s > 0).then(|| format!("a write has waited for this node's disk for {stalled_s} s"));
+    no_space.into_iter().chain(stalled).collect()
+}
+
+fn member(now: &Reading, id: NodeId, http: Option<String>) -> MemberOverview {
+    let (engine, is_this_node) = (&now.status.engine, id == now.status.node);
+    let role = match engine.role {
+        _ if engine.leader == Some(id) => "leader",
+        Role::Candidate if is_this_node => "candidate",
+        _ if engine.membership.is_voter(id) => "follower",
+        _ => "learner",
+    };
+    let connected = is_this_node || now.is_connected(id);
+    let reported = now.counts.replica.reported_lags.get(&id).copied().filter(|_| connected);
+    let lag_entries = if is_this_node { Some(now.unapplied_entries()) } else { now.lag_entries(id).or(reported) };
+    let round_trip_us = now.round_trip(id).map(|time| time.as_micros());
+    MemberOverview {
+        id: id.0,
+        http,
+        role,
+        priority: engine.membership.priority(id),
+        connected,
+        round_trip_us,
+        lag_entries,
+    }
+}
+
+fn log(now: &Reading) -> LogOverview {
+    let (status, holes) = (&now.status, &now.counts.replica.holes);
+    LogOverview {
+        trimmed_index: status.engine.base_index.0,
+        snapshot_index: status.snapshot_index.0,
+        applied_index: status.applied_index.0,
+        commit_index: status.engine.commit_index.0,
+        last_index: status.engine.last_index.0,
+        holes: holes.ranges.iter().map(|(first, last)| [first.0, last.0]).collect(),
+        missing_entries: holes.entries,
+    }
+}

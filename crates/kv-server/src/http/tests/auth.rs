@@ -1,0 +1,311 @@
+//! Users and roles.
+
+use consensus_api::StateMachine;
+use http_body_util::BodyExt;
+use kv_api::Credentials;
+use kv_api::{Compare, Operation, Txn};
+use kv_machine::AuthChange;
+use serde_json::json;
+
+use super::*;
+use kv_core::auth::Caller;
+
+/// A client with the value of its header `Authorization`.
+struct User<'a>(&'a Node, String);
+
+impl<'a> User<'a> {
+    async fn ask(&self, line: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+        let (method, path) = line.split_once(' ').unwrap();
+        let mut headers = headers.to_vec();
+        headers.extend((!self.1.is_empty()).then_some(("authorization", &*self.1)));
+        self.0.ask_with(method.parse().unwrap(), path, &headers, body.to_owned()).await
+    }
+
+    async fn status(&self, line: &str) -> u16 {
+        self.ask(line, &[], "").await.status.as_u16()
+    }
+
+    async fn change(&self, request: Value) -> Answer {
+        self.ask("POST /v1/auth", &[], &request.to_string()).await
+    }
+
+    async fn change_role(&self, action: &str, user: &str, role: &str, prefix: &str) -> Answer {
+        let prefix = consensus_api::Data::from(prefix.to_owned());
+        self.change(json!({"action": action, "user": user, "roles": [role], "prefix": prefix})).await
+    }
+
+    /// Adds a user with these roles and a token.
+    async fn add(&self, user: &str, grants: &[(&str, &str)]) -> User<'a> {
+        self.change(json!({"action": "add_user", "user": user})).await.ok();
+        for (role, prefix) in grants {
+            self.change_role("grant", user, role, prefix).await.ok();
+        }
+        let created = self.change(json!({"action": "create_token", "user": user, "label": "a"})).await.ok();
+        User(self.0, format!("Bearer {}", created.json()["token"].as_str().unwrap()))
+    }
+}
+
+impl Node {
+    fn anonymous(&self) -> User<'_> {
+        User(self, String::new())
+    }
+
+    /// Enables authentication, and returns the admin.
+    async fn enable_auth(&self) -> User<'_> {
+        let root = self.anonymous().add("root", &[("admin", "")]).await;
+        root.change(json!({"action": "enable"})).await.ok();
+        root
+    }
+
+    /// Commits a change that this node has not applied yet.
+    fn commit_elsewhere(&self, change: AuthChange) {
+        self.log.unapplied.lock().push(self.log.kv.auth().encode_change(&change).unwrap());
+    }
+
+    /// The status of a GET over HTTPS.
+    async fn get_with_certificate(&self, name: Option<&str>, path: &str) -> u16 {
+        let certificate = name.map(|name| format!("{name}.test.quorate").parse().unwrap());
+        let caller = Caller { address: [10, 0, 0, 1].into(), certificate, is_encrypted: true };
+        self.send(Request::get(path).extension(caller).body(Body::empty()).unwrap()).await.status.as_u16()
+    }
+}
+
+#[tokio::test]
+async fn every_route_is_denied_unless_it_is_listed() {
+    const PUBLIC: [&str; 6] = ["/", "/v1/overview", "/v1/openapi.json", "/metrics", "/health/live", "/health/ready"];
+    const OF_USERS: [&str; 5] =
+        ["GET /v1/status", "GET /v1/members", "GET /v1/engine", "GET /v1/auth", "POST /v1/sessions"];
+    let node = Node::new();
+    let without_roles = node.enable_auth().await.add("ada", &[]).await;
+    for operation in routes::operations() {
+        let line = format!("{} {}", format!("{:?}", operation.method).to_uppercase(), document::filled(operation.path));
+        let body = match &*line {
+            "POST /v1/txn" => r#"{"then":[{"op":"get","key":"aw=="}]}"#,
+            "POST /v1/auth" => r#"{"action":"disable"}"#,
+            _ => "",
+        };
+        let found = (node.anonymous().status(&line).await, without_roles.ask(&line, &[], body).await.status.as_u16());
+        match found {
+            _ if PUBLIC.contains(&operation.path) => assert_eq!(found, (200, 200), "{line}"),
+            (401, 200 | 201) => assert!(OF_USERS.contains(&&*line), "{line}"),
+            _ => assert_eq!(found, (401, if line.ends_with("keep-alive") { 409 } else { 403 }), "{line}"),
+        }
+    }
+    assert!(node.get("/v1/status").await.header("www-authenticate").starts_with("Bearer"));
+}
+
+#[tokio::test]
+async fn a_certificate_is_a_user_and_https_needs_one_until_authentication_is_enabled() {
+    let node = Node::new();
+    let statuses = async |path| {
+        let mut found = Vec::new();
+        for name in [None, Some("client-eve"), Some("client-ada"), Some("client-admin"), Some("node-2")] {
+            found.push(node.get_with_certificate(name, path).await);
+        }
+        found
+    };
+    assert_eq!(statuses("/v1/users").await, [401, 200, 200, 200, 200]);
+    node.enable_auth().await.add("ada", &[("read", "")]).await;
+    assert_eq!(statuses("/v1/kv").await, [401, 403, 200, 200, 200]);
+    assert_eq!(statuses("/v1/users").await, [401, 403, 403, 200, 200]);
+}
+
+#[tokio::test]
+async fn each_key_of_a_request_needs_its_role() {
+    let node = Node::new();
+    let ada = node.enable_auth().await.add("ada", &[("read", "r/"), ("write", "w/"), ("admin", "a/")]).await;
+    for (line, expected) in [
+        ("PUT /v1/kv/w/k", 200),
+        ("PUT /v1/kv/r/k", 403),
+        ("PUT /v1/kv/w", 403),
+        ("GET /v1/kv/r/k", 404),
+        ("GET /v1/kv/w/k", 403),
+        ("HEAD /v1/kv/w/absent?consistency=stale", 403),
+        ("PUT /v1/kv/w/k?expect_version=1", 403),
+        ("POST /v1/kv/w/k/append", 403),
+        ("POST /v1/kv/a/k/append?expect_version=0", 200),
+        ("DELETE /v1/kv/w/k", 200),
+        ("GET /v1/kv?prefix=r/&start=r/k", 200),
+        ("GET /v1/kv?start=r/", 403),
+        ("GET /v1/watch?prefix=r", 403),
+    ] {
+        assert_eq!(ada.status(line).await, expected, "{line}");
+    }
+    let allowed = || Txn::new().when(Compare::absent("r/k")).then(Operation::put("w/k", "v"));
+    for (txn, expected) in [
+        (allowed().otherwise(Operation::get("r/k")), 200),
+        (allowed().when(Compare::value("w/k", "guess")), 403),
+        (allowed().then(Operation::get("w/k")), 403),
+        (allowed().otherwise(Operation::delete("r/k")), 403),
+        (allowed().otherwise(Operation::append("w/k", "")), 403),
+        (allowed().otherwise(Operation::Scan { start: "r/".into(), end: None, limit: 1 }), 403),
+    ] {
+        assert_eq!(ada.ask("POST /v1/txn", &[], &json!(txn).to_string()).await.status, expected, "{txn:?}");
+    }
+    ada.change_role("grant", "root", "read", "a/b").await.ok();
+    ada.change_role("grant", "ada", "read", "a").await.is_error(403, ErrorCode::Forbidden);
+    ada.change_role("revoke", "root", "admin", "").await.is_error(403, ErrorCode::Forbidden);
+}
+
+#[tokio::test]
+async fn a_changed_password_or_token_fails_although_it_was_remembered() {
+    let node = Node::new();
+    let root = node.enable_auth().await;
+    let with_token = root.add("ada", &[]).await;
+    let log_in =
+        async |password| User(&node, Credentials::password("ada", password).to_header()).status("GET /v1/auth").await;
+    root.change(json!({"action": "set_password", "user": "ada", "password": "password 1"})).await.ok();
+    assert_eq!([log_in("password 1").await, log_in("password 2").await], [200, 401]);
+    root.change(json!({"action": "set_password", "user": "ada", "password": "password 2"})).await.ok();
+    assert_eq!([log_in("password 1").await, log_in("password 2").await], [401, 200]);
+
+    assert_eq!(with_token.status("GET /v1/auth").await, 200);
+    assert_eq!(User(&node, with_token.1.replace("ada.", "root.")).status("GET /v1/auth").await, 401);
+    root.change(json!({"action": "create_token", "user": "ada", "label": "a"})).await.ok();
+    assert_eq!(with_token.status("GET /v1/auth").await, 401);
+}
+
+#[tokio::test]
+async fn a_session_serves_only_its_user_and_admins() {
+    let node = Node::new();
+    let root = node.enable_auth().await;
+    let (ada, eve) = (root.add("ada", &[("write", "")]).await, root.add("eve", &[("write", "")]).await);
+    let id = ada.ask("POST /v1/sessions", &[], "").await.json()["session"].as_str().unwrap().to_owned();
+    let tag = [("quorate-session", &*id), ("quorate-request", "1")];
+    ada.ask("PUT /v1/kv/lock?ephemeral=1", &tag, "").await.ok();
+    root.change(json!({"action": "remove_user", "user": "ada"})).await.ok();
+    for other in [eve, root.add("ada", &[("write", "")]).await] {
+        other.ask("PUT /v1/kv/k", &tag, "").await.is_error(409, ErrorCode::SessionExpired);
+        assert_eq!(other.status(&format!("POST /v1/sessions/{id}/keep-alive")).await, 409);
+        assert_eq!(other.status(&format!("DELETE /v1/sessions/{id}")).await, 403);
+    }
+    assert_eq!(root.ask(&format!("DELETE /v1/sessions/{id}"), &[], "").await.ok().json()["ended"], true);
+}
+
+#[tokio::test]
+async fn a_watch_gets_no_change_after_a_revocation() {
+    let node = Node::new();
+    let root = node.enable_auth().await;
+    let ada = root.add("ada", &[("read", "k")]).await;
+    let request = Request::get("/v1/watch?prefix=k").header("authorization", &ada.1).body(Body::empty()).unwrap();
+    let events = node.router.clone().oneshot(request).await.unwrap().into_body();
+    root.change_role("revoke", "ada", "read", "k").await.ok();
+    assert_eq!(root.status("PUT /v1/kv/k").await, 200);
+    let events = tokio::time::timeout(Duration::from_secs(20), events.collect()).await.unwrap().unwrap().to_bytes();
+    let events = String::from_utf8_lossy(&events);
+    assert!(
+        events.contains("event: ended") && events.contains("forbidden") && !events.contains("event: put"),
+        "{events}"
+    );
+}
+
+#[tokio::test]
+async fn a_lagging_node_decides_by_the_present_users() {
+    for line in ["PUT /v1/kv/k", "GET /v1/kv/k", "GET /v1/kv", "GET /v1/users", "DELETE /v1/members/1"] {
+        let node = Node::new();
+        node.commit_elsewhere(AuthChange::SetEnabled(true));
+        assert_eq!((node.anonymous().status(line).await, node.log.kv.revision()), (401, 0), "{line}");
+    }
+    let node = Node::new();
+    let root = node.enable_auth().await;
+    let ada = root.add("ada", &[("write", "")]).await;
+    let (name, user) = (|| "ada".to_owned(), kv_machine::User::clone(&node.log.kv.auth().users["ada"]));
+    node.commit_elsewhere(AuthChange::RemoveUser { name: name() });
+    assert_eq!(ada.status("PUT /v1/kv/k").await, 401);
+    node.commit_elsewhere(AuthChange::PutUser { name: name(), user });
+    assert_eq!(ada.status("PUT /v1/kv/k").await, 200);
+    node.commit_elsewhere(AuthChange::RemoveUser { name: name() });
+    assert_eq!((root.status("PUT /v1/kv/k").await, node.log.kv.revision()), (200, 2), "it is applied once");
+}
+
+#[tokio::test]
+async fn a_joining_or_restarted_node_is_not_open_before_it_has_caught_up() {
+    let joining = Node::new();
+    joining.log.levels.lock().1 = 1;
+    let log = FakeLog::alone();
+    log.change_users(&AuthChange::SetEnabled(false));
+    let restarted = Node::over(log, |_| {});
+    for node in [joining, restarted] {
+        node.commit_elsewhere(AuthChange::SetEnabled(true));
+        for (leader, expected) in [(None, 503), (Some(NodeId(1)), 401)] {
+            node.change_status(|status| status.engine.leader = leader);
+            for line in ["GET /v1/kv?consistency=stale", "GET /v1/snapshot", "GET /v1/watch?from_revision=1"] {
+                assert_eq!(node.anonymous().status(line).await, expected, "{line}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_users_and_no_other_feature_close_a_node_that_has_not_caught_up() {
+    use kv_core::Feature::{Mvcc, Users};
+    for (features, expected) in [(Mvcc.bit(), 200), (Mvcc.bit() | Users.bit(), 503)] {
+        let node = Node::new();
+        node.log.levels.lock().1 = features;
+        node.change_status(|status| status.engine.leader = None);
+        assert_eq!(node.anonymous().status("GET /v1/kv?consistency=stale").await, expected);
+    }
+}
+
+#[tokio::test]
+async fn no_change_locks_out_the_admins() {
+    let node = Node::new();
+    node.anonymous().change(json!({"action": "enable"})).await.is_error(409, ErrorCode::AuthConflict);
+    let root = node.enable_auth().await;
+    root.change(json!({"action": "add_user", "user": "without-token"})).await.ok();
+    root.change_role("grant", "without-token", "admin", "").await.ok();
+    for request in [
+        json!({"action": "remove_user", "user": "root"}),
+        json!({"action": "revoke_token", "user": "root", "label": "a"}),
+        json!({"action": "revoke", "user": "root", "roles": ["admin"], "prefix": ""}),
+    ] {
+        root.change(request).await.is_error(409, ErrorCode::AuthConflict);
+    }
+    root.add("second", &[("admin", "")]).await;
+    root.change(json!({"action": "remove_user", "user": "root"})).await.ok();
+}
+
+#[tokio::test]
+async fn invalid_changes_are_rejected() {
+    let node = Node::new();
+    let root = node.enable_auth().await;
+    for number in 1..32 {
+        root.change_role("grant", "root", "read", &number.to_string()).await.ok();
+    }
+    for (request, expected) in [
+        (json!({"action": "grant", "user": "root", "roles": ["write"], "prefix": ""}), 409),
+        (json!({"action": "revoke", "user": "root", "roles": ["write"], "prefix": ""}), 404),
+        (json!({"action": "add_user", "user": "root"}), 409),
+        (json!({"action": "add_user", "user": "admin"}), 409),
+        (json!({"action": "add_user", "user": "a.b"}), 400),
+        (json!({"action": "add_user", "user": "ada", "password": "short"}), 400),
+        (json!({"action": "remove_user", "user": "ada"}), 404),
+        (json!({"action": "disable", "user": "root"}), 400),
+    ] {
+        assert_eq!(root.change(request.clone()).await.status, expected, "{request}");
+    }
+}
+
+#[tokio::test]
+async fn the_first_change_needs_every_member_to_support_users() {
+    let member =
+        |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(u128::from(id) + 6), priority: 0 });
+    let node = Node::among(KvLimits::default(), Membership::of_voters([1, 2].map(member)));
+    let add = async || node.anonymous().change(json!({"action": "add_user", "user": "ada"})).await;
+    for (words, next_level) in [("node 2 is not connected", 0), ("node 2 runs an older build", 1)] {
+        assert!(add().await.is_error(409, ErrorCode::MemberNotReady).message.contains(words));
+        node.log.levels.lock().0.insert(NodeId(2), next_level);
+    }
+    node.anonymous().change(json!({"action": "disable"})).await.ok();
+    assert_eq!(node.log.machine.lock().applied().unwrap().position.index, LogIndex::ZERO);
+    add().await.ok();
+}
+
+#[tokio::test]
+async fn a_value_that_looks_like_a_change_is_only_a_value() {
+    let node = Node::new();
+    let entry = node.log.kv.auth().encode_change(&AuthChange::SetEnabled(true)).unwrap();
+    assert!(kv_api::Batch::decode(&entry).is_err(), "no requests encode to this entry");
+    node.put("/v1/kv/auth", entry).await.ok();
+    assert_eq!(node.log.kv.auth().version, 0);
+}

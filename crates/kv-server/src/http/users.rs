@@ -1,0 +1,74 @@
+//! Reads and changes users and their roles.
+
+use axum::extract::{Request, State};
+use consensus_api::Data;
+use kv_api::UserRole;
+use kv_api::protocol::{AuthReply, AuthRequest, Consistency, UserReply, UsersReply};
+
+use super::access::{audit_detail, principal};
+use super::context::{ApiResult, SharedContext, read_response, write_response};
+use super::errors::ApiError;
+use super::query::Query;
+use kv_core::auth::Need;
+
+const BODY_BYTES_MAX: usize = 8 << 10;
+
+/// `GET /v1/auth`.
+pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    context.wait_until_consistent(Consistency::Linearizable).await?;
+    context.authorize(Need::User).await?;
+    let (principal, state) = (principal()?, context.service.auth().users());
+    let grants = context.service.auth().permissions(&principal).grants();
+    read_response(&AuthReply { enabled: state.is_enabled, caller: principal.describe(&state), grants })
+}
+
+/// `GET /v1/users`.
+pub(super) async fn list(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    context.wait_until_consistent(Consistency::Linearizable).await?;
+    context.authorize(Need::CLUSTER_ADMIN).await?;
+    let state = context.service.auth().users();
+    let users = state.users.iter().map(|(name, user)| UserReply {
+        name: name.clone(),
+        has_password: user.password.is_some(),
+        tokens: user.tokens.keys().cloned().collect(),
+        grants: user.grants.clone(),
+    });
+    context.memory.hold(read_response(&UsersReply { users: users.collect() })?)
+}
+
+/// `POST /v1/auth`.
+pub(super) async fn change(State(context): SharedContext, request: Request) -> ApiResult {
+    if let Err(error) = Query::parse(request.uri(), &[]) {
+        return Err(context.reject_after_body(request, error).await);
+    }
+    let body = context.body(request, BODY_BYTES_MAX).await?;
+    let request: AuthRequest = super::json_body::parse(&body).map_err(|error| {
+        ApiError::bad_input(format!("invalid change: {error}; send a body such as {{\"action\":\"enable\"}}"))
+    })?;
+    audit_detail(&describe(&request));
+    let principal = principal()?;
+    let changed = context.service.auth().change(&principal, &request, context.timeout()).await;
+    write_response(&changed.map_err(|error| context.error(error))?)
+}
+
+/// Describes the request without its secrets.
+fn describe(request: &AuthRequest) -> String {
+    let on = |roles: &[UserRole], prefix: &Data| {
+        let roles: Vec<String> = roles.iter().map(UserRole::to_string).collect();
+        format!("{} on '{}'", roles.join(","), prefix.escape_ascii())
+    };
+    match request {
+        AuthRequest::Enable {} => "enable".to_owned(),
+        AuthRequest::Disable {} => "disable".to_owned(),
+        AuthRequest::AddUser { user, .. } => format!("add user {user}"),
+        AuthRequest::RemoveUser { user } => format!("remove user {user}"),
+        AuthRequest::SetPassword { user, .. } => format!("set the password of {user}"),
+        AuthRequest::RemovePassword { user } => format!("remove the password of {user}"),
+        AuthRequest::Grant { user, roles, prefix } => format!("grant {user} {}", on(roles, prefix)),
+        AuthRequest::Revoke { user, roles, prefix } => format!("revoke from {user} {}", on(roles, prefix)),
+        AuthRequest::CreateToken { user, label } => format!("create token {label} of {user}"),
+        AuthRequest::RevokeToken { user, label } => format!("revoke token {label} of {user}"),
+    }
+}

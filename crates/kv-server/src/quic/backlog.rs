@@ -1,0 +1,163 @@
+//! A client's queued requests, which are sorted by kind and taken out in batches.
+//!
+//! ```text
+//!   requests ─┬─ writes ──▶ next_batch: as many as fit into one entry of the log
+//!             ├─ gets ────▶ take_gets: all with the same consistency
+//!             └─ scans ───▶ next_scan
+//! ```
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use consensus_api::Data;
+use kv_api::KeyRange;
+use kv_api::protocol::Consistency;
+use kv_api::wire::{Answer, ClientAnswer, ClientRequest, Request, SESSION_NUMBERS_MAX};
+use kv_core::auth::Principal;
+use kv_core::memory::{MemoryPool, Reservation};
+use kv_core::write::{Batcher, SESSION_REPLIES_MAX, WriteBatch};
+use kv_core::{Error, Service};
+
+use super::failure;
+
+/// A client may have this many sequence numbers outstanding, so the state machine must keep as many replies.
+const _: () = assert!(SESSION_NUMBERS_MAX <= SESSION_REPLIES_MAX as u64);
+
+/// The maximum number of outstanding requests per connection.
+pub(super) const WINDOW: usize = 4096;
+/// The maximum size of the outstanding requests. Beyond it, the connection is no longer read.
+const OPEN_BYTES_MAX: usize = 16 << 20;
+/// A connection may have this many bytes of outstanding requests even if the node's memory for requests is full. It
+/// then always has requests whose responses wake it.
+const FREE_BYTES: usize = 64 << 10;
+
+/// What a connection remembers of a write.
+#[derive(Debug)]
+pub(super) struct Write {
+    pub(super) id: u64,
+    pub(super) timeout: Duration,
+}
+
+/// Gets that share a read barrier.
+#[derive(Debug, Default)]
+pub(super) struct Gets {
+    /// The id and the key of each request.
+    pub(super) gets: Vec<(u64, Data)>,
+    /// The longest timeout of the requests.
+    pub(super) timeout: Duration,
+}
+
+#[derive(Debug)]
+pub(super) struct Scan {
+    pub(super) id: u64,
+    pub(super) range: KeyRange,
+    /// The size with which it is counted in the backlog.
+    pub(super) bytes: usize,
+    pub(super) limit: u32,
+    pub(super) consistency: Consistency,
+    pub(super) timeout: Duration,
+}
+
+pub(super) struct Backlog {
+    writes: Batcher<Write>,
+    gets: [Gets; 3],
+    scans: VecDeque<Scan>,
+    open: usize,
+    open_bytes: usize,
+    memory: MemoryPool,
+    reservation: Reservation,
+}
+
+impl Backlog {
+    pub(super) fn new(memory: MemoryPool) -> Backlog {
+        let (writes, gets, scans, reservation) = Default::default();
+        Backlog { writes, gets, scans, open: 0, open_bytes: 0, memory, reservation }
+    }
+
+    /// Reserves memory for the outstanding requests, and returns whether the client may send more. A request's size is known
+    /// only after it was read, so a connection may exceed its reservation by what it reads at once.
+    pub(super) fn may_read(&mut self) -> bool {
+        let needed_bytes = if self.open_bytes < FREE_BYTES { 0 } else { self.open_bytes };
+        let is_reserved = self.memory.try_resize(&mut self.reservation, needed_bytes).is_ok();
+        is_reserved && self.open < WINDOW && self.open_bytes < OPEN_BYTES_MAX
+    }
+
+    /// Returns whether every request has its response.
+    pub(super) fn is_empty(&self) -> bool {
+        self.open == 0
+    }
+
+    /// Records that these requests, of `bytes` in total, have their responses.
+    pub(super) fn complete(&mut self, requests: usize, bytes: usize) {
+        assert!(requests <= self.open && bytes <= self.open_bytes, "more responses than requests");
+        self.open -= requests;
+        self.open_bytes -= bytes;
+    }
+
+    /// Adds a request, unless the service does not admit it.
+    pub(super) async fn push(
+        &mut self,
+        service: &Service,
+        principal: &Principal,
+        ClientRequest { id, request }: ClientRequest,
+        timeout: Duration,
+    ) -> Result<(), Error> {
+        self.open_bytes += match request {
+            Request::Write(request) => {
+                let bytes = request.command.bytes();
+                self.writes.push(service.write().admit(principal, request).await?, Write { id, timeout });
+                bytes
+            }
+            Request::Get { key, consistency } => {
+                service.settings().limits.check_key(&key)?;
+                let (bytes, group) = (key.len(), &mut self.gets[consistency as usize]);
+                group.gets.push((id, key));
+                group.timeout = group.timeout.max(timeout);
+                bytes
+            }
+            Request::Scan { range, limit, consistency } => {
+                service.read().check_range(&range)?;
+                let bytes = range.bytes();
+                self.scans.push_back(Scan { id, range, bytes, limit, consistency, timeout });
+                bytes
+            }
+        };
+        self.open += 1;
+        Ok(())
+    }
+
+    /// Takes as many of the next writes as fit into one entry.
+    pub(super) fn next_batch(&mut self) -> Option<WriteBatch<Write>> {
+        self.writes.next_batch()
+    }
+
+    /// Takes all gets with this consistency.
+    pub(super) fn take_gets(&mut self, consistency: Consistency) -> Gets {
+        std::mem::take(&mut self.gets[consistency as usize])
+    }
+
+    pub(super) fn next_scan(&mut self) -> Option<Scan> {
+        self.scans.pop_front()
+    }
+
+    /// Fails all waiting requests because the node is stopping.
+    pub(super) fn reject_all(&mut self) -> Vec<ClientAnswer> {
+        let mut ids: Vec<u64> = Vec::new();
+        let mut bytes = 0;
+        while let Some(batch) = self.writes.next_batch() {
+            ids.extend(batch.tags.iter().map(|write| write.id));
+            bytes += batch.bytes;
+        }
+        for (id, key) in self.gets.iter_mut().flat_map(|group| group.gets.drain(..)) {
+            ids.push(id);
+            bytes += key.0.len();
+        }
+        for scan in self.scans.drain(..) {
+            ids.push(scan.id);
+            bytes += scan.bytes;
+        }
+        self.complete(ids.len(), bytes);
+        let answer = Answer::Failed(failure(Error::stopping()));
+        ids.into_iter().map(|id| ClientAnswer { id, answer: answer.clone() }).collect()
+    }
+}

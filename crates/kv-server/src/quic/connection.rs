@@ -1,0 +1,406 @@
+//! A client's connection: reads requests, runs them, and writes responses, all in one task.
+//!
+//! ```text
+//!   read ─▶ backlog ─▶ in progress: at most 8 batches, 4 barriers, 2 scans ─▶ responses ─▶ write
+//! ```
+//!
+//! While the task writes to a client that does not read, it does not read either, so a slow client only slows itself
+//! down. Values are looked up just before they are written, so queued responses take little memory; large results reserve
+//! memory in advance. A client that reads nothing for some seconds is disconnected.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use consensus_api::Data;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use kv_api::protocol::Consistency;
+use kv_api::wire::{
+    Answer, ClientAnswer, FRAME_REQUESTS_MAX, Failure, FrameError, FrameReader, HelloError, REQUESTS_BYTES_MAX,
+    Requests, ServerMessage, append_frame, close,
+};
+use kv_api::{Item, ScanItem, ScanPage};
+use kv_core::auth::{Caller, Need, Permissions, Principal};
+use kv_core::memory::Reservation;
+use kv_core::read::{Lookup, PendingGet};
+use kv_core::write::WriteBatch;
+use kv_core::{Error, Service};
+use tokio::task::JoinSet;
+use tokio::time::timeout as within;
+use transport_quic::{ClientConnection, ReadError, SendStream};
+
+use super::backlog::{Backlog, Gets, Scan, Write};
+use super::slow_reader::{SendError, write_all};
+use super::timing::RequestTimers;
+use super::{Shared, failure, hello, watch};
+
+/// The time limit for the hello, and for the client to read the end of the stream.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of chunks to read from the stream at once.
+const CHUNKS_MAX: usize = 64;
+/// The maximum number of batches in progress.
+const BATCHES_MAX: usize = 8;
+/// The maximum number of read barriers in progress.
+const BARRIERS_MAX: usize = 4;
+/// The maximum number of scans in progress.
+const SCANS_MAX: usize = 2;
+/// The target size of a frame. A single response may be larger.
+const FRAME_BYTES_TARGET: usize = 256 << 10;
+
+/// Why a connection ended.
+#[derive(Debug, thiserror::Error)]
+enum ConnectionError {
+    #[error(transparent)]
+    Hello(#[from] HelloError),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error(
+        "a frame of {requests} requests and {bytes} bytes is over the limit of {FRAME_REQUESTS_MAX} and {REQUESTS_BYTES_MAX}; \
+         send smaller frames"
+    )]
+    TooMuch { requests: usize, bytes: usize },
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Write(#[from] SendError),
+    #[error("the connection is lost: {0}")]
+    Lost(String),
+}
+
+impl ConnectionError {
+    fn code(&self) -> u32 {
+        match self {
+            ConnectionError::Hello(_) => close::REJECTED,
+            ConnectionError::Frame(_) | ConnectionError::TooMuch { .. } => close::BAD_FRAME,
+            ConnectionError::Write(SendError::Stalled) => close::SLOW_READER,
+            ConnectionError::Read(_) | ConnectionError::Write(_) | ConnectionError::Lost(_) => close::DONE,
+        }
+    }
+}
+
+/// Serves a client until it disconnects or the node stops.
+pub(super) async fn serve(shared: Shared, connection: ClientConnection) {
+    let name = connection.name().map(ToString::to_string);
+    tracing::debug!(client = name, from = %connection.remote_address(), "client connected");
+    let stopping = shared.stopping.clone();
+    match serve_connection(shared, &connection).await {
+        Ok(()) if *stopping.borrow() => connection.close(close::STOPPING, "the node is stopping; connect to another"),
+        Ok(()) => connection.close(close::DONE, ""),
+        Err(error) => {
+            tracing::debug!(client = name, %error, "client's connection ended");
+            connection.close(error.code(), &error.to_string());
+        }
+    }
+}
+
+async fn serve_connection(shared: Shared, connection: &ClientConnection) -> Result<(), ConnectionError> {
+    let opened = within(TIMEOUT, connection.accept_stream()).await;
+    let late = || ConnectionError::Lost("no hello in time".to_owned());
+    let (mut send, mut receive) =
+        opened.map_err(|_| late())?.map_err(|error| ConnectionError::Lost(error.to_string()))?;
+    let address = connection.remote_address().ip().to_canonical();
+    let caller = Caller { address, certificate: connection.name().cloned(), is_encrypted: true };
+    let hello = hello::exchange(&shared.service, caller, &mut send, &mut receive);
+    let principal = Arc::new(within(TIMEOUT, hello).await.map_err(|_| late())??);
+    connection.enlarge_window();
+    let mut state = ConnectionState::new(shared.service.clone(), principal.clone());
+    let mut chunks = [const { Bytes::new() }; CHUNKS_MAX];
+    let (mut leader, mut stopping) = (shared.leader.clone(), shared.stopping.clone());
+    let mut reading = true;
+    // Dropping this set with the connection stops the watches.
+    let mut watches = JoinSet::new();
+    loop {
+        let may_read = state.backlog.may_read();
+        tokio::select! {
+            read = receive.read_chunks(&mut chunks), if reading && may_read => match read? {
+                Some(count) => chunks[..count].iter().for_each(|chunk| state.frames.push(chunk)),
+                None => reading = false,
+            },
+            Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
+            opened = connection.accept_stream(), if reading => match opened {
+                Ok((send, receive)) => {
+                    watches.spawn(watch::serve(shared.clone(), principal.clone(), send, receive));
+                }
+                Err(error) => return Err(ConnectionError::Lost(error.to_string())),
+            },
+            Some(_) = watches.join_next(), if !watches.is_empty() => {}
+            Ok(()) = leader.changed() => {
+                let leader = leader.borrow_and_update().clone();
+                append_frame(&ServerMessage::Leader(leader), &mut state.out)?;
+            }
+            Ok(_) = stopping.wait_for(|stopping| *stopping), if reading => {
+                reading = false;
+                let rejected = state.backlog.reject_all();
+                state.answers.extend(rejected);
+            }
+        }
+        state.receive().await?;
+        while let Some(Some(finished)) = state.work.next().now_or_never() {
+            state.finish(finished);
+        }
+        state.dispatch();
+        state.write_answers(&mut send).await?;
+        if !reading && state.is_idle() {
+            break;
+        }
+    }
+    // Wait until the client has read the last responses, because closing the connection discards them.
+    if send.finish().is_ok() {
+        let _ = within(TIMEOUT, send.stopped()).await;
+    }
+    Ok(())
+}
+
+/// Work that has finished.
+enum Done {
+    Writes { answered: Vec<ClientAnswer>, bytes: usize, reservation: Reservation },
+    Barrier { gets: Vec<(u64, Data)>, outcome: Result<(), Failure> },
+    Scan { answered: ClientAnswer, bytes: usize, reservation: Reservation },
+}
+
+/// The state of a connection.
+struct ConnectionState {
+    service: Arc<Service>,
+    principal: Arc<Principal>,
+    frames: FrameReader,
+    backlog: Backlog,
+    timers: RequestTimers,
+    work: FuturesUnordered<BoxFuture<'static, Done>>,
+    batches: usize,
+    barriers: usize,
+    scans: usize,
+    /// Gets whose read barrier has passed.
+    readable: VecDeque<(u64, Data)>,
+    /// The responses that are not encoded yet.
+    answers: Vec<ClientAnswer>,
+    out: Vec<u8>,
+    /// The memory that is reserved for the results in `answers`.
+    reserved: Vec<Reservation>,
+}
+
+impl ConnectionState {
+    fn new(service: Arc<Service>, principal: Arc<Principal>) -> ConnectionState {
+        ConnectionState {
+            timers: RequestTimers::new(service.clone()),
+            backlog: Backlog::new(service.memory().requests.clone()),
+            service,
+            principal,
+            frames: FrameReader::new(),
+            work: FuturesUnordered::new(),
+            batches: 0,
+            barriers: 0,
+            scans: 0,
+            readable: VecDeque::new(),
+            answers: Vec::new(),
+            out: Vec::new(),
+            reserved: Vec::new(),
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.backlog.is_empty() && self.work.is_empty() && self.readable.is_empty()
+    }
+
+    /// Moves the requests of all complete frames to the backlog.
+    async fn receive(&mut self) -> Result<(), ConnectionError> {
+        while let Some(Requests { timeout_ms, requests }) = self.frames.next_message()? {
+            let bytes = requests.iter().map(|numbered| numbered.request.bytes()).sum();
+            if requests.len() > FRAME_REQUESTS_MAX || bytes > REQUESTS_BYTES_MAX {
+                return Err(ConnectionError::TooMuch { requests: requests.len(), bytes });
+            }
+            self.timers.start(&requests);
+            let timeout = Duration::from_millis(timeout_ms.into()).min(self.service.settings().request_timeout);
+            for request in requests {
+                let id = request.id;
+                if let Err(error) = self.backlog.push(&self.service, &self.principal, request, timeout).await {
+                    self.answers.push(ClientAnswer { id, answer: Answer::Failed(failure(error)) });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts waiting requests, up to the limits.
+    fn dispatch(&mut self) {
+        while self.batches < BATCHES_MAX {
+            let Some(batch) = self.backlog.next_batch() else { break };
+            self.batches += 1;
+            self.work.push(write(self.service.clone(), self.principal.clone(), batch).boxed());
+        }
+        for consistency in [Consistency::Linearizable, Consistency::Lease, Consistency::Stale] {
+            if self.barriers >= BARRIERS_MAX {
+                break;
+            }
+            let gets = self.backlog.take_gets(consistency);
+            if !gets.gets.is_empty() {
+                self.barriers += 1;
+                self.work
+                    .push(wait_for_barrier(self.service.clone(), self.principal.clone(), consistency, gets).boxed());
+            }
+        }
+        while self.scans < SCANS_MAX {
+            let Some(next) = self.backlog.next_scan() else { break };
+            self.scans += 1;
+            self.work.push(scan(self.service.clone(), self.principal.clone(), next).boxed());
+        }
+    }
+
+    fn finish(&mut self, finished: Done) {
+        match finished {
+            Done::Writes { answered, bytes, reservation } => {
+                self.reserved.push(reservation);
+                self.batches -= 1;
+                self.backlog.complete(answered.len(), bytes);
+                self.answers.extend(answered);
+            }
+            Done::Barrier { gets, outcome } => {
+                self.barriers -= 1;
+                match outcome {
+                    Ok(()) => self.readable.extend(gets),
+                    Err(failure) => {
+                        self.backlog.complete(gets.len(), gets.iter().map(|(_, key)| key.0.len()).sum());
+                        let failed = |(id, _)| ClientAnswer { id, answer: Answer::Failed(failure.clone()) };
+                        self.answers.extend(gets.into_iter().map(failed));
+                    }
+                }
+            }
+            Done::Scan { answered, bytes, reservation } => {
+                self.reserved.push(reservation);
+                self.scans -= 1;
+                self.backlog.complete(1, bytes);
+                self.answers.push(answered);
+            }
+        }
+    }
+
+    /// Writes all responses, one frame at a time.
+    async fn write_answers(&mut self, send: &mut SendStream) -> Result<(), ConnectionError> {
+        loop {
+            let mut frame = std::mem::take(&mut self.answers);
+            let (ids, pending) = self.read_from_memory(&mut frame);
+            if !pending.is_empty() {
+                // Only this connection waits for the disk.
+                let items =
+                    self.service.read().finish_gets(pending).await.unwrap_or_else(|error| vec![Err(error); ids.len()]);
+                frame.extend(ids.into_iter().zip(items).map(|(id, item)| ClientAnswer { id, answer: got(item) }));
+            }
+            if !frame.is_empty() {
+                self.append(frame)?;
+            }
+            if self.out.is_empty() {
+                self.reserved.clear();
+                return Ok(());
+            }
+            write_all(send, Bytes::from(std::mem::take(&mut self.out))).await?;
+        }
+    }
+
+    /// Takes the readable gets for one frame. Adds those whose values are in memory to the frame, and returns the others with
+    /// their ids.
+    fn read_from_memory(&mut self, frame: &mut Vec<ClientAnswer>) -> (Vec<u64>, Vec<PendingGet>) {
+        let (mut bytes, mut ids, mut pending) = (0, Vec::new(), Vec::new());
+        // Fetch the permissions for each frame, because a slow client can keep gets waiting beyond a revocation.
+        let mut permissions = None;
+        while bytes < FRAME_BYTES_TARGET && frame.len() + pending.len() < FRAME_REQUESTS_MAX {
+            let Some((id, key)) = self.readable.pop_front() else { break };
+            self.backlog.complete(1, key.len());
+            let permissions = permissions.get_or_insert_with(|| self.service.auth().permissions(&self.principal));
+            let answer = match self.service.read().try_get(permissions, key) {
+                Ok(Lookup::Found(item)) => Answer::Got(item),
+                Ok(Lookup::Pending(get)) => {
+                    bytes += get.value_bytes;
+                    ids.push(id);
+                    pending.push(get);
+                    continue;
+                }
+                Err(error) => Answer::Failed(failure(error)),
+            };
+            bytes += answer_bytes(&answer);
+            frame.push(ClientAnswer { id, answer });
+        }
+        (ids, pending)
+    }
+
+    /// Encodes responses. Large responses get their own frames, because together they could exceed a frame's limit.
+    fn append(&mut self, answers: Vec<ClientAnswer>) -> Result<(), ConnectionError> {
+        self.timers.stop(&answers);
+        let mut frame = Vec::with_capacity(answers.len());
+        let mut bytes = 0;
+        for answered in answers {
+            let more = answer_bytes(&answered.answer);
+            if bytes + more > FRAME_BYTES_TARGET && !frame.is_empty() {
+                append_frame(&ServerMessage::Answers(std::mem::take(&mut frame)), &mut self.out)?;
+                bytes = 0;
+            }
+            bytes += more;
+            frame.push(answered);
+        }
+        Ok(append_frame(&ServerMessage::Answers(frame), &mut self.out)?)
+    }
+}
+
+/// Returns the approximate size of a response in a frame.
+fn answer_bytes(answer: &Answer) -> usize {
+    const FLAT: usize = 32;
+    FLAT + match answer {
+        Answer::Reply(reply) => reply.result_bytes(),
+        Answer::Got(Some(item)) => item.value.len(),
+        Answer::Scanned(page) => page.items.iter().map(ScanItem::bytes).sum(),
+        Answer::Failed(failure) => failure.message.len(),
+        Answer::Got(None) => 0,
+    }
+}
+
+fn got(item: Result<Option<Item>, Error>) -> Answer {
+    item.map_or_else(|error| Answer::Failed(failure(error)), Answer::Got)
+}
+
+async fn write(service: Arc<Service>, principal: Arc<Principal>, batch: WriteBatch<Write>) -> Done {
+    let WriteBatch { requests, tags, bytes, result_bytes } = batch;
+    let (since, timeout) = (Instant::now(), tags.iter().map(|write| write.timeout).max().unwrap_or_default());
+    let mut reservation = Reservation::default();
+    let submitted = async {
+        reservation = service.memory().results.reserve(result_bytes, timeout / 2).await?;
+        service.write().submit(&principal, requests, timeout.saturating_sub(since.elapsed())).await
+    };
+    let answer_of = |reply: Result<_, _>| reply.map_or_else(|denial| Answer::Failed(failure(denial)), Answer::Reply);
+    let answers = match submitted.await {
+        Ok(replies) => replies.into_iter().map(answer_of).collect(),
+        Err(error) => vec![Answer::Failed(failure(error)); tags.len()],
+    };
+    let answered =
+        tags.into_iter().zip(answers).map(|(Write { id, .. }, answer)| ClientAnswer { id, answer }).collect();
+    Done::Writes { answered, bytes, reservation }
+}
+
+async fn wait_for_barrier(
+    service: Arc<Service>,
+    principal: Arc<Principal>,
+    consistency: Consistency,
+    group: Gets,
+) -> Done {
+    let Gets { gets, timeout } = group;
+    // This only brings the permissions up to date. Each get is checked when its value is read.
+    let check = |permissions: &Permissions| gets.iter().try_for_each(|(_, key)| permissions.check(Need::Get(key)));
+    let outcome = match service.read().barrier(consistency, timeout).await {
+        Ok(()) => service.auth().permissions_for(&principal, &check).await.map(drop).map_err(failure),
+        Err(error) => Err(failure(error)),
+    };
+    Done::Barrier { gets, outcome }
+}
+
+async fn scan(service: Arc<Service>, principal: Arc<Principal>, scan: Scan) -> Done {
+    let Scan { id, range, bytes, limit, consistency, timeout } = scan;
+    let (reader, mut reservation) = (service.read(), Reservation::default());
+    let page: Result<ScanPage, Error> = async {
+        reader.barrier(consistency, timeout).await?;
+        reservation = service.memory().results.reserve(reader.page_bytes_max(), timeout / 2).await?;
+        reader.scan(&principal, range, limit.into()).await
+    }
+    .await;
+    let answer = page.map_or_else(|error| Answer::Failed(failure(error)), Answer::Scanned);
+    Done::Scan { answered: ClientAnswer { id, answer }, bytes, reservation }
+}

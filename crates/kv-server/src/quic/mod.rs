@@ -1,0 +1,86 @@
+//! The server of the client protocol, [`kv_api::wire`].
+//!
+//! ```text
+//!   transport ─▶ connection ─┬─ stream 1: hello, then requests ─▶ backlog ─▶ batches ─▶ Writer::submit
+//!                            │                                        └────▶ reads ──▶ read barrier, tables
+//!                            └─ other streams: watch ─▶ Watcher
+//! ```
+//!
+//! One task serves the requests of a connection. In each round it reads what has arrived, proposes all waiting writes
+//! as one entry, starts one read barrier for all waiting gets, and writes the finished responses. So batches grow with
+//! the load, and a single request does not wait.
+
+mod backlog;
+mod connection;
+mod hello;
+mod slow_reader;
+#[cfg(test)]
+mod tests;
+mod timing;
+mod watch;
+
+use std::future::Future;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::Event;
+use futures_util::StreamExt;
+use kv_api::wire::{Failure, Leader, close};
+use tokio::sync;
+use tokio::task::JoinSet;
+use transport_quic::ClientConnections;
+
+use kv_core::{Error, Service};
+
+/// How long requests in progress may take once the server stops.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+struct Shared {
+    service: Arc<Service>,
+    leader: sync::watch::Receiver<Leader>,
+    stopping: sync::watch::Receiver<bool>,
+}
+
+/// Encodes an error for a client.
+fn failure(error: impl Into<Error>) -> Failure {
+    let error = error.into();
+    Failure { code: error.code(), message: error.to_string() }
+}
+
+/// Accepts clients until `stop` completes. Then reads no further requests, waits up to five seconds for those in
+/// progress, and returns.
+pub async fn serve(service: Arc<Service>, mut connections: ClientConnections, stop: impl Future<Output = ()>) {
+    let mut events = service.status().events();
+    let (leader, leaders) = sync::watch::channel(hello::leader(&service));
+    let (stopping, stopped) = sync::watch::channel(false);
+    let shared = Shared { service, leader: leaders, stopping: stopped };
+    let mut connections_open = JoinSet::new();
+    let mut stop = pin!(stop);
+    let mut has_events = true;
+    loop {
+        tokio::select! {
+            biased;
+            () = &mut stop => break,
+            Some(connection) = connections.next() => {
+                connections_open.spawn(connection::serve(shared.clone(), connection));
+            }
+            Some(_) = connections_open.join_next() => {}
+            event = events.next(), if has_events => match event {
+                Some(Event::Role(_)) => {
+                    let now = hello::leader(&shared.service);
+                    leader.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+                }
+                Some(_) => {}
+                None => has_events = false,
+            },
+            else => break,
+        }
+    }
+    stopping.send_replace(true);
+    let finished = async { while connections_open.join_next().await.is_some() {} };
+    if tokio::time::timeout(STOP_GRACE, finished).await.is_err() {
+        tracing::warn!(code = close::STOPPING, "connections closed with requests in progress");
+    }
+}

@@ -1,0 +1,169 @@
+//! The server and a client over real QUIC, with a log in memory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::{ClusterId, EngineName, Member, Membership, NodeId, Rejection, RequestError, StoreId};
+use kv_api::wire::ALPN;
+use kv_client::{Client, ClientError, KeyRange, Operation, TlsFiles, Txn};
+use tempfile::TempDir;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use transport_quic::{LinkTiming, QuicTransport, TransportConfig, TransportLimits, dev_certs};
+
+use crate::quic;
+use kv_core::testing::{FakeLog, Outcome};
+
+/// The time limit for every step.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// A node with a client server.
+struct Served {
+    certificates: TempDir,
+    log: Arc<FakeLog>,
+    transport: QuicTransport,
+    stop: oneshot::Sender<()>,
+    server: JoinHandle<()>,
+}
+
+impl Served {
+    async fn start() -> Served {
+        Served::with_quota(None).await
+    }
+
+    async fn with_quota(quota_bytes: Option<u64>) -> Served {
+        let certificates = TempDir::new().unwrap();
+        let transport = QuicTransport::bind(TransportConfig {
+            node: NodeId(1),
+            store: StoreId(7),
+            boots: 1,
+            peer_starts: Default::default(),
+            restored_from: None,
+            write_quorum: Default::default(),
+            options: Default::default(),
+            cluster: Some(ClusterId(0xc1)),
+            engine: EngineName::new("raft"),
+            bootstrap_addresses: Default::default(),
+            listen: "127.0.0.1:0".into(),
+            advertise: None,
+            service_address: None,
+            client_alpn: Some(ALPN),
+            tls: dev_certs::node_tls(NodeId(1), Some(certificates.path())).unwrap(),
+            limits: TransportLimits::default(),
+            timing: LinkTiming::default(),
+        });
+        let transport = transport.await.unwrap();
+        let member = Member { address: "127.0.0.1:1".into(), store: StoreId(7), priority: 0 };
+        let log = FakeLog::new(Membership::of_voters([(NodeId(1), member)]));
+        let service = log.service_with(|parts| parts.settings.quota_bytes = quota_bytes);
+        let (stop, stopped) = oneshot::channel();
+        let server = quic::serve(service, transport.clients(), async {
+            let _ = stopped.await;
+        });
+        Served { certificates, log, transport, stop, server: tokio::spawn(server) }
+    }
+
+    async fn client(&self, timeout: Duration) -> Client {
+        let builder = Client::builder().endpoints([self.transport.local_addr().to_string()]).request_timeout(timeout);
+        builder.tls(TlsFiles::in_dir(self.certificates.path())).connect().await.unwrap()
+    }
+}
+
+#[tokio::test]
+async fn writes_that_wait_for_the_log_share_batches() {
+    let served = Served::start().await;
+    let client = served.client(PATIENCE).await;
+    client.put("first", "").await.unwrap();
+    served.log.batches.lock().clear();
+    let closed = served.log.gate.lock().await;
+    let puts: Vec<_> = (0..200)
+        .map(|number| {
+            let client = client.clone();
+            tokio::spawn(async move { client.put(format!("k{number:03}"), "v").await })
+        })
+        .collect();
+    // The first batches are in progress, and the other writes gather behind them.
+    tokio::task::yield_now().await;
+    drop(closed);
+    for put in puts {
+        put.await.unwrap().unwrap();
+    }
+    let batches = served.log.batches.lock().clone();
+    assert_eq!(batches.iter().sum::<usize>(), 200);
+    assert!(batches.len() < 100, "{batches:?}");
+    let mut scan = client.scan(KeyRange::prefix("k"));
+    let mut count = 0;
+    while let Some(item) = scan.next().await {
+        item.unwrap();
+        count += 1;
+    }
+    assert_eq!(count, 200);
+}
+
+#[tokio::test]
+async fn a_write_that_was_applied_without_an_answer_is_not_applied_again() {
+    let served = Served::start().await;
+    let client = served.client(PATIENCE).await;
+    client.put("k", "").await.unwrap();
+    let rejected = Outcome::Error(RequestError::Rejected(Rejection::NoLeader));
+    served.log.outcomes.lock().extend([Outcome::AppliedUnknown, rejected, Outcome::AppliedUnknown]);
+    let appended = client.append("k", "once").await.unwrap();
+    assert_eq!(appended.version, 2);
+    assert_eq!(client.get("k").await.unwrap().unwrap().value.0, "once");
+}
+
+#[tokio::test]
+async fn the_retry_of_a_write_that_has_reached_the_quota_gets_its_reply() {
+    let served = Served::with_quota(Some(100)).await;
+    let client = served.client(PATIENCE).await;
+    client.put("k", "").await.unwrap();
+    served.log.outcomes.lock().push_back(Outcome::AppliedUnknown);
+    assert_eq!(client.append("k", "v".repeat(100)).await.unwrap().version, 2);
+    assert!(matches!(client.append("k", "v").await, Err(ClientError::NoSpace { .. })));
+}
+
+#[tokio::test]
+async fn a_stopping_node_answers_writes_in_progress() {
+    let served = Served::start().await;
+    let client = served.client(Duration::from_secs(2)).await;
+    client.put("k", "").await.unwrap();
+    let closed = served.log.gate.lock().await;
+    let under_way = {
+        let client = client.clone();
+        tokio::spawn(async move { client.append("k", "1").await })
+    };
+    while served.log.batches.lock().len() < 3 {
+        tokio::task::yield_now().await;
+    }
+    served.stop.send(()).unwrap();
+    drop(closed);
+    assert_eq!(under_way.await.unwrap().unwrap().version, 2, "it was applied");
+    served.server.await.unwrap();
+    let error = client.append("k", "2").await.unwrap_err();
+    assert!(matches!(error, ClientError::NotApplied { .. } | ClientError::Unknown { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_transaction_larger_than_a_frame_can_be_watched() {
+    let served = Served::start().await;
+    let client = served.client(PATIENCE).await;
+    // The watch delivers the first write after its start.
+    let mut watch = client.watch("", None).await.unwrap();
+    for half in ["a", "b"] {
+        let txn = (0..5).fold(Txn::new(), |txn, number| {
+            txn.then(Operation::append(format!("{half}/{number}"), vec![b'v'; 1 << 20]))
+        });
+        client.txn(txn).await.unwrap();
+    }
+    let txn = ["a", "b"].into_iter().flat_map(|half| (0..5).map(move |number| format!("{half}/{number}")));
+    client.txn(txn.fold(Txn::new(), |txn, key| txn.then(Operation::append(key, "")))).await.unwrap();
+    let mut revisions = Vec::new();
+    for _ in 0..20 {
+        let change = tokio::time::timeout(PATIENCE, watch.next()).await.unwrap().unwrap().unwrap();
+        assert_eq!(change.item.unwrap().value.0.len(), 1 << 20);
+        revisions.push(change.revision);
+    }
+    assert_eq!(revisions, [vec![1; 5], vec![2; 5], vec![3; 10]].concat());
+    let long = client.watch(vec![b'k'; 4098], None).await.unwrap_err();
+    assert!(matches!(long, ClientError::TooLarge { .. }), "{long}");
+}

@@ -1,0 +1,75 @@
+//! Measures the requests of a connection, including their time in the backlog. It reads the clock once per frame.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use kv_api::wire::{Answer, ClientAnswer, ClientRequest, Request};
+use kv_api::{Command, Reply};
+
+use kv_core::Service;
+use kv_core::metrics::{Interface, Operation, Outcome};
+
+pub(super) struct RequestTimers {
+    service: Arc<Service>,
+    /// The outstanding requests by id. The backlog bounds their number.
+    open: BTreeMap<u64, (Operation, Instant)>,
+}
+
+impl RequestTimers {
+    pub(super) fn new(service: Arc<Service>) -> RequestTimers {
+        RequestTimers { service, open: BTreeMap::new() }
+    }
+
+    pub(super) fn start(&mut self, requests: &[ClientRequest]) {
+        let now = Instant::now();
+        self.open.extend(requests.iter().map(|numbered| (numbered.id, (operation(&numbered.request), now))));
+    }
+
+    pub(super) fn stop(&mut self, answers: &[ClientAnswer]) {
+        let now = Instant::now();
+        self.service.metrics().record(answers.iter().filter_map(|ClientAnswer { id, answer }| {
+            let (operation, since) = self.open.remove(id)?;
+            Some(((Interface::Quic, operation, outcome(answer)), now - since))
+        }));
+    }
+}
+
+impl Drop for RequestTimers {
+    fn drop(&mut self) {
+        let (now, open) = (Instant::now(), self.open.values().copied());
+        let cancelled = open.map(|(operation, since)| ((Interface::Quic, operation, Outcome::Cancelled), now - since));
+        self.service.metrics().record(cancelled);
+    }
+}
+
+fn operation(request: &Request) -> Operation {
+    match request {
+        Request::Get { .. } => Operation::Get,
+        Request::Scan { .. } => Operation::Scan,
+        Request::Write(write) => match write.command {
+            Command::Put { .. } | Command::PutEphemeral { .. } => Operation::Put,
+            Command::Append { .. } => Operation::Append,
+            Command::Delete { .. } => Operation::Delete,
+            Command::Txn(_) | Command::Mvcc(_) => Operation::Txn,
+            Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession { .. } => {
+                Operation::Session
+            }
+        },
+    }
+}
+
+/// Classifies a response with the same outcome as over HTTP.
+fn outcome(answer: &Answer) -> Outcome {
+    match answer {
+        Answer::Failed(failure) => Outcome::of_status(failure.code.status()),
+        Answer::Got(_) | Answer::Scanned(_) => Outcome::Ok,
+        Answer::Reply(reply) => match reply {
+            Reply::Written { .. } | Reply::Deleted { .. } | Reply::Txn { .. } => Outcome::Ok,
+            Reply::SessionOpened { .. } | Reply::KeptAlive { .. } | Reply::SessionClosed { .. } => Outcome::Ok,
+            Reply::SessionFull { .. } => Outcome::Limited,
+            Reply::Malformed => Outcome::Error,
+            _ => Outcome::Rejected,
+        },
+    }
+}

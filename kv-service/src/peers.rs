@@ -1,0 +1,52 @@
+//! Tells the service what the transport knows about the other nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use consensus_api::NodeId;
+use hyper::Method;
+use kv_api::protocol::MembersReply;
+use kv_core::certificates::Certificates;
+use kv_core::{Feature, Peers};
+use transport_quic::{HandshakeRejection, QuicTransport, Rejection, RejectionCause};
+
+use crate::certificates;
+
+pub(crate) struct QuicPeers {
+    pub(crate) node: NodeId,
+    /// The HTTP address that this node advertises.
+    pub(crate) http_address: String,
+    pub(crate) transport: Arc<QuicTransport>,
+    pub(crate) certificates: Certificates,
+}
+
+#[async_trait]
+impl Peers for QuicPeers {
+    fn feature_level_of(&self, node: NodeId) -> Option<u8> {
+        self.transport.feature_level_of(node)
+    }
+
+    fn is_required(&self, feature: Feature) -> bool {
+        self.transport.required_features() & feature.bit() != 0
+    }
+
+    fn http_address_of(&self, node: NodeId) -> Option<String> {
+        if node == self.node { Some(self.http_address.clone()) } else { self.transport.service_address(node) }
+    }
+
+    fn is_removed(&self) -> bool {
+        let is_removal = |rejection: &Rejection| {
+            rejection.by_peer
+                && matches!(rejection.cause, RejectionCause::Hello(HandshakeRejection::UnknownNode { .. }))
+        };
+        // The rejection of a peer that has ended since may be outdated.
+        let is_connected = self.transport.peers().values().any(|peer| peer.sending || peer.receiving);
+        !is_connected && self.transport.rejections().borrow().values().any(is_removal)
+    }
+
+    async fn members_at(&self, node: NodeId, timeout: Duration) -> Option<MembersReply> {
+        let endpoint = self.http_address_of(node)?;
+        certificates::call(&self.certificates, &endpoint, Method::GET, "/v1/members", None::<&()>, timeout).await.ok()
+    }
+}
