@@ -33,6 +33,8 @@ pub(crate) enum Engine {
     Paxos,
     /// Both engines in turn.
     Switch,
+    /// No engine: the bug is in `kv-core`, whose own tests must find it.
+    Core,
 }
 
 impl fmt::Display for Engine {
@@ -41,6 +43,7 @@ impl fmt::Display for Engine {
             Engine::Raft => "Raft",
             Engine::Paxos => "Multi-Paxos",
             Engine::Switch => "both in turn",
+            Engine::Core => "the service core",
         })
     }
 }
@@ -50,7 +53,7 @@ impl fmt::Display for Engine {
 pub(crate) enum FoundBy {
     /// Random schedules, from seed 1 on.
     Seeds,
-    /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger.
+    /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger, or of `kv-core`.
     Scenario(String),
 }
 

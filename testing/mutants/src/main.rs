@@ -55,8 +55,8 @@ fn run(arguments: &Arguments) -> Result<ExitCode> {
     let target = metadata.target_directory.as_std_path();
     let copy = target.join("mutants/source");
     source::copy_with_mutants(&metadata, &mutants, &copy)?;
-    let programs = Programs::build(&copy, target)?;
     let searches: Vec<Search<'_>> = selected.into_iter().flat_map(runner::searches).collect();
+    let programs = Programs::build(&copy, target, &searches)?;
     let outcomes = runner::run_all(&programs, &searches);
 
     if arguments.write_readme {

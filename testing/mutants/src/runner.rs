@@ -1,5 +1,6 @@
 //! Runs the simulator and its scenarios with one active mutant at a time, until one of them fails.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,8 @@ pub(crate) const CLIENT_SEEDS_MAX: u64 = 200;
 pub(crate) struct Programs {
     simulator: PathBuf,
     scenarios: PathBuf,
+    /// The unit tests of `kv-core`, if a search needs them.
+    core_tests: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug)]
@@ -77,39 +80,14 @@ pub(crate) fn searches(mutant: &Mutant) -> impl Iterator<Item = Search<'_>> {
 
 impl Programs {
     /// Compiles the copy. It shares the compiled dependencies in `target` with the workspace.
-    pub(crate) fn build(copy: &Path, target: &Path) -> Result<Programs> {
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let mut build = Command::new(cargo)
-            .args(["test", "--release", "--no-run", "--package=simulator", "--test=scenarios"])
-            .arg("--message-format=json")
-            .current_dir(copy)
-            // Only intermediate files are shared, so that the copy's programs do not replace the real ones.
-            .env("CARGO_BUILD_BUILD_DIR", target)
-            .env("CARGO_TARGET_DIR", copy.with_file_name("programs"))
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let (mut simulator, mut scenarios) = (None, None);
-        let output = build.stdout.take().ok_or("cargo has no output")?;
-        for message in Message::parse_stream(BufReader::new(output)) {
-            match message? {
-                Message::CompilerMessage(compiler) if compiler.message.level == DiagnosticLevel::Error => {
-                    eprintln!("{}", compiler.message.rendered.unwrap_or(compiler.message.message));
-                }
-                Message::CompilerArtifact(built) => match built.target.name.as_str() {
-                    "simulator" => simulator = built.executable.or(simulator),
-                    "scenarios" => scenarios = built.executable.or(scenarios),
-                    _ => {}
-                },
-                _ => {}
-            }
+    pub(crate) fn build(copy: &Path, target: &Path, searches: &[Search<'_>]) -> Result<Programs> {
+        let mut built = build_tests(copy, target, ["--package=simulator", "--test=scenarios"])?;
+        if searches.iter().any(|search| search.engine == Engine::Core) {
+            built.extend(build_tests(copy, target, ["--package=kv-core", "--lib"])?);
         }
-        if !build.wait()?.success() {
-            let what = "the workspace does not compile with the mutants. If it does without them, the code above names the \
-                        mutant whose edit no longer fits: correct it in testing/mutants/catalogue";
-            return Err(what.into());
-        }
-        let (simulator, scenarios) = simulator.zip(scenarios).ok_or("cargo has built no simulator")?;
-        Ok(Programs { simulator: simulator.into(), scenarios: scenarios.into() })
+        let (simulator, scenarios) =
+            built.remove("simulator").zip(built.remove("scenarios")).ok_or("cargo has built no simulator")?;
+        Ok(Programs { simulator, scenarios, core_tests: built.remove("kv_core") })
     }
 
     /// Runs until something fails. Returns `None` if nothing does: the mutant is not found.
@@ -144,6 +122,9 @@ impl Programs {
             Engine::Raft => "raft",
             Engine::Paxos => "paxos",
             Engine::Switch => "switch",
+            Engine::Core => {
+                return Err("the simulator does not run kv-core; name one of its tests in `found_by`".into());
+            }
         };
         simulator.args(["first-failure", "--engine", engine]).arg(format!("--seeds={first}..{}", last + 1));
         if clients_alone {
@@ -163,12 +144,13 @@ impl Programs {
 
     /// Runs a scenario, which must pass without the mutant.
     fn play(&self, mutant: &str, engine: Engine, name: &str) -> Result<Option<Found>> {
-        let module = match engine {
-            Engine::Raft => "raft",
-            Engine::Paxos => "multi_paxos",
-            Engine::Switch => "switch",
+        let (program, module) = match engine {
+            Engine::Raft => (&self.scenarios, "raft"),
+            Engine::Paxos => (&self.scenarios, "multi_paxos"),
+            Engine::Switch => (&self.scenarios, "switch"),
+            Engine::Core => (self.core_tests.as_ref().ok_or("cargo has not built the tests of kv-core")?, "tests"),
         };
-        let mut scenarios = Command::new(&self.scenarios);
+        let mut scenarios = Command::new(program);
         scenarios.arg(format!("{module}::{name}"));
         let output = run(&mut scenarios, Some(mutant))?;
         let stdout = String::from_utf8_lossy(&output.stdout);
@@ -184,6 +166,40 @@ impl Programs {
         }
         Ok(Some(Found::Scenario(name.to_owned())))
     }
+}
+
+/// Builds the selected tests. Returns them and the programs that they use, by name.
+fn build_tests(copy: &Path, target: &Path, selection: [&str; 2]) -> Result<BTreeMap<String, PathBuf>> {
+    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let mut build = Command::new(cargo)
+        .args(["test", "--release", "--no-run"])
+        .args(selection)
+        .arg("--message-format=json")
+        .current_dir(copy)
+        // Only intermediate files are shared, so that the copy's programs do not replace the real ones.
+        .env("CARGO_BUILD_BUILD_DIR", target)
+        .env("CARGO_TARGET_DIR", copy.with_file_name("programs"))
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let mut programs = BTreeMap::new();
+    let output = build.stdout.take().ok_or("cargo has no output")?;
+    for message in Message::parse_stream(BufReader::new(output)) {
+        match message? {
+            Message::CompilerMessage(compiler) if compiler.message.level == DiagnosticLevel::Error => {
+                eprintln!("{}", compiler.message.rendered.unwrap_or(compiler.message.message));
+            }
+            Message::CompilerArtifact(built) => {
+                programs.extend(built.executable.map(|path| (built.target.name, path.into())))
+            }
+            _ => {}
+        }
+    }
+    if !build.wait()?.success() {
+        let what = "the workspace does not compile with the mutants. If it does without them, the code above names the \
+                        mutant whose edit no longer fits: correct it in testing/mutants/catalogue";
+        return Err(what.into());
+    }
+    Ok(programs)
 }
 
 fn run(program: &mut Command, mutant: Option<&str>) -> Result<Output> {
