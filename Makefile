@@ -41,7 +41,7 @@ TEST = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(CARGO) nextest run
 PURE = consensus-api engine-core engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine \
 	testkit linearizability simulator
 
-.PHONY: help cluster test check build lint mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
+.PHONY: help cluster test check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
 
 help:
 	@echo "make cluster [ENGINE=raft|paxos] [NODES=3]   build and run a local cluster in the foreground"
@@ -53,7 +53,8 @@ help:
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
-	@echo "make lint      format, clippy, rustdoc, links and words of the documentation"
+	@echo "make lint      format, clippy, rustdoc, licences of dependencies, links and words of the documentation"
+	@echo "make advisories   known vulnerabilities of dependencies; needs the network"
 	@echo "make build     release build of every program"
 	@echo "make sim [SEEDS=5000]   both engines, and switches between them, through random faults"
 	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos]   clusters of real nodes with random faults"
@@ -119,8 +120,14 @@ lint: deps
 	scripts/check-docs
 	scripts/check-words
 	$(CARGO) fmt --all --check
+	$(CARGO) fetch --locked --quiet
+	scripts/cargo-deny --offline check licenses bans sources
 	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
 	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --no-deps
+
+# Downloads the RustSec database.
+advisories:
+	scripts/cargo-deny check advisories
 
 # Known bugs, applied to a copy of the source: testing/mutants/README.md.
 mutants:
