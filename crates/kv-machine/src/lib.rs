@@ -41,51 +41,31 @@
 #![warn(missing_docs)]
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
-mod any_tables;
+mod apply;
 mod auth;
-mod change;
-mod change_log;
-mod changes;
-mod digest;
 mod error;
-mod execute;
-mod expiry;
-mod index;
-mod index_key;
-mod leases;
-mod machine;
 pub mod mvcc;
-mod old_format;
-mod overlay;
-mod position;
-mod quick;
 mod reader;
-mod records;
-mod restored;
-mod scan;
-pub mod schema;
-mod session_store;
+mod restore;
 mod sessions;
-mod start_scan;
 mod state;
-mod store;
-mod summary;
-mod table_changes;
+mod tables;
 
+pub use apply::machine::{KvMachine, applied_state, read_applied};
 pub use auth::{AUTH_CHANGED_REPLY, AuthChange, AuthState, PasswordHash, User, batch_in};
-pub use change_log::CHANGE_LOG_BYTES_DEFAULT;
-pub use changes::{ChangePosition, Changes};
-pub use digest::digest_of;
 pub use error::KvError;
 /// Commands and replies.
 pub use kv_api::*;
-pub use leases::{LEASE_KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, LeaseExpiry};
-pub use machine::{KvMachine, applied_state, read_applied};
-pub use old_format::count_keys;
+pub use mvcc::changes::{ChangePosition, Changes};
 pub use reader::KvReader;
-pub use restored::{RESTORED_REVISIONS_SKIPPED, strip_cluster_state};
-pub use scan::ScanLimits;
+pub use restore::{RESTORED_REVISIONS_SKIPPED, strip_cluster_state};
+pub use sessions::leases::{LEASE_KEY_BYTES_MAX, LEASE_KEYS_MAX, LEASES_MAX, LeaseExpiry};
 pub use sessions::{
     SESSION_KEYS_MAX, SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_MAX, SESSION_REPLY_BYTES_SHARE, SESSION_TTL_MS_DEFAULT,
     SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_MAX, SESSIONS_PER_CLIENT_MAX, SESSIONS_REPLY_BYTES_MAX,
 };
+pub use state::change_log::CHANGE_LOG_BYTES_DEFAULT;
+pub use state::scan::ScanLimits;
+pub use tables::digest::digest_of;
+pub use tables::old_format::count_keys;
+pub use tables::schema;

@@ -10,12 +10,12 @@ use kv_api::mvcc::{
 };
 use kv_api::{BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, Item, KeyRange, Quantity, ScanItem, TXN_RESULT_BYTES_MAX};
 
+use super::overlay::{ItemMeta, Overlay};
 use super::selection::{Selection, passes_filters};
 use super::view::{LazyItem, View, Visit};
 use super::{OpError, check_revision};
-use crate::overlay::{ItemMeta, Overlay};
-use crate::scan::charge_bytes;
-use crate::store::Store;
+use crate::state::scan::charge_bytes;
+use crate::state::store::Store;
 
 const READ_RESULT_BYTES_MAX: usize = 64 << 20;
 /// The work budget of a read, which is enough to count about twenty million keys.
@@ -69,7 +69,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         }
     }
 
-    pub(super) fn for_read(overlay: &'a mut Overlay<'s>) -> Self {
+    pub(crate) fn for_read(overlay: &'a mut Overlay<'s>) -> Self {
         let mut evaluator = Evaluator::for_command(overlay, &|_| unreachable!("a read puts no key"));
         evaluator.is_command = false;
         evaluator.result.bytes_max = READ_RESULT_BYTES_MAX;

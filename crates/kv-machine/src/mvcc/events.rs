@@ -1,11 +1,11 @@
-//! Reads pages of events for watches. Unlike the pages of [`changes`](crate::changes), they contain whole revisions.
+//! Reads pages of events for watches. Unlike the pages of [`changes`](crate::mvcc::changes), they contain whole revisions.
 
 use kv_api::mvcc::{Event, EventPage, EventQuery, Rejection};
 use kv_api::{Change, Item, Quantity};
 
 use super::OpError;
 use super::history::{History, Record};
-use crate::scan::charge_bytes;
+use crate::state::scan::charge_bytes;
 
 /// A page ends with the revision in which it has scanned this many changes, inside or outside its range.
 const PAGE_CHANGES: usize = 4096;
@@ -13,7 +13,7 @@ const PAGE_CHANGES: usize = 4096;
 const REVISION_BYTES_MAX: usize = 256 << 20;
 
 /// Reads a page. Revisions before `compacted` are rejected, and the events at `compacted` have no previous items.
-pub(super) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) -> Result<EventPage, OpError> {
+pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) -> Result<EventPage, OpError> {
     if query.from_revision < compacted {
         return Err(Rejection::Compacted { first_revision: compacted }.into());
     }

@@ -9,13 +9,13 @@ use kv_api::{Change, Item, KeyRange};
 
 use super::OpError;
 use super::view::LazyItem;
-use crate::any_tables::AnyTables;
-use crate::change::{StoredChange, StoredValue, number_in};
 use crate::error::KvError;
-use crate::records;
-use crate::schema::{CHANGES, ITEMS};
+use crate::state::store::Store;
 use crate::state::{Present, State};
-use crate::store::Store;
+use crate::tables::any_tables::AnyTables;
+use crate::tables::read;
+use crate::tables::record::{StoredChange, StoredValue, number_in};
+use crate::tables::schema::{CHANGES, ITEMS};
 
 /// The maximum number of changes read at a time. The state machine waits while they are read from memory.
 const CHUNK_CHANGES: u64 = 512;
@@ -52,11 +52,11 @@ impl Record {
 }
 
 /// Reads the change log. When it returns [`Rejection::Compacted`], the changes of `first_revision` are readable.
-pub(super) struct History<'a> {
-    pub(super) store: &'a Store,
+pub(crate) struct History<'a> {
+    pub(crate) store: &'a Store,
     /// Whether reads may block. If false, a record that is only in the tables counts as [`OpError::Removed`], and so
     /// does every record during a long write.
-    pub(super) may_block: bool,
+    pub(crate) may_block: bool,
 }
 
 impl History<'_> {
@@ -124,7 +124,7 @@ impl History<'_> {
     ) -> Result<(), OpError> {
         let (start, end) = (numbers.start.to_be_bytes(), numbers.end.to_be_bytes());
         let mut flow = ControlFlow::Continue(());
-        records::scan(self.tables()?, CHANGES, &start, Some(&end), |key, stored| {
+        read::scan(self.tables()?, CHANGES, &start, Some(&end), |key, stored| {
             let number = number_in(key)?;
             if number != numbers.start {
                 return Ok(ControlFlow::Break(()));

@@ -9,12 +9,13 @@
 //!
 //! A command sees only the current state, because each node keeps its own amount of history.
 
+pub(crate) mod changes;
 mod evaluator;
-mod events;
-mod history;
-mod reader;
-mod selection;
-mod view;
+pub(crate) mod events;
+pub(crate) mod history;
+pub(crate) mod overlay;
+pub(crate) mod selection;
+pub(crate) mod view;
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub use kv_api::mvcc::*;
 pub(crate) use evaluator::Evaluator;
 
 use crate::error::KvError;
-use crate::store::Removed;
+use crate::state::store::Removed;
 
 /// Replicated state that exists from the first mvcc command on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]

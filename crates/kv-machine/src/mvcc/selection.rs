@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 
 use kv_api::mvcc::{Range, SortBy};
 
+use super::overlay::ItemMeta;
 use super::view::LazyItem;
-use crate::index_key::IndexKey;
-use crate::overlay::ItemMeta;
-use crate::scan::charge_bytes;
+use crate::state::index_key::IndexKey;
+use crate::state::scan::charge_bytes;
 
 /// The number of items beyond twice the limit that may accumulate before the next sort.
 const SPARE_ITEMS: usize = 64;
@@ -15,7 +15,7 @@ const SPARE_ITEMS: usize = 64;
 type Candidate = (IndexKey, LazyItem);
 
 /// Returns whether the item passes the range's filters. The limit is not considered.
-pub(super) fn passes_filters(range: &Range, item: ItemMeta) -> bool {
+pub(crate) fn passes_filters(range: &Range, item: ItemMeta) -> bool {
     !range.count_only
         && range.mod_revisions.contains(&item.mod_revision)
         && range.create_revisions.contains(&item.create_revision)

@@ -12,18 +12,18 @@ use twox_hash::XxHash3_64;
 
 use super::OpError;
 use super::history::History;
-use crate::change::item_hash;
+use super::overlay::ItemMeta;
 use crate::error::KvError;
-use crate::index_key::IndexKey;
-use crate::overlay::ItemMeta;
+use crate::state::index_key::IndexKey;
+use crate::state::store::{Store, locate};
 use crate::state::{Present, State};
-use crate::store::{Store, locate};
+use crate::tables::record::item_hash;
 
 /// The maximum number of keys read at a time. The state machine waits meanwhile.
 const CHUNK_KEYS: usize = 1024;
 
 /// An item whose value is read only if it is needed.
-pub(super) enum LazyItem {
+pub(crate) enum LazyItem {
     Loaded(Item),
     Stored(Present),
 }
@@ -50,7 +50,7 @@ impl LazyItem {
         }
     }
 
-    pub(super) fn hash(&self, key: &[u8]) -> u64 {
+    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         match self {
             LazyItem::Loaded(item) => item_hash(key, item, XxHash3_64::oneshot(&item.value)),
             LazyItem::Stored(present) => present.hash,
@@ -68,13 +68,13 @@ impl LazyItem {
     }
 }
 
-pub(super) type Visit<'a> = &'a mut dyn FnMut(&[u8], LazyItem) -> Result<(), OpError>;
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], LazyItem) -> Result<(), OpError>;
 
 /// The state after a number of changes.
 #[derive(Clone, Copy)]
-pub(super) struct View {
+pub(crate) struct View {
     /// The revision of the view, which is at least 1.
-    pub(super) revision: u64,
+    pub(crate) revision: u64,
     /// The number of the first change after that revision.
     next_number: u64,
     /// Whether a client requested the revision explicitly.
@@ -89,12 +89,12 @@ struct Chunk {
 }
 
 impl View {
-    pub(super) fn present(state: &State) -> View {
+    pub(crate) fn present(state: &State) -> View {
         View { revision: state.revision.max(1), next_number: state.change_log.next_number(), is_requested: false }
     }
 
     /// Returns the view at `revision`, which must not be later than this view's revision.
-    pub(super) fn rewind(self, store: &Store, revision: u64) -> Result<View, OpError> {
+    pub(crate) fn rewind(self, store: &Store, revision: u64) -> Result<View, OpError> {
         let history = History { store, may_block: true };
         let after =
             |revision| if revision >= self.revision { Ok(self.next_number) } else { history.seek(revision + 1) };
@@ -110,7 +110,7 @@ impl View {
 
     /// Visits each item of the range once, without holding a lock during the visit. Returns the number of changes
     /// scanned. If the state is still at this revision, that number is zero and the items arrive in order.
-    pub(super) fn for_each(self, store: &Store, keys: &KeyRange, visit: Visit<'_>) -> Result<usize, OpError> {
+    pub(crate) fn for_each(self, store: &Store, keys: &KeyRange, visit: Visit<'_>) -> Result<usize, OpError> {
         let chunks = match keys.single_key() {
             Some(key) => {
                 let state = store.read();
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn a_range_has_each_item_of_its_revision_once_while_keys_change() {
         const KEYS: usize = 4 * CHUNK_KEYS;
-        let store = Store::open(crate::any_tables::erase(Arc::new(MemoryTables::new()))).unwrap();
+        let store = Store::open(crate::tables::any_tables::erase(Arc::new(MemoryTables::new()))).unwrap();
         (0..KEYS).for_each(|key| change(&mut store.write(), 2 * key, true));
         let (view, mut revisions) = (View::present(&store.read()), Vec::new());
         let visited = view.for_each(&store, &KeyRange::default(), &mut |_, item| {

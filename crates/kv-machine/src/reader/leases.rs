@@ -6,7 +6,7 @@ use consensus_api::{Data, LogTime};
 use kv_api::mvcc::{LeaseId, LeaseInfo};
 
 use super::KvReader;
-use crate::leases::{LeaseExpiry, Leases};
+use crate::sessions::leases::{LeaseExpiry, Leases};
 
 impl KvReader {
     /// Returns the lease, if it exists. Its remaining time is as of the last applied entry.

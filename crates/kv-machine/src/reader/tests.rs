@@ -10,7 +10,7 @@ use kv_api::{Change, Command, Expect, KeyRange};
 use storage_memory::MemoryTables;
 
 use crate::KvMachine;
-use crate::overlay::{Overlay, SHORT_WRITE_CHANGES_MAX};
+use crate::mvcc::overlay::{Overlay, SHORT_WRITE_CHANGES_MAX};
 use crate::sessions::Sessions;
 
 /// Runs `call` on another thread. The timeout only turns a deadlock into a failure.

@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use consensus_api::{LogId, TableRead, codec};
 
+use super::read;
+use super::schema::{META, POSITION_KEY};
 use crate::error::KvError;
-use crate::records;
-use crate::schema::{META, POSITION_KEY};
 use crate::state::State;
 
 /// The prefix of the record once the users have changed. An older build expects [`codec::VERSION`] there.
@@ -30,5 +30,5 @@ pub(crate) fn encode(position: &LogId, state: &State) -> Result<Bytes, KvError> 
 pub(crate) fn read(tables: &(impl TableRead + ?Sized)) -> Result<LogId, KvError> {
     let record = tables.get(META, POSITION_KEY).map_err(KvError::tables)?;
     let record = record.map(|record| record.slice(usize::from(matches!(record[..], [HAS_USERS | USES_MVCC, ..]))..));
-    Ok(records::decode(POSITION_KEY, record)?.unwrap_or_default())
+    Ok(read::decode(POSITION_KEY, record)?.unwrap_or_default())
 }

@@ -1,17 +1,17 @@
-//! The part of a batch that contains changes and items; see [`change_log`](crate::change_log).
+//! The part of a batch that contains changes and items; see [`change_log`](crate::state::change_log).
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use consensus_api::TableBatch;
 
-use crate::any_tables::AnyTables;
-use crate::change::{ChangeWriter, number_in};
-use crate::change_log::{Left, Replaced};
+use super::change_log::{Left, Replaced};
+use super::store::Store;
 use crate::error::KvError;
-use crate::records;
-use crate::schema::{CHANGES, ITEMS, VALUES};
-use crate::store::Store;
+use crate::tables::any_tables::AnyTables;
+use crate::tables::read;
+use crate::tables::record::{ChangeWriter, number_in};
+use crate::tables::schema::{CHANGES, ITEMS, VALUES};
 
 /// Adds the unwritten changes to the batch, moves the items that were evicted from the change log, and removes obsolete
 /// items.
@@ -50,7 +50,7 @@ pub(crate) fn add(store: &Store, batch: &mut TableBatch) -> Result<(), KvError> 
 fn move_items(tables: &AnyTables, numbers: &[u64], batch: &mut TableBatch) -> Result<(), KvError> {
     let [first, ..] = numbers else { return Ok(()) };
     let mut missing = numbers.iter().peekable();
-    records::scan(tables, CHANGES, &first.to_be_bytes(), None, |key, stored| {
+    read::scan(tables, CHANGES, &first.to_be_bytes(), None, |key, stored| {
         let number = number_in(key)?;
         if missing.next_if_eq(&&number).is_some() {
             batch.put(ITEMS, Bytes::copy_from_slice(key), Bytes::copy_from_slice(stored));
@@ -70,7 +70,7 @@ pub(crate) fn delete_before(tables: &AnyTables, log_start: u64) -> Result<(), Kv
     let mut next = 0;
     loop {
         let mut batch = TableBatch::default();
-        records::scan(tables, CHANGES, &u64::to_be_bytes(next), Some(&log_start.to_be_bytes()), |key, _| {
+        read::scan(tables, CHANGES, &u64::to_be_bytes(next), Some(&log_start.to_be_bytes()), |key, _| {
             next = number_in(key)? + 1;
             batch.delete(CHANGES, Bytes::copy_from_slice(key));
             Ok(if batch.changes.len() < BATCH_CHANGES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })

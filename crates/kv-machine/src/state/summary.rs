@@ -1,13 +1,13 @@
-//! The revision, sizes, users and members, which stay readable during a [long write](crate::store::Store::write_long).
+//! The revision, sizes, users and members, which stay readable during a [long write](crate::state::store::Store::write_long).
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use consensus_api::AppliedMembership;
 
+use super::State;
 use crate::auth::AuthState;
 use crate::mvcc::MvccState;
-use crate::state::State;
 
 #[derive(Debug)]
 pub(crate) struct Summary<'a> {

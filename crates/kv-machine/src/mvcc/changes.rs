@@ -14,13 +14,13 @@ use bytes::Bytes;
 use consensus_api::Data;
 use kv_api::{Change, ITEM_OVERHEAD_BYTES, Item, KeyRange};
 
-use crate::change::{StoredChange, StoredValue, change_bytes, number_in};
-use crate::change_log::Segment;
 use crate::error::KvError;
-use crate::records;
-use crate::scan::ScanLimits;
-use crate::schema::CHANGES;
-use crate::store::{Removed, Store};
+use crate::state::change_log::Segment;
+use crate::state::scan::ScanLimits;
+use crate::state::store::{Removed, Store};
+use crate::tables::read;
+use crate::tables::record::{StoredChange, StoredValue, change_bytes, number_in};
+use crate::tables::schema::CHANGES;
 
 /// The maximum number of changes read from memory at a time, rounded up to a whole revision. The state machine waits
 /// meanwhile.
@@ -118,7 +118,7 @@ fn read_tables(
     let mut expected = numbers.start;
     let (start, end) = (numbers.start.to_be_bytes(), numbers.end.to_be_bytes());
     let mut removed = false;
-    records::scan(&*store.tables, CHANGES, &start, Some(&end), |key, stored| {
+    read::scan(&*store.tables, CHANGES, &start, Some(&end), |key, stored| {
         let number = number_in(key)?;
         if number != expected {
             return Ok(ControlFlow::Break(()));

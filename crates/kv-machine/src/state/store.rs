@@ -15,14 +15,14 @@ use bytes::Bytes;
 use consensus_api::{Data, Table};
 use kv_api::{Item, KeyRange, KvLimits, ScanItem};
 
-use crate::any_tables::AnyTables;
-use crate::change::{StoredChange, StoredValue, is_long};
+use super::scan::{Page, PageBuilder, ScanLimits};
+use super::summary::Summary;
+use super::{Present, State};
 use crate::error::KvError;
-use crate::records;
-use crate::scan::{Page, ScanLimits};
-use crate::schema::{CHANGES, ITEMS, PROGRESS_KEY, Progress, VALUES};
-use crate::state::{Present, State};
-use crate::summary::Summary;
+use crate::tables::any_tables::AnyTables;
+use crate::tables::read;
+use crate::tables::record::{StoredChange, StoredValue, is_long};
+use crate::tables::schema::{CHANGES, ITEMS, PROGRESS_KEY, Progress, VALUES};
 
 pub(crate) struct Store {
     pub(crate) tables: Box<AnyTables>,
@@ -144,7 +144,7 @@ impl Store {
         self.repeat_if_removed(|| {
             let (found, more, bytes, revision) = {
                 let state = self.read();
-                let mut page = crate::scan::PageBuilder::new(limits);
+                let mut page = PageBuilder::new(limits);
                 merge(&state, range, changed, &mut page);
                 (page.found, page.more, page.bytes, state.revision)
             };
@@ -228,7 +228,7 @@ impl Store {
 }
 
 /// Adds the items of the range to the page, until it is full.
-fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], page: &mut crate::scan::PageBuilder) {
+fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], page: &mut PageBuilder) {
     let mut changed = changed.iter().peekable();
     let here = |item: &Option<&Item>| item.map(|item| Located::Here(item.clone()));
     for (key, present) in state.range(range) {
@@ -259,5 +259,5 @@ pub(crate) fn locate(state: &State, present: &Present) -> Located {
 }
 
 pub(crate) fn read_progress(tables: &(impl consensus_api::TableRead + ?Sized)) -> Result<Progress, KvError> {
-    Ok(records::read(tables, PROGRESS_KEY)?.unwrap_or_default())
+    Ok(read::meta(tables, PROGRESS_KEY)?.unwrap_or_default())
 }

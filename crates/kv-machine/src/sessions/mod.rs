@@ -17,6 +17,10 @@
 //!   that reply.
 //! - When all sessions together are full, a session may still use its share.
 
+mod expiry;
+pub(crate) mod leases;
+pub(crate) mod session_store;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
@@ -28,8 +32,8 @@ use consensus_api::LogTime;
 use kv_api::mvcc::LeaseId;
 use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, SessionTag};
 
-use crate::expiry::{Deadlines, deadline};
-use crate::leases::Leases;
+use self::expiry::{Deadlines, deadline};
+use self::leases::Leases;
 
 /// The maximum number of open sessions. Like all limits here, it is a constant because it affects the result of
 /// commands.

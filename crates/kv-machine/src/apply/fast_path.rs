@@ -7,8 +7,8 @@ use consensus_api::{LogTime, Payload, SharedEntry};
 use kv_api::{Batch, Command, Request, mvcc};
 
 use crate::auth::batch_in;
-use crate::change::change_bytes;
 use crate::sessions::Sessions;
+use crate::tables::record::change_bytes;
 
 /// The maximum size of quick entries. Beyond it, decoding them twice costs about as much as waking another thread.
 const ENTRIES_BYTES_MAX: usize = 4 << 10;

@@ -1,4 +1,5 @@
 mod leases;
+mod mvcc;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -10,11 +11,11 @@ use consensus_api::AppliedMembership;
 use kv_api::{Item, KeyRange, ScanPage, SessionId, SessionPage, SessionTag};
 
 use crate::auth::AuthState;
-use crate::changes::{self, ChangePosition, Changes};
 use crate::error::KvError;
-use crate::scan::ScanLimits;
+use crate::mvcc::changes::{self, ChangePosition, Changes};
 use crate::sessions::Sessions;
-use crate::store::Store;
+use crate::state::scan::ScanLimits;
+use crate::state::store::Store;
 
 /// A handle that reads the state of a machine while it applies entries. It is cheap to clone. Each read sees the state
 /// at one moment. Call [`consensus_api::ReplicatedLog::read_barrier`] first for a linearizable read.

@@ -10,7 +10,7 @@ use std::ops::Bound;
 use kv_api::KeyRange;
 use twox_hash::XxHash3_64;
 
-use crate::index_key::IndexKey;
+use super::index_key::IndexKey;
 
 /// The number of hash tables. A table that grows moves all its items while entries wait. With this many tables, an
 /// index of ten million keys pauses for milliseconds instead of a second.

@@ -21,12 +21,12 @@ use bytes::{Buf, Bytes, TryGetError};
 use consensus_api::{LogIndex, LogTime, Table, TableBatch, TableRead, Tables, codec};
 use kv_api::{Change, Item};
 
-use crate::change::ChangeWriter;
-use crate::change_log::Segment;
+use super::read;
+use super::record::ChangeWriter;
+use super::schema::{CHANGES, HISTORY_KEY, ITEMS, META, OLD_ITEMS, PROGRESS_KEY, Progress, SESSIONS};
 use crate::error::KvError;
-use crate::records;
-use crate::schema::{CHANGES, HISTORY_KEY, ITEMS, META, OLD_ITEMS, PROGRESS_KEY, Progress, SESSIONS};
 use crate::state::State;
+use crate::state::change_log::Segment;
 
 const PERMANENT: u8 = 1;
 const EPHEMERAL: u8 = 2;
@@ -38,7 +38,7 @@ const BATCH_BYTES: usize = 1 << 20;
 pub(crate) fn read_progress(tables: &(impl TableRead + ?Sized)) -> Result<Progress, KvError> {
     Ok(match old_progress(tables)? {
         Some(progress) => progress,
-        None => records::read(tables, PROGRESS_KEY)?.unwrap_or_default(),
+        None => read::meta(tables, PROGRESS_KEY)?.unwrap_or_default(),
     })
 }
 
@@ -46,10 +46,10 @@ pub(crate) fn read_progress(tables: &(impl TableRead + ?Sized)) -> Result<Progre
 fn old_progress(tables: &(impl TableRead + ?Sized)) -> Result<Option<Progress>, KvError> {
     type First = (LogIndex, LogTime, u64);
     type Second = (LogIndex, LogTime, u64, u64);
-    if let Ok(Some((index, log_time, revision))) = records::read::<First>(tables, PROGRESS_KEY) {
+    if let Ok(Some((index, log_time, revision))) = read::meta::<First>(tables, PROGRESS_KEY) {
         return Ok(Some(Progress { index, log_time, revision, ..Progress::default() }));
     }
-    let second = records::read::<Second>(tables, PROGRESS_KEY).ok().flatten();
+    let second = read::meta::<Second>(tables, PROGRESS_KEY).ok().flatten();
     Ok(second.map(|(index, log_time, hash, revision)| Progress {
         index,
         log_time,
@@ -68,7 +68,7 @@ pub fn count_keys(tables: &(impl TableRead + ?Sized)) -> Result<u64, KvError> {
         return Ok(read_progress(tables)?.keys);
     }
     let mut keys = 0;
-    records::scan(tables, OLD_ITEMS, &[], None, |_, _| {
+    read::scan(tables, OLD_ITEMS, &[], None, |_, _| {
         keys += 1;
         Ok(ControlFlow::Continue(()))
     })?;
@@ -83,7 +83,7 @@ pub(crate) fn convert(tables: &impl Tables) -> Result<(), KvError> {
         clear(tables, table)?;
     }
     let mut keys: Vec<(u64, Bytes)> = Vec::new();
-    records::scan(tables, OLD_ITEMS, &[], None, |key, stored| {
+    read::scan(tables, OLD_ITEMS, &[], None, |key, stored| {
         if let Some(item) = parse(key, Bytes::copy_from_slice(stored))? {
             keys.push((item.mod_revision, Bytes::copy_from_slice(key)));
         }
@@ -115,9 +115,9 @@ pub(crate) fn convert(tables: &impl Tables) -> Result<(), KvError> {
 
 /// Moves the items that have left the change log into their own table.
 fn move_items(tables: &impl Tables) -> Result<(), KvError> {
-    let Some(start) = records::read::<Segment>(tables, OLD_LOG_START_KEY)? else { return Ok(()) };
+    let Some(start) = read::meta::<Segment>(tables, OLD_LOG_START_KEY)? else { return Ok(()) };
     let (mut batch, mut batch_bytes) = (TableBatch::default(), 0);
-    records::scan(tables, CHANGES, &[], Some(&start.number.to_be_bytes()), |key, stored| {
+    read::scan(tables, CHANGES, &[], Some(&start.number.to_be_bytes()), |key, stored| {
         let key = Bytes::copy_from_slice(key);
         batch.put(ITEMS, key.clone(), Bytes::copy_from_slice(stored));
         batch.delete(CHANGES, key);
@@ -135,7 +135,7 @@ fn move_items(tables: &impl Tables) -> Result<(), KvError> {
 
 fn clear(tables: &impl Tables, table: Table) -> Result<(), KvError> {
     let mut batch = TableBatch::default();
-    records::scan(tables, table, &[], None, |key, _| {
+    read::scan(tables, table, &[], None, |key, _| {
         batch.delete(table, Bytes::copy_from_slice(key));
         Ok(ControlFlow::Continue(()))
     })?;

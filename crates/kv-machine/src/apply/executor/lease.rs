@@ -5,7 +5,7 @@ use kv_api::mvcc::{LeaseCommand, LeaseId, Outcome, Rejection};
 use kv_api::{BATCH_WRITTEN_BYTES_MAX, CommandError, Quantity};
 
 use super::Executor;
-use crate::leases::LeaderRecord;
+use crate::sessions::leases::LeaderRecord;
 
 /// The error that a full batch returns, so that the proposer retries in another batch.
 const ENTRY_FULL: CommandError = CommandError::TooLarge {

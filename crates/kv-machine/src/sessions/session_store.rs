@@ -17,11 +17,11 @@ use consensus_api::{TableBatch, TableRead, codec};
 use kv_api::mvcc::LeaseId;
 use kv_api::{Reply, SessionId};
 
+use super::{Head, ModifiedRecords, PAGE_NUMBERS, Session, Sessions};
 use crate::error::KvError;
-use crate::records;
-use crate::schema::SESSIONS;
-use crate::sessions::{Head, ModifiedRecords, PAGE_NUMBERS, Session, Sessions};
 use crate::state::State;
+use crate::tables::read;
+use crate::tables::schema::SESSIONS;
 
 const HEAD: u8 = 1;
 const PAGE: u8 = 2;
@@ -39,7 +39,7 @@ fn record_key(kind: u8, id: SessionId, rest: &[u8]) -> Bytes {
 pub(crate) fn load(tables: &(impl TableRead + ?Sized), state: &State) -> Result<Sessions, KvError> {
     let mut sessions = Sessions::default();
     for kind in [HEAD, PAGE, LEASE_LEADER, LEASE] {
-        records::scan(tables, SESSIONS, &[kind], Some(&[kind + 1]), |key, value| {
+        read::scan(tables, SESSIONS, &[kind], Some(&[kind + 1]), |key, value| {
             load_record(&mut sessions, kind, key, value).map(std::ops::ControlFlow::Continue)
         })?;
     }

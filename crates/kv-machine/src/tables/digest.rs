@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use consensus_api::TableRead;
 use sha2::{Digest, Sha256};
 
+use super::schema::{LOCAL_PREFIX, META, OLD_ITEMS, SESSIONS};
 use crate::error::KvError;
-use crate::schema::{LOCAL_PREFIX, META, OLD_ITEMS, SESSIONS};
 
 /// Computes a digest that is equal on all replicas at the same index.
 ///

@@ -24,19 +24,21 @@ use consensus_api::{
     SharedEntry, StateMachine, Table, TableBatch, TableRead, Tables, codec,
 };
 
+use super::executor::Executor;
+use super::fast_path;
 use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
-use crate::change_log::Segment;
 use crate::error::KvError;
-use crate::execute::Executor;
 use crate::mvcc::MvccState;
 use crate::reader::KvReader;
-use crate::schema::{
+use crate::sessions::{Sessions, session_store};
+use crate::state::change_log::Segment;
+use crate::state::flush;
+use crate::state::store::{Store, read_progress};
+use crate::tables::schema::{
     AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY,
     Progress, VALUES,
 };
-use crate::sessions::Sessions;
-use crate::store::{Store, read_progress};
-use crate::{digest, position, quick, records, session_store, table_changes};
+use crate::tables::{any_tables, digest, old_format, position, read};
 
 /// `apply` returns early once its changes and replies exceed this size: a short command may write or return megabytes,
 /// and thousands of commands may be waiting.
@@ -102,7 +104,7 @@ impl KvMachine {
     /// If the tables cannot be read or are damaged.
     pub fn open(tables: Arc<impl Tables>) -> Result<KvMachine, KvError> {
         let applied = applied_state(&*tables)?;
-        let store = Store::open(crate::any_tables::erase(tables))?;
+        let store = Store::open(any_tables::erase(tables))?;
         let sessions = session_store::load(&*store.tables, &store.read())?;
         let merged_at_bytes = store.read().change_log.end_bytes();
         let written_mvcc = store.read().mvcc.clone();
@@ -214,7 +216,7 @@ impl KvMachine {
     /// Writes everything that has changed since the last call as one batch.
     fn write(&mut self) -> Result<(), KvError> {
         let mut batch = TableBatch::default();
-        table_changes::add(&self.store, &mut batch)?;
+        flush::add(&self.store, &mut batch)?;
         let bytes = self.store.read().change_log.end_bytes();
         self.merge_files(bytes, &mut batch);
         session_store::write_modified(&mut lock(&self.sessions), &mut batch)?;
@@ -260,7 +262,7 @@ impl KvMachine {
         self.discarded_at_bytes = bytes;
         let tables = &self.store.tables;
         let start = tables.get_persisted(META, HISTORY_KEY).map_err(KvError::tables)?;
-        let start: Segment = records::decode(HISTORY_KEY, start)?.unwrap_or_default();
+        let start: Segment = read::decode(HISTORY_KEY, start)?.unwrap_or_default();
         match start.number.checked_sub(1) {
             Some(last) => tables.discard(CHANGES, &last.to_be_bytes()).map_err(KvError::tables),
             None => Ok(()),
@@ -274,7 +276,7 @@ impl KvMachine {
             self.write()?;
         }
         let log_start = self.store.read().change_log.start().number;
-        table_changes::delete_before(&*self.store.tables, log_start)
+        flush::delete_before(&*self.store.tables, log_start)
     }
 
     /// Removes the cluster-specific state: the members, the last entry's ballot, and the sessions, which end as if they
@@ -304,7 +306,7 @@ impl StateMachine for KvMachine {
 
     fn persisted(&self) -> Result<LogIndex, KvError> {
         let record = self.store.tables.get_persisted(META, PROGRESS_KEY).map_err(KvError::tables)?;
-        let progress: Progress = records::decode(PROGRESS_KEY, record)?.unwrap_or_default();
+        let progress: Progress = read::decode(PROGRESS_KEY, record)?.unwrap_or_default();
         assert!(progress.index <= self.applied.position.index, "the tables persisted an entry that was never applied");
         Ok(progress.index)
     }
@@ -388,7 +390,7 @@ impl StateMachine for KvMachine {
     fn is_quick(&self, entries: &[SharedEntry]) -> bool {
         // A reader may be listing all leases.
         let Ok(sessions) = self.sessions.try_lock() else { return false };
-        quick::output_bytes_max(entries, &sessions, self.applied.log_time, self.written_mvcc.is_some())
+        fast_path::output_bytes_max(entries, &sessions, self.applied.log_time, self.written_mvcc.is_some())
             .is_some_and(|bytes| self.unwritten_bytes + bytes <= self.unwritten_bytes_max)
     }
 
@@ -442,9 +444,9 @@ impl StateMachine for KvMachine {
 /// # Errors
 /// If the tables cannot be read or are damaged.
 pub fn applied_state(tables: &(impl TableRead + ?Sized)) -> Result<AppliedState, KvError> {
-    let Progress { index, log_time, hash, items_hash, .. } = crate::old_format::read_progress(tables)?;
+    let Progress { index, log_time, hash, items_hash, .. } = old_format::read_progress(tables)?;
     let position = position::read(tables)?;
-    let membership = records::read(tables, MEMBERS_KEY)?;
+    let membership = read::meta(tables, MEMBERS_KEY)?;
     if position.index != index {
         let reason = format!("its index is {}, but the progress record has {index}", position.index);
         return Err(KvError::damaged("the applied position", reason));

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use kv_api::{Change, Item, KeyRange, SessionId};
 use twox_hash::XxHash3_64;
 
-use crate::change::change_bytes;
 use crate::error::KvError;
-use crate::scan::{Page, ScanLimits};
 use crate::sessions::Sessions;
+use crate::state::scan::{Page, ScanLimits};
+use crate::state::store::Store;
 use crate::state::{Present, State};
-use crate::store::Store;
+use crate::tables::record::change_bytes;
 
 /// The maximum number of changes in a revision for which the engine's thread may wait. Each change takes about a
 /// microsecond.

@@ -8,12 +8,12 @@ use std::sync::mpsc::sync_channel;
 
 use consensus_api::{Table, TableRead};
 
-use crate::change::{StoredChange, number_in};
+use super::Present;
+use super::index_key::IndexKey;
 use crate::error::KvError;
-use crate::index_key::IndexKey;
-use crate::records;
-use crate::schema::{CHANGES, ITEMS};
-use crate::state::Present;
+use crate::tables::read;
+use crate::tables::record::{StoredChange, number_in};
+use crate::tables::schema::{CHANGES, ITEMS};
 
 /// The number of changes sent to the second thread at a time. With fewer keys, no second thread is started.
 const BATCH_CHANGES: usize = 4096;
@@ -63,7 +63,7 @@ fn scan(
     mut visit: impl FnMut(ScannedChange),
 ) -> Result<(), KvError> {
     for (table, first) in [(ITEMS, 0), (CHANGES, log_start)] {
-        records::scan(tables, table, &u64::to_be_bytes(first), None, |key, stored| {
+        read::scan(tables, table, &u64::to_be_bytes(first), None, |key, stored| {
             visit(parse(table, number_in(key)?, stored)?);
             Ok(ControlFlow::Continue(()))
         })?;
@@ -88,7 +88,7 @@ mod tests {
     use storage_memory::MemoryTables;
 
     use super::*;
-    use crate::change::ChangeWriter;
+    use crate::tables::record::ChangeWriter;
 
     #[test]
     fn two_threads_keep_the_order_and_report_damage() {

@@ -14,10 +14,10 @@ use kv_api::{
 };
 
 use crate::error::KvError;
-use crate::overlay::{ItemMeta, Overlay};
-use crate::scan::{ScanLimits, charge_bytes};
+use crate::mvcc::overlay::{ItemMeta, Overlay};
 use crate::sessions::{RequestDedup, SESSION_KEYS_MAX, Sessions};
-use crate::store::Store;
+use crate::state::scan::{ScanLimits, charge_bytes};
+use crate::state::store::Store;
 
 /// The maximum number of records (sessions, leases, their keys and replies) that one entry removes, by expiry or on
 /// request, except that the last session is removed as a whole. The remaining expired sessions are removed by the next

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use kv_api::{ITEM_OVERHEAD_BYTES, ScanItem};
 
-use crate::store::Located;
+use super::store::Located;
 
 /// The limits of a page. A scan returns the first item whatever its size; otherwise it could never advance past that
 /// item.

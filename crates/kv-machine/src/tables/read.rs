@@ -6,11 +6,11 @@ use bincode::Decode;
 use bytes::Bytes;
 use consensus_api::{Table, TableRead, codec};
 
+use super::schema::META;
 use crate::error::KvError;
-use crate::schema::META;
 
 /// Reads and decodes the record with this key from the meta table.
-pub(crate) fn read<R: Decode<()>>(tables: &(impl TableRead + ?Sized), key: &[u8]) -> Result<Option<R>, KvError> {
+pub(crate) fn meta<R: Decode<()>>(tables: &(impl TableRead + ?Sized), key: &[u8]) -> Result<Option<R>, KvError> {
     decode(key, tables.get(META, key).map_err(KvError::tables)?)
 }
 

@@ -6,14 +6,14 @@ use consensus_api::{Data, NodeId};
 use kv_api::mvcc::{EventPage, EventQuery, Op, Outcome, Range, Rejection, Reply};
 use kv_api::{KeyRange, KvLimits, ScanItem};
 
-use super::history::History;
-use super::selection::passes_filters;
-use super::view::View;
-use super::{Evaluator, OpError, check_revision, events};
+use super::KvReader;
 use crate::error::KvError;
-use crate::overlay::Overlay;
-use crate::reader::KvReader;
-use crate::store::Removed;
+use crate::mvcc::history::History;
+use crate::mvcc::overlay::Overlay;
+use crate::mvcc::selection::passes_filters;
+use crate::mvcc::view::View;
+use crate::mvcc::{Evaluator, OpError, check_revision, events};
+use crate::state::store::Removed;
 
 impl KvReader {
     /// Validates and executes an operation at a single revision, with up to 64 MiB of results. A blank store has

@@ -6,21 +6,32 @@
 //!                 └ changes from here on are not in the tables yet
 //! ```
 
+pub(crate) mod change_log;
+pub(crate) mod flush;
+mod index;
+pub(crate) mod index_key;
+mod load;
+pub(crate) mod scan;
+pub(crate) mod store;
+mod summary;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use consensus_api::{AppliedMembership, LogTime, Table, TableRead};
 use kv_api::{Change, Item, KeyRange, SessionId};
 
+use self::change_log::{ChangeLog, Replaced, Segment};
+use self::index::Index;
+use self::load::ScannedChange;
 use crate::auth::AuthState;
-use crate::change::{change_bytes, is_long, item_hash, length};
-use crate::change_log::{ChangeLog, Replaced, Segment};
 use crate::error::KvError;
-use crate::index::Index;
 use crate::mvcc::MvccState;
-use crate::records;
-use crate::schema::{AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES};
-use crate::start_scan::{self, ScannedChange};
+use crate::tables::read;
+use crate::tables::record::{change_bytes, is_long, item_hash, length};
+use crate::tables::schema::{
+    AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES,
+};
 
 /// The memory that a recent change uses beyond [`change_bytes`], which already covers the allocator's overhead. For
 /// small values, this is most of the memory.
@@ -112,13 +123,13 @@ impl State {
     }
 
     fn read_changes(tables: &(impl TableRead + ?Sized), progress: &Progress) -> Result<State, KvError> {
-        let start = records::read(tables, HISTORY_KEY)?.unwrap_or(Segment { number: 1, ..Segment::default() });
+        let start = read::meta(tables, HISTORY_KEY)?.unwrap_or(Segment { number: 1, ..Segment::default() });
         let mut state = State {
             revision: progress.revision,
-            auth: records::read(tables, AUTH_KEY)?.unwrap_or_default(),
+            auth: read::meta(tables, AUTH_KEY)?.unwrap_or_default(),
             log_time: progress.log_time,
-            membership: records::read(tables, MEMBERS_KEY)?,
-            mvcc: records::read(tables, MVCC_KEY)?,
+            membership: read::meta(tables, MEMBERS_KEY)?,
+            mvcc: read::meta(tables, MVCC_KEY)?,
             // The cast is exact: these keys were in memory.
             items: Index::unsorted(progress.keys as usize),
             items_hash: 0,
@@ -132,8 +143,8 @@ impl State {
         if state.mvcc.is_some() {
             state.change_log.keep_previous();
         }
-        start_scan::for_each_change(tables, start.number, progress.keys, |change| state.restore(change))?;
-        state.change_log.restore_previous_from(records::read(tables, PREVIOUS_KEY)?);
+        load::for_each_change(tables, start.number, progress.keys, |change| state.restore(change))?;
+        state.change_log.restore_previous_from(read::meta(tables, PREVIOUS_KEY)?);
         Ok(state)
     }
 

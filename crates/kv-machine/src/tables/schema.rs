@@ -1,7 +1,7 @@
 //! The tables and their keys.
 //!
 //! ```text
-//!   changes   number of a change  →  the item that it wrote, or the key that it deleted (see `change`)
+//!   changes   number of a change  →  the item that it wrote, or the key that it deleted (see `record`)
 //!   items     number of a change  →  the same, once it has left the change log (see `change_log`)
 //!   values    number of a change  →  its value, if that is long
 //!   meta      "progress"          →  see `Progress`

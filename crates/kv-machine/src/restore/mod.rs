@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use consensus_api::Tables;
 
+use crate::apply::machine::KvMachine;
 use crate::error::KvError;
-use crate::machine::KvMachine;
-use crate::old_format;
+use crate::tables::old_format;
 
 /// How far the revisions of a restored cluster are ahead of its backup.
 ///

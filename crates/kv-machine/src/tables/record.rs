@@ -16,8 +16,8 @@ use consensus_api::{Table, TableBatch};
 use kv_api::{Change, Item, SessionId};
 use twox_hash::XxHash3_64;
 
+use super::schema::VALUES;
 use crate::error::KvError;
-use crate::schema::VALUES;
 
 /// The maximum size of an inline value. A longer value is stored in the table `values`.
 const INLINE_VALUE_BYTES_MAX: usize = 1024;
@@ -95,7 +95,7 @@ pub(crate) fn change_bytes(key: &[u8], value_bytes: usize) -> usize {
     CHANGE_BYTES + key.len() + value_bytes
 }
 
-/// Returns the hash of an item, for the sum in [`Progress`](crate::schema::Progress).
+/// Returns the hash of an item, for the sum in [`Progress`](crate::tables::schema::Progress).
 pub(crate) fn item_hash(key: &[u8], item: &Item, value_hash: u64) -> u64 {
     let session = item.session.map_or(0, |session| session.0).to_le_bytes();
     let numbers = [XxHash3_64::oneshot(key), value_hash, item.version, item.create_revision, item.mod_revision];
@@ -224,7 +224,7 @@ fn parse_key<'a>(stored: &mut &'a [u8]) -> Result<&'a [u8], TryGetError> {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::schema::CHANGES;
+    use crate::tables::schema::CHANGES;
 
     fn stored(change: &Change) -> TableBatch {
         let mut batch = TableBatch::default();

@@ -18,7 +18,7 @@ use consensus_api::{Ballot, Data, LogTime};
 use kv_api::KeyRange;
 use kv_api::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, LeaseInfo, Rejection};
 
-use crate::expiry::{Deadlines, deadline};
+use super::expiry::{Deadlines, deadline};
 
 /// The maximum number of leases. Like the other limits, it is a constant because it affects the result of commands.
 pub const LEASES_MAX: usize = 1 << 18;

@@ -1,0 +1,9 @@
+//! The stored format: the tables, their keys and their records. This module knows nothing of the state in memory.
+
+pub(crate) mod any_tables;
+pub(crate) mod digest;
+pub(crate) mod old_format;
+pub(crate) mod position;
+pub(crate) mod read;
+pub(crate) mod record;
+pub mod schema;
