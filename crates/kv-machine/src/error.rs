@@ -1,3 +1,5 @@
+//! The failures of the state machine itself, as opposed to the rejections that a reply reports.
+
 use std::error::Error;
 
 use consensus_api::codec::CodecError;

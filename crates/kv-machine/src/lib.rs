@@ -20,11 +20,24 @@
 //! # }
 //! ```
 //!
+//! The modules form layers. Each module imports only from the rows below its own:
+//!
 //! ```text
-//!   committed entries ──► KvMachine ──► Executor ──► state in memory ──► KvReader
-//!                            │           one command      │ now and then, one TableBatch
-//!                            ▼           at a time        ▼
-//!                         replies                       Tables (RocksDB, or memory)
+//!   restore     prepares a backup for a new cluster
+//!      │
+//!   apply       committed entries ──► KvMachine ──► executor ──► replies
+//!      │
+//!   reader      KvReader: gets, scans and watches on other threads, while entries are applied
+//!      │
+//!   mvcc        the keys at any revision: staged changes, etcd's operations, the history
+//!      │
+//!   sessions    the owners of keys: sessions with their replies, and leases
+//!      │
+//!   state       the index and the recent changes in memory; loaded from the tables, and flushed to them in batches
+//!      │
+//!   tables      the stored format, over RocksDB or memory
+//!      │
+//!   auth, error
 //! ```
 //!
 //! The tables store items in the order of their changes, not of their keys. A write is appended, and serves both as the

@@ -28,12 +28,11 @@ use super::executor::Executor;
 use super::fast_path;
 use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
 use crate::error::KvError;
-use crate::mvcc::MvccState;
 use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
 use crate::state::change_log::Segment;
-use crate::state::flush;
 use crate::state::store::{Store, read_progress};
+use crate::state::{MvccState, flush};
 use crate::tables::schema::{
     AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY,
     Progress, VALUES,
@@ -226,7 +225,7 @@ impl KvMachine {
         let (index, log_time, hash, revision) = (position.index, *log_time, *hash, state.revision);
         let progress = Progress { index, log_time, hash, revision, changes, keys, items_hash };
         batch.put(META, PROGRESS_KEY, codec::encode(&progress)?);
-        batch.put(META, POSITION_KEY, position::encode(position, &state)?);
+        batch.put(META, POSITION_KEY, position::encode(position, state.mvcc.is_some(), state.auth.version > 0)?);
         if let Some(mvcc) = &state.mvcc {
             batch.put(META, PREVIOUS_KEY, codec::encode(&state.change_log.previous_from())?);
             if state.mvcc != self.written_mvcc {

@@ -17,10 +17,6 @@ pub(crate) mod overlay;
 pub(crate) mod selection;
 pub(crate) mod view;
 
-use std::collections::BTreeMap;
-
-use bincode::{Decode, Encode};
-use consensus_api::NodeId;
 /// Commands and replies.
 pub use kv_api::mvcc::*;
 
@@ -28,17 +24,6 @@ pub(crate) use evaluator::Evaluator;
 
 use crate::error::KvError;
 use crate::state::store::Removed;
-
-/// Replicated state that exists from the first mvcc command on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct MvccState {
-    /// The revision of the last compaction.
-    pub(crate) compacted: Option<u64>,
-    /// Whether revision 1 is the blank store, as in etcd, and so has no change.
-    pub(crate) skips_first_revision: bool,
-    /// The etcd client URL of each current member.
-    pub(crate) client_urls: BTreeMap<NodeId, String>,
-}
 
 /// Why an operation or a read has no result.
 #[derive(Debug, thiserror::Error)]

@@ -1,3 +1,7 @@
+//! Reads the state from other threads while the machine applies entries.
+//!
+//! This file has the reads of the native API. [`mvcc`] and [`leases`] add the reads of etcd's API.
+
 mod leases;
 mod mvcc;
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! Prepares the tables of a backup for a new cluster.
 
+mod convert;
+
 use std::sync::Arc;
 
 use consensus_api::Tables;
 
 use crate::apply::machine::KvMachine;
 use crate::error::KvError;
-use crate::tables::old_format;
 
 /// How far the revisions of a restored cluster are ahead of its backup.
 ///
@@ -27,6 +28,6 @@ pub const RESTORED_REVISIONS_SKIPPED: u64 = 1_000_000_000_000;
 /// # Errors
 /// If the tables fail or are damaged. Discard them in that case.
 pub fn strip_cluster_state<T: Tables>(tables: Arc<T>) -> Result<(), KvError> {
-    old_format::convert(&*tables)?;
+    convert::to_current_format(&*tables)?;
     KvMachine::open(tables)?.strip_cluster_state(RESTORED_REVISIONS_SKIPPED)
 }

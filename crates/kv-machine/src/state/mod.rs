@@ -15,10 +15,11 @@ pub(crate) mod scan;
 pub(crate) mod store;
 mod summary;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use consensus_api::{AppliedMembership, LogTime, Table, TableRead};
+use bincode::{Decode, Encode};
+use consensus_api::{AppliedMembership, LogTime, NodeId, Table, TableRead};
 use kv_api::{Change, Item, KeyRange, SessionId};
 
 use self::change_log::{ChangeLog, Replaced, Segment};
@@ -26,7 +27,6 @@ use self::index::Index;
 use self::load::ScannedChange;
 use crate::auth::AuthState;
 use crate::error::KvError;
-use crate::mvcc::MvccState;
 use crate::tables::read;
 use crate::tables::record::{change_bytes, is_long, item_hash, length};
 use crate::tables::schema::{
@@ -84,6 +84,17 @@ impl Present {
     fn replaced(&self) -> Replaced {
         Replaced { number: self.number, has_long_value: is_long(self.value_bytes()) }
     }
+}
+
+/// Replicated state that exists from the first mvcc command on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct MvccState {
+    /// The revision of the last compaction.
+    pub(crate) compacted: Option<u64>,
+    /// Whether revision 1 is the blank store, as in etcd, and so has no change.
+    pub(crate) skips_first_revision: bool,
+    /// The etcd client URL of each current member.
+    pub(crate) client_urls: BTreeMap<NodeId, String>,
 }
 
 #[derive(Debug)]

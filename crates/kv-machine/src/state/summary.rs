@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use consensus_api::AppliedMembership;
 
-use super::State;
+use super::{MvccState, State};
 use crate::auth::AuthState;
-use crate::mvcc::MvccState;
 
 #[derive(Debug)]
 pub(crate) struct Summary<'a> {

@@ -10,18 +10,18 @@ use consensus_api::{LogId, TableRead, codec};
 use super::read;
 use super::schema::{META, POSITION_KEY};
 use crate::error::KvError;
-use crate::state::State;
 
 /// The prefix of the record once the users have changed. An older build expects [`codec::VERSION`] there.
 const HAS_USERS: u8 = 101;
 /// The prefix that replaces [`HAS_USERS`] from the first mvcc command on.
 const USES_MVCC: u8 = 102;
 
-pub(crate) fn encode(position: &LogId, state: &State) -> Result<Bytes, KvError> {
-    let mut out = match state.mvcc {
-        Some(_) => vec![USES_MVCC],
-        None if state.auth.version > 0 => vec![HAS_USERS],
-        None => Vec::new(),
+/// Encodes the record, with a prefix that stops the builds that lack a feature in use.
+pub(crate) fn encode(position: &LogId, uses_mvcc: bool, has_users: bool) -> Result<Bytes, KvError> {
+    let mut out = match (uses_mvcc, has_users) {
+        (true, _) => vec![USES_MVCC],
+        (false, true) => vec![HAS_USERS],
+        (false, false) => Vec::new(),
     };
     codec::encode_into(position, &mut out)?;
     Ok(out.into())
