@@ -14,6 +14,7 @@ use super::overlay::{ItemMeta, Overlay};
 use super::selection::{Selection, passes_filters};
 use super::view::{LazyItem, View, Visit};
 use super::{OpError, check_revision};
+use crate::state::owner::Owner;
 use crate::state::scan::charge_bytes;
 use crate::state::store::Store;
 
@@ -166,9 +167,9 @@ impl<'a, 's> Evaluator<'a, 's> {
         if before.is_none() && (put.value.is_none() || put.keeps_lease) {
             return Err(Rejection::KeyNotFound.into());
         }
-        let owner = before.and_then(|item| item.session);
-        let session = if put.keeps_lease { owner } else { put.lease.map(LeaseId::as_owner) };
-        if let Some(lease) = put.lease.filter(|_| session != owner) {
+        let old_owner = before.and_then(|item| item.owner);
+        let owner = if put.keeps_lease { old_owner } else { put.lease.map(Owner::Lease) };
+        if let Some(lease) = put.lease.filter(|_| owner != old_owner) {
             (self.check_lease)(lease)?;
         }
         self.work.spend(put.key.len() + put.value.as_ref().map_or(0, |value| value.len()))?;
@@ -179,7 +180,8 @@ impl<'a, 's> Evaluator<'a, 's> {
         let (version, create_revision) =
             before.map_or((1, mod_revision), |item| (item.version + 1, item.create_revision));
         let previous = previous.filter(|_| put.returns_previous).map(|item| ScanItem { key: put.key.clone(), item });
-        self.overlay.stage(put.key.0, owner, Some(Item { value, version, create_revision, mod_revision, session }));
+        let session = owner.map(Owner::to_stored);
+        self.overlay.stage(put.key.0, old_owner, Some(Item { value, version, create_revision, mod_revision, session }));
         self.result.spend(previous.as_ref().map_or(0, ScanItem::bytes))?;
         Ok(Outcome::Put { previous })
     }
@@ -188,14 +190,14 @@ impl<'a, 's> Evaluator<'a, 's> {
         self.overlay.index_staged();
         let (mut keys, mut previous) = (Vec::new(), Vec::new());
         self.for_each(self.view, &delete.keys, &mut |key, item| {
-            keys.push((Bytes::copy_from_slice(key), item.meta().session));
+            keys.push((Bytes::copy_from_slice(key), item.meta().owner));
             if delete.returns_previous {
                 self.result.spend(charge_bytes(key, item.value_bytes()))?;
                 previous.push(ScanItem { key: Data(Bytes::copy_from_slice(key)), item: self.load(key, item)? });
             }
             Ok(())
         })?;
-        keys.sort();
+        keys.sort_by(|one, other| one.0.cmp(&other.0));
         previous.sort_by(|one, other| one.key.0.cmp(&other.key.0));
         let deleted = keys.len() as u64;
         for (key, owner) in keys {
@@ -234,7 +236,10 @@ fn holds_for_number(compare: &Compare, item: ItemMeta) -> bool {
         Target::Version(version) => (item.version.into(), version),
         Target::CreateRevision(revision) => (item.create_revision.into(), revision),
         Target::ModRevision(revision) => (item.mod_revision.into(), revision),
-        Target::Lease(lease) => (item.session.and_then(LeaseId::of_owner).map_or(0, |lease| lease.0.into()), lease),
+        Target::Lease(expected) => match item.owner {
+            Some(Owner::Lease(lease)) => (lease.0.into(), expected),
+            Some(Owner::Session(_)) | None => (0, expected),
+        },
         Target::Value(_) => return false,
     };
     compare.relation.holds(found.cmp(&expected.into()))

@@ -9,6 +9,7 @@ use twox_hash::XxHash3_64;
 
 use crate::error::KvError;
 use crate::sessions::Sessions;
+use crate::state::owner::Owner;
 use crate::state::scan::{Page, ScanLimits};
 use crate::state::store::Store;
 use crate::state::{Present, State};
@@ -24,36 +25,36 @@ pub(crate) struct ItemMeta {
     pub(crate) version: u64,
     pub(crate) create_revision: u64,
     pub(crate) mod_revision: u64,
-    pub(crate) session: Option<SessionId>,
+    pub(crate) owner: Option<Owner>,
 }
 
 impl From<&Item> for ItemMeta {
     fn from(item: &Item) -> ItemMeta {
-        let Item { version, create_revision, mod_revision, session, .. } = *item;
-        ItemMeta { version, create_revision, mod_revision, session }
+        let Item { version, create_revision, mod_revision, .. } = *item;
+        ItemMeta { version, create_revision, mod_revision, owner: Owner::of(item) }
     }
 }
 
 impl From<&Present> for ItemMeta {
     fn from(present: &Present) -> ItemMeta {
         let Present { version, create_revision, mod_revision, .. } = *present;
-        ItemMeta { version, create_revision, mod_revision, session: present.session() }
+        ItemMeta { version, create_revision, mod_revision, owner: present.owner() }
     }
 }
 
 /// A change made by the current command.
 struct Staged {
     key: Bytes,
-    /// The session that owned the key before.
-    before: Option<SessionId>,
+    /// The owner of the key before the change.
+    before: Option<Owner>,
     /// `None` deletes the key.
     item: Option<Item>,
     value_hash: u64,
 }
 
 impl Staged {
-    fn after(&self) -> Option<SessionId> {
-        self.item.as_ref().and_then(|item| item.session)
+    fn after(&self) -> Option<Owner> {
+        self.item.as_ref().and_then(Owner::of)
     }
 }
 
@@ -122,8 +123,8 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// Stages a change to a key that session `before` owned. Only an mvcc command may change a key twice.
-    pub(crate) fn stage(&mut self, key: Bytes, before: Option<SessionId>, item: Option<Item>) {
+    /// Stages a change to a key whose owner was `before`. Only an mvcc command may change a key twice.
+    pub(crate) fn stage(&mut self, key: Bytes, before: Option<Owner>, item: Option<Item>) {
         let value_hash = item.as_ref().map_or(0, |item| XxHash3_64::oneshot(&item.value));
         self.staged.push(Staged { key, before, item, value_hash });
     }
@@ -135,7 +136,7 @@ impl<'a> Overlay<'a> {
 
     /// Returns the net change in the number of keys that the session owns.
     pub(crate) fn staged_keys(&self, session: SessionId) -> i64 {
-        let of = |owner: Option<SessionId>| i64::from(owner == Some(session));
+        let of = |owner: Option<Owner>| i64::from(owner == Some(Owner::Session(session)));
         self.staged.iter().map(|staged| of(staged.after()) - of(staged.before)).sum()
     }
 

@@ -1,15 +1,15 @@
-//! Tracks when sessions expire. Expiry depends only on the log time, so every replica expires the same sessions at the
-//! same entry.
+//! Tracks the deadlines of sessions and leases. Deadlines are in log time, so every replica finds the same ones overdue
+//! at the same entry.
 //!
 //! ```text
 //!   last request ──► deadline = request + ttl ──► log time beyond it: expired
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::time::Duration;
 
 use consensus_api::LogTime;
-use kv_api::SessionId;
 
 /// How often the log time advances within the shortest time to live.
 ///
@@ -20,33 +20,40 @@ use kv_api::SessionId;
 const TICKS_PER_TTL: u64 = 8;
 const TICK_INTERVAL_MAX_MS: u64 = 1_000;
 
-/// The deadlines of all open sessions, or of all leases.
-#[derive(Debug, Default)]
-pub(crate) struct Deadlines {
-    order: BTreeSet<(LogTime, SessionId)>,
-    /// The number of sessions with each time to live.
+/// The deadlines of all open sessions, or of all leases. Equal deadlines are ordered by `Id`. That order decides which
+/// keys are deleted at which revision, so it must be the same in all builds.
+#[derive(Debug)]
+pub(crate) struct Deadlines<Id> {
+    order: BTreeSet<(LogTime, Id)>,
+    /// The number of deadlines with each time to live.
     ttls: BTreeMap<u64, usize>,
 }
 
-impl Deadlines {
-    pub(crate) fn add(&mut self, session: SessionId, last_active: LogTime, ttl_ms: u64) {
-        assert!(self.order.insert((deadline(last_active, ttl_ms), session)), "session {session} has two deadlines");
+impl<Id> Default for Deadlines<Id> {
+    fn default() -> Self {
+        Deadlines { order: BTreeSet::new(), ttls: BTreeMap::new() }
+    }
+}
+
+impl<Id: Copy + Ord + Debug> Deadlines<Id> {
+    pub(crate) fn add(&mut self, id: Id, last_active: LogTime, ttl_ms: u64) {
+        assert!(self.order.insert((deadline(last_active, ttl_ms), id)), "{id:?} has two deadlines");
         *self.ttls.entry(ttl_ms).or_default() += 1;
     }
 
-    pub(crate) fn remove(&mut self, session: SessionId, last_active: LogTime, ttl_ms: u64) {
-        assert!(self.order.remove(&(deadline(last_active, ttl_ms), session)), "session {session} had no deadline");
-        if let Some(sessions) = self.ttls.get_mut(&ttl_ms) {
-            *sessions -= 1;
-            if *sessions == 0 {
+    pub(crate) fn remove(&mut self, id: Id, last_active: LogTime, ttl_ms: u64) {
+        assert!(self.order.remove(&(deadline(last_active, ttl_ms), id)), "{id:?} had no deadline");
+        if let Some(count) = self.ttls.get_mut(&ttl_ms) {
+            *count -= 1;
+            if *count == 0 {
                 self.ttls.remove(&ttl_ms);
             }
         }
     }
 
-    /// Returns the session with the earliest deadline, if that deadline is before `now`.
-    pub(crate) fn first_before(&self, now: LogTime) -> Option<SessionId> {
-        self.order.first().filter(|(deadline, _)| *deadline < now).map(|(_, session)| *session)
+    /// Returns the id with the earliest deadline, if that deadline is before `now`.
+    pub(crate) fn first_before(&self, now: LogTime) -> Option<Id> {
+        self.order.first().filter(|(deadline, _)| *deadline < now).map(|(_, id)| *id)
     }
 
     /// Returns how often the log needs a tick, or `None` if there are no deadlines.
@@ -56,7 +63,7 @@ impl Deadlines {
     }
 }
 
-/// Returns the last moment at which the session is open.
+/// Returns the last moment at which a session or lease has not expired.
 pub(crate) fn deadline(last_active: LogTime, ttl_ms: u64) -> LogTime {
     LogTime { millis: last_active.millis.saturating_add(ttl_ms) }
 }

@@ -74,10 +74,24 @@ struct Lease {
     key_bytes: usize,
 }
 
+/// A lease id that sorts as an unsigned number. Leases with equal deadlines expire in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct UnsignedId(u64);
+
+impl UnsignedId {
+    fn of(id: LeaseId) -> UnsignedId {
+        UnsignedId(id.0.cast_unsigned())
+    }
+
+    fn lease(self) -> LeaseId {
+        LeaseId(self.0.cast_signed())
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     granted: BTreeMap<LeaseId, Lease>,
-    deadlines: Deadlines,
+    deadlines: Deadlines<UnsignedId>,
     leader: LeaderRecord,
     /// The records that differ from the table.
     pub(crate) modified: BTreeSet<LeaseId>,
@@ -86,7 +100,7 @@ pub(crate) struct Leases {
 
 impl Leases {
     pub(crate) fn insert(&mut self, id: LeaseId, record: LeaseRecord) {
-        self.deadlines.add(id.as_owner(), record.start(self.leader), record.ttl_ms());
+        self.deadlines.add(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         let before = self.granted.insert(id, Lease { record, keys: BTreeSet::new(), key_bytes: 0 });
         assert!(before.is_none(), "{id:?} was granted twice");
     }
@@ -112,9 +126,9 @@ impl Leases {
     /// Restarts the time to live, even after the deadline, and returns it in seconds.
     pub(crate) fn renew(&mut self, id: LeaseId, now: LogTime) -> Result<u64, Rejection> {
         let record = &mut self.granted.get_mut(&id).ok_or(Rejection::LeaseNotFound)?.record;
-        self.deadlines.remove(id.as_owner(), record.start(self.leader), record.ttl_ms());
+        self.deadlines.remove(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         record.renewed_at = now;
-        self.deadlines.add(id.as_owner(), record.start(self.leader), record.ttl_ms());
+        self.deadlines.add(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         self.modified.insert(id);
         Ok(record.ttl_s)
     }
@@ -122,7 +136,7 @@ impl Leases {
     /// Ends a lease. The caller must delete the returned keys.
     pub(crate) fn end(&mut self, id: LeaseId) -> BTreeSet<Bytes> {
         let Some(Lease { record, keys, .. }) = self.granted.remove(&id) else { return BTreeSet::new() };
-        self.deadlines.remove(id.as_owner(), record.start(self.leader), record.ttl_ms());
+        self.deadlines.remove(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         self.modified.insert(id);
         keys
     }
@@ -135,7 +149,7 @@ impl Leases {
     pub(crate) fn set_leader(&mut self, leader: LeaderRecord) {
         (self.leader, self.deadlines) = (leader, Deadlines::default());
         for (id, lease) in &self.granted {
-            self.deadlines.add(id.as_owner(), lease.record.start(leader), lease.record.ttl_ms());
+            self.deadlines.add(UnsignedId::of(*id), lease.record.start(leader), lease.record.ttl_ms());
         }
     }
 
@@ -200,7 +214,7 @@ impl Leases {
 
     /// Returns the lease with the earliest deadline, if that deadline is before `now`.
     pub(crate) fn first_due(&self, now: LogTime) -> Option<LeaseId> {
-        self.deadlines.first_before(now).and_then(LeaseId::of_owner)
+        self.deadlines.first_before(now).map(UnsignedId::lease)
     }
 
     pub(crate) fn expiry(&self, now: LogTime) -> Option<LeaseExpiry> {

@@ -29,11 +29,11 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::LogTime;
-use kv_api::mvcc::LeaseId;
 use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, SessionTag};
 
 use self::expiry::{Deadlines, deadline};
 use self::leases::Leases;
+use crate::state::owner::Owner;
 
 /// The maximum number of open sessions. Like all limits here, it is a constant because it affects the result of
 /// commands.
@@ -108,7 +108,7 @@ pub(crate) enum RequestDedup {
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
     pub(crate) open: BTreeMap<SessionId, Session>,
-    deadlines: Deadlines,
+    deadlines: Deadlines<SessionId>,
     /// The number of open sessions of each client address.
     clients: BTreeMap<IpAddr, usize>,
     reply_bytes: usize,
@@ -282,19 +282,23 @@ impl Sessions {
         self.open.get(&id).map_or_else(Vec::new, |session| session.keys.iter().cloned().collect())
     }
 
-    /// Returns false if the session or lease does not exist.
-    pub(crate) fn add_key(&mut self, id: SessionId, key: &Bytes) -> bool {
-        if let Some(lease) = LeaseId::of_owner(id) {
-            return self.leases.add_key(lease, key);
+    /// Attaches a key to its owner. Returns false if the owner does not exist or already has the key.
+    pub(crate) fn add_key(&mut self, owner: Owner, key: &Bytes) -> bool {
+        match owner {
+            Owner::Session(id) => self.open.get_mut(&id).is_some_and(|session| session.keys.insert(key.clone())),
+            Owner::Lease(id) => self.leases.add_key(id, key),
         }
-        self.open.get_mut(&id).is_some_and(|session| session.keys.insert(key.clone()))
     }
 
-    pub(crate) fn remove_key(&mut self, id: SessionId, key: &Bytes) {
-        if let Some(lease) = LeaseId::of_owner(id) {
-            self.leases.remove_key(lease, key);
-        } else if let Some(session) = self.open.get_mut(&id) {
-            session.keys.remove(key);
+    /// Detaches a key from its owner, if the owner still exists.
+    pub(crate) fn remove_key(&mut self, owner: Owner, key: &Bytes) {
+        match owner {
+            Owner::Session(id) => {
+                if let Some(session) = self.open.get_mut(&id) {
+                    session.keys.remove(key);
+                }
+            }
+            Owner::Lease(id) => self.leases.remove_key(id, key),
         }
     }
 

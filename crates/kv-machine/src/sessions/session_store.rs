@@ -9,17 +9,17 @@
 //!
 //! Ids and pages are big endian, so that the records of a session are adjacent. A modified page is written as a whole,
 //! and deleted when it is empty. So the table depends only on the log, not on when it was written. Each ephemeral item
-//! names the session that owns it.
+//! names its [`Owner`].
 
 use bincode::Decode;
 use bytes::Bytes;
 use consensus_api::{TableBatch, TableRead, codec};
-use kv_api::mvcc::LeaseId;
 use kv_api::{Reply, SessionId};
 
 use super::{Head, ModifiedRecords, PAGE_NUMBERS, Session, Sessions};
 use crate::error::KvError;
 use crate::state::State;
+use crate::state::owner::Owner;
 use crate::tables::read;
 use crate::tables::schema::SESSIONS;
 
@@ -43,9 +43,9 @@ pub(crate) fn load(tables: &(impl TableRead + ?Sized), state: &State) -> Result<
             load_record(&mut sessions, kind, key, value).map(std::ops::ControlFlow::Continue)
         })?;
     }
-    for (key, session) in state.ephemeral_keys() {
-        if !sessions.add_key(session, &Bytes::copy_from_slice(key)) {
-            let reason = format!("its session {session} is not open");
+    for (key, owner) in state.owned_keys() {
+        if !sessions.add_key(owner, &Bytes::copy_from_slice(key)) {
+            let reason = format!("its owner, {owner}, does not exist");
             return Err(KvError::damaged(format!("ephemeral key \"{}\"", key.escape_ascii()), reason));
         }
     }
@@ -59,7 +59,7 @@ fn load_record(sessions: &mut Sessions, kind: u8, key: &[u8], value: &[u8]) -> R
     }
     let id = id_in(key)?;
     if kind == LEASE {
-        let lease = LeaseId::of_owner(id).ok_or_else(|| damaged(key, "the id is not that of a lease"))?;
+        let Owner::Lease(lease) = Owner::from_stored(id) else { return Err(damaged(key, "the id is not a lease id")) };
         sessions.leases.insert(lease, decoded(key, value)?);
         return Ok(());
     }
@@ -107,7 +107,7 @@ pub(crate) fn write_modified(sessions: &mut Sessions, batch: &mut TableBatch) ->
     }
     for id in std::mem::take(&mut leases.modified) {
         let value = leases.record(id).map(codec::encode).transpose()?;
-        batch.changes.push((SESSIONS, record_key(LEASE, id.as_owner(), &[]), value));
+        batch.changes.push((SESSIONS, record_key(LEASE, Owner::Lease(id).to_stored(), &[]), value));
     }
     Ok(())
 }

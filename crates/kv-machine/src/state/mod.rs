@@ -11,6 +11,7 @@ pub(crate) mod flush;
 mod index;
 pub(crate) mod index_key;
 mod load;
+pub(crate) mod owner;
 pub(crate) mod scan;
 pub(crate) mod store;
 mod summary;
@@ -20,11 +21,12 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use consensus_api::{AppliedMembership, LogTime, NodeId, Table, TableRead};
-use kv_api::{Change, Item, KeyRange, SessionId};
+use kv_api::{Change, Item, KeyRange};
 
 use self::change_log::{ChangeLog, Replaced, Segment};
 use self::index::Index;
 use self::load::ScannedChange;
+use self::owner::Owner;
 use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::tables::read;
@@ -49,8 +51,8 @@ pub(crate) struct Present {
     pub(crate) mod_revision: u64,
     /// See [`item_hash`].
     pub(crate) hash: u64,
-    /// The owner is boxed, because few keys are ephemeral.
-    session: Option<Box<SessionId>>,
+    /// The owner is boxed, because most keys are permanent.
+    owner: Option<Box<Owner>>,
     value_bytes: u32,
 }
 
@@ -62,13 +64,13 @@ impl Present {
             create_revision: item.create_revision,
             mod_revision: item.mod_revision,
             hash: item_hash(key, item, value_hash),
-            session: item.session.map(Box::new),
+            owner: Owner::of(item).map(Box::new),
             value_bytes: length(value_bytes),
         }
     }
 
-    pub(crate) fn session(&self) -> Option<SessionId> {
-        self.session.as_deref().copied()
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        self.owner.as_deref().copied()
     }
 
     pub(crate) fn value_bytes(&self) -> usize {
@@ -78,7 +80,7 @@ impl Present {
     /// Builds the item from the value that was read for it.
     pub(crate) fn with_value(&self, value: consensus_api::Data) -> Item {
         let Present { version, create_revision, mod_revision, .. } = *self;
-        Item { value, version, create_revision, mod_revision, session: self.session() }
+        Item { value, version, create_revision, mod_revision, session: self.owner().map(Owner::to_stored) }
     }
 
     fn replaced(&self) -> Replaced {
@@ -252,8 +254,9 @@ impl State {
         self.items.range(range)
     }
 
-    pub(crate) fn ephemeral_keys(&self) -> impl Iterator<Item = (&[u8], SessionId)> {
-        self.items.iter().filter_map(|(key, present)| Some((key, present.session()?)))
+    /// Iterates over the keys that have an owner, in arbitrary order.
+    pub(crate) fn owned_keys(&self) -> impl Iterator<Item = (&[u8], Owner)> {
+        self.items.iter().filter_map(|(key, present)| Some((key, present.owner()?)))
     }
 
     /// Returns the item if its change is recent. Otherwise, the item is in the tables.

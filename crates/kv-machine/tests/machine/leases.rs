@@ -94,6 +94,21 @@ fn a_lease_ends_only_at_an_expire_after_its_deadline() {
     assert_eq!(kv.reader().key_count(), 0);
 }
 
+/// The order decides the revisions of the deletions, so builds that disagree on it would diverge.
+#[test]
+fn leases_with_equal_deadlines_expire_in_the_order_of_their_unsigned_ids() {
+    let (mut kv, ids) = (TestKv::new(), [-1, 2, i64::MIN, 1]);
+    run_at(&mut kv, 0, [expire(1, 0)]);
+    run_at(&mut kv, 0, ids.into_iter().flat_map(|id| [grant(id, 10), attach(id, [id])]));
+    let from_revision = kv.machine.revision() + 1;
+    run_at(&mut kv, 10_001, [expire(1, 10_001)]);
+    let query =
+        EventQuery { keys: KeyRange::default(), from_revision, with_previous: false, events_max: 9, bytes_max: 9999 };
+    let events = kv.reader().events(&query).unwrap().unwrap().events;
+    let deleted: Vec<_> = events.into_iter().map(|event| event.change.key).collect();
+    assert_eq!(deleted, [1, 2, i64::MIN, -1].map(|id| data(&id.to_string())));
+}
+
 #[test]
 fn any_other_ballot_gives_the_full_time() {
     for round in [4, 6] {

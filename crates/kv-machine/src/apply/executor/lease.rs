@@ -6,6 +6,7 @@ use kv_api::{BATCH_WRITTEN_BYTES_MAX, CommandError, Quantity};
 
 use super::Executor;
 use crate::sessions::leases::LeaderRecord;
+use crate::state::owner::Owner;
 
 /// The error that a full batch returns, so that the proposer retries in another batch.
 const ENTRY_FULL: CommandError = CommandError::TooLarge {
@@ -59,7 +60,7 @@ impl Executor<'_> {
         let keys = self.sessions.leases.end(lease);
         self.ended_records += 1 + keys.len();
         for key in keys {
-            self.overlay.stage(key, Some(lease.as_owner()), None);
+            self.overlay.stage(key, Some(Owner::Lease(lease)), None);
         }
         self.keep_staged();
     }

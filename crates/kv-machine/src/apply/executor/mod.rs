@@ -17,6 +17,7 @@ use kv_api::{
 use crate::error::KvError;
 use crate::mvcc::overlay::Overlay;
 use crate::sessions::{RequestDedup, SESSION_KEYS_MAX, Sessions};
+use crate::state::owner::Owner;
 use crate::state::store::Store;
 
 /// The maximum number of records (sessions, leases, their keys and replies) that one entry removes, by expiry or on
@@ -135,7 +136,7 @@ impl<'a> Executor<'a> {
         let keys = self.sessions.keys_of(session);
         let records = 1 + keys.len();
         for key in keys {
-            self.overlay.stage(key, Some(session), None);
+            self.overlay.stage(key, Some(Owner::Session(session)), None);
         }
         self.keep_staged();
         self.ended_records += records + self.sessions.end(session);

@@ -68,7 +68,7 @@ impl Executor<'_> {
             Operation::Delete { key } => {
                 let Some(before) = before else { return Ok(OperationResult::Deleted { deleted: false }) };
                 self.charge(key.len())?;
-                self.overlay.stage(key.0, before.session, None);
+                self.overlay.stage(key.0, before.owner, None);
                 return Ok(OperationResult::Deleted { deleted: true });
             }
             Operation::Get { .. } | Operation::Scan { .. } => unreachable!("a read is not a write"),
@@ -84,7 +84,7 @@ impl Executor<'_> {
         let (version, create_revision) =
             before.map_or((0, self.revision + 1), |item| (item.version, item.create_revision));
         let item = Item { value, version: version + 1, create_revision, mod_revision: self.revision + 1, session };
-        self.overlay.stage(key.0, before.and_then(|item| item.session), Some(item));
+        self.overlay.stage(key.0, before.and_then(|item| item.owner), Some(item));
         Ok(OperationResult::Written { version: version + 1 })
     }
 
