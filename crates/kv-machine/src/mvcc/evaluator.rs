@@ -176,12 +176,8 @@ impl<'a, 's> Evaluator<'a, 's> {
         let previous = present.filter(|_| put.returns_previous || put.value.is_none());
         let previous = previous.map(|present| self.load(&put.key, LazyItem::Stored(present))).transpose()?;
         let value = put.value.or_else(|| previous.as_ref().map(|item| item.value.clone())).unwrap_or_default();
-        let mod_revision = self.view.revision + 1;
-        let (version, create_revision) =
-            before.map_or((1, mod_revision), |item| (item.version + 1, item.create_revision));
         let previous = previous.filter(|_| put.returns_previous).map(|item| ScanItem { key: put.key.clone(), item });
-        let session = owner.map(Owner::to_stored);
-        self.overlay.stage(put.key.0, old_owner, Some(Item { value, version, create_revision, mod_revision, session }));
+        self.overlay.stage_put(put.key.0, before, value, owner, self.view.revision + 1);
         self.result.spend(previous.as_ref().map_or(0, ScanItem::bytes))?;
         Ok(Outcome::Put { previous })
     }
@@ -201,7 +197,7 @@ impl<'a, 's> Evaluator<'a, 's> {
         previous.sort_by(|one, other| one.key.0.cmp(&other.key.0));
         let deleted = keys.len() as u64;
         for (key, owner) in keys {
-            self.overlay.stage(key, owner, None);
+            self.overlay.stage_delete(key, owner);
         }
         Ok(Outcome::DeleteRange { deleted, previous })
     }

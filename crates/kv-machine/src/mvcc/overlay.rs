@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consensus_api::Data;
 use kv_api::{Change, Item, KeyRange, SessionId};
 use twox_hash::XxHash3_64;
 
@@ -42,7 +43,7 @@ impl From<&Present> for ItemMeta {
     }
 }
 
-/// A change made by the current command.
+/// A change made by the current command. Only an mvcc command may change a key twice.
 struct Staged {
     key: Bytes,
     /// The owner of the key before the change.
@@ -123,10 +124,25 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// Stages a change to a key whose owner was `before`. Only an mvcc command may change a key twice.
-    pub(crate) fn stage(&mut self, key: Bytes, before: Option<Owner>, item: Option<Item>) {
-        let value_hash = item.as_ref().map_or(0, |item| XxHash3_64::oneshot(&item.value));
-        self.staged.push(Staged { key, before, item, value_hash });
+    /// Stages a put at `revision`, and returns the key's new version. `before` is the current item of the key.
+    pub(crate) fn stage_put(
+        &mut self,
+        key: Bytes,
+        before: Option<ItemMeta>,
+        value: Data,
+        owner: Option<Owner>,
+        revision: u64,
+    ) -> u64 {
+        let (version, create_revision) = before.map_or((1, revision), |item| (item.version + 1, item.create_revision));
+        let (value_hash, session) = (XxHash3_64::oneshot(&value), owner.map(Owner::to_stored));
+        let item = Item { value, version, create_revision, mod_revision: revision, session };
+        self.staged.push(Staged { key, before: before.and_then(|item| item.owner), item: Some(item), value_hash });
+        version
+    }
+
+    /// Stages the deletion of an existing key that belongs to `owner`.
+    pub(crate) fn stage_delete(&mut self, key: Bytes, owner: Option<Owner>) {
+        self.staged.push(Staged { key, before: owner, item: None, value_hash: 0 });
     }
 
     /// Returns whether the command has changed anything.

@@ -67,7 +67,7 @@ fn a_reader_does_not_queue_behind_a_large_revision() {
     let state = kv.store.read();
     let applier = thread::spawn(move || {
         let mut overlay = Overlay::new(&store);
-        (0..KEYS).for_each(|key| overlay.stage(key.to_string().into(), None, None));
+        (0..KEYS).for_each(|key| overlay.stage_delete(key.to_string().into(), None));
         overlay.keep_staged(KEYS as u64 + 1, &mut Sessions::default());
     });
     let keys_meanwhile = returns(move || {

@@ -60,7 +60,7 @@ impl Executor<'_> {
         let keys = self.sessions.leases.end(lease);
         self.ended_records += 1 + keys.len();
         for key in keys {
-            self.overlay.stage(key, Some(Owner::Lease(lease)), None);
+            self.overlay.stage_delete(key, Some(Owner::Lease(lease)));
         }
         self.keep_staged();
     }

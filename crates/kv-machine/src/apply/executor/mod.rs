@@ -136,7 +136,7 @@ impl<'a> Executor<'a> {
         let keys = self.sessions.keys_of(session);
         let records = 1 + keys.len();
         for key in keys {
-            self.overlay.stage(key, Some(Owner::Session(session)), None);
+            self.overlay.stage_delete(key, Some(Owner::Session(session)));
         }
         self.keep_staged();
         self.ended_records += records + self.sessions.end(session);

@@ -1,14 +1,28 @@
 //! Executes the commands of the native API that read or write keys: put, append, delete and transactions.
+//!
+//! These commands and the [`Evaluator`](crate::mvcc::Evaluator) of etcd's operations write through the same
+//! [`Overlay`](crate::mvcc::overlay::Overlay), which assigns versions and tracks owners. They are evaluated separately
+//! because their rules differ, and a log must give the same replies whichever build applies it:
+//!
+//! | | native | etcd |
+//! | --- | --- | --- |
+//! | a range visits | only the keys that it returns, and one more | all its keys, to count them |
+//! | a range over the byte limit | is truncated | is rejected |
+//! | the batch is charged for | each write, before it is staged | reads and writes, after the command |
+//! | the value of a missing key | compares as the lowest value | fails every comparison |
+//! | the first write has revision | 1 | 2 |
+//! | only this API has | appends, ephemeral puts | nesting, range deletes, leases |
 
 use consensus_api::Data;
 use kv_api::{
-    BATCH_RESULT_BYTES_MAX, Command, CommandError, Compare, Expect, Item, KeyRange, KvLimits, Operation,
-    OperationResult, Quantity, Reply, ScanItem, TXN_RESULT_BYTES_MAX, Target, Txn,
+    BATCH_RESULT_BYTES_MAX, Command, CommandError, Compare, Expect, KeyRange, KvLimits, Operation, OperationResult,
+    Quantity, Reply, ScanItem, TXN_RESULT_BYTES_MAX, Target, Txn,
 };
 
 use super::{ExecuteError, Executor};
 use crate::error::KvError;
 use crate::mvcc::overlay::ItemMeta;
+use crate::state::owner::Owner;
 use crate::state::scan::{ScanLimits, charge_bytes};
 
 impl Executor<'_> {
@@ -68,7 +82,7 @@ impl Executor<'_> {
             Operation::Delete { key } => {
                 let Some(before) = before else { return Ok(OperationResult::Deleted { deleted: false }) };
                 self.charge(key.len())?;
-                self.overlay.stage(key.0, before.owner, None);
+                self.overlay.stage_delete(key.0, before.owner);
                 return Ok(OperationResult::Deleted { deleted: true });
             }
             Operation::Get { .. } | Operation::Scan { .. } => unreachable!("a read is not a write"),
@@ -81,11 +95,8 @@ impl Executor<'_> {
             Some(start) if !start.is_empty() => Data::from([&start[..], &value].concat()),
             _ => value,
         };
-        let (version, create_revision) =
-            before.map_or((0, self.revision + 1), |item| (item.version, item.create_revision));
-        let item = Item { value, version: version + 1, create_revision, mod_revision: self.revision + 1, session };
-        self.overlay.stage(key.0, before.and_then(|item| item.owner), Some(item));
-        Ok(OperationResult::Written { version: version + 1 })
+        let version = self.overlay.stage_put(key.0, before, value, session.map(Owner::Session), self.revision + 1);
+        Ok(OperationResult::Written { version })
     }
 
     fn stage_txn(&mut self, txn: Txn) -> Result<Reply, ExecuteError> {
