@@ -222,7 +222,7 @@ impl<'a, 's> Evaluator<'a, 's> {
 
     fn load(&self, key: &[u8], item: LazyItem) -> Result<Item, OpError> {
         self.work.spend(VALUE_WORK_BYTES + item.value_bytes())?;
-        item.load(self.store, key)
+        Ok(item.load(self.store, key)?)
     }
 }
 

@@ -1,11 +1,12 @@
-//! Reads pages of events for watches. Unlike the pages of [`changes`](crate::mvcc::changes), they contain whole revisions.
+//! Reads pages of events for watches. Unlike the pages of [`changes`](super::changes), they contain whole revisions.
 
 use kv_api::mvcc::{Event, EventPage, EventQuery, Rejection};
-use kv_api::{Change, Item, Quantity};
+use kv_api::{Item, Quantity};
 
 use super::OpError;
 use super::history::{History, Record};
 use crate::state::scan::charge_bytes;
+use crate::state::store::ReadError;
 
 /// A page ends with the revision in which it has scanned this many changes, inside or outside its range.
 const PAGE_CHANGES: usize = 4096;
@@ -30,7 +31,7 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
     let (mut earlier, mut bytes, mut passed) = (0, 0, 0);
     'page: while !numbers.is_empty() {
         if !history.may_block && passed > 2 * PAGE_CHANGES {
-            return Err(OpError::Removed);
+            return Err(ReadError::Removed.into());
         }
         for (next, record) in history.next_chunk(&mut numbers, &query.keys)? {
             if next != revision {
@@ -57,9 +58,7 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
 
 fn event_of(history: &History<'_>, record: Record, with_previous: bool) -> Result<Event, OpError> {
     let previous = if with_previous { history.previous(&record)? } else { None };
-    let Record { revision, key, item, .. } = record;
-    let item = item.map(|item| item.load(history.store, &key)).transpose()?;
-    Ok(Event { change: Change { revision, key: key.into(), item }, previous })
+    Ok(Event { change: record.load(history.store)?, previous })
 }
 
 fn event_bytes(Event { change, previous }: &Event) -> usize {

@@ -1,4 +1,11 @@
 //! Reads the change log by number, and the item that a change has replaced. No lock is held while a disk is read.
+//!
+//! ```text
+//!   change log   │ only in the table `changes` │ recent: in memory │
+//!   walk           numbers ───────────────────►│ ─────────────────►     each call reads from one of the two
+//! ```
+//!
+//! Both kinds of watches and all reads of older revisions go through [`History::walk`].
 
 use std::ops::{ControlFlow, Range};
 use std::sync::RwLockReadGuard;
@@ -10,7 +17,7 @@ use kv_api::{Change, Item, KeyRange};
 use super::OpError;
 use super::view::LazyItem;
 use crate::error::KvError;
-use crate::state::store::Store;
+use crate::state::store::{ReadError, Store};
 use crate::state::{Present, State};
 use crate::tables::any_tables::AnyTables;
 use crate::tables::read;
@@ -29,21 +36,63 @@ pub(super) struct Record {
     pub(super) item: Option<LazyItem>,
 }
 
-impl Record {
-    fn of_recent(number: u64, change: &Change) -> Record {
-        let Change { revision, key, item } = change.clone();
-        Record { number, revision, key: key.0, item: item.map(LazyItem::Loaded) }
+/// A change that is borrowed from memory or from the tables. A reader can skip it without copying anything.
+#[derive(Clone, Copy)]
+pub(super) enum ChangeRef<'a> {
+    Recent(&'a Change),
+    Stored(StoredChange<'a>),
+}
+
+impl<'a> ChangeRef<'a> {
+    pub(super) fn revision(self) -> u64 {
+        match self {
+            ChangeRef::Recent(change) => change.revision,
+            ChangeRef::Stored(change) => change.revision,
+        }
     }
 
-    fn of_stored(number: u64, StoredChange { revision, key, item }: StoredChange<'_>) -> Record {
-        let item = item.map(|stored| {
-            let item = stored.without_value(revision);
-            match stored.value {
-                StoredValue::Inline(value) => LazyItem::Loaded(Item { value: value.to_vec().into(), ..item }),
-                long => LazyItem::Stored(Present::new(number, key, &item, long.hash(), long.len())),
+    pub(super) fn key(self) -> &'a [u8] {
+        match self {
+            ChangeRef::Recent(change) => &change.key,
+            ChangeRef::Stored(change) => change.key,
+        }
+    }
+
+    /// Returns the length of the value, or zero for a deletion.
+    pub(super) fn value_bytes(self) -> usize {
+        match self {
+            ChangeRef::Recent(change) => change.item.as_ref().map_or(0, |item| item.value.len()),
+            ChangeRef::Stored(change) => change.item.map_or(0, |item| item.value.len()),
+        }
+    }
+
+    /// Copies the change. A long value stays in the tables until it is needed.
+    pub(super) fn to_record(self, number: u64) -> Record {
+        match self {
+            ChangeRef::Recent(change) => {
+                let Change { revision, key, item } = change.clone();
+                Record { number, revision, key: key.0, item: item.map(LazyItem::Loaded) }
             }
-        });
-        Record { number, revision, key: Bytes::copy_from_slice(key), item }
+            ChangeRef::Stored(StoredChange { revision, key, item }) => {
+                let item = item.map(|stored| {
+                    let item = stored.without_value(revision);
+                    match stored.value {
+                        StoredValue::Inline(value) => LazyItem::Loaded(Item { value: value.to_vec().into(), ..item }),
+                        long => LazyItem::Stored(Present::new(number, key, &item, long.hash(), long.len())),
+                    }
+                });
+                Record { number, revision, key: Bytes::copy_from_slice(key), item }
+            }
+        }
+    }
+}
+
+impl Record {
+    /// Completes the change by reading its value, if that is still in the tables.
+    pub(super) fn load(self, store: &Store) -> Result<Change, ReadError> {
+        let Record { revision, key, item, .. } = self;
+        let item = item.map(|item| item.load(store, &key)).transpose()?;
+        Ok(Change { revision, key: key.into(), item })
     }
 
     pub(super) fn creates_key(&self) -> bool {
@@ -54,18 +103,18 @@ impl Record {
 /// Reads the change log. When it returns [`Rejection::Compacted`], the changes of `first_revision` are readable.
 pub(crate) struct History<'a> {
     pub(crate) store: &'a Store,
-    /// Whether reads may block. If false, a record that is only in the tables counts as [`OpError::Removed`], and so
+    /// Whether reads may block. If false, a record that is only in the tables counts as [`ReadError::Removed`], and so
     /// does every record during a long write.
     pub(crate) may_block: bool,
 }
 
 impl History<'_> {
-    pub(super) fn state(&self) -> Result<RwLockReadGuard<'_, State>, OpError> {
-        if self.may_block { Ok(self.store.read()) } else { self.store.try_read().ok_or(OpError::Removed) }
+    pub(super) fn state(&self) -> Result<RwLockReadGuard<'_, State>, ReadError> {
+        if self.may_block { Ok(self.store.read()) } else { self.store.try_read().ok_or(ReadError::Removed) }
     }
 
-    fn tables(&self) -> Result<&AnyTables, OpError> {
-        if self.may_block { Ok(&*self.store.tables) } else { Err(OpError::Removed) }
+    fn tables(&self) -> Result<&AnyTables, ReadError> {
+        if self.may_block { Ok(&*self.store.tables) } else { Err(ReadError::Removed) }
     }
 
     /// Returns the number of the first change of a revision, which must not be in the future. The revisions that a
@@ -77,11 +126,11 @@ impl History<'_> {
         drop(state);
         // A revision is in memory as a whole or not at all.
         if found.0 == recent_from && found.1 != revision {
-            self.scan_table(segment.number..recent_from, &mut |number, change| {
-                if change.revision < revision {
+            self.walk(&mut (segment.number..recent_from), |number, change| {
+                if change.revision() < revision {
                     return ControlFlow::Continue(());
                 }
-                found = (number, change.revision);
+                found = (number, change.revision());
                 ControlFlow::Break(())
             })?;
         }
@@ -95,58 +144,76 @@ impl History<'_> {
         &self,
         numbers: &mut Range<u64>,
         keys: &KeyRange,
-    ) -> Result<Vec<(u64, Option<Record>)>, OpError> {
-        let end = numbers.end.min(numbers.start + CHUNK_CHANGES);
+    ) -> Result<Vec<(u64, Option<Record>)>, ReadError> {
         let mut chunk = Vec::new();
-        let state = self.state()?;
-        let recent_from = state.recent_from();
-        if numbers.start >= recent_from {
-            for number in numbers.start..end {
-                let change = state.recent_change(number).ok_or(OpError::Removed)?;
-                chunk.push((change.revision, keys.contains(&change.key).then(|| Record::of_recent(number, change))));
-            }
-        } else {
-            drop(state);
-            self.scan_table(numbers.start..end.min(recent_from), &mut |number, change| {
-                chunk.push((change.revision, keys.contains(change.key).then(|| Record::of_stored(number, change))));
-                ControlFlow::Continue(())
-            })?;
-        }
+        self.walk(&mut (numbers.start..numbers.end.min(numbers.start + CHUNK_CHANGES)), |number, change| {
+            chunk.push((change.revision(), keys.contains(change.key()).then(|| change.to_record(number))));
+            ControlFlow::Continue(())
+        })?;
         numbers.start += chunk.len() as u64;
         Ok(chunk)
     }
 
-    /// Visits these changes until `visit` breaks. Fails if a change is missing.
-    fn scan_table(
+    /// Visits changes from the front of `numbers` until `visit` breaks, and advances `numbers` past the changes that
+    /// `visit` has accepted. A walk that begins in the tables ends before the first recent change, which is the first
+    /// change of a revision.
+    ///
+    /// A walk in memory holds the lock of the state. So `visit` must not use the store, and the caller must bound the
+    /// number of recent changes.
+    pub(super) fn walk(
         &self,
-        mut numbers: Range<u64>,
-        visit: &mut dyn FnMut(u64, StoredChange<'_>) -> ControlFlow<()>,
-    ) -> Result<(), OpError> {
-        let (start, end) = (numbers.start.to_be_bytes(), numbers.end.to_be_bytes());
+        numbers: &mut Range<u64>,
+        mut visit: impl FnMut(u64, ChangeRef<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        let state = self.state()?;
+        let recent_from = state.recent_from();
+        if numbers.start < recent_from {
+            drop(state);
+            let end = numbers.end.min(recent_from);
+            return self.walk_table(numbers, end, visit);
+        }
+        while !numbers.is_empty() {
+            let change = state.recent_change(numbers.start).ok_or(ReadError::Removed)?;
+            if visit(numbers.start, ChangeRef::Recent(change)).is_break() {
+                break;
+            }
+            numbers.start += 1;
+        }
+        Ok(())
+    }
+
+    /// Walks the changes before `end` in the table `changes`.
+    fn walk_table(
+        &self,
+        numbers: &mut Range<u64>,
+        end: u64,
+        mut visit: impl FnMut(u64, ChangeRef<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
         let mut flow = ControlFlow::Continue(());
-        read::scan(self.tables()?, CHANGES, &start, Some(&end), |key, stored| {
+        read::scan(self.tables()?, CHANGES, &numbers.start.to_be_bytes(), Some(&end.to_be_bytes()), |key, stored| {
             let number = number_in(key)?;
             if number != numbers.start {
                 return Ok(ControlFlow::Break(()));
             }
-            numbers.start += 1;
-            flow = visit(number, StoredChange::parse(number, stored)?);
+            flow = visit(number, ChangeRef::Stored(StoredChange::parse(number, stored)?));
+            numbers.start += u64::from(flow.is_continue());
             Ok(flow)
         })?;
-        if flow.is_break() || numbers.is_empty() { Ok(()) } else { Err(OpError::Removed) }
+        // The change log has no gaps, so a missing change was evicted during the read.
+        if flow.is_break() || numbers.start >= end { Ok(()) } else { Err(ReadError::Removed) }
     }
 
-    fn record(&self, number: u64) -> Result<Record, OpError> {
+    fn record(&self, number: u64) -> Result<Record, ReadError> {
         if let Some(change) = self.state()?.recent_change(number) {
-            return Ok(Record::of_recent(number, change));
+            return Ok(ChangeRef::Recent(change).to_record(number));
         }
         // Check the tables in the order in which a record moves between them.
         for table in [CHANGES, ITEMS] {
             if let Some(stored) = self.tables()?.get(table, &number.to_be_bytes()).map_err(KvError::tables)? {
-                return Ok(Record::of_stored(number, StoredChange::parse(number, &stored)?));
+                return Ok(ChangeRef::Stored(StoredChange::parse(number, &stored)?).to_record(number));
             }
         }
-        Err(OpError::Removed)
+        Err(ReadError::Removed)
     }
 
     /// Returns the item that the key had at the revision before this change.
@@ -155,35 +222,35 @@ impl History<'_> {
             let state = self.state()?;
             let previous_from = state.change_log.previous_from();
             match error {
-                OpError::Removed if change.number < previous_from => Err(compacted_before(&state, previous_from)),
-                error => Err(error),
+                ReadError::Removed if change.number < previous_from => Err(compacted_before(&state, previous_from)),
+                error => Err(error.into()),
             }
         })
     }
 
-    fn read_previous(&self, change: &Record) -> Result<Option<Item>, OpError> {
+    fn read_previous(&self, change: &Record) -> Result<Option<Item>, ReadError> {
         if change.creates_key() {
             return Ok(None);
         }
-        let number = self.state()?.change_log.previous_of(change.number).ok_or(OpError::Removed)?;
+        let number = self.state()?.change_log.previous_of(change.number).ok_or(ReadError::Removed)?;
         let previous = self.record(number)?;
         if previous.revision == change.revision {
             // A transaction has put the key and then deleted it.
             return self.read_previous(&previous);
         }
-        let item = previous.item.filter(|_| previous.key == change.key).ok_or(OpError::Removed)?;
+        let item = previous.item.filter(|_| previous.key == change.key).ok_or(ReadError::Removed)?;
         // Recovery links a put to the last stored change of its key, although a change in between may have been
         // dropped.
         let before = item.meta();
         if let Some(after) = change.item.as_ref().map(LazyItem::meta)
             && (after.create_revision, after.version) != (before.create_revision, before.version + 1)
         {
-            return Err(OpError::Removed);
+            return Err(ReadError::Removed);
         }
         item.load(self.store, &change.key).map(Some)
     }
 }
 
 fn compacted_before(state: &State, number: u64) -> OpError {
-    Rejection::Compacted { first_revision: state.change_log.revision_from(number).unwrap_or(state.revision + 1) }.into()
+    Rejection::Compacted { first_revision: state.revision_from(number) }.into()
 }

@@ -1,10 +1,11 @@
 //! The rules of etcd's v3 API for keys, and reads of older revisions.
 //!
 //! ```text
-//!   command ─┐                                ┌─► index of the current items
-//!            ├─► Evaluator ─► View (revision) ┤
-//!   read ────┘                                └─► History: the change log, and the item that each change has replaced
-//!   watch ─────► events ──────────────────────────┘
+//!   command ─┐                ┌─► Overlay: the changes that the command has staged
+//!            ├─► Evaluator ───┤                     ┌─► index of the current items
+//!   read ────┘                └─► View (revision) ──┤
+//!                                                   └─► History: the change log, and the item that each change replaced
+//!   watch ─────► events (etcd), changes (native) ───────────┘
 //! ```
 //!
 //! A command sees only the current state, because each node keeps its own amount of history.
@@ -22,25 +23,15 @@ pub use kv_api::mvcc::*;
 
 pub(crate) use evaluator::Evaluator;
 
-use crate::error::KvError;
-use crate::state::store::Removed;
+use crate::state::store::ReadError;
 
 /// Why an operation or a read has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// See [`Removed`].
-    #[error("the tables do not have it")]
-    Removed,
     #[error(transparent)]
-    Failed(#[from] KvError),
-}
-
-impl From<Removed> for OpError {
-    fn from(_: Removed) -> OpError {
-        OpError::Removed
-    }
+    Read(#[from] ReadError),
 }
 
 /// Rejects a revision outside of `first_revision..=present`.

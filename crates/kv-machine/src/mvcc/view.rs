@@ -15,7 +15,7 @@ use super::history::History;
 use super::overlay::ItemMeta;
 use crate::error::KvError;
 use crate::state::index_key::IndexKey;
-use crate::state::store::{Store, locate};
+use crate::state::store::{ReadError, Store, locate};
 use crate::state::{Present, State};
 use crate::tables::record::item_hash;
 
@@ -57,12 +57,12 @@ impl LazyItem {
         }
     }
 
-    pub(super) fn load(self, store: &Store, key: &[u8]) -> Result<Item, OpError> {
+    pub(super) fn load(self, store: &Store, key: &[u8]) -> Result<Item, ReadError> {
         match self {
             LazyItem::Loaded(item) => Ok(item),
             LazyItem::Stored(present) => {
                 let located = locate(&store.read(), &present);
-                Ok(store.fetch(key, located)??)
+                store.fetch(key, located)
             }
         }
     }
@@ -125,7 +125,9 @@ impl View {
         };
         self.visit_replaced(store, keys, &chunks, visit).map_err(|error| match error {
             // Half of the change log was replaced during a read of the current state. The client can retry.
-            OpError::Rejected(Rejection::Compacted { .. }) if !self.is_requested => KvError::BeingReplaced.into(),
+            OpError::Rejected(Rejection::Compacted { .. }) if !self.is_requested => {
+                ReadError::Failed(KvError::BeingReplaced).into()
+            }
             error => error,
         })
     }

@@ -71,7 +71,8 @@ impl KvReader {
         from: impl Into<ChangePosition>,
         limits: ScanLimits,
     ) -> Result<Changes, KvError> {
-        changes::read(&self.store, range, from.into(), limits)
+        let from = from.into();
+        self.store.repeat_if_removed(|| changes::read(&self.store, range, from, limits))
     }
 
     /// Returns the number of keys at the current revision.

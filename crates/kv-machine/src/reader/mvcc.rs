@@ -13,7 +13,6 @@ use crate::mvcc::overlay::Overlay;
 use crate::mvcc::selection::passes_filters;
 use crate::mvcc::view::View;
 use crate::mvcc::{Evaluator, OpError, check_revision, events};
-use crate::state::store::Removed;
 
 impl KvReader {
     /// Validates and executes an operation at a single revision, with up to 64 MiB of results. A blank store has
@@ -106,10 +105,9 @@ impl KvReader {
 
     fn repeat_if_removed<R>(&self, read: impl Fn() -> Result<R, OpError>) -> Result<Result<R, Rejection>, KvError> {
         self.store.repeat_if_removed(|| match read() {
-            Ok(found) => Ok(Ok(Ok(found))),
-            Err(OpError::Rejected(rejection)) => Ok(Ok(Err(rejection))),
-            Err(OpError::Removed) => Ok(Err(Removed)),
-            Err(OpError::Failed(error)) => Err(error),
+            Ok(found) => Ok(Ok(found)),
+            Err(OpError::Rejected(rejection)) => Ok(Err(rejection)),
+            Err(OpError::Read(error)) => Err(error),
         })
     }
 }

@@ -194,6 +194,12 @@ impl State {
         1 + u64::from(self.mvcc.as_ref().is_some_and(|mvcc| mvcc.skips_first_revision))
     }
 
+    /// Returns the revision of the first segment of the change log that begins at `number` or later, or else the next
+    /// revision.
+    pub(crate) fn revision_from(&self, number: u64) -> u64 {
+        self.change_log.revision_from(number).unwrap_or(self.revision + 1)
+    }
+
     /// Sets the members, and drops the client URLs of former members.
     pub(crate) fn set_membership(&mut self, membership: Option<AppliedMembership>) {
         if let Some(mvcc) = &mut self.mvcc {

@@ -22,7 +22,7 @@ use crate::error::KvError;
 use crate::tables::any_tables::AnyTables;
 use crate::tables::read;
 use crate::tables::record::{StoredChange, StoredValue, is_long};
-use crate::tables::schema::{CHANGES, ITEMS, PROGRESS_KEY, Progress, VALUES};
+use crate::tables::schema::{CHANGES, ITEMS, PROGRESS_KEY, Progress};
 
 pub(crate) struct Store {
     pub(crate) tables: Box<AnyTables>,
@@ -55,8 +55,16 @@ impl Located {
     }
 }
 
-/// Signals that a record was removed after its item was looked up. The caller must look it up again.
-pub(crate) struct Removed;
+/// Why a record could not be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    /// The record was removed after it was looked up. The caller must look it up again; see
+    /// [`Store::repeat_if_removed`].
+    #[error("it is missing from the tables")]
+    Removed,
+    #[error(transparent)]
+    Failed(#[from] KvError),
+}
 
 impl Store {
     pub(crate) fn open(tables: Box<AnyTables>) -> Result<Store, KvError> {
@@ -119,10 +127,10 @@ impl Store {
         self.repeat_if_removed(|| {
             let located = {
                 let state = self.read();
-                let Some(present) = state.get(key) else { return Ok(Ok(None)) };
+                let Some(present) = state.get(key) else { return Ok(None) };
                 locate(&state, present)
             };
-            Ok(self.fetch(key, located)?.map(Some))
+            self.fetch(key, located).map(Some)
         })
     }
 
@@ -150,19 +158,17 @@ impl Store {
             };
             let mut items = Vec::with_capacity(found.len());
             for (key, located) in found {
-                match self.fetch(&key, located)? {
-                    Ok(item) => items.push(ScanItem { key: key.into(), item }),
-                    Err(Removed) => return Ok(Err(Removed)),
-                }
+                let item = self.fetch(&key, located)?;
+                items.push(ScanItem { key: key.into(), item });
             }
-            Ok(Ok((Page { items, more, bytes }, revision)))
+            Ok((Page { items, more, bytes }, revision))
         })
     }
 
     /// Reads an item's value if it is not in memory.
-    pub(crate) fn fetch(&self, key: &[u8], located: Located) -> Result<Result<Item, Removed>, KvError> {
+    pub(crate) fn fetch(&self, key: &[u8], located: Located) -> Result<Item, ReadError> {
         let (table, present) = match located {
-            Located::Here(item) => return Ok(Ok(item)),
+            Located::Here(item) => return Ok(item),
             Located::InTable(table, present) => (table, present),
         };
         let get = |table| self.tables.get(table, &present.number.to_be_bytes()).map_err(KvError::tables);
@@ -172,55 +178,50 @@ impl Store {
             None if table == CHANGES => get(ITEMS)?,
             stored => stored,
         };
-        match stored {
-            Some(stored) => self.item_in(key, &present, stored),
-            None => Ok(Err(Removed)),
-        }
+        self.item_in(key, &present, stored.ok_or(ReadError::Removed)?)
     }
 
     /// Builds the item from its record. The record is the value itself if the value is long, and otherwise the change
     /// that wrote it.
-    fn item_in(&self, key: &[u8], present: &Present, stored: Bytes) -> Result<Result<Item, Removed>, KvError> {
+    fn item_in(&self, key: &[u8], present: &Present, stored: Bytes) -> Result<Item, ReadError> {
         let number = present.number;
         if is_long(present.value_bytes()) {
             let is_whole = stored.len() == present.value_bytes();
-            return Ok(if is_whole { Ok(present.with_value(Data(stored))) } else { Err(Removed) });
+            return if is_whole { Ok(present.with_value(Data(stored))) } else { Err(ReadError::Removed) };
         }
         let change = StoredChange::parse(number, &stored)?;
         if change.key != key {
             let reason = format!("it changes \"{}\" instead", change.key.escape_ascii());
-            return Err(KvError::damaged(format!("change {number} of \"{}\"", key.escape_ascii()), reason));
+            return Err(KvError::damaged(format!("change {number} of \"{}\"", key.escape_ascii()), reason).into());
         }
-        Ok(match change.item.map(|item| item.value) {
+        match change.item.map(|item| item.value) {
             Some(StoredValue::Inline(value)) => Ok(present.with_value(Data(stored.slice_ref(value)))),
-            Some(StoredValue::Long { .. }) | None => Err(Removed),
-        })
-    }
-
-    pub(crate) fn long_value(&self, number: u64) -> Result<Option<Bytes>, KvError> {
-        self.tables.get(VALUES, &number.to_be_bytes()).map_err(KvError::tables)
+            Some(StoredValue::Long { .. }) | None => Err(ReadError::Removed),
+        }
     }
 
     /// Retries a read whose records were removed concurrently. That takes as many changes as the change log holds, so
     /// even one retry is rare. Repeated failures mean that the records are missing for another reason.
-    pub(crate) fn repeat_if_removed<R>(
-        &self,
-        mut read: impl FnMut() -> Result<Result<R, Removed>, KvError>,
-    ) -> Result<R, KvError> {
+    pub(crate) fn repeat_if_removed<R>(&self, mut read: impl FnMut() -> Result<R, ReadError>) -> Result<R, KvError> {
         const READS_MAX: usize = 4;
+        let mut attempt = || match read() {
+            Ok(found) => Ok(Some(found)),
+            Err(ReadError::Removed) => Ok(None),
+            Err(ReadError::Failed(error)) => Err(error),
+        };
         for _ in 1..READS_MAX {
-            if let Ok(found) = read()? {
+            if let Some(found) = attempt()? {
                 return Ok(found);
             }
         }
         // Note the progress before the last attempt: a snapshot may replace the tables, and then the state, at any
         // moment.
         let written = self.read().written_progress();
-        if let Ok(found) = read()? {
+        if let Some(found) = attempt()? {
             return Ok(found);
         }
         Err(if read_progress(&*self.tables)? == written {
-            KvError::damaged("an item", "the tables do not have it")
+            KvError::damaged("an item", ReadError::Removed)
         } else {
             KvError::BeingReplaced
         })

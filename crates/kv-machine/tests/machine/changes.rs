@@ -87,6 +87,30 @@ fn pages_of_any_size_return_each_change_once_and_in_order() {
 }
 
 #[test]
+fn pages_continue_from_the_tables_into_memory() {
+    // The last two changes stay in memory. Each value is long enough to have a record of its own.
+    let (mut kv, value) = (TestKv::with_memory((0, 5_000)), "x".repeat(2_000));
+    let all: Vec<Change> = (1..=5).map(|revision| wrote("k", &value, revision, 1, revision)).collect();
+    for _ in &all {
+        kv.put("k", &value);
+    }
+    let stored = Changes::Page { changes: all[1..3].to_vec(), next: 4.into(), more: true, log_bytes: 0 };
+    assert_eq!(read(&kv, "", 2, ALL), stored);
+    assert_eq!(read(&kv, "", 4, ALL), page(all[3..].to_vec(), 6));
+}
+
+/// The state machine waits while a page is read from memory.
+#[test]
+fn a_page_from_memory_scans_a_bounded_number_of_changes_and_ends_between_revisions() {
+    let mut kv = TestKv::with_memory((usize::MAX, usize::MAX));
+    let hundred_puts = unconditional((0..100).map(|key| Operation::put(data(&key.to_string()), "v")).collect());
+    kv.run_batch(vec![hundred_puts.into(); 50]);
+    let first = Changes::Page { changes: Vec::new(), next: 42.into(), more: true, log_bytes: 0 };
+    assert_eq!(read(&kv, "quiet", 1, ALL), first);
+    assert_eq!(read(&kv, "quiet", 42, ALL), page(Vec::new(), 51));
+}
+
+#[test]
 fn a_page_may_end_within_a_revision() {
     let kv = one_slice();
     let next = ChangePosition { revision: 4, changes_read: 1 };

@@ -7,6 +7,7 @@ use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
 use super::{ExecuteError, Executor};
 use crate::error::KvError;
 use crate::mvcc::{Evaluator, OpError, check_revision};
+use crate::state::store::ReadError;
 
 impl From<Rejection> for ExecuteError {
     fn from(rejection: Rejection) -> ExecuteError {
@@ -19,8 +20,8 @@ impl From<OpError> for ExecuteError {
         match error {
             OpError::Rejected(rejection) => rejection.into(),
             // Only this thread removes records.
-            OpError::Removed => KvError::damaged("an item", error).into(),
-            OpError::Failed(error) => error.into(),
+            OpError::Read(ReadError::Removed) => KvError::damaged("an item", error).into(),
+            OpError::Read(ReadError::Failed(error)) => error.into(),
         }
     }
 }
