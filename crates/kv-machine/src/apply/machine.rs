@@ -14,8 +14,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use consensus_api::{
     AppliedMembership, AppliedState, Ballot, DigestTask, EntryAction, LogIndex, Membership, Payload, Record,
     SharedEntry, StateMachine, Table, TableBatch, TableRead, Tables, codec,
 };
+use parking_lot::Mutex;
 
 use super::executor::Executor;
 use super::fast_path;
@@ -88,11 +89,6 @@ impl fmt::Debug for KvMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KvMachine").field("applied", &self.applied).finish_non_exhaustive()
     }
-}
-
-fn lock(sessions: &Mutex<Sessions>) -> MutexGuard<'_, Sessions> {
-    // Poisoning can be ignored: a panic during an update of the sessions stops the replica.
-    sessions.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl KvMachine {
@@ -218,7 +214,7 @@ impl KvMachine {
         flush::add(&self.store, &mut batch)?;
         let bytes = self.store.read().change_log.end_bytes();
         self.merge_files(bytes, &mut batch);
-        session_store::write_modified(&mut lock(&self.sessions), &mut batch)?;
+        session_store::write_modified(&mut self.sessions.lock(), &mut batch)?;
         let AppliedState { position, log_time, hash, membership, .. } = &self.applied;
         let state = self.store.read();
         let (changes, keys, items_hash) = state.counts();
@@ -284,7 +280,7 @@ impl KvMachine {
         // Skip revisions first, because ending the sessions uses revisions too.
         self.store.write().revision += revisions_skipped;
         let (store, sessions) = (self.store.clone(), self.sessions.clone());
-        while Executor::new(&store, &mut lock(&sessions)).end_sessions(self.applied.log_time) {
+        while Executor::new(&store, &mut sessions.lock()).end_sessions(self.applied.log_time) {
             self.write()?;
         }
         self.applied.position.ballot = Ballot::ZERO;
@@ -327,7 +323,7 @@ impl StateMachine for KvMachine {
             if matches!(entry.payload, Payload::Membership { .. } | Payload::StopSign { .. }) {
                 store.write().set_membership(self.applied.membership.clone());
             }
-            let mut sessions = lock(&sessions);
+            let mut sessions = sessions.lock();
             let mut executor = Executor::new(&store, &mut sessions);
             executor.begin_entry(entry.index, self.applied.log_time);
             replies.push(match action {
@@ -373,7 +369,7 @@ impl StateMachine for KvMachine {
     fn apply_noops(&mut self, mut run: Record) -> Result<(), KvError> {
         let (now, last) = (self.applied.log_time.max(run.first().log_time), run.last_index());
         while run.is_run() {
-            let (first, has_expired) = (run.first().index, lock(&self.sessions).first_expired(now).is_some());
+            let (first, has_expired) = (run.first().index, self.sessions.lock().first_expired(now).is_some());
             let Some(rest) = run.split_off(if has_expired { first.next() } else { last }) else { break };
             if has_expired {
                 self.apply(&[run.into_first()])?;
@@ -388,13 +384,13 @@ impl StateMachine for KvMachine {
     /// Returns true for a few small puts and deletes, unless they could trigger a write to the tables.
     fn is_quick(&self, entries: &[SharedEntry]) -> bool {
         // A reader may be listing all leases.
-        let Ok(sessions) = self.sessions.try_lock() else { return false };
+        let Some(sessions) = self.sessions.try_lock() else { return false };
         fast_path::output_bytes_max(entries, &sessions, self.applied.log_time, self.written_mvcc.is_some())
             .is_some_and(|bytes| self.unwritten_bytes + bytes <= self.unwritten_bytes_max)
     }
 
     fn tick_interval(&self) -> Option<Duration> {
-        lock(&self.sessions).tick_interval()
+        self.sessions.lock().tick_interval()
     }
 
     fn write_tables(&mut self) -> Result<(), KvError> {
@@ -416,7 +412,7 @@ impl StateMachine for KvMachine {
     fn reload(&mut self) -> Result<AppliedState, KvError> {
         self.applied = applied_state(&*self.store.tables)?;
         self.store.reload()?;
-        *lock(&self.sessions) = session_store::load(&*self.store.tables, &self.store.read())?;
+        *self.sessions.lock() = session_store::load(&*self.store.tables, &self.store.read())?;
         self.written_membership = self.applied.membership.clone();
         self.written_mvcc = self.store.read().mvcc.clone();
         self.merged_at_bytes = self.store.read().change_log.end_bytes();

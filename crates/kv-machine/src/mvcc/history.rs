@@ -8,11 +8,11 @@
 //! Both kinds of watches and all reads of older revisions go through [`History::walk`].
 
 use std::ops::{ControlFlow, Range};
-use std::sync::RwLockReadGuard;
 
 use bytes::Bytes;
 use kv_api::mvcc::Rejection;
 use kv_api::{Change, Item, KeyRange};
+use parking_lot::RwLockReadGuard;
 
 use super::OpError;
 use super::view::LazyItem;

@@ -1,7 +1,5 @@
 //! Reads of leases. They wait while an entry is applied.
 
-use std::sync::PoisonError;
-
 use consensus_api::{Data, LogTime};
 use kv_api::mvcc::{LeaseId, LeaseInfo};
 
@@ -31,11 +29,11 @@ impl KvReader {
 
     /// Returns false only if there are no leases. Never waits.
     pub fn may_have_leases(&self) -> bool {
-        !self.sessions.try_lock().is_ok_and(|sessions| sessions.leases.first().is_none())
+        self.sessions.try_lock().is_none_or(|sessions| sessions.leases.first().is_some())
     }
 
     fn read_leases<R>(&self, read: impl FnOnce(&Leases, LogTime) -> R) -> R {
         let now = self.store.read().log_time;
-        read(&self.sessions.lock().unwrap_or_else(PoisonError::into_inner).leases, now)
+        read(&self.sessions.lock().leases, now)
     }
 }

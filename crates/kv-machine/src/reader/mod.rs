@@ -8,11 +8,12 @@ mod mvcc;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
 use consensus_api::AppliedMembership;
 use kv_api::{Item, KeyRange, ScanPage, SessionId, SessionPage, SessionTag};
+use parking_lot::Mutex;
 
 use crate::auth::AuthState;
 use crate::error::KvError;
@@ -82,7 +83,7 @@ impl KvReader {
 
     /// Returns the number of open sessions, or `None` while the sessions are locked. Never waits.
     pub fn try_session_count(&self) -> Option<usize> {
-        self.sessions.try_lock().ok().map(|sessions| sessions.open.len())
+        self.sessions.try_lock().map(|sessions| sessions.open.len())
     }
 
     /// Returns the current revision. A later `get` sees at least the state at that revision.
@@ -114,12 +115,12 @@ impl KvReader {
 
     /// Returns whether the session holds the reply to this request, which a duplicate of the request would get.
     pub fn has_reply(&self, tag: SessionTag) -> bool {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner).has_reply(&tag)
+        self.sessions.lock().has_reply(&tag)
     }
 
     /// Like [`has_reply`](KvReader::has_reply), but returns `None` while the sessions are locked. Never waits.
     pub fn try_has_reply(&self, tag: SessionTag) -> Option<bool> {
-        Some(self.sessions.try_lock().ok()?.has_reply(&tag))
+        Some(self.sessions.try_lock()?.has_reply(&tag))
     }
 
     /// Returns the users as of the last applied entry.
@@ -130,6 +131,6 @@ impl KvReader {
     /// Returns up to `limit` open sessions that follow `after`, in the order in which they were opened.
     pub fn open_sessions(&self, after: Option<SessionId>, limit: usize) -> SessionPage {
         let now = self.store.read().log_time;
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner).page(after, limit, now)
+        self.sessions.lock().page(after, limit, now)
     }
 }

@@ -86,7 +86,7 @@ fn a_put_is_not_quick_while_a_reader_has_the_sessions() {
     let machine = machine_with(0);
     assert!(machine.is_quick(&put(0)));
     let kv = machine.reader();
-    let _sessions = kv.sessions.lock().unwrap();
+    let _sessions = kv.sessions.lock();
     assert!(!returns(move || machine.is_quick(&put(0))));
 }
 

@@ -9,11 +9,11 @@
 
 use std::fmt;
 use std::sync::atomic::AtomicBool;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use consensus_api::{Data, Table};
 use kv_api::{Item, KeyRange, KvLimits, ScanItem};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::scan::{Page, PageBuilder, ScanLimits};
 use super::summary::Summary;
@@ -87,18 +87,19 @@ impl Store {
         Ok(())
     }
 
-    // Poisoning can be ignored: a panic during an update of the state stops the replica.
+    /// Locks the state for reading. Drop the guard before calling any other method of the store: a waiting writer
+    /// blocks new readers, so a thread that locks twice can deadlock.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     pub(crate) fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Runs a write that does not block [`Store::summary`] or [`Store::try_read`]. There must be only one writer.
     pub(crate) fn write_long<R>(&self, write: impl FnOnce(&mut State) -> R) -> R {
-        let set = |summary| *self.before_long_write.write().unwrap_or_else(PoisonError::into_inner) = summary;
+        let set = |summary| *self.before_long_write.write() = summary;
         let before = Summary::copy_of(&self.read());
         set(Some(before));
         let mut state = self.write();
@@ -110,13 +111,13 @@ impl Store {
 
     /// Locks the state for reading, or returns `None` during a long write.
     pub(crate) fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
-        let before = self.before_long_write.read().unwrap_or_else(PoisonError::into_inner);
+        let before = self.before_long_write.read();
         before.is_none().then(|| self.read())
     }
 
     /// Reads the revision, the sizes and the users. During a long write, reads their values from before the write.
     pub(crate) fn summary<R>(&self, read: impl FnOnce(&Summary<'_>) -> R) -> R {
-        let before = self.before_long_write.read().unwrap_or_else(PoisonError::into_inner);
+        let before = self.before_long_write.read();
         match &*before {
             Some(before) => read(before),
             None => read(&Summary::of(&self.read())),
