@@ -80,12 +80,12 @@ pub enum Quantity {
 impl fmt::Display for Quantity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Quantity::KeyBytes => "key (in bytes)",
-            Quantity::ValueBytes => "value (in bytes)",
-            Quantity::Operations => "transaction (in operations)",
-            Quantity::ResultBytes => "transaction's result (in bytes)",
-            Quantity::BatchBytes => "batch (in bytes that it writes)",
-            Quantity::WorkBytes => "request (in bytes of keys and values that it visits)",
+            Quantity::KeyBytes => "size of the key in bytes",
+            Quantity::ValueBytes => "size of the value in bytes",
+            Quantity::Operations => "number of operations in the transaction",
+            Quantity::ResultBytes => "size of the result in bytes",
+            Quantity::BatchBytes => "number of bytes that the batch writes",
+            Quantity::WorkBytes => "number of bytes that the request scans",
         })
     }
 }
@@ -94,10 +94,10 @@ impl fmt::Display for Quantity {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// A key is empty.
-    #[error("the key is empty; name a key of at least one byte")]
+    #[error("the key is empty; use a key of at least one byte")]
     EmptyKey,
     /// A size exceeds its limit.
-    #[error("the {what} has {found}, over the limit of {limit}; make it smaller or split the command")]
+    #[error("the {what} is {found}, over the limit of {limit}; make the command smaller, or split it")]
     TooLarge {
         /// The quantity that is too large.
         what: Quantity,
@@ -113,7 +113,7 @@ pub enum CommandError {
         key: Vec<u8>,
     },
     /// A client sent a [`Command::Mvcc`], which only nodes may propose.
-    #[error("this interface takes no mvcc commands; use etcd's API (--etcd)")]
+    #[error("this API does not accept mvcc commands; use etcd's API (--etcd)")]
     Mvcc,
 }
 

@@ -170,8 +170,8 @@ pub enum Reply {
 pub enum SessionLimit {
     /// The cluster has the maximum number of open sessions.
     #[error(
-        "{max} sessions are open, the most for a cluster; end unused ones ('kv-service session list' shows them), or wait \
-         until they expire"
+        "{max} sessions are open, which is the maximum for a cluster; end unused ones ('kv-service session list' shows \
+         them), or wait until they expire"
     )]
     Sessions {
         /// The maximum number of sessions in a cluster.
@@ -179,8 +179,8 @@ pub enum SessionLimit {
     },
     /// The client's address has the maximum number of open sessions.
     #[error(
-        "{max} sessions of this client's address are open, the most for one address; end unused ones ('kv-service session \
-         list' shows them), or wait until they expire"
+        "{max} sessions of this client's address are open, which is the maximum for one address; end unused ones \
+         ('kv-service session list' shows them), or wait until they expire"
     )]
     SessionsOfClient {
         /// The maximum number of sessions for one address.
@@ -192,16 +192,16 @@ pub enum SessionLimit {
     )]
     Replies,
     /// All sessions together have too many unacknowledged replies.
-    #[error("all sessions together have too many unacknowledged replies; acknowledge replies, or retry later")]
+    #[error("the cluster holds too many unacknowledged replies; acknowledge this session's replies, or retry later")]
     RepliesOfAll,
     /// The session owns the maximum number of ephemeral keys.
-    #[error("the session owns {max} ephemeral keys, the most for one session; delete some, or use another session")]
+    #[error("a session can own at most {max} ephemeral keys; delete some, or use another session")]
     Keys {
         /// The maximum number of ephemeral keys for one session.
         max: u64,
     },
     /// One log entry would end too many sessions or repeat too many replies.
-    #[error("too much work for one entry of the log; retry")]
+    #[error("the log entry that carried the request has reached its work limit; retry")]
     Entry,
 }
 

@@ -108,7 +108,7 @@ impl Reply {
         let mut replies = Replies::decode(bytes)?.replies;
         match (replies.pop(), replies.is_empty()) {
             (Some(reply), true) => Ok(reply),
-            _ => Err(CodecError::Invalid("not the reply to a single request".to_owned())),
+            _ => Err(CodecError::Invalid("expected exactly one reply".to_owned())),
         }
     }
 }

@@ -9,15 +9,16 @@ use consensus_api::codec::CodecError;
 #[derive(Debug, thiserror::Error)]
 pub enum KvError {
     /// A record or a reply could not be encoded.
-    #[error("the state cannot be encoded: {0}")]
+    #[error("cannot encode a record or a reply: {0}")]
     Codec(#[from] CodecError),
     /// The storage failed to read or write the tables.
-    #[error("the state machine's tables failed: {0}; see the storage error, then restart the node")]
+    #[error("the state machine's tables failed: {0}; fix the cause, then restart the node")]
     Tables(#[source] Box<dyn Error + Send + Sync>),
-    #[error(
-        "the record of {what} is damaged: {reason}; stop the node, delete the folder \"tables\" in its data directory and start it: the log brings them back"
-    )]
     /// A stored record is missing, cannot be decoded, or contradicts other records.
+    #[error(
+        "{what} is damaged: {reason}; stop the node, delete the folder \"tables\" in its data directory, and start the \
+         node again to rebuild the tables from the log"
+    )]
     Damaged {
         /// The record that is damaged.
         what: String,
@@ -25,7 +26,7 @@ pub enum KvError {
         reason: String,
     },
     /// A snapshot or many writes replaced the state during a read. The read can be retried.
-    #[error("a snapshot or many writes have replaced the state during the read; retry, or ask another node")]
+    #[error("a snapshot or a burst of writes replaced the data during the read; retry, or use another node")]
     BeingReplaced,
     /// The machine has other members, or has applied entries already.
     #[error(

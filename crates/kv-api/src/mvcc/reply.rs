@@ -57,13 +57,13 @@ pub enum Outcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Rejection {
     /// A key, or the start of a range, is empty.
-    #[error("the key is empty; name a key of at least one byte")]
+    #[error("the key is empty; use a key of at least one byte")]
     EmptyKey,
     /// The transaction may write a key twice.
-    #[error("the transaction may write a key twice; write it once")]
+    #[error("the transaction may write a key twice; write each key only once")]
     DuplicateKey,
     /// A size exceeds its limit.
-    #[error("the {what} has {found}, over the limit of {limit}; make it smaller or split the request")]
+    #[error("the {what} is {found}, over the limit of {limit}; make the request smaller, or split it")]
     TooLarge {
         /// The quantity that is too large.
         what: Quantity,
@@ -73,31 +73,31 @@ pub enum Rejection {
         limit: u64,
     },
     /// A put keeps the value or the lease of a key that does not exist.
-    #[error("the key has no value or lease to keep; create it first")]
+    #[error("cannot keep the value or lease of a key that does not exist; create the key first")]
     KeyNotFound,
     /// The requested revision has been compacted.
-    #[error("the revision is compacted; use {first_revision} or a later one")]
+    #[error("the revision has been compacted; use revision {first_revision} or later")]
     Compacted {
         /// The oldest revision that is still available.
         first_revision: u64,
     },
     /// The store has not reached the requested revision yet.
-    #[error("the store has not reached the revision; use an earlier one")]
+    #[error("the store has not reached this revision yet; use an earlier revision")]
     FutureRevision,
     /// The lease has ended or never existed.
-    #[error("the lease has ended or never existed; grant a new one")]
+    #[error("the lease has expired, was revoked or never existed; grant a new lease")]
     LeaseNotFound,
     /// A lease with this id already exists.
-    #[error("the lease exists; choose another id")]
+    #[error("a lease with this id already exists; choose another id")]
     LeaseExists,
     /// The cluster has the maximum number of leases.
-    #[error("the cluster has {max} leases, which is its limit; revoke some, or let keys share a lease")]
+    #[error("the cluster has reached its limit of {max} leases; revoke unused leases, or let keys share a lease")]
     TooManyLeases {
         /// The maximum number of leases.
         max: u64,
     },
     /// No more keys can be attached to the lease.
-    #[error("the lease has {keys} keys and no room for more; use another lease")]
+    #[error("the lease is full with {keys} keys; use another lease")]
     LeaseFull {
         /// The number of keys that the lease has.
         keys: u64,

@@ -71,7 +71,7 @@ impl<'a, 's> Evaluator<'a, 's> {
     }
 
     pub(crate) fn for_read(overlay: &'a mut Overlay<'s>) -> Self {
-        let mut evaluator = Evaluator::for_command(overlay, &|_| unreachable!("a read puts no key"));
+        let mut evaluator = Evaluator::for_command(overlay, &|_| unreachable!("a read attached a key to a lease"));
         evaluator.is_command = false;
         evaluator.result.bytes_max = READ_RESULT_BYTES_MAX;
         evaluator.work.bytes_max = READ_WORK_BYTES_MAX;

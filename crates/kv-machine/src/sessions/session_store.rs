@@ -46,7 +46,7 @@ pub(crate) fn load(tables: &(impl TableRead + ?Sized), state: &State) -> Result<
     for (key, owner) in state.owned_keys() {
         if !sessions.add_key(owner, &Bytes::copy_from_slice(key)) {
             let reason = format!("its owner, {owner}, does not exist");
-            return Err(KvError::damaged(format!("ephemeral key \"{}\"", key.escape_ascii()), reason));
+            return Err(KvError::damaged(format!("the item \"{}\"", key.escape_ascii()), reason));
         }
     }
     Ok(sessions)
@@ -59,7 +59,7 @@ fn load_record(sessions: &mut Sessions, kind: u8, key: &[u8], value: &[u8]) -> R
     }
     let id = id_in(key)?;
     if kind == LEASE {
-        let Owner::Lease(lease) = Owner::from_stored(id) else { return Err(damaged(key, "the id is not a lease id")) };
+        let Owner::Lease(lease) = Owner::from_stored(id) else { return Err(damaged(key, "its id is not a lease id")) };
         sessions.leases.insert(lease, decoded(key, value)?);
         return Ok(());
     }
@@ -69,7 +69,7 @@ fn load_record(sessions: &mut Sessions, kind: u8, key: &[u8], value: &[u8]) -> R
     }
     for (number, reply) in decoded::<Vec<(u64, Reply)>>(key, value)? {
         if !sessions.restore_reply(id, number, reply) {
-            return Err(damaged(key, "a reply is stored twice, or the session is not open"));
+            return Err(damaged(key, "a reply is stored twice, or its session is not open"));
         }
     }
     Ok(())
@@ -78,11 +78,11 @@ fn load_record(sessions: &mut Sessions, kind: u8, key: &[u8], value: &[u8]) -> R
 /// Parses the session id in a record's key.
 fn id_in(key: &[u8]) -> Result<SessionId, KvError> {
     let id = key.get(1..ID_END).and_then(|id| <[u8; 16]>::try_from(id).ok()).map(u128::from_be_bytes);
-    id.map(SessionId).ok_or_else(|| damaged(key, "the key is too short"))
+    id.map(SessionId).ok_or_else(|| damaged(key, "its key is too short"))
 }
 
 fn damaged(key: &[u8], reason: impl ToString) -> KvError {
-    KvError::damaged(format!("session \"{}\"", key.escape_ascii()), reason)
+    KvError::damaged(format!("the session or lease record \"{}\"", key.escape_ascii()), reason)
 }
 
 fn decoded<R: Decode<()>>(key: &[u8], value: &[u8]) -> Result<R, KvError> {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus_api::TableBatch;
 
 use super::change_log::{Left, Replaced};
-use super::store::Store;
+use super::store::{ReadError, Store};
 use crate::error::KvError;
 use crate::tables::any_tables::AnyTables;
 use crate::tables::read;
@@ -58,7 +58,7 @@ fn move_items(tables: &AnyTables, numbers: &[u64], batch: &mut TableBatch) -> Re
         Ok(if missing.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
     match missing.next() {
-        Some(number) => Err(KvError::damaged(format!("change {number}"), "the tables do not have it")),
+        Some(number) => Err(KvError::damaged(format!("change {number}"), ReadError::Removed)),
         None => Ok(()),
     }
 }

@@ -95,7 +95,7 @@ impl<V> Index<V> {
         let keys = keys.range::<[u8], _>((Bound::Included(&*range.start), end));
         keys.map(IndexKey::as_bytes).map(|key| match self.get(key) {
             Some(value) => (key, value),
-            None => unreachable!("the set has a key that the tables lack"),
+            None => unreachable!("the ordered set has a key that the hash tables lack"),
         })
     }
 

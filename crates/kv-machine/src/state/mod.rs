@@ -129,8 +129,10 @@ impl State {
         let found = (state.change_log.next_number(), state.items.len() as u64, state.items_hash);
         let expected = (progress.changes + 1, progress.keys, progress.items_hash);
         if found != expected {
-            let reason = format!("next change, keys and hash are {found:?}, but the progress record has {expected:?}");
-            return Err(KvError::damaged("all items", reason));
+            let reason = format!(
+                "the next change number, the key count and the hash are {found:?}, but the progress record has {expected:?}"
+            );
+            return Err(KvError::damaged("the set of stored items", reason));
         }
         Ok(state)
     }

@@ -192,8 +192,10 @@ impl Store {
         }
         let change = StoredChange::parse(number, &stored)?;
         if change.key != key {
-            let reason = format!("it changes \"{}\" instead", change.key.escape_ascii());
-            return Err(KvError::damaged(format!("change {number} of \"{}\"", key.escape_ascii()), reason).into());
+            let reason = format!("its record belongs to the key \"{}\"", change.key.escape_ascii());
+            return Err(
+                KvError::damaged(format!("change {number} of the key \"{}\"", key.escape_ascii()), reason).into()
+            );
         }
         match change.item.map(|item| item.value) {
             Some(StoredValue::Inline(value)) => Ok(present.with_value(Data(stored.slice_ref(value)))),
@@ -222,7 +224,7 @@ impl Store {
             return Ok(found);
         }
         Err(if read_progress(&*self.tables)? == written {
-            KvError::damaged("an item", ReadError::Removed)
+            KvError::damaged("a stored item", ReadError::Removed)
         } else {
             KvError::BeingReplaced
         })

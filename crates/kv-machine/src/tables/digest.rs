@@ -18,7 +18,7 @@ use crate::error::KvError;
 /// If the tables cannot be read.
 pub fn digest_of(tables: &(impl TableRead + ?Sized)) -> Result<[u8; 32], KvError> {
     let digest = of_unless(tables, &|| false).map_err(KvError::tables)?;
-    Ok(digest.unwrap_or_else(|| unreachable!("it was not cancelled")))
+    Ok(digest.unwrap_or_else(|| unreachable!("a digest was cancelled without a request")))
 }
 
 /// Like [`digest_of`], but returns `None` as soon as `is_cancelled` returns true.

@@ -69,12 +69,12 @@ pub fn count_keys(tables: &(impl TableRead + ?Sized)) -> Result<u64, KvError> {
 
 /// Parses a record of the table `data`. Returns `None` for an ephemeral item.
 pub(crate) fn parse(key: &[u8], stored: Bytes) -> Result<Option<Item>, KvError> {
-    let damaged = |reason: &str| KvError::damaged(format!("key \"{}\"", key.escape_ascii()), reason);
-    let (format, item) = parse_item(stored).map_err(|_| damaged("the record is too short"))?;
+    let damaged = |reason: &str| KvError::damaged(format!("the item \"{}\"", key.escape_ascii()), reason);
+    let (format, item) = parse_item(stored).map_err(|_| damaged("its record is too short"))?;
     match format {
         PERMANENT => Ok(Some(item)),
         EPHEMERAL => Ok(None),
-        _ => Err(damaged("its format is unknown to this version")),
+        _ => Err(damaged("this build does not know its format")),
     }
 }
 

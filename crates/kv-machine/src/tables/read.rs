@@ -15,7 +15,7 @@ pub(crate) fn meta<R: Decode<()>>(tables: &(impl TableRead + ?Sized), key: &[u8]
 }
 
 pub(crate) fn decode<R: Decode<()>>(key: &[u8], record: Option<Bytes>) -> Result<Option<R>, KvError> {
-    let damaged = |error| KvError::damaged(format!("\"{}\"", key.escape_ascii()), error);
+    let damaged = |error| KvError::damaged(format!("the record \"{}\"", key.escape_ascii()), error);
     record.map(|bytes| codec::decode(&bytes)).transpose().map_err(damaged)
 }
 

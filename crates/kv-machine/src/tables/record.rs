@@ -177,19 +177,21 @@ impl ChangeWriter {
 
 pub(crate) fn length(bytes: usize) -> u32 {
     // The limits of keys and values are far lower.
-    u32::try_from(bytes).unwrap_or_else(|_| unreachable!("a key or value of {bytes} bytes"))
+    u32::try_from(bytes).unwrap_or_else(|_| unreachable!("a key or value has {bytes} bytes"))
 }
 
 /// Parses the change number in a key of `changes`, `items` or `values`.
 pub(crate) fn number_in(key: &[u8]) -> Result<u64, KvError> {
-    key.try_into().map(u64::from_be_bytes).map_err(|_| KvError::damaged("the changes", "a key is no number"))
+    key.try_into()
+        .map(u64::from_be_bytes)
+        .map_err(|_| KvError::damaged("a stored change", "its key is not a change number"))
 }
 
 impl<'a> StoredChange<'a> {
     pub(crate) fn parse(number: u64, stored: &'a [u8]) -> Result<StoredChange<'a>, KvError> {
         let damaged = |reason: &str| KvError::damaged(format!("change {number}"), reason);
-        let change = parse(stored).map_err(|_| damaged("it is too short"))?;
-        change.ok_or_else(|| damaged("its format is unknown to this version"))
+        let change = parse(stored).map_err(|_| damaged("its record is too short"))?;
+        change.ok_or_else(|| damaged("this build does not know its format"))
     }
 }
 

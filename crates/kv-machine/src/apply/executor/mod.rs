@@ -85,7 +85,7 @@ impl<'a> Executor<'a> {
     /// Starts an entry with this log time. Ends the sessions that have expired, in the order of their deadlines.
     pub(crate) fn begin_entry(&mut self, index: LogIndex, now: LogTime) {
         const PLACES: u64 = Batch::REQUESTS_MAX as u64;
-        assert!(index.0 < u64::MAX / PLACES, "the log has {index} entries, too many to count their requests");
+        assert!(index.0 < u64::MAX / PLACES, "the log has {index} entries, too many to number their requests");
         (self.now, self.next_place) = (now, index.0 * PLACES);
         (self.ended_records, self.result_bytes, self.written_bytes) = (0, 0, 0);
         while self.may_end_session()

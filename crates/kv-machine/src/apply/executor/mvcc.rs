@@ -20,7 +20,7 @@ impl From<OpError> for ExecuteError {
         match error {
             OpError::Rejected(rejection) => rejection.into(),
             // Only this thread removes records.
-            OpError::Read(ReadError::Removed) => KvError::damaged("an item", error).into(),
+            OpError::Read(ReadError::Removed) => KvError::damaged("a stored item", error).into(),
             OpError::Read(ReadError::Failed(error)) => error.into(),
         }
     }

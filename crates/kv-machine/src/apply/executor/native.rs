@@ -85,7 +85,7 @@ impl Executor<'_> {
                 self.overlay.stage_delete(key.0, before.owner);
                 return Ok(OperationResult::Deleted { deleted: true });
             }
-            Operation::Get { .. } | Operation::Scan { .. } => unreachable!("a read is not a write"),
+            Operation::Get { .. } | Operation::Scan { .. } => unreachable!("a read was staged as a write"),
         };
         let value_bytes = start.as_ref().map_or(0, |start| start.len()) + value.len();
         Quantity::ValueBytes.check(value_bytes, KvLimits::APPLIED.value_bytes_max)?;
