@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_covered_exactly_if_all_its_keys_have_the_prefix() {
+    fn a_range_is_covered_exactly_when_all_its_keys_have_the_prefix() {
         let mut keys = vec![Vec::new()];
         for at in 0..1 + 4 + 16 {
             let longer = [0, 1, 2, 0xff].map(|byte| [&keys[at][..], &[byte]].concat());

@@ -381,7 +381,7 @@ mod tests {
     use crate::{OperationResult, TxnReply};
 
     #[test]
-    fn a_transaction_survives_json_and_bincode() {
+    fn a_transaction_round_trips_through_json_and_bincode() {
         let body = json!({
             "compare": [
                 {"key": "aw==", "version": 3, "relation": "="},
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_message_cannot_take_much_memory() {
+    fn decoding_a_small_message_uses_bounded_memory() {
         let txn = |operations| Txn { then: vec![Operation::get(""); operations], ..Txn::new() };
         let read = |txns: Vec<Txn>| codec::decode::<Vec<Txn>>(&codec::encode(&txns).unwrap());
         assert!(read(vec![txn(1000); 10]).is_ok());

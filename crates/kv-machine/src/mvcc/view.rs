@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_has_each_item_of_its_revision_once_while_keys_change() {
+    fn a_range_visits_each_item_of_its_revision_once_while_keys_change() {
         const KEYS: usize = 4 * CHUNK_KEYS;
         let store = Store::open(crate::tables::any_tables::erase(Arc::new(MemoryTables::new()))).unwrap();
         (0..KEYS).for_each(|key| change(&mut store.write(), 2 * key, true));

@@ -35,22 +35,22 @@ fn machine_with(keys: usize) -> KvMachine {
 }
 
 #[test]
-fn halfway_through_a_long_write_a_reader_gets_the_facts_from_before_and_no_item() {
+fn during_a_long_write_a_reader_gets_the_earlier_summary_and_no_items() {
     let mut machine = machine_with(2);
     machine.bootstrap(Arc::default()).unwrap();
     let kv = machine.reader();
     kv.store.write().use_mvcc().client_urls.insert(NodeId(1), "url".into());
-    let facts = || {
+    let summary = || {
         let kv = kv.clone();
         returns(move || {
             let sizes = (kv.key_count(), kv.index_bytes(), kv.items_bytes());
             (kv.revision(), sizes, kv.auth(), kv.membership(), kv.uses_mvcc(), kv.client_urls(), kv.compacted())
         })
     };
-    let before = facts();
+    let before = summary();
     kv.store.write_long(|state| {
         state.push(Change { revision: 3, key: "0".into(), item: None }, 0);
-        assert_eq!(facts(), before);
+        assert_eq!(summary(), before);
         let (kv, range) = (kv.clone(), Op::Range(Range::new(KeyRange::key("1"))));
         assert!(returns(move || kv.get_recent(b"0").is_err() && kv.read_recent(&range).is_none()));
         state.push(Change { revision: 3, key: "1".into(), item: None }, 0);
@@ -82,7 +82,7 @@ fn a_reader_does_not_queue_behind_a_large_revision() {
 }
 
 #[test]
-fn a_put_is_not_quick_while_a_reader_has_the_sessions() {
+fn a_put_does_not_take_the_fast_path_while_a_reader_locks_the_sessions() {
     let machine = machine_with(0);
     assert!(machine.is_quick(&put(0)));
     let kv = machine.reader();
@@ -91,7 +91,7 @@ fn a_put_is_not_quick_while_a_reader_has_the_sessions() {
 }
 
 #[test]
-fn small_recent_changes_stay_within_their_memory() {
+fn small_recent_changes_stay_within_the_memory_limit() {
     const BYTES_MAX: usize = 10_000;
     let mut machine = machine_with(1000);
     machine.limit_recent_changes(BYTES_MAX);

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_the_keys_of_a_lease_is_bounded() {
+    fn the_total_key_size_of_a_lease_is_bounded() {
         let half = |byte| Bytes::from(vec![byte; LEASE_KEY_BYTES_MAX / 2]);
         let mut leases = with_keys([half(0), half(1)]);
         assert_eq!(leases.check_attach(ID), Err(Rejection::LeaseFull { keys: 2 }));
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn skipping_prefixes_finds_what_a_look_at_each_key_finds() {
+    fn skipping_prefixes_gives_the_same_result_as_checking_each_key() {
         let names: [&[u8]; 6] = [b"", b"a", b"ab", b"a\xff", b"b", b"\xff"];
         let subset = |bits: usize| (0..6).filter(move |at| bits >> at & 1 == 1).map(|at| Bytes::from(names[at]));
         for (keys, prefixes) in (0..64 * 64).map(|bits| (subset(bits / 64), subset(bits % 64))) {

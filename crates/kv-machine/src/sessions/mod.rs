@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_may_use_its_share_when_all_together_are_full() {
+    fn a_session_may_use_its_share_when_the_total_limit_is_reached() {
         let now = LogTime::default();
         let mut sessions = Sessions { reply_bytes: SESSIONS_REPLY_BYTES_MAX, ..Sessions::default() };
         let (small, reply) =
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_never_counts_more_than_its_estimate() {
+    fn a_reply_is_never_charged_more_than_its_estimate() {
         assert!(reply_bytes(&found(KvLimits::APPLIED.value_bytes_max)) <= reply_bytes_max(&read()));
     }
 }

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_was_not_replaced_is_kept_until_its_successor_has_left_too() {
+    fn an_evicted_current_item_is_kept_until_its_successor_is_evicted_too() {
         let mut log = of_changes(250);
         // 1 and 2 write a key each, 3 replaces 2, and 5 deletes the key of 1.
         for (number, has_long_value, replaced) in
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn items_are_removed_many_at_a_time_but_not_all_at_once() {
+    fn obsolete_items_are_removed_in_large_but_bounded_batches() {
         let mut log = of_changes(1_000_000);
         let mut removed = Vec::new();
         for number in 1..=60_000_u64 {

@@ -129,7 +129,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_behaves_like_an_ordered_map(
+        fn the_index_behaves_like_an_ordered_map(
             changes in proptest::collection::vec((key(), any::<Option<u8>>()), 1..60),
             sorted_at in 0_usize..60,
             start in key(),

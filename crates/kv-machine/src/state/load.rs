@@ -91,7 +91,7 @@ mod tests {
     use crate::tables::record::ChangeWriter;
 
     #[test]
-    fn two_threads_keep_the_order_and_report_damage() {
+    fn loading_on_two_threads_keeps_the_order_and_reports_damage() {
         let (tables, mut batch, count) = (MemoryTables::default(), TableBatch::default(), 2 * BATCH_CHANGES as u64 + 1);
         for number in 1..=count {
             let change = Change { revision: number, key: "key".into(), item: None };

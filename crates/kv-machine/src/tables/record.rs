@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_survives_encoding_and_a_truncated_or_unknown_one_is_an_error() {
+    fn a_change_round_trips_and_a_truncated_or_unknown_record_is_an_error() {
         let item = Item { value: "value".into(), version: 3, create_revision: 5, mod_revision: 9, session: None };
         let ephemeral = Item { session: Some(SessionId(u128::MAX - 7)), ..item.clone() };
         for item in [Some(item), Some(ephemeral), None] {

@@ -23,7 +23,7 @@ fn allowed_put(kv: &TestKv) -> Bytes {
 }
 
 #[test]
-fn an_entry_that_other_users_have_allowed_is_void() {
+fn an_entry_authorized_against_another_version_of_the_users_is_void() {
     let mut kv = TestKv::new();
     let before_enabling = allowed_put(&kv);
     change(&mut kv, AuthChange::SetEnabled(true));
@@ -37,7 +37,7 @@ fn an_entry_that_other_users_have_allowed_is_void() {
 }
 
 #[test]
-fn users_are_durable_at_once_and_survive_a_snapshot_and_a_restore() {
+fn users_are_durable_immediately_and_survive_a_snapshot_and_a_restore() {
     let mut kv = TestKv::with_memory((1 << 20, 1 << 20));
     change(&mut kv, add_user());
     assert_eq!(kv.machine.persisted().unwrap(), kv.applied_index());
@@ -66,7 +66,7 @@ fn the_digest_covers_the_users() {
 }
 
 #[test]
-fn a_build_without_users_reads_the_tables_only_until_the_first_change() {
+fn a_build_without_users_refuses_the_tables_after_the_first_user_change() {
     let read =
         |kv: &TestKv| codec::decode::<LogId>(&kv.tables.get(schema::META, schema::POSITION_KEY).unwrap().unwrap());
     let mut kv = TestKv::new();

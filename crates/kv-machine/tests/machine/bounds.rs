@@ -9,9 +9,9 @@ use kv_machine::{
 use crate::test_kv::{TestKv, append, data, entry, id, payload, put, tag, unconditional};
 
 /// A value that may grow by this many bytes.
-fn kv_with_long_value(room: usize) -> TestKv {
+fn kv_with_long_value(free_bytes: usize) -> TestKv {
     let mut kv = TestKv::new();
-    kv.put("long", &"x".repeat(KvLimits::APPLIED.value_bytes_max - room));
+    kv.put("long", &"x".repeat(KvLimits::APPLIED.value_bytes_max - free_bytes));
     kv
 }
 

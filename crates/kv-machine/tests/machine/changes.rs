@@ -122,7 +122,7 @@ fn a_page_may_end_within_a_revision() {
 }
 
 #[test]
-fn a_change_over_the_limit_of_bytes_is_announced_with_its_size() {
+fn a_change_over_the_byte_limit_is_reported_with_its_size() {
     let mut kv = one_slice();
     kv.put("large", &"x".repeat(5000));
     let small = ScanLimits { bytes_max: 4000, ..ALL };
@@ -162,7 +162,7 @@ fn a_watch_of_a_prefix_skips_other_keys() {
 }
 
 #[test]
-fn a_page_beyond_the_present_revision_is_empty() {
+fn a_page_beyond_the_current_revision_is_empty() {
     let kv = one_slice();
     assert_eq!(read(&kv, "", 5, ALL), page(Vec::new(), 5));
     assert_eq!(read(&kv, "", 9, ALL), page(Vec::new(), 9));
@@ -180,7 +180,7 @@ fn the_oldest_changes_are_removed_beyond_the_size_limit() {
         kv.machine.flush().unwrap();
         // Ten of 165 bytes, and a quarter more until files are discarded.
         let kept = kv.stored_changes();
-        // What a start finds is one segment.
+        // What recovery finds is one segment.
         assert!(kept <= 15 && (kept >= 11 || revision < 11 || (26..37).contains(&revision)), "{kept} at {revision}");
         assert_eq!(kv.stored_items(), 0, "each change was replaced before it left the log");
         if revision == 25 {
@@ -272,7 +272,7 @@ fn a_new_revision_is_reported_once_its_changes_are_readable() {
 }
 
 #[test]
-fn a_power_failure_takes_the_same_writes_from_data_and_change_log() {
+fn a_power_failure_loses_the_same_writes_in_the_data_and_the_change_log() {
     let mut kv = TestKv::new();
     for number in 1..=5 {
         kv.put("k", &number.to_string());

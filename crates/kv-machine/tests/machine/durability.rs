@@ -31,7 +31,7 @@ fn replay_after_a_power_failure_restores_the_same_tables() {
 }
 
 #[test]
-fn the_state_hash_follows_the_items_at_once_and_survives_a_restart() {
+fn the_state_hash_reflects_each_write_immediately_and_survives_a_restart() {
     let hash = |kv: &TestKv| kv.machine.applied().unwrap().state_hash;
     let [mut one, other] = ["a", "b"].map(|value| {
         let mut kv = TestKv::with_memory((usize::MAX, usize::MAX));
@@ -47,10 +47,10 @@ fn the_state_hash_follows_the_items_at_once_and_survives_a_restart() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// A start compares all items with their number and hash in the progress record, so it finds one that is missing, old
+    /// Recovery compares all items with their number and hash in the progress record, so it finds one that is missing, old
     /// or back after its deletion.
     #[test]
-    fn items_that_leave_the_change_log_survive_power_failures(
+    fn items_evicted_from_the_change_log_survive_power_failures(
         commands in proptest::collection::vec((0..6_u8, 0..8_usize), 1..80),
         failures in proptest::collection::vec((1..20_usize, 0..20_usize), 0..8),
         history_bytes in 0..1_500_u64,
@@ -103,7 +103,7 @@ fn the_persisted_index_lags_until_a_flush() {
 }
 
 #[test]
-fn changes_stay_in_memory_until_they_are_many_or_wanted() {
+fn changes_stay_in_memory_until_the_size_limit_or_an_explicit_write() {
     let mut kv = TestKv::with_memory((500, 0));
     let log = entries(&[put("k", "a", Expect::Any), append("k", "b", Expect::Any), put("l", "c", Expect::Any)]);
     kv.machine.apply(&log).unwrap();
@@ -117,7 +117,7 @@ fn changes_stay_in_memory_until_they_are_many_or_wanted() {
 
 #[test]
 #[should_panic(expected = "without a gap")]
-fn a_gap_between_entries_is_a_panic() {
+fn a_gap_between_entries_panics() {
     let _unreachable = TestKv::new().machine.apply(&[entry(2, Payload::Noop)]);
 }
 
@@ -219,7 +219,7 @@ fn a_damaged_or_missing_item_is_an_error_when_it_is_read_and_at_the_next_start()
 }
 
 #[test]
-fn a_read_while_a_snapshot_replaces_the_tables_can_be_repeated() {
+fn a_read_while_a_snapshot_replaces_the_tables_can_be_retried() {
     let mut kv = TestKv::new();
     kv.put("k", "a");
     let mut newer = TestKv::new();

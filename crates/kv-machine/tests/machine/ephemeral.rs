@@ -78,7 +78,7 @@ fn sessions_that_expire_at_one_entry_end_in_the_order_of_their_deadlines() {
 }
 
 #[test]
-fn a_session_without_keys_ends_without_a_revision() {
+fn ending_a_session_without_keys_creates_no_revision() {
     let mut kv = kv();
     kv.tick(kv.now() + 5_000);
     assert_eq!(kv.machine.revision(), 0);
@@ -162,7 +162,7 @@ fn a_session_owns_a_bounded_number_of_keys() {
 }
 
 #[test]
-fn expired_sessions_reject_requests_until_they_end() {
+fn expired_sessions_reject_requests_even_before_they_are_removed() {
     let mut kv = TestKv::new();
     let sessions = 5_000;
     for first in (0..sessions).step_by(1_000) {

@@ -56,7 +56,7 @@ fn two_leases() -> TestKv {
 }
 
 #[test]
-fn a_grant_needs_a_free_id_and_limits_the_time() {
+fn a_grant_needs_an_unused_id_and_clamps_the_time_to_live() {
     let mut kv = TestKv::new();
     assert_eq!(run(&mut kv, grant(1, u64::MAX)), Ok(Outcome::Lease { ttl_s: LEASE_TTL_S_MAX }));
     assert_eq!(kv.machine.tick_interval(), Some(Duration::from_millis(500)));
@@ -84,7 +84,7 @@ fn a_revoke_deletes_the_keys_in_order_at_one_revision() {
 }
 
 #[test]
-fn a_lease_ends_only_at_an_expire_after_its_deadline() {
+fn a_lease_expires_only_at_an_expire_command_after_its_deadline() {
     let mut kv = two_leases();
     kv.tick(10_001);
     assert!(kv.reader().lease_expiry().unwrap().is_due && kv.item("a").is_some());
@@ -110,7 +110,7 @@ fn leases_with_equal_deadlines_expire_in_the_order_of_their_unsigned_ids() {
 }
 
 #[test]
-fn any_other_ballot_gives_the_full_time() {
+fn any_change_of_ballot_restarts_the_time_to_live() {
     for round in [4, 6] {
         let mut kv = two_leases();
         assert_eq!(run_at(&mut kv, 30_000, [expire(round, 30_000)]), [-2, 1]);
@@ -120,12 +120,12 @@ fn any_other_ballot_gives_the_full_time() {
 }
 
 #[test]
-fn a_late_expire_ends_only_what_was_due_under_its_leader() {
+fn a_late_expire_command_removes_only_leases_that_were_due_when_it_was_proposed() {
     assert_eq!(run_at(&mut two_leases(), 30_000, [expire(5, 10_001)]), [-2]);
 }
 
 #[test]
-fn the_tables_have_the_whole_state_whenever_they_are_written() {
+fn lease_state_does_not_depend_on_when_the_tables_are_written() {
     let (mut restarted, mut lazy) = (TestKv::new(), TestKv::with_memory((usize::MAX, usize::MAX)));
     let start = [grant(1, 3), attach(1, ["a"]), grant(2, 2), expire(1, 0), attach(2, ["a", "b"]), renew(1)];
     for (second, command) in (0..).zip(start.into_iter().chain([expire(1, 6_000), grant(2, 9)])) {
@@ -148,7 +148,7 @@ fn a_restored_cluster_has_no_leases() {
 }
 
 #[test]
-fn native_writes_take_a_key_from_its_lease_and_a_lease_takes_one_from_its_session() {
+fn the_last_write_decides_whether_a_lease_or_a_session_owns_a_key() {
     let mut kv = two_leases();
     kv.open(7, 0);
     kv.put("a", "v");
@@ -171,7 +171,7 @@ fn a_lease_is_not_a_session() {
 }
 
 #[test]
-fn a_full_lease_ends_as_a_whole_and_leaves_the_others_to_the_next_entry() {
+fn a_full_lease_expires_atomically_and_defers_other_leases_to_the_next_entry() {
     let mut kv = TestKv::with_memory((usize::MAX, usize::MAX));
     run_at(&mut kv, 0, [expire(1, 0), grant(1, 2), grant(2, 3)]);
     run_at(&mut kv, 0, (0..LEASE_KEYS_MAX).step_by(16).map(|first| attach(1, first..first + 16)));

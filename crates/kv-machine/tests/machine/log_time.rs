@@ -81,7 +81,7 @@ fn a_session_that_is_kept_alive_survives_a_pause_of_the_leader_and_an_outage() {
 }
 
 #[test]
-fn an_abandoned_session_ends_although_the_leader_changes_every_second() {
+fn an_abandoned_session_expires_although_the_leader_changes_every_second() {
     for (ttl_ms, gap_ms) in [(1_000, 100), (5_000, 100), (5_000, 800), (60_000, 300)] {
         let mut nodes = Nodes::new(ttl_ms);
         while nodes.is_open() {
@@ -94,7 +94,7 @@ fn an_abandoned_session_ends_although_the_leader_changes_every_second() {
 }
 
 #[test]
-fn an_abandoned_session_ends_on_time_under_a_steady_leader() {
+fn an_abandoned_session_expires_on_time_under_a_stable_leader() {
     for ttl_ms in [1_000, 5_000, 60_000] {
         let mut nodes = Nodes::new(ttl_ms);
         nodes.run(ttl_ms);

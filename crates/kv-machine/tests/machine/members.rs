@@ -111,7 +111,7 @@ fn a_membership_entry_with_a_wrong_version_is_void() {
 }
 
 #[test]
-fn a_stop_sign_ends_the_era_if_it_names_the_present_members() {
+fn a_stop_sign_ends_the_era_if_it_names_the_current_members() {
     let mut kv = kv_with_changes(&[]);
     let stop_sign = |version, nodes: &[u64]| Payload::StopSign {
         id: RequestId::default(),
@@ -142,7 +142,7 @@ fn concurrent_changes_in_one_slice_apply_only_once() {
 }
 
 #[test]
-fn the_digest_covers_the_members_the_previous_ones_and_their_index() {
+fn the_digest_covers_the_latest_and_previous_members_and_their_index() {
     let same = |one: &[(u64, &[u64])], idle| {
         let mut kv = kv_with_changes(one);
         (0..idle).for_each(|_| drop(kv.apply_next(Payload::Noop)));

@@ -468,7 +468,7 @@ proptest! {
     }
 
     #[test]
-    fn commands_survive_their_encoding(command in command()) {
+    fn commands_round_trip_through_their_encoding(command in command()) {
         prop_assert_eq!(Batch::decode(&command.encode().unwrap()).unwrap().requests, [Request::from(command)]);
     }
 }

@@ -72,7 +72,7 @@ fn a_backup_with_old_items_among_the_changes_can_be_restored() {
 }
 
 #[test]
-fn a_backup_without_hash_can_be_restored() {
+fn a_backup_without_a_hash_can_be_restored() {
     check_restored(backup((LogIndex(20), LogTime { millis: 5 }, REVISION)));
 }
 

@@ -31,7 +31,7 @@ fn a_purge_removes_deleted_values_without_further_writes() {
 }
 
 proptest! {
-    /// A start compares all items with their number and hash in the progress record.
+    /// Recovery compares all items with their number and hash in the progress record.
     #[test]
     fn a_power_failure_during_a_purge_changes_no_item(
         steps in proptest::collection::vec((0..5_u8, 0..4_usize, any::<bool>()), 1..50),

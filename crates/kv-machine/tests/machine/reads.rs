@@ -35,7 +35,7 @@ fn a_range_that_ends_before_it_begins_is_empty() {
 }
 
 #[test]
-fn pages_have_no_gaps_and_the_last_has_no_more() {
+fn pages_have_no_gaps_and_the_last_page_reports_no_more_items() {
     let kv = fruit();
     let limits = ScanLimits { items_max: 2, ..ScanLimits::default() };
     let range = KeyRange::prefix("");
@@ -44,7 +44,7 @@ fn pages_have_no_gaps_and_the_last_has_no_more() {
 }
 
 #[test]
-fn a_page_bounded_in_bytes_has_at_least_one_item() {
+fn a_page_has_at_least_one_item_despite_the_byte_limit() {
     let limits = ScanLimits { bytes_max: 1, ..ScanLimits::default() };
     assert_eq!(keys_of(&fruit(), &KeyRange::prefix(""), limits), (vec!["apple".into()], true));
 }

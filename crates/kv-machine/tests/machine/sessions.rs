@@ -155,7 +155,7 @@ fn an_expired_session_never_executes_a_retry() {
 }
 
 #[test]
-fn a_run_of_no_ops_has_the_effect_of_its_entries() {
+fn a_run_of_no_ops_has_the_same_effect_as_separate_entries() {
     // The sessions need three entries to expire.
     for (count, has_expired) in [(2, true), (3, true), (100, true), (100, false)] {
         let [mut whole, mut one_by_one] = [TestKv::new(), TestKv::new()].map(|mut kv| {
@@ -443,7 +443,7 @@ fn a_slice_writes_each_reply_page_once() {
 }
 
 #[test]
-fn a_duplicate_transaction_returns_what_the_first_read() {
+fn a_duplicate_transaction_returns_the_original_results() {
     let mut kv = TestKv::new();
     kv.open(1, 60_000);
     let read = || unconditional(vec![Operation::get("k")]);
@@ -458,7 +458,7 @@ fn a_duplicate_transaction_returns_what_the_first_read() {
 }
 
 #[test]
-fn a_tag_survives_its_encoding() {
+fn a_session_tag_round_trips_through_its_encoding() {
     let tag = SessionTag { session: id(7), number: u64::MAX, acked_below: 1 };
     let batch = Batch { requests: vec![Request { session: Some(tag), command: put("k", "v", Expect::Any) }] };
     assert_eq!(Batch::decode(&batch.encode().unwrap()).unwrap(), batch);

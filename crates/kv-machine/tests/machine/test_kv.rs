@@ -19,7 +19,7 @@ use storage_memory::{MemorySnapshots, MemoryTables};
 pub(crate) struct TestKv {
     pub(crate) tables: Arc<MemoryTables>,
     pub(crate) machine: KvMachine,
-    /// The most bytes of changes that are not in the tables, and that stay in memory.
+    /// The limits on the unwritten changes and on the recent changes, in bytes.
     memory: (usize, usize),
     /// The log time of all entries; without it, one millisecond per entry.
     time: Option<u64>,

@@ -75,7 +75,7 @@ fn the_else_branch_runs_unless_all_comparisons_hold() {
 }
 
 #[test]
-fn a_transaction_is_one_revision() {
+fn a_transaction_creates_one_revision() {
     let mut kv = TestKv::new();
     kv.put("a", "1");
     kv.put("b", "1");

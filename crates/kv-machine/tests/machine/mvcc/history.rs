@@ -5,9 +5,9 @@ use kv_machine::{RESTORED_REVISIONS_SKIPPED, strip_cluster_state};
 use super::*;
 
 #[test]
-fn the_newer_half_of_the_log_has_all_previous_items_and_they_do_not_pile_up() {
+fn the_newer_half_of_the_log_keeps_all_previous_items_in_bounded_space() {
     // The log has 40 changes, so each item leaves it ten revisions after it was replaced.
-    // Each fills a segment, also after a start, which cuts the log as if it had the default size.
+    // Each fills a segment, also after a restart, which divides the log as if it had the default size.
     let (mut kv, value) = (TestKv::new(), "v".repeat(64 << 10));
     let read = |kv: &TestKv, revision| kv.reader().read(&range_at(revision)).unwrap().unwrap().outcome;
     let mut states = vec![read(&kv, 0); 2];
@@ -24,7 +24,7 @@ fn the_newer_half_of_the_log_has_all_previous_items_and_they_do_not_pile_up() {
 }
 
 #[test]
-fn a_key_that_is_written_often_moves_no_item() {
+fn a_frequently_written_key_moves_nothing_to_the_items_table() {
     let mut kv = TestKv::new();
     kv.machine.limit_change_log(2000);
     for _ in 0..100 {
@@ -34,7 +34,7 @@ fn a_key_that_is_written_often_moves_no_item() {
 }
 
 #[test]
-fn a_start_never_takes_an_older_item_for_a_dropped_one() {
+fn recovery_never_mistakes_an_older_item_for_a_dropped_previous_item() {
     for (deletes, distance) in [false, true].into_iter().flat_map(|deletes| (25..30).map(move |at| (deletes, at))) {
         // Without mvcc commands, as an older build has written them. The log has 20 changes.
         let mut kv = TestKv::new();
@@ -74,7 +74,7 @@ fn the_revisions_that_a_restore_skips_are_compacted() {
 }
 
 #[test]
-fn recent_reads_succeed_exactly_if_they_need_no_table() {
+fn recent_reads_succeed_exactly_when_the_data_is_in_memory() {
     for recent_bytes in [0, 1000] {
         let mut kv = TestKv::with_memory((0, recent_bytes));
         write(&mut kv, put("k", "1"));

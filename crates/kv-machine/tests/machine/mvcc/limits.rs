@@ -93,7 +93,7 @@ fn too_much_work_is_retryable_only_if_the_command_would_fit_alone() {
 }
 
 #[test]
-fn a_read_pays_for_the_changes_that_it_passes() {
+fn a_historical_read_is_charged_for_the_changes_that_it_scans() {
     let mut kv = TestKv::with_memory((1 << 20, 1 << 20));
     write(&mut kv, put("unchanged", "v"));
     kv.run_batch(vec![request(put("k", "v")); 4000]);

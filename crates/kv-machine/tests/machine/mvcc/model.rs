@@ -18,7 +18,7 @@ type Items = BTreeMap<Bytes, Item>;
 pub(super) struct Model {
     /// By revision.
     states: Vec<Items>,
-    /// With the changes of the present operation.
+    /// The items, including the changes of the current operation.
     items: Items,
     pub(super) events: Vec<Event>,
     pub(super) compacted: Option<u64>,

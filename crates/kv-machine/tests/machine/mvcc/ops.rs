@@ -58,7 +58,7 @@ fn a_nested_transaction_compares_the_old_state_and_reads_the_new_one() {
 }
 
 #[test]
-fn the_limit_follows_filters_and_sorting_and_the_count_precedes_them() {
+fn a_range_is_counted_then_filtered_then_sorted_then_limited() {
     let mut kv = TestKv::new();
     for key in 100..400 {
         write(&mut kv, put(&key.to_string(), &(key % 7).to_string()));
@@ -105,7 +105,7 @@ fn only_members_have_client_urls() {
 }
 
 #[test]
-fn the_first_command_durably_marks_the_tables_and_the_hash_and_later_puts_are_quick() {
+fn the_first_command_durably_marks_the_tables_and_the_hash_and_enables_the_fast_path() {
     let mut kv = TestKv::with_memory((1 << 20, 1 << 20));
     let at = |index, op| [entry(index, payload(kv_machine::Command::from(Command::Op(op)).encode().unwrap()))];
     let (first, mut older_build) = (at(1, put("k", "v")), kv.machine.applied().unwrap());

@@ -14,7 +14,7 @@ fn next_entry(kv: &TestKv, request: impl Into<Request>, millis: u64) -> [SharedE
 }
 
 #[test]
-fn most_small_puts_are_quick_and_none_of_these_writes_to_the_tables() {
+fn most_small_puts_take_the_fast_path_which_never_writes_to_the_tables() {
     let mut kv = TestKv::with_memory((8 << 10, 0));
     let mut quick = 0;
     for length in 0..300 {
@@ -28,7 +28,7 @@ fn most_small_puts_are_quick_and_none_of_these_writes_to_the_tables() {
 }
 
 #[test]
-fn commands_that_may_take_long_are_not_quick() {
+fn potentially_slow_commands_do_not_take_the_fast_path() {
     let kv = TestKv::with_memory((1 << 20, 0));
     for command in [
         put("key", &"v".repeat(8 << 10), Expect::Any),
@@ -41,7 +41,7 @@ fn commands_that_may_take_long_are_not_quick() {
 }
 
 #[test]
-fn a_put_is_not_quick_if_it_repeats_a_reply_or_a_session_expires() {
+fn a_put_does_not_take_the_fast_path_if_it_is_a_duplicate_or_a_session_expires() {
     let mut kv = TestKv::with_memory((1 << 20, 0));
     kv.open(1, 1_000);
     kv.request(tag(1, 1, 0), unconditional(vec![Operation::get("key")]));
