@@ -1,4 +1,5 @@
-//! Recognizes entries that take only microseconds to apply: a few small puts and deletes.
+//! Recognizes the entries that the driver may apply on its own thread, because they take only microseconds: a few small
+//! puts and deletes.
 //!
 //! Any other entry may take long, however small it is. An append or a transaction may read a value from the disk, an
 //! expiring session deletes its keys, and the reply to a duplicate may be megabytes long.

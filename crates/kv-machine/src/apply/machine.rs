@@ -153,7 +153,7 @@ impl KvMachine {
     pub fn bootstrap(&mut self, membership: Arc<Membership>) -> Result<(), KvError> {
         let initial = AppliedMembership::initial(membership);
         match &self.applied.membership {
-            Some(present) if *present == initial => return Ok(()),
+            Some(current) if *current == initial => return Ok(()),
             // Entries never have ballot zero, so this log has applied nothing yet.
             None if self.applied.position.ballot == Ballot::ZERO => {}
             _ => return Err(KvError::AlreadyBootstrapped),
@@ -242,15 +242,15 @@ impl KvMachine {
         }
         drop(state);
         self.store.tables.write(batch).map_err(KvError::tables)?;
-        let forgotten = self.store.write_long(|state| state.written(progress, self.recent_bytes_max));
-        drop(forgotten);
+        let evicted = self.store.write_long(|state| state.written(progress, self.recent_bytes_max));
+        drop(evicted);
         self.unwritten_bytes = 0;
-        self.discard_left(bytes)
+        self.discard_evicted(bytes)
     }
 
     /// Periodically discards the files of changes that were evicted from the change log, unless recovery from a power
     /// failure would still need them.
-    fn discard_left(&mut self, bytes: u64) -> Result<(), KvError> {
+    fn discard_evicted(&mut self, bytes: u64) -> Result<(), KvError> {
         if bytes - self.discarded_at_bytes <= self.store.read().change_log.bytes_max() / 4 {
             return Ok(());
         }

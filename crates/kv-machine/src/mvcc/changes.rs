@@ -76,8 +76,8 @@ pub(crate) fn read(
     let state = store.read();
     // Revisions start at 1.
     let from = ChangePosition { revision: from.revision.max(1), ..from }.max(state.first_revision().into());
-    let (present, end) = (state.revision, state.change_log.next_number());
-    if from.revision > present {
+    let (current, end) = (state.revision, state.change_log.next_number());
+    if from.revision > current {
         return Ok(Changes::Page { changes: Vec::new(), next: from, more: false, log_bytes: 0 });
     }
     let Some(segment) = state.change_log.segment_of(from.revision) else {
@@ -94,7 +94,7 @@ pub(crate) fn read(
             if page.stop.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
     }
-    page.finish(store, present)
+    page.finish(store, current)
 }
 
 /// Why a page ends before a change.
@@ -175,18 +175,18 @@ impl<'a> PageBuilder<'a> {
         ControlFlow::Continue(())
     }
 
-    /// Reads the long values, and builds the result. `present` is the revision at which the read began.
-    fn finish(self, store: &Store, present: u64) -> Result<Changes, ReadError> {
+    /// Reads the long values, and builds the result. `current` is the revision at which the read began.
+    fn finish(self, store: &Store, current: u64) -> Result<Changes, ReadError> {
         let PageBuilder { records, next, log_bytes, stop, reached, .. } = self;
         let changes: Vec<Change> = records.into_iter().map(|record| record.load(store)).collect::<Result<_, _>>()?;
         Ok(match (stop, reached) {
             (Some(Stop::Full { bytes }), _) if changes.is_empty() => Changes::TooLarge { bytes },
             (Some(Stop::Full { .. }), _) => Changes::Page { changes, next, more: true, log_bytes },
             (Some(Stop::Gap { revision }), None) => Changes::Compacted { first_revision: revision },
-            (_, None) => Changes::Compacted { first_revision: present + 1 },
+            (_, None) => Changes::Compacted { first_revision: current + 1 },
             // After a gap, the next page reports the missing revisions as compacted.
             (_, Some(reached)) => {
-                Changes::Page { changes, next: (reached + 1).into(), more: reached < present, log_bytes }
+                Changes::Page { changes, next: (reached + 1).into(), more: reached < current, log_bytes }
             }
         })
     }

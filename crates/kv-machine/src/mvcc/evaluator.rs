@@ -62,7 +62,7 @@ impl<'a, 's> Evaluator<'a, 's> {
             store,
             overlay,
             check_lease,
-            view: View::present(&state),
+            view: View::current(&state),
             compacted: state.compacted().unwrap_or(0),
             is_command: true,
             result: Budget { what: Quantity::ResultBytes, bytes: Cell::new(0), bytes_max: TXN_RESULT_BYTES_MAX },
@@ -162,8 +162,8 @@ impl<'a, 's> Evaluator<'a, 's> {
 
     fn put(&mut self, put: Put) -> Result<Outcome, OpError> {
         // `Op::check` guarantees that the key has no staged change.
-        let present = self.store.read().get(&put.key).cloned();
-        let before = present.as_ref().map(ItemMeta::from);
+        let indexed = self.store.read().get(&put.key).cloned();
+        let before = indexed.as_ref().map(ItemMeta::from);
         if before.is_none() && (put.value.is_none() || put.keeps_lease) {
             return Err(Rejection::KeyNotFound.into());
         }
@@ -173,8 +173,8 @@ impl<'a, 's> Evaluator<'a, 's> {
             (self.check_lease)(lease)?;
         }
         self.work.spend(put.key.len() + put.value.as_ref().map_or(0, |value| value.len()))?;
-        let previous = present.filter(|_| put.returns_previous || put.value.is_none());
-        let previous = previous.map(|present| self.load(&put.key, LazyItem::Stored(present))).transpose()?;
+        let previous = indexed.filter(|_| put.returns_previous || put.value.is_none());
+        let previous = previous.map(|indexed| self.load(&put.key, LazyItem::Stored(indexed))).transpose()?;
         let value = put.value.or_else(|| previous.as_ref().map(|item| item.value.clone())).unwrap_or_default();
         let previous = previous.filter(|_| put.returns_previous).map(|item| ScanItem { key: put.key.clone(), item });
         self.overlay.stage_put(put.key.0, before, value, owner, self.view.revision + 1);

@@ -20,10 +20,10 @@ pub(crate) fn read(history: &History<'_>, query: &EventQuery, compacted: u64) ->
     }
     let state = history.state()?;
     let mut revision = query.from_revision.max(state.first_revision());
-    let (present, end) = (state.revision, state.change_log.next_number());
+    let (current, end) = (state.revision, state.change_log.next_number());
     drop(state);
     let mut events = Vec::new();
-    if revision > present {
+    if revision > current {
         return Ok(EventPage { events, next_revision: revision });
     }
     let mut numbers = history.seek(revision)?..end;

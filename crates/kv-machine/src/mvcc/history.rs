@@ -18,7 +18,7 @@ use super::OpError;
 use super::view::LazyItem;
 use crate::error::KvError;
 use crate::state::store::{ReadError, Store};
-use crate::state::{Present, State};
+use crate::state::{IndexedItem, State};
 use crate::tables::any_tables::AnyTables;
 use crate::tables::read;
 use crate::tables::record::{StoredChange, StoredValue, number_in};
@@ -78,7 +78,7 @@ impl<'a> ChangeRef<'a> {
                     let item = stored.without_value(revision);
                     match stored.value {
                         StoredValue::Inline(value) => LazyItem::Loaded(Item { value: value.to_vec().into(), ..item }),
-                        long => LazyItem::Stored(Present::new(number, key, &item, long.hash(), long.len())),
+                        long => LazyItem::Stored(IndexedItem::new(number, key, &item, long.hash(), long.len())),
                     }
                 });
                 Record { number, revision, key: Bytes::copy_from_slice(key), item }

@@ -34,10 +34,10 @@ pub(crate) enum OpError {
     Read(#[from] ReadError),
 }
 
-/// Rejects a revision outside of `first_revision..=present`.
-pub(crate) fn check_revision(revision: i64, first_revision: u64, present: u64) -> Result<u64, Rejection> {
+/// Rejects a revision outside of `first_revision..=current`.
+pub(crate) fn check_revision(revision: i64, first_revision: u64, current: u64) -> Result<u64, Rejection> {
     match u64::try_from(revision) {
-        Ok(revision) if revision > present => Err(Rejection::FutureRevision),
+        Ok(revision) if revision > current => Err(Rejection::FutureRevision),
         Ok(revision) if revision >= first_revision => Ok(revision),
         _ => Err(Rejection::Compacted { first_revision }),
     }

@@ -13,7 +13,7 @@ use crate::sessions::Sessions;
 use crate::state::owner::Owner;
 use crate::state::scan::{Page, ScanLimits};
 use crate::state::store::Store;
-use crate::state::{Present, State};
+use crate::state::{IndexedItem, State};
 use crate::tables::record::change_bytes;
 
 /// The maximum number of changes in a revision for which the engine's thread may wait. Each change takes about a
@@ -36,10 +36,10 @@ impl From<&Item> for ItemMeta {
     }
 }
 
-impl From<&Present> for ItemMeta {
-    fn from(present: &Present) -> ItemMeta {
-        let Present { version, create_revision, mod_revision, .. } = *present;
-        ItemMeta { version, create_revision, mod_revision, owner: present.owner() }
+impl From<&IndexedItem> for ItemMeta {
+    fn from(indexed: &IndexedItem) -> ItemMeta {
+        let IndexedItem { version, create_revision, mod_revision, .. } = *indexed;
+        ItemMeta { version, create_revision, mod_revision, owner: indexed.owner() }
     }
 }
 

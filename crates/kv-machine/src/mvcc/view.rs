@@ -16,7 +16,7 @@ use super::overlay::ItemMeta;
 use crate::error::KvError;
 use crate::state::index_key::IndexKey;
 use crate::state::store::{ReadError, Store, locate};
-use crate::state::{Present, State};
+use crate::state::{IndexedItem, State};
 use crate::tables::record::item_hash;
 
 /// The maximum number of keys read at a time. The state machine waits meanwhile.
@@ -25,43 +25,43 @@ const CHUNK_KEYS: usize = 1024;
 /// An item whose value is read only if it is needed.
 pub(crate) enum LazyItem {
     Loaded(Item),
-    Stored(Present),
+    Stored(IndexedItem),
 }
 
 impl LazyItem {
     pub(super) fn meta(&self) -> ItemMeta {
         match self {
             LazyItem::Loaded(item) => item.into(),
-            LazyItem::Stored(present) => present.into(),
+            LazyItem::Stored(indexed) => indexed.into(),
         }
     }
 
     pub(super) fn value_bytes(&self) -> usize {
         match self {
             LazyItem::Loaded(item) => item.value.len(),
-            LazyItem::Stored(present) => present.value_bytes(),
+            LazyItem::Stored(indexed) => indexed.value_bytes(),
         }
     }
 
     pub(super) fn without_value(self) -> Item {
         match self {
             LazyItem::Loaded(item) => Item { value: Data::default(), ..item },
-            LazyItem::Stored(present) => present.with_value(Data::default()),
+            LazyItem::Stored(indexed) => indexed.with_value(Data::default()),
         }
     }
 
     pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         match self {
             LazyItem::Loaded(item) => item_hash(key, item, XxHash3_64::oneshot(&item.value)),
-            LazyItem::Stored(present) => present.hash,
+            LazyItem::Stored(indexed) => indexed.hash,
         }
     }
 
     pub(super) fn load(self, store: &Store, key: &[u8]) -> Result<Item, ReadError> {
         match self {
             LazyItem::Loaded(item) => Ok(item),
-            LazyItem::Stored(present) => {
-                let located = locate(&store.read(), &present);
+            LazyItem::Stored(indexed) => {
+                let located = locate(&store.read(), &indexed);
                 store.fetch(key, located)
             }
         }
@@ -89,7 +89,7 @@ struct Chunk {
 }
 
 impl View {
-    pub(crate) fn present(state: &State) -> View {
+    pub(crate) fn current(state: &State) -> View {
         View { revision: state.revision.max(1), next_number: state.change_log.next_number(), is_requested: false }
     }
 
@@ -114,10 +114,10 @@ impl View {
         let chunks = match keys.single_key() {
             Some(key) => {
                 let state = store.read();
-                let (present, next_number) = (state.get(key).cloned(), state.change_log.next_number());
+                let (indexed, next_number) = (state.get(key).cloned(), state.change_log.next_number());
                 drop(state);
-                if let Some(present) = present.filter(|present| present.number < self.next_number) {
-                    return visit(key, LazyItem::Stored(present)).map(|()| 0);
+                if let Some(indexed) = indexed.filter(|indexed| indexed.number < self.next_number) {
+                    return visit(key, LazyItem::Stored(indexed)).map(|()| 0);
                 }
                 vec![Chunk { end: None, next_number }]
             }
@@ -139,13 +139,13 @@ impl View {
                 let state = store.read();
                 let mut items = state.range(&rest);
                 let unchanged =
-                    items.by_ref().take(CHUNK_KEYS).filter(|(_, present)| present.number < self.next_number);
-                found.extend(unchanged.map(|(key, present)| (IndexKey::new(key), present.clone())));
+                    items.by_ref().take(CHUNK_KEYS).filter(|(_, indexed)| indexed.number < self.next_number);
+                found.extend(unchanged.map(|(key, indexed)| (IndexKey::new(key), indexed.clone())));
                 let end = items.next().map(|(key, _)| Data(Bytes::copy_from_slice(key)));
                 chunks.push(Chunk { end: end.clone(), next_number: state.change_log.next_number() });
                 end
             };
-            found.drain(..).try_for_each(|(key, present)| visit(key.as_bytes(), LazyItem::Stored(present)))?;
+            found.drain(..).try_for_each(|(key, indexed)| visit(key.as_bytes(), LazyItem::Stored(indexed)))?;
             let Some(end) = end else { return Ok(chunks) };
             rest.start = end;
         }
@@ -195,7 +195,7 @@ mod tests {
 
     fn change(state: &mut State, key: usize, exists: bool) {
         let (key, revision) = (key.to_be_bytes().to_vec(), state.revision + 1);
-        let before = state.get(&key).map(|present| (present.version + 1, present.create_revision));
+        let before = state.get(&key).map(|indexed| (indexed.version + 1, indexed.create_revision));
         let (version, create_revision) = before.unwrap_or((1, revision));
         let item = Item { value: Data::default(), version, create_revision, mod_revision: revision, session: None };
         if exists || before.is_some() {
@@ -208,7 +208,7 @@ mod tests {
         const KEYS: usize = 4 * CHUNK_KEYS;
         let store = Store::open(crate::tables::any_tables::erase(Arc::new(MemoryTables::new()))).unwrap();
         (0..KEYS).for_each(|key| change(&mut store.write(), 2 * key, true));
-        let (view, mut revisions) = (View::present(&store.read()), Vec::new());
+        let (view, mut revisions) = (View::current(&store.read()), Vec::new());
         let visited = view.for_each(&store, &KeyRange::default(), &mut |_, item| {
             revisions.push(item.meta().mod_revision);
             for step in [1237, 4999, 7919] {

@@ -35,14 +35,14 @@ impl KvReader {
         let key = range.keys.single_key()?;
         op.check(&KvLimits::APPLIED).ok()?;
         let state = self.store.try_read()?;
-        let present = state.get(key);
-        let item = match present.filter(|present| passes_filters(range, (*present).into())) {
-            Some(present) if range.keys_only => Some(present.with_value(Data::default())),
-            Some(present) => Some(state.recent_item(present)?.clone()),
+        let indexed = state.get(key);
+        let item = match indexed.filter(|indexed| passes_filters(range, (*indexed).into())) {
+            Some(indexed) if range.keys_only => Some(indexed.with_value(Data::default())),
+            Some(indexed) => Some(state.recent_item(indexed)?.clone()),
             None => None,
         };
         let items = item.map_or_else(Vec::new, |item| vec![ScanItem { key: key.clone(), item }]);
-        let outcome = Outcome::Range { items, more: false, count: present.is_some().into() };
+        let outcome = Outcome::Range { items, more: false, count: indexed.is_some().into() };
         Some(Reply { revision: state.revision.max(1), outcome })
     }
 
@@ -73,14 +73,14 @@ impl KvReader {
     pub fn hash_at(&self, revision: i64) -> Result<Result<u64, Rejection>, KvError> {
         self.repeat_if_removed(|| {
             let state = self.store.read();
-            let (present, (.., present_hash)) = (View::present(&state), state.counts());
-            if revision == 0 || u64::try_from(revision) == Ok(present.revision) {
-                return Ok(present_hash);
+            let (current, (.., current_hash)) = (View::current(&state), state.counts());
+            if revision == 0 || u64::try_from(revision) == Ok(current.revision) {
+                return Ok(current_hash);
             }
-            let revision = check_revision(revision, state.compacted().unwrap_or(0), present.revision)?;
+            let revision = check_revision(revision, state.compacted().unwrap_or(0), current.revision)?;
             drop(state);
             let mut hash = 0_u64;
-            present.rewind(&self.store, revision)?.for_each(&self.store, &KeyRange::default(), &mut |key, item| {
+            current.rewind(&self.store, revision)?.for_each(&self.store, &KeyRange::default(), &mut |key, item| {
                 hash = hash.wrapping_add(item.hash(key));
                 Ok(())
             })?;

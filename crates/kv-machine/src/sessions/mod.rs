@@ -102,7 +102,7 @@ pub(crate) enum RequestDedup {
     /// Execute the request, then pass its reply to [`Sessions::record`].
     Execute,
     /// Do not execute it; return this reply.
-    Answer(Reply),
+    Reply(Reply),
 }
 
 #[derive(Debug, Default)]
@@ -202,7 +202,7 @@ impl Sessions {
     /// Decides whether to execute a request. In any case, the request renews the session and acknowledges replies.
     pub(crate) fn check_request(&mut self, tag: &SessionTag, command: &Command, now: LogTime) -> RequestDedup {
         if !self.renew(tag.session, None, now) {
-            return RequestDedup::Answer(Reply::SessionExpired);
+            return RequestDedup::Reply(Reply::SessionExpired);
         }
         self.acknowledge(tag.session, tag.acked_below);
         self.check_duplicate(tag, command)
@@ -231,12 +231,12 @@ impl Sessions {
     }
 
     fn check_duplicate(&self, tag: &SessionTag, command: &Command) -> RequestDedup {
-        let Some(session) = self.open.get(&tag.session) else { return RequestDedup::Answer(Reply::SessionExpired) };
+        let Some(session) = self.open.get(&tag.session) else { return RequestDedup::Reply(Reply::SessionExpired) };
         if tag.number < session.head.acked_below {
-            return RequestDedup::Answer(Reply::Forgotten);
+            return RequestDedup::Reply(Reply::Forgotten);
         }
         if let Some(reply) = session.replies.get(&tag.number) {
-            return RequestDedup::Answer(reply.clone());
+            return RequestDedup::Reply(reply.clone());
         }
         let bytes = reply_bytes_max(command);
         let is_full =
@@ -248,10 +248,10 @@ impl Sessions {
         let kept = if is_first { 0 } else { session.reply_bytes };
         let has_share = kept + bytes <= SESSION_REPLY_BYTES_SHARE;
         if is_full && !is_first {
-            return RequestDedup::Answer(Reply::SessionFull { limit: SessionLimit::Replies });
+            return RequestDedup::Reply(Reply::SessionFull { limit: SessionLimit::Replies });
         }
         if all_are_full && !has_share {
-            return RequestDedup::Answer(Reply::SessionFull { limit: SessionLimit::RepliesOfAll });
+            return RequestDedup::Reply(Reply::SessionFull { limit: SessionLimit::RepliesOfAll });
         }
         RequestDedup::Execute
     }
@@ -379,7 +379,7 @@ mod tests {
     }
 
     fn is_full(outcome: RequestDedup) -> bool {
-        matches!(outcome, RequestDedup::Answer(Reply::SessionFull { .. }))
+        matches!(outcome, RequestDedup::Reply(Reply::SessionFull { .. }))
     }
 
     #[test]
@@ -400,8 +400,8 @@ mod tests {
                     kept += reply_bytes(&reply);
                     false
                 }
-                RequestDedup::Answer(answer) => {
-                    assert_eq!(answer, Reply::SessionFull { limit: SessionLimit::RepliesOfAll });
+                RequestDedup::Reply(rejection) => {
+                    assert_eq!(rejection, Reply::SessionFull { limit: SessionLimit::RepliesOfAll });
                     true
                 }
             }

@@ -55,7 +55,7 @@ pub(crate) struct Replaced {
 /// The changes evicted since the tables were last written. The next batch must include all of them: after a power
 /// failure, any remainder would be forgotten.
 #[derive(Debug, Default)]
-pub(crate) struct Left {
+pub(crate) struct Evicted {
     /// The numbers of the changes that move to the table `items`, in order.
     pub(crate) kept: Vec<u64>,
     /// The numbers of the other evicted changes that have a long value to remove.
@@ -71,7 +71,7 @@ impl Logged {
     const IS_DELETION: u64 = 2;
     const HAS_LONG_VALUE: u64 = 4;
     const BEFORE_HAS_LONG_VALUE: u64 = 8;
-    /// The previous change stays in the tables until this one leaves the log.
+    /// The previous change stays in the tables until this change is evicted.
     const KEEPS_BEFORE: u64 = 16;
     /// A change between the previous one and this one may have been dropped.
     const BEFORE_IS_UNCERTAIN: u64 = 32;
@@ -105,11 +105,11 @@ pub(crate) struct ChangeLog {
     keeps_previous: bool,
     /// From this number on, each change keeps its previous change. It is never before the start of the log.
     previous_from: u64,
-    left: Left,
+    evicted: Evicted,
     /// The changes to remove from the table `items`.
     obsolete: VecDeque<Replaced>,
-    /// The size of the changes that have left the log since the last removal began.
-    left_bytes: u64,
+    /// The size of the changes that were evicted since the last removal began.
+    evicted_bytes: u64,
     is_removing: bool,
 }
 
@@ -123,9 +123,9 @@ impl ChangeLog {
             end: start,
             keeps_previous: false,
             previous_from: start.number,
-            left: Left::default(),
+            evicted: Evicted::default(),
             obsolete: VecDeque::new(),
-            left_bytes: 0,
+            evicted_bytes: 0,
             is_removing: false,
         }
     }
@@ -258,50 +258,50 @@ impl ChangeLog {
             }
         }
         self.is_removing = !self.obsolete.is_empty();
-        has_trimmed || self.is_removing || !self.left.kept.is_empty()
+        has_trimmed || self.is_removing || !self.evicted.kept.is_empty()
     }
 
     fn trim_to(&mut self, bytes_max: u64, after_large_bytes_min: u64, keep_from: u64) {
         // Evict changes faster than they are added, or the log would stay too large.
-        let left_max = (MOVED_PER_BATCH_MAX as u64).max(2 * (self.end.number - keep_from));
+        let moved_max = (MOVED_PER_BATCH_MAX as u64).max(2 * (self.end.number - keep_from));
         while let [Some(first), Some(second)] = [0, 1].map(|at| self.segments.get(at).copied())
             && second.number <= keep_from
-            && (self.left.kept.len() as u64) < left_max
+            && (self.evicted.kept.len() as u64) < moved_max
             && self.end.bytes_before - first.bytes_before > bytes_max
             && (second.bytes_before - first.bytes_before < LARGE_SEGMENT_BYTES
                 || self.end.bytes_before - second.bytes_before >= after_large_bytes_min)
         {
             self.release_previous(second.number);
-            self.left_bytes += second.bytes_before - first.bytes_before;
+            self.evicted_bytes += second.bytes_before - first.bytes_before;
             for number in first.number..second.number {
                 if let Some(logged) = self.logged.pop_front() {
-                    self.leave(number, logged);
+                    self.evict(number, logged);
                 }
             }
             self.segments.pop_front();
         }
     }
 
-    fn leave(&mut self, number: u64, logged: Logged) {
+    fn evict(&mut self, number: u64, logged: Logged) {
         // Queue the previous item first. If a deletion were removed before the item that it deleted, a power failure in
         // between would bring the item back.
         self.obsolete.extend(logged.before());
         if !logged.has(Logged::IS_REPLACED) {
-            self.left.kept.push(number);
+            self.evicted.kept.push(number);
             self.obsolete.extend(logged.has(Logged::IS_DELETION).then_some(Replaced { number, has_long_value: false }));
         } else if logged.has(Logged::HAS_LONG_VALUE) {
-            self.left.long_values.push(number);
+            self.evicted.long_values.push(number);
         }
     }
 
-    pub(crate) fn take_left(&mut self) -> Left {
-        std::mem::take(&mut self.left)
+    pub(crate) fn take_evicted(&mut self) -> Evicted {
+        std::mem::take(&mut self.evicted)
     }
 
     /// Returns the changes to remove from the table `items` now, in a batch that already has `added` changes.
     pub(crate) fn take_obsolete(&mut self, added: usize) -> Vec<Replaced> {
-        if !self.is_removing && self.left_bytes > self.bytes_max / 2 {
-            (self.is_removing, self.left_bytes) = (true, 0);
+        if !self.is_removing && self.evicted_bytes > self.bytes_max / 2 {
+            (self.is_removing, self.evicted_bytes) = (true, 0);
         }
         if !self.is_removing {
             return Vec::new();
@@ -361,14 +361,14 @@ mod tests {
             log.push(number, 100, has_long_value, replaced);
             log.trim(number);
         }
-        let Left { kept, long_values } = log.take_left();
+        let Evicted { kept, long_values } = log.take_evicted();
         assert_eq!((kept, long_values, obsolete(&log), log.start().number), (vec![1], vec![2], vec![], 3));
         log.push(5, 100, None, change(1));
         for number in 6..8 {
             log.push(number, 100, Some(false), None);
             log.trim(number);
         }
-        assert_eq!((log.take_left().kept, obsolete(&log)), (vec![3, 4, 5], vec![1, 5]));
+        assert_eq!((log.take_evicted().kept, obsolete(&log)), (vec![3, 4, 5], vec![1, 5]));
         assert_eq!((log.start().number, log.segment_of(5)), (6, None));
         assert_eq!(log.segment_of(6).unwrap().number, 6);
         log.limit(0);
@@ -402,7 +402,7 @@ mod tests {
                 number.checked_sub(12_000).filter(|before| *before > 0).and_then(change),
             );
             log.trim(number);
-            log.take_left();
+            log.take_evicted();
             removed.push(log.take_obsolete(1).len());
         }
         let batches: Vec<&usize> = removed.iter().filter(|count| **count > 0).collect();
@@ -421,7 +421,7 @@ mod tests {
         while log.start().number < 28_000 {
             // The tables are not written after each entry.
             (0..3).for_each(|_| log.trim(30_000));
-            let kept = log.take_left().kept.len();
+            let kept = log.take_evicted().kept.len();
             assert!((1..2 * MOVED_PER_BATCH_MAX).contains(&kept), "{kept}");
             steps += 1;
         }

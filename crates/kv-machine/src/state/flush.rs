@@ -1,11 +1,12 @@
-//! The part of a batch that contains changes and items; see [`change_log`](crate::state::change_log).
+//! Flushes changes to the tables: adds the new changes to a batch, and moves or deletes the records that the
+//! [change log](super::change_log) has evicted.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use consensus_api::TableBatch;
 
-use super::change_log::{Left, Replaced};
+use super::change_log::{Evicted, Replaced};
 use super::store::{ReadError, Store};
 use crate::error::KvError;
 use crate::tables::any_tables::AnyTables;
@@ -16,7 +17,7 @@ use crate::tables::schema::{CHANGES, ITEMS, VALUES};
 /// Adds the unwritten changes to the batch, moves the items that were evicted from the change log, and removes obsolete
 /// items.
 pub(crate) fn add(store: &Store, batch: &mut TableBatch) -> Result<(), KvError> {
-    let Left { kept, long_values } = store.write().change_log.take_left();
+    let Evicted { kept, long_values } = store.write().change_log.take_evicted();
     let written = store.read().written_progress().changes;
     let (in_tables, in_memory) = kept.split_at(kept.partition_point(|number| *number <= written));
     move_items(&*store.tables, in_tables, batch)?;

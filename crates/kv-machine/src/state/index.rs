@@ -65,8 +65,8 @@ impl<V> Index<V> {
     /// Returns the previous value.
     pub(crate) fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
         let table = &mut self.tables[table(key)];
-        if let Some(present) = table.get_mut(key) {
-            return Some(std::mem::replace(present, value));
+        if let Some(current) = table.get_mut(key) {
+            return Some(std::mem::replace(current, value));
         }
         self.len += 1;
         self.key_bytes += IndexKey::heap_bytes(key);

@@ -8,7 +8,7 @@ use std::sync::mpsc::sync_channel;
 
 use consensus_api::{Table, TableRead};
 
-use super::Present;
+use super::IndexedItem;
 use super::index_key::IndexKey;
 use crate::error::KvError;
 use crate::tables::read;
@@ -26,7 +26,7 @@ pub(crate) struct ScannedChange {
     pub(crate) revision: u64,
     pub(crate) key: IndexKey,
     /// `None` if the key was deleted.
-    pub(crate) present: Option<Present>,
+    pub(crate) indexed: Option<IndexedItem>,
 }
 
 /// Visits the table `items` and then the change log, which begins at number `log_start`, in order. `keys` is an
@@ -73,11 +73,11 @@ fn scan(
 
 fn parse(table: Table, number: u64, stored: &[u8]) -> Result<ScannedChange, KvError> {
     let StoredChange { revision, key, item } = StoredChange::parse(number, stored)?;
-    let present = item.map(|stored| {
+    let indexed = item.map(|stored| {
         let item = stored.without_value(revision);
-        Present::new(number, key, &item, stored.value.hash(), stored.value.len())
+        IndexedItem::new(number, key, &item, stored.value.hash(), stored.value.len())
     });
-    Ok(ScannedChange { table, number, revision, key: IndexKey::new(key), present })
+    Ok(ScannedChange { table, number, revision, key: IndexKey::new(key), indexed })
 }
 
 #[cfg(test)]

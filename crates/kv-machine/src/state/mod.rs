@@ -41,9 +41,9 @@ const RECENT_CHANGE_BYTES: usize = size_of::<Change>();
 /// The list of recent changes never shrinks below this.
 const RECENT_CAPACITY_MIN: usize = 1 << 15;
 
-/// The current item of a key, without its value.
+/// An item as the index holds it: without its value, but with the number of the change that has the value.
 #[derive(Clone, Debug)]
-pub(crate) struct Present {
+pub(crate) struct IndexedItem {
     /// The number of the change that wrote it.
     pub(crate) number: u64,
     pub(crate) version: u64,
@@ -56,9 +56,9 @@ pub(crate) struct Present {
     value_bytes: u32,
 }
 
-impl Present {
-    pub(crate) fn new(number: u64, key: &[u8], item: &Item, value_hash: u64, value_bytes: usize) -> Present {
-        Present {
+impl IndexedItem {
+    pub(crate) fn new(number: u64, key: &[u8], item: &Item, value_hash: u64, value_bytes: usize) -> IndexedItem {
+        IndexedItem {
             number,
             version: item.version,
             create_revision: item.create_revision,
@@ -79,7 +79,7 @@ impl Present {
 
     /// Builds the item from the value that was read for it.
     pub(crate) fn with_value(&self, value: consensus_api::Data) -> Item {
-        let Present { version, create_revision, mod_revision, .. } = *self;
+        let IndexedItem { version, create_revision, mod_revision, .. } = *self;
         Item { value, version, create_revision, mod_revision, session: self.owner().map(Owner::to_stored) }
     }
 
@@ -107,7 +107,7 @@ pub(crate) struct State {
     pub(crate) membership: Option<AppliedMembership>,
     /// `None` until the first mvcc command.
     pub(crate) mvcc: Option<MvccState>,
-    items: Index<Present>,
+    items: Index<IndexedItem>,
     items_hash: u64,
     /// The size of the current items, as measured by [`change_bytes`].
     pub(crate) items_bytes: u64,
@@ -130,7 +130,7 @@ impl State {
         let expected = (progress.changes + 1, progress.keys, progress.items_hash);
         if found != expected {
             let reason = format!(
-                "the next change number, the key count and the hash are {found:?}, but the progress record has {expected:?}"
+                "the next change, the key count and the hash are {found:?}, but the progress record has {expected:?}"
             );
             return Err(KvError::damaged("the set of stored items", reason));
         }
@@ -170,13 +170,13 @@ impl State {
     }
 
     fn restore(&mut self, change: ScannedChange) {
-        let ScannedChange { table, number, revision, key, present } = change;
+        let ScannedChange { table, number, revision, key, indexed } = change;
         let key = key.as_bytes();
         if table == CHANGES {
-            self.log(revision, key, present);
+            self.log(revision, key, indexed);
         } else {
-            let is_deletion = present.is_none();
-            let replaced = self.replace(key, present);
+            let is_deletion = indexed.is_none();
+            let replaced = self.replace(key, indexed);
             self.change_log.restore_item(number, replaced, is_deletion);
         }
     }
@@ -215,27 +215,27 @@ impl State {
     pub(crate) fn push(&mut self, change: Change, value_hash: u64) {
         let Change { revision, key, item } = &change;
         let number = self.change_log.next_number();
-        let present = item.as_ref().map(|item| Present::new(number, key, item, value_hash, item.value.len()));
-        self.recent_bytes += RECENT_CHANGE_BYTES + self.log(*revision, key, present);
+        let indexed = item.as_ref().map(|item| IndexedItem::new(number, key, item, value_hash, item.value.len()));
+        self.recent_bytes += RECENT_CHANGE_BYTES + self.log(*revision, key, indexed);
         self.revision = *revision;
         self.recent.push_back(change);
     }
 
     /// Adds a change to the log and its item to the index. Returns the size of the change.
-    fn log(&mut self, revision: u64, key: &[u8], present: Option<Present>) -> usize {
-        let value_bytes = present.as_ref().map(Present::value_bytes);
+    fn log(&mut self, revision: u64, key: &[u8], indexed: Option<IndexedItem>) -> usize {
+        let value_bytes = indexed.as_ref().map(IndexedItem::value_bytes);
         let bytes = change_bytes(key, value_bytes.unwrap_or(0));
-        let replaced = self.replace(key, present);
+        let replaced = self.replace(key, indexed);
         self.change_log.push(revision, bytes, value_bytes.map(is_long), replaced);
         bytes
     }
 
-    fn replace(&mut self, key: &[u8], present: Option<Present>) -> Option<Replaced> {
-        let before = match present {
-            Some(present) => {
-                self.items_hash = self.items_hash.wrapping_add(present.hash);
-                self.items_bytes += change_bytes(key, present.value_bytes()) as u64;
-                self.items.insert(key, present)
+    fn replace(&mut self, key: &[u8], indexed: Option<IndexedItem>) -> Option<Replaced> {
+        let before = match indexed {
+            Some(indexed) => {
+                self.items_hash = self.items_hash.wrapping_add(indexed.hash);
+                self.items_bytes += change_bytes(key, indexed.value_bytes()) as u64;
+                self.items.insert(key, indexed)
             }
             None => self.items.remove(key),
         }?;
@@ -245,31 +245,31 @@ impl State {
     }
 
     /// Returns the table that holds the value of an item that is not recent.
-    pub(crate) fn table_of(&self, present: &Present) -> Table {
-        match present {
-            present if is_long(present.value_bytes()) => VALUES,
-            present if present.number < self.items_end => ITEMS,
+    pub(crate) fn table_of(&self, indexed: &IndexedItem) -> Table {
+        match indexed {
+            indexed if is_long(indexed.value_bytes()) => VALUES,
+            indexed if indexed.number < self.items_end => ITEMS,
             _ => CHANGES,
         }
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&Present> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&IndexedItem> {
         self.items.get(key)
     }
 
     /// Iterates over the current items of a range, in order.
-    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a Present)> {
+    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a IndexedItem)> {
         self.items.range(range)
     }
 
     /// Iterates over the keys that have an owner, in arbitrary order.
     pub(crate) fn owned_keys(&self) -> impl Iterator<Item = (&[u8], Owner)> {
-        self.items.iter().filter_map(|(key, present)| Some((key, present.owner()?)))
+        self.items.iter().filter_map(|(key, indexed)| Some((key, indexed.owner()?)))
     }
 
     /// Returns the item if its change is recent. Otherwise, the item is in the tables.
-    pub(crate) fn recent_item(&self, present: &Present) -> Option<&Item> {
-        self.recent_change(present.number)?.item.as_ref()
+    pub(crate) fn recent_item(&self, indexed: &IndexedItem) -> Option<&Item> {
+        self.recent_change(indexed.number)?.item.as_ref()
     }
 
     pub(crate) fn recent_change(&self, number: u64) -> Option<&Change> {
@@ -315,7 +315,7 @@ impl State {
     pub(crate) fn written(&mut self, progress: Progress, recent_bytes_max: usize) -> Vec<Change> {
         self.written = progress;
         self.items_end = self.change_log.start().number;
-        let mut forgotten = Vec::new();
+        let mut evicted = Vec::new();
         let mut last_revision = None;
         while let Some(change) = self.recent.front()
             // A revision is in memory as a whole or not at all.
@@ -324,13 +324,13 @@ impl State {
             last_revision = Some(change.revision);
             let value_bytes = change.item.as_ref().map_or(0, |item| item.value.len());
             self.recent_bytes -= RECENT_CHANGE_BYTES + change_bytes(&change.key, value_bytes);
-            forgotten.extend(self.recent.pop_front());
+            evicted.extend(self.recent.pop_front());
         }
         // Release the spare capacity that a large range delete leaves behind.
         if self.recent.capacity() / 4 > self.recent.len().max(RECENT_CAPACITY_MIN) {
             self.recent.shrink_to(RECENT_CAPACITY_MIN);
         }
-        forgotten
+        evicted
     }
 
     /// Returns the number of changes, the number of keys and the hash of the items, for the progress record.

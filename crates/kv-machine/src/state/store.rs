@@ -17,7 +17,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::scan::{Page, PageBuilder, ScanLimits};
 use super::summary::Summary;
-use super::{Present, State};
+use super::{IndexedItem, State};
 use crate::error::KvError;
 use crate::tables::any_tables::AnyTables;
 use crate::tables::read;
@@ -43,14 +43,14 @@ impl fmt::Debug for Store {
 /// An item, or the location of its value in the tables.
 pub(crate) enum Located {
     Here(Item),
-    InTable(Table, Present),
+    InTable(Table, IndexedItem),
 }
 
 impl Located {
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
             Located::Here(item) => item.value.len(),
-            Located::InTable(_, present) => present.value_bytes(),
+            Located::InTable(_, indexed) => indexed.value_bytes(),
         }
     }
 }
@@ -128,8 +128,8 @@ impl Store {
         self.repeat_if_removed(|| {
             let located = {
                 let state = self.read();
-                let Some(present) = state.get(key) else { return Ok(None) };
-                locate(&state, present)
+                let Some(indexed) = state.get(key) else { return Ok(None) };
+                locate(&state, indexed)
             };
             self.fetch(key, located).map(Some)
         })
@@ -138,8 +138,8 @@ impl Store {
     /// See [`KvReader::get_recent`](crate::KvReader::get_recent).
     pub(crate) fn get_recent(&self, key: &[u8]) -> Result<Option<Item>, usize> {
         let state = self.try_read().ok_or(KvLimits::APPLIED.value_bytes_max)?;
-        let Some(present) = state.get(key) else { return Ok(None) };
-        state.recent_item(present).cloned().map(Some).ok_or(present.value_bytes())
+        let Some(indexed) = state.get(key) else { return Ok(None) };
+        state.recent_item(indexed).cloned().map(Some).ok_or(indexed.value_bytes())
     }
 
     /// Returns the first items of the range, all as of one revision. `changed` overrides items of the range, and must
@@ -168,27 +168,27 @@ impl Store {
 
     /// Reads an item's value if it is not in memory.
     pub(crate) fn fetch(&self, key: &[u8], located: Located) -> Result<Item, ReadError> {
-        let (table, present) = match located {
+        let (table, indexed) = match located {
             Located::Here(item) => return Ok(item),
-            Located::InTable(table, present) => (table, present),
+            Located::InTable(table, indexed) => (table, indexed),
         };
-        let get = |table| self.tables.get(table, &present.number.to_be_bytes()).map_err(KvError::tables);
+        let get = |table| self.tables.get(table, &indexed.number.to_be_bytes()).map_err(KvError::tables);
         let stored = match get(table)? {
             // The change may have been evicted from the change log meanwhile, here or in a snapshot that replaces these
             // tables.
             None if table == CHANGES => get(ITEMS)?,
             stored => stored,
         };
-        self.item_in(key, &present, stored.ok_or(ReadError::Removed)?)
+        self.item_in(key, &indexed, stored.ok_or(ReadError::Removed)?)
     }
 
     /// Builds the item from its record. The record is the value itself if the value is long, and otherwise the change
     /// that wrote it.
-    fn item_in(&self, key: &[u8], present: &Present, stored: Bytes) -> Result<Item, ReadError> {
-        let number = present.number;
-        if is_long(present.value_bytes()) {
-            let is_whole = stored.len() == present.value_bytes();
-            return if is_whole { Ok(present.with_value(Data(stored))) } else { Err(ReadError::Removed) };
+    fn item_in(&self, key: &[u8], indexed: &IndexedItem, stored: Bytes) -> Result<Item, ReadError> {
+        let number = indexed.number;
+        if is_long(indexed.value_bytes()) {
+            let is_whole = stored.len() == indexed.value_bytes();
+            return if is_whole { Ok(indexed.with_value(Data(stored))) } else { Err(ReadError::Removed) };
         }
         let change = StoredChange::parse(number, &stored)?;
         if change.key != key {
@@ -198,7 +198,7 @@ impl Store {
             );
         }
         match change.item.map(|item| item.value) {
-            Some(StoredValue::Inline(value)) => Ok(present.with_value(Data(stored.slice_ref(value)))),
+            Some(StoredValue::Inline(value)) => Ok(indexed.with_value(Data(stored.slice_ref(value)))),
             Some(StoredValue::Long { .. }) | None => Err(ReadError::Removed),
         }
     }
@@ -235,7 +235,7 @@ impl Store {
 fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], page: &mut PageBuilder) {
     let mut changed = changed.iter().peekable();
     let here = |item: &Option<&Item>| item.map(|item| Located::Here(item.clone()));
-    for (key, present) in state.range(range) {
+    for (key, indexed) in state.range(range) {
         while let Some((changed, item)) = changed.next_if(|(changed, _)| changed[..] < *key) {
             if here(item).is_some_and(|item| page.offer(changed, item).is_break()) {
                 return;
@@ -243,7 +243,7 @@ fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], p
         }
         let found = match changed.next_if(|(changed, _)| changed[..] == *key) {
             Some((_, item)) => here(item),
-            None => Some(locate(state, present)),
+            None => Some(locate(state, indexed)),
         };
         if found.is_some_and(|found| page.offer(key, found).is_break()) {
             return;
@@ -255,10 +255,10 @@ fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], p
     });
 }
 
-pub(crate) fn locate(state: &State, present: &Present) -> Located {
-    match state.recent_item(present) {
+pub(crate) fn locate(state: &State, indexed: &IndexedItem) -> Located {
+    match state.recent_item(indexed) {
         Some(item) => Located::Here(item.clone()),
-        None => Located::InTable(state.table_of(present), present.clone()),
+        None => Located::InTable(state.table_of(indexed), indexed.clone()),
     }
 }
 

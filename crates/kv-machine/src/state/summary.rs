@@ -1,4 +1,4 @@
-//! The revision, sizes, users and members, which stay readable during a [long write](crate::state::store::Store::write_long).
+//! The revision, sizes, users and members, which stay readable during a [long write](super::store::Store::write_long).
 
 use std::borrow::Cow;
 use std::sync::Arc;

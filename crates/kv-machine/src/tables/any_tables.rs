@@ -1,7 +1,7 @@
-//! Tables of any store behind one type.
+//! Hides the tables of any store behind one type.
 //!
-//! The state machine and everything that reads it are compiled once this way, and not again for each store and program. The
-//! extra virtual call is negligible beside a read or write of the tables.
+//! The state machine and everything that reads it are compiled once this way, and not again for each store and program.
+//! The extra virtual call is negligible beside a read or write of the tables.
 
 use std::error::Error;
 use std::ops::Deref;

@@ -47,8 +47,8 @@ fn the_state_hash_reflects_each_write_immediately_and_survives_a_restart() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// Recovery compares all items with their number and hash in the progress record, so it finds one that is missing, old
-    /// or back after its deletion.
+    /// Recovery compares all items with their number and hash in the progress record, so it finds an item that is
+    /// missing, stale or back after its deletion.
     #[test]
     fn items_evicted_from_the_change_log_survive_power_failures(
         commands in proptest::collection::vec((0..6_u8, 0..8_usize), 1..80),

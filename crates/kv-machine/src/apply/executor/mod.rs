@@ -185,7 +185,7 @@ impl<'a> Executor<'a> {
     fn execute_once(&mut self, command: Command, tag: &SessionTag) -> Result<Reply, KvError> {
         let reply = match self.sessions.check_request(tag, &command, self.now) {
             RequestDedup::Execute => self.execute(command, Some(tag.session))?,
-            RequestDedup::Answer(reply) => return Ok(self.repeat_reply(reply)),
+            RequestDedup::Reply(reply) => return Ok(self.repeat_reply(reply)),
         };
         // A retryable reply means that nothing was executed, so the client may retry under the same number.
         if !reply.is_retryable() {
