@@ -29,6 +29,7 @@ use bincode::{Decode, Encode};
 use crate::entry::{Data, SharedEntry};
 pub use crate::hard_state::{decode_ballot, encode_ballot};
 use crate::ids::{Ballot, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
+use crate::limits::Limits;
 use crate::log_store::{RecoveredLog, Write};
 use crate::membership::{AppliedMembership, Membership};
 use crate::options::{EngineOption, EngineOptions};
@@ -36,6 +37,7 @@ use crate::read_mode::ReadMode;
 use crate::record::Record;
 use crate::store::REPLACE_NODE;
 use crate::time::{LogTime, MonoTime};
+use crate::timing::Timing;
 use crate::transport::Lane;
 use crate::write_quorum::WriteQuorum;
 
@@ -123,100 +125,6 @@ impl EngineConfig {
     pub fn is_voter_in(&self, members: &Membership) -> bool {
         let is_known = |store| members.members.get(&self.node).is_none_or(|member| member.store == store);
         members.is_voter(self.node) && self.store.is_none_or(is_known)
-    }
-}
-
-/// Timeouts of the failure detector.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Timing {
-    /// How often a leader sends heartbeats.
-    pub heartbeat_interval: Duration,
-    /// The minimum time without a leader before a node campaigns. The actual timeout is random, from one to two times
-    /// this value.
-    pub election_timeout: Duration,
-    /// Enables pre-vote: before a campaign, a node asks the voters whether they would vote for it, so that a node that
-    /// returns from a partition does not disturb a working leader (Raft thesis §9.6; before Prepare in Multi-Paxos).
-    pub pre_vote: bool,
-    /// Enables check-quorum: a leader steps down if no quorum responds for an election timeout, and voters with an
-    /// active leader vote for no other node (Raft thesis §6.2).
-    pub check_quorum: bool,
-    /// Enables leases for reads. An earlier lease grant stays valid even if this is `None`
-    /// (`engine_core::lease`).
-    pub lease: Option<LeaseTiming>,
-}
-
-impl Timing {
-    /// Returns whether a leader without a quorum steps down. This is always true with leases: a leader without a quorum
-    /// loses its lease and could only delay its clients' reads.
-    pub fn checks_quorum(&self) -> bool {
-        self.check_quorum || self.lease.is_some()
-    }
-}
-
-/// The assumption behind leases (`engine_core::lease`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct LeaseTiming {
-    /// The maximum drift of a node's clock, in parts per million. Quartz clocks stay below 200; a clock that NTP
-    /// corrects may reach 1,000. The clock of a paused virtual machine may stop, which exceeds every bound.
-    pub clock_drift_ppm: u32,
-}
-
-impl Default for LeaseTiming {
-    fn default() -> LeaseTiming {
-        LeaseTiming { clock_drift_ppm: 10_000 }
-    }
-}
-
-impl Default for Timing {
-    fn default() -> Timing {
-        Timing {
-            heartbeat_interval: Duration::from_millis(50),
-            election_timeout: Duration::from_millis(500),
-            pre_vote: true,
-            check_quorum: true,
-            lease: None,
-        }
-    }
-}
-
-/// Bounds on memory and on messages in flight. Entries are measured with
-/// [`Entry::size_bytes`](crate::Entry::size_bytes).
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Limits {
-    /// The maximum size of the entries in one message. A single larger entry is sent alone.
-    pub message_bytes_max: usize,
-    /// The maximum size of a command, in bytes. It must fit in a frame of the transport, with some space left for the
-    /// rest of the message.
-    pub command_bytes_max: usize,
-    /// The maximum size of the entries that were sent to a peer and not acknowledged.
-    pub inflight_bytes_max: usize,
-    /// The maximum number of messages with entries that were sent to a peer and not acknowledged.
-    pub inflight_messages_max: usize,
-    /// The maximum number of entries that a leader has proposed and not committed.
-    pub uncommitted_entries_max: usize,
-    /// The maximum size of the entries that a leader has proposed and not committed.
-    pub uncommitted_bytes_max: usize,
-    /// The maximum size of the cache of recent entries.
-    pub cache_bytes_max: usize,
-    /// The maximum size of the committed entries that wait for the state machine.
-    pub unapplied_bytes_max: usize,
-    /// The maximum number of reads that wait for a read index.
-    pub reads_max: usize,
-}
-
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
-            message_bytes_max: 1 << 20,
-            command_bytes_max: 7 << 20,
-            inflight_bytes_max: 16 << 20,
-            inflight_messages_max: 1024,
-            uncommitted_entries_max: 4096,
-            uncommitted_bytes_max: 64 << 20,
-            cache_bytes_max: 96 << 20,
-            unapplied_bytes_max: 32 << 20,
-            reads_max: 65_536,
-        }
     }
 }
 

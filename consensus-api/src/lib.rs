@@ -41,6 +41,7 @@ pub mod entry;
 pub mod hard_state;
 pub mod identity;
 pub mod ids;
+pub mod limits;
 pub mod log_store;
 pub mod membership;
 pub mod membership_change;
@@ -56,18 +57,20 @@ pub mod state_machine;
 pub mod store;
 pub mod tables;
 pub mod time;
+pub mod timing;
 pub mod transport;
 pub mod write_quorum;
 
 pub use engine::{
-    Effects, Engine, EngineConfig, EngineError, EngineStatus, Input, LeaseTiming, Limits, LogId, LogRead, Outgoing,
-    ReadReady, Recovered, Rejected, Rejection, Role, RoleChange, SendSnapshot, Timing,
+    Effects, Engine, EngineConfig, EngineError, EngineStatus, Input, LogId, LogRead, Outgoing, ReadReady, Recovered,
+    Rejected, Rejection, Role, RoleChange, SendSnapshot,
 };
 pub use entries::Entries;
 pub use entry::{Data, Entry, Payload, SharedEntry};
 pub use hard_state::HardState;
 pub use identity::{InitialCluster, StoreIdent, StoreOwner};
 pub use ids::{Ballot, ClusterId, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
+pub use limits::Limits;
 pub use log_store::{LogStore, RecoveredLog, Write};
 pub use membership::{AppliedMembership, Member, Membership};
 pub use options::{AgreedOptions, EngineOption, EngineOptions, OptionError, OptionKind, OptionValue};
@@ -81,5 +84,6 @@ pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine};
 pub use store::{LogCounter, LogCounts, ReadApplied, Store, StoreCounts};
 pub use tables::{Table, TableBatch, TableRead, Tables};
 pub use time::{LogTime, MonoTime};
+pub use timing::{LeaseTiming, Timing};
 pub use transport::{Incoming, Lane, Transport};
 pub use write_quorum::WriteQuorum;

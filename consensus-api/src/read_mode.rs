@@ -10,7 +10,7 @@ pub enum ReadMode {
     #[default]
     Index,
     /// The leader responds immediately while it has a lease, and otherwise falls back to [`Index`](Self::Index). This
-    /// mode assumes that the clock drift is within [`LeaseTiming`](crate::engine::LeaseTiming).
+    /// mode assumes that the clock drift is within [`LeaseTiming`](crate::LeaseTiming).
     Lease,
     /// The read is an empty command in the log. This is the most expensive mode; it exists for comparison.
     Log,

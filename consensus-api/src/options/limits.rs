@@ -1,7 +1,7 @@
 //! The options that every `engine_core::ProtocolEngine` has. Each one overrides a field of [`Limits`].
 
 use super::{EngineOption, EngineOptions, OptionKind, OptionValue};
-use crate::engine::Limits;
+use crate::limits::Limits;
 
 /// Overrides [`Limits::uncommitted_entries_max`].
 pub const UNCOMMITTED_ENTRIES_MAX: EngineOption = count(
