@@ -6,8 +6,9 @@
 //!   records   7         │ 8, and 4094 more                   │ 4103
 //! ```
 //!
-//! Multi-Paxos proposes up to α no-ops for a membership change ("Paxos Made Simple" §3). The cost of a record does not
-//! depend on its length, so the change costs about as much as one entry.
+//! Multi-Paxos proposes up to α no-ops for a membership change ("Paxos Made Simple" §3). A run takes about as many
+//! bytes as one entry in a message, in the log store and in the cache. Some work is still done for each index: the log's
+//! hash covers every entry, and two lists of entry sizes have an element for each.
 
 use std::sync::Arc;
 
