@@ -77,14 +77,20 @@ fn configuration() -> impl Config {
 ///
 /// # Errors
 /// [`CodecError::TooLarge`] above [`VALUE_BYTES_MAX`], or [`CodecError::Invalid`] if the value's encoder fails.
+/// The contents of `out` are then unchanged.
 pub fn encode_into<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+    let start = out.len();
+    append_frame(value, out).inspect_err(|_| out.truncate(start))
+}
+
+/// Appends a frame, or a part of it if it fails.
+fn append_frame<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
     bincode::encode_into_std_write(value, out, configuration())
         .map_err(|error| CodecError::Invalid(error.to_string()))?;
     let payload = out.len() - start - HEADER_BYTES;
     if payload > VALUE_BYTES_MAX {
-        out.truncate(start);
         return Err(CodecError::TooLarge { bytes: payload });
     }
     let checksum = crc32fast::hash(&out[start + HEADER_BYTES..]);
@@ -177,6 +183,17 @@ mod tests {
         let bytes = encode(&value).expect("encodes");
         assert_eq!(encoded_bytes(&value), Ok(bytes.len()));
         assert_eq!(decode::<(u64, String, Vec<u8>)>(&bytes), Ok(value));
+    }
+
+    #[test]
+    fn a_failed_encoder_leaves_the_buffer_unchanged() {
+        let mut buffer = encode(&1_u8).unwrap().to_vec();
+        let before = buffer.clone();
+        // A cell cannot be encoded while it is mutably borrowed.
+        let cell = RefCell::new(3_u8);
+        let _borrowed = cell.borrow_mut();
+        assert!(matches!(encode_into(&(2_u8, &cell), &mut buffer), Err(CodecError::Invalid(_))));
+        assert_eq!(buffer, before);
     }
 
     #[test]
