@@ -8,6 +8,8 @@ use std::collections::VecDeque;
 
 use consensus_api::{Entries, LogIndex, Record, SharedEntry};
 
+use crate::record_list::split_before;
+
 /// A cache of entries by index, which tracks their total size.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct EntryCache {
@@ -40,15 +42,6 @@ impl Segment {
         let guess = self.records.len().checked_sub((self.end.0 - index.0) as usize);
         let is_right = |at: &usize| self.records.get(*at).is_none_or(|record| record.first().index == index);
         guess.filter(is_right).unwrap_or_else(|| self.records.partition_point(|record| record.last_index() < index))
-    }
-
-    /// Ensures that no record contains both `index` and the index before it. Returns the position of the first record
-    /// from `index` on.
-    fn split_before(&mut self, index: LogIndex) -> usize {
-        let at = self.position(index);
-        let Some(rest) = self.records.get_mut(at).and_then(|run| run.split_off(index)) else { return at };
-        self.records.insert(at + 1, rest);
-        at + 1
     }
 }
 
@@ -100,8 +93,8 @@ impl EntryCache {
         let at = match self.find(index) {
             Ok(at) => {
                 let segment = &mut self.segments[at];
-                segment.split_before(index.next());
-                let position = segment.split_before(index);
+                split_before(&mut segment.records, index.next());
+                let position = split_before(&mut segment.records, index);
                 self.bytes -= std::mem::replace(&mut segment.records[position], entry.into()).size_bytes();
                 return;
             }
@@ -127,7 +120,7 @@ impl EntryCache {
     /// Removes every entry from `index` on.
     pub fn remove_from(&mut self, index: LogIndex) {
         while let Some(segment) = self.segments.last_mut().filter(|segment| segment.end > index) {
-            let keep = segment.split_before(index.max(segment.first));
+            let keep = split_before(&mut segment.records, index.max(segment.first));
             self.bytes -= segment.records.drain(keep..).map(|record| record.size_bytes()).sum::<usize>();
             segment.end = index;
             if keep == 0 {
@@ -143,7 +136,7 @@ impl EntryCache {
         let segment = self.segments.first_mut().filter(|segment| segment.first < end)?;
         if let Some(run) = segment.records.front().filter(|record| record.is_run()) {
             let count = bytes.div_ceil(run.first().size_bytes()).min(run.count());
-            segment.split_before(end.min(LogIndex(segment.first.0 + count as u64)));
+            split_before(&mut segment.records, end.min(LogIndex(segment.first.0 + count as u64)));
         }
         let record = segment.records.pop_front()?;
         segment.first = record.last_index().next();

@@ -31,6 +31,7 @@ pub mod probe;
 pub mod protocol_engine;
 pub mod quorum_reads;
 pub mod reads;
+mod record_list;
 pub mod sequential_log;
 pub mod switchable;
 

@@ -13,6 +13,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use consensus_api::{Entries, LogIndex, Record, SharedEntry, Write, WriteId};
 
+use crate::record_list::split_before;
+
 /// An engine's pending write and its writes in flight.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogWriter {
@@ -21,7 +23,7 @@ pub struct LogWriter {
     remove_from: Option<LogIndex>,
     // The pending entries are `received` followed by `puts`. `received` shares the list of a message that came first.
     received: Option<Entries>,
-    puts: Vec<Record>,
+    puts: VecDeque<Record>,
     // The writes in flight that contain entries, each with the first index.
     in_flight: VecDeque<(WriteId, LogIndex)>,
 }
@@ -40,26 +42,19 @@ impl LogWriter {
 
     #[inline]
     fn put_record(&mut self, record: Record) {
-        let last = self.puts.last().map(Record::last_index).or_else(|| self.received.as_ref()?.last_index());
+        let last = self.puts.back().map(Record::last_index).or_else(|| self.received.as_ref()?.last_index());
         if last.is_none_or(|last| last < record.first().index) {
-            return self.puts.push(record);
+            return self.puts.push_back(record);
         }
         self.put_anywhere(record);
     }
 
     fn put_anywhere(&mut self, record: Record) {
-        let (start, end) = (self.split_before(record.first().index), self.split_before(record.last_index().next()));
-        self.puts.splice(start..end, [record]);
-    }
-
-    /// Ensures that no pending record contains both `index` and the index before it. Returns the position of the first
-    /// record from `index` on.
-    fn split_before(&mut self, index: LogIndex) -> usize {
         self.copy_received();
-        let at = self.puts.partition_point(|put| put.last_index() < index);
-        let Some(rest) = self.puts.get_mut(at).and_then(|run| run.split_off(index)) else { return at };
-        self.puts.insert(at + 1, rest);
-        at + 1
+        let start = split_before(&mut self.puts, record.first().index);
+        let end = split_before(&mut self.puts, record.last_index().next());
+        self.puts.drain(start..end);
+        self.puts.insert(start, record);
     }
 
     /// Writes the entries of a message. If nothing else is pending, the write shares their list.
@@ -73,13 +68,14 @@ impl LogWriter {
 
     fn copy_received(&mut self) {
         if let Some(received) = self.received.take() {
-            self.puts.splice(..0, received.records());
+            self.puts = received.records().chain(self.puts.drain(..)).collect();
         }
     }
 
     /// Removes every entry from `index` on, including pending ones.
     pub fn remove_from(&mut self, index: LogIndex) {
-        let keep = self.split_before(index);
+        self.copy_received();
+        let keep = split_before(&mut self.puts, index);
         self.puts.truncate(keep);
         self.remove_from = Some(self.remove_from.map_or(index, |earlier| earlier.min(index)));
     }
@@ -103,7 +99,7 @@ impl LogWriter {
     #[inline]
     fn first_pending(&self) -> Option<LogIndex> {
         let received = self.received.as_ref().and_then(|received| received.first());
-        received.or(self.puts.first().map(Record::first)).map(|entry| entry.index)
+        received.or(self.puts.front().map(Record::first)).map(|entry| entry.index)
     }
 
     /// Returns the pending changes as one write, if there are any. `commit` is stored with them.
@@ -122,7 +118,10 @@ impl LogWriter {
             id: self.last_taken,
             hard_state: self.hard_state.take(),
             remove_from: self.remove_from.take(),
-            entries: self.received.take().unwrap_or_else(|| Entries::from_records(std::mem::take(&mut self.puts))),
+            entries: self
+                .received
+                .take()
+                .unwrap_or_else(|| Entries::from_records(std::mem::take(&mut self.puts).into())),
             commit: Some(commit),
         }
     }
