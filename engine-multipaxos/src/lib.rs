@@ -156,8 +156,6 @@ pub struct MultiPaxosProtocol {
     // When this node's grants to leaders before the current leader expire.
     earlier_grants_expire_at: MonoTime,
     quorum_reads: QuorumReads,
-    // The version of the latest configuration under which the reports of `quorum_reads` were collected.
-    quorum_reads_version: u64,
     catch_up: Option<CatchUp>,
     // The round of the last `LearnQuery`.
     learn_round: u64,

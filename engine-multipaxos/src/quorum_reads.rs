@@ -108,10 +108,7 @@ impl LogView for View<'_> {
 impl MultiPaxosProtocol {
     /// Serves reads that are ready, and sends queries for the others.
     pub(crate) fn run_quorum_reads(&mut self) {
-        let version = self.latest().version;
-        if std::mem::replace(&mut self.quorum_reads_version, version) != version {
-            self.quorum_reads.restart();
-        }
+        self.quorum_reads.observe_config(&self.log.configs().committed().latest);
         if self.quorum_reads.is_idle() {
             return;
         }
@@ -165,17 +162,9 @@ impl MultiPaxosProtocol {
         if (report.boot, report.round) != (self.config.boot, self.quorum_reads.round()) {
             return;
         }
-        if self.has_one_disk(from) {
-            self.quorum_reads.record_report(from, report.accepted_through);
-        }
+        let configs = [self.log.current_config(), &self.log.configs().committed().latest].map(AsRef::as_ref);
+        self.quorum_reads.record_report(from, report.accepted_through, configs);
         self.quorum_reads.record_commit(from, report.chosen_through);
-    }
-
-    /// Returns whether the active configurations name the same disk for the node. Otherwise the connection may lead to a
-    /// new disk, whose report must not count for the old disk.
-    fn has_one_disk(&self, node: NodeId) -> bool {
-        let members = self.current().members.get(&node).zip(self.latest().members.get(&node));
-        members.is_none_or(|(current, latest)| current.store == latest.store)
     }
 
     /// Returns the last slot that this node has accepted, or knows to be chosen without having accepted it.
@@ -215,7 +204,9 @@ mod tests {
         let (old, new) = (voters(&[1, 2, 3]), voters(&[4, 5, 6]));
         let answers = |given: &[(u64, u64)]| {
             let mut reads = QuorumReads::default();
-            given.iter().for_each(|(node, slot)| reads.record_report(NodeId(*node), LogIndex(*slot)));
+            for (node, slot) in given {
+                reads.record_report(NodeId(*node), LogIndex(*slot), [&old, &new]);
+            }
             reads
         };
         let unaware = View { config_known_through: LogIndex(11), ..view_of(&old) };

@@ -55,7 +55,6 @@ impl MultiPaxosProtocol {
             persisted: WriteId(0),
             round_seen: ballot.round.max(recovered.base.ballot.round),
             follower: FollowerState::default(),
-            quorum_reads_version: log.configs().committed().latest.version,
             log,
             role: RoleState::Follower { leader: None },
             detector: FailureDetector::new(&config.timing, config.seed, now),

@@ -129,8 +129,6 @@ pub struct RaftProtocol {
     // The lease grant that this node has given to leaders.
     lease_grant: LeaseGrant,
     quorum_reads: QuorumReads,
-    // The version of the committed configuration by which `quorum_reads` has counted its reports.
-    quorum_reads_version: u64,
     catch_up: CatchUp,
     log_reads: LogReads,
     output: ProtocolOutput<Message>,

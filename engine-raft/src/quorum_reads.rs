@@ -65,9 +65,7 @@ impl RaftProtocol {
     /// Serves reads that are ready, and sends queries for the others.
     pub(crate) fn run_quorum_reads(&mut self) {
         let committed = &self.log.configs().committed().latest;
-        if std::mem::replace(&mut self.quorum_reads_version, committed.version) != committed.version {
-            self.quorum_reads.restart();
-        }
+        self.quorum_reads.observe_config(committed);
         if self.quorum_reads.is_idle() {
             return;
         }
@@ -107,9 +105,11 @@ impl RaftProtocol {
 
     pub(crate) fn on_read_report(&mut self, from: NodeId, report: ReadReport) {
         self.catch_up.record_contact(from, self.now);
-        if (report.boot, report.round) == (self.config.boot, self.quorum_reads.round()) && self.has_one_disk(from) {
-            self.quorum_reads.record_report(from, self.committed_at_most(report.last));
-            self.quorum_reads.record_commit(from, report.commit);
+        if (report.boot, report.round) == (self.config.boot, self.quorum_reads.round()) {
+            let configs = self.log.configs().iter().map(AsRef::as_ref);
+            if self.quorum_reads.record_report(from, self.committed_at_most(report.last), configs) {
+                self.quorum_reads.record_commit(from, report.commit);
+            }
         }
     }
 
@@ -118,12 +118,5 @@ impl RaftProtocol {
         let commit = self.log.commit();
         let is_outdated = self.log.ballot_at(commit).is_some_and(|ballot| last.ballot.round < ballot.round);
         if is_outdated { commit } else { last.index }
-    }
-
-    /// Returns whether all configurations in the log name the same disk for the node. Otherwise the connection may lead
-    /// to a new disk, whose report must not count for the old disk.
-    fn has_one_disk(&self, node: NodeId) -> bool {
-        let mut stores = self.log.configs().iter().filter_map(|members| Some(members.members.get(&node)?.store));
-        stores.next().is_some_and(|first| stores.all(|store| store == first))
     }
 }

@@ -85,7 +85,6 @@ impl RaftProtocol {
                 now,
             ),
             quorum_reads: QuorumReads::default(),
-            quorum_reads_version: log.configs().committed().latest.version,
             catch_up: CatchUp::default(),
             log_reads: LogReads::default(),
             output: ProtocolOutput::default(),

@@ -41,6 +41,8 @@ pub trait LogView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct QuorumReads {
     round: u64,
+    // The version of the configuration under which the reports were collected.
+    config_version: u64,
     // When the current round's query was last sent; `None` if there is no current round.
     sent_at: Option<MonoTime>,
     // The reports of the current round.
@@ -117,9 +119,23 @@ impl QuorumReads {
 
     /// Records that the node holds no committed entry above `last`, in reply to the current round. The node's lowest
     /// report counts; otherwise a steady flow of writes could keep the round open.
-    pub fn record_report(&mut self, node: NodeId, last: LogIndex) {
-        let report = self.reports.entry(node).or_insert(last);
-        *report = last.min(*report);
+    ///
+    /// `configs` are the configurations that may be in effect. The report is ignored unless they name exactly one disk
+    /// for the node. Otherwise the connection may lead to a new disk, whose report must not count for the old disk.
+    /// Returns whether the report counts.
+    pub fn record_report<'a>(
+        &mut self,
+        node: NodeId,
+        last: LogIndex,
+        configs: impl IntoIterator<Item = &'a Membership>,
+    ) -> bool {
+        let mut stores = configs.into_iter().filter_map(|members| Some(members.members.get(&node)?.store));
+        let has_one_disk = stores.next().is_some_and(|first| stores.all(|store| store == first));
+        if has_one_disk {
+            let report = self.reports.entry(node).or_insert(last);
+            *report = last.min(*report);
+        }
+        has_one_disk
     }
 
     /// Records a node's commit index, for [`catch_up_source`](Self::catch_up_source).
@@ -139,11 +155,15 @@ impl QuorumReads {
         self.commits.remove(&node);
     }
 
-    /// Discards all reports and read indexes. Every batch waits for a new round.
-    pub fn restart(&mut self) {
+    /// Records the latest committed configuration; call this before each [`next_query`](Self::next_query). If the
+    /// configuration has changed, all reports and read indexes are discarded, and every batch waits for a new round.
+    pub fn observe_config(&mut self, committed: &Membership) {
+        if committed.version == self.config_version {
+            return;
+        }
         let indexed = self.indexed.drain(..).map(|(_, context)| context);
         let queued = indexed.chain(self.querying.drain(..)).chain(self.queued.drain(..)).collect();
-        *self = QuorumReads { round: self.round, queued, ..QuorumReads::default() };
+        *self = QuorumReads { round: self.round, config_version: committed.version, queued, ..QuorumReads::default() };
     }
 
     /// Returns the node from which to fetch the committed entries after `commit`, and its commit index. Picks `avoided`
@@ -244,15 +264,15 @@ mod tests {
         assert!(next_query(&mut reads, 10, false));
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.querying, [1], "one node is not a quorum");
-        reads.record_report(NodeId(2), LogIndex(12));
+        reads.record_report(NodeId(2), LogIndex(12), [&voters]);
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.indexed, [(LogIndex(12), 1)]);
-        reads.record_report(NodeId(3), LogIndex(9));
+        reads.record_report(NodeId(3), LogIndex(9), [&voters]);
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.indexed, [(LogIndex(10), 1)]);
         reads.push(2);
         assert!(next_query(&mut reads, 15, false));
-        reads.record_report(NodeId(2), LogIndex(14));
+        reads.record_report(NodeId(2), LogIndex(14), [&voters]);
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.indexed, [(LogIndex(10), 1), (LogIndex(15), 2)]);
         assert_eq!(reads.take_ready(&View { commit: LogIndex(12), members: &voters }).count(), 1);
@@ -264,10 +284,35 @@ mod tests {
         let mut reads = QuorumReads::default();
         reads.push(1);
         assert!(next_query(&mut reads, 10, false));
-        reads.record_report(NodeId(2), LogIndex(10));
+        reads.record_report(NodeId(2), LogIndex(10), [&voters]);
         reads.forget(NodeId(2));
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.querying, [1]);
+    }
+
+    #[test]
+    fn a_report_counts_only_if_the_configurations_name_one_disk_for_the_node() {
+        let (old, mut new) = (voters(&[1, 2, 3]), voters(&[1, 2, 4]));
+        new.members.entry(NodeId(2)).and_modify(|member| member.store = StoreId(2));
+        let mut reads = QuorumReads::default();
+        let counts = [1, 2, 3, 4, 5].map(|node| reads.record_report(NodeId(node), LogIndex(10), [&old, &new]));
+        assert_eq!(counts, [true, false, true, true, false]);
+        assert_eq!(reads.reports.into_keys().collect::<Vec<_>>(), [1, 3, 4].map(NodeId));
+    }
+
+    #[test]
+    fn only_a_new_configuration_restarts_the_reads() {
+        let voters = voters(&[1, 2, 3]);
+        let mut reads = QuorumReads::default();
+        reads.observe_config(&voters);
+        reads.push(1);
+        assert!(next_query(&mut reads, 10, false));
+        reads.record_report(NodeId(2), LogIndex(10), [&voters]);
+        reads.apply_reports(&view_of(&voters));
+        reads.observe_config(&voters);
+        assert_eq!(reads.indexed, [(LogIndex(10), 1)]);
+        reads.observe_config(&Membership { version: voters.version + 1, ..voters });
+        assert_eq!((reads.indexed.len(), reads.reports.len(), reads.queued), (0, 0, vec![1]));
     }
 
     #[test]
@@ -276,7 +321,7 @@ mod tests {
         let mut reads = QuorumReads::default();
         reads.push(1);
         assert!(reads.start_or_repeat((MonoTime::default(), Duration::from_millis(1)), None, false));
-        reads.record_report(NodeId(2), LogIndex(10));
+        reads.record_report(NodeId(2), LogIndex(10), [&voters]);
         reads.apply_reports(&view_of(&voters));
         assert_eq!(reads.querying, [1]);
         let later = MonoTime::from_micros(1000);
