@@ -264,7 +264,13 @@ impl MultiPaxosProtocol {
         self.renew_outdated_promise(from, chosen_through);
         let Some(catch_up) = self.catch_up.as_mut().filter(|catch_up| catch_up.source == from) else { return };
         match catch_up.requested.keys().next() {
-            Some(first) if *first > chosen_through => self.replace_source(),
+            Some(first) if *first > chosen_through => {
+                if catch_up.wanted == Wanted::Accepted {
+                    // Otherwise its promise would make this node request the same values again at once.
+                    self.renew_promise(from);
+                }
+                self.replace_source();
+            }
             _ => {
                 catch_up.is_silent = false;
                 catch_up.ask_timer.restart(self.now + self.config.timing.election_timeout);

@@ -143,8 +143,7 @@ impl MultiPaxosProtocol {
         let is_lost =
             leader.peers.get(&source).is_none_or(|progress| progress.is_inactive(self.now, &self.config.timing));
         if is_lost && leader.promises.has_promised(source) {
-            leader.promises.forget(source);
-            leader.promises.include(source, limit);
+            leader.promises.renew(source, limit);
             self.catch_up = None;
         }
     }

@@ -182,16 +182,20 @@ impl MultiPaxosProtocol {
     /// restart may lower its commit index. The old promise would never count, because no node may be able to send those
     /// slots as chosen.
     pub(crate) fn renew_outdated_promise(&mut self, acceptor: NodeId, chosen_through: LogIndex) {
-        let known = self.log.chosen_through();
+        let known = chosen_through.max(self.log.chosen_through());
+        if self.role.promises().is_some_and(|promises| promises.chosen_through(acceptor) > known) {
+            self.renew_promise(acceptor);
+        }
+    }
+
+    /// Drops the acceptor's promise and requests it again, if this node is collecting promises.
+    pub(crate) fn renew_promise(&mut self, acceptor: NodeId) {
         let first = match &self.role {
             RoleState::Leader(leader) => self.proposal_limit(leader),
-            _ => Some(known.next()),
+            _ => Some(self.log.chosen_through().next()),
         };
-        if let Some((promises, first)) = self.role.promises_mut().zip(first)
-            && promises.chosen_through(acceptor) > chosen_through.max(known)
-        {
-            promises.forget(acceptor);
-            promises.include(acceptor, first);
+        if let Some((promises, first)) = self.role.promises_mut().zip(first) {
+            promises.renew(acceptor, first);
         }
     }
 

@@ -82,6 +82,14 @@ impl PromiseSet {
         self.acceptors.remove(&acceptor);
     }
 
+    /// Drops this acceptor's promise, and collects it again for the slots from `from` on. The request is
+    /// [due](Self::due) an interval after the last page, because the acceptor may keep giving the same useless promise.
+    pub(crate) fn renew(&mut self, acceptor: NodeId, from: LogIndex) {
+        if let Some(report) = self.acceptors.get_mut(&acceptor) {
+            *report = Report { requested_at: report.requested_at, ..Report::from(from) };
+        }
+    }
+
     /// Drops incomplete promises: their slots have been proposed for since.
     pub(crate) fn forget_incomplete(&mut self) {
         self.acceptors.retain(|_, report| report.is_complete);

@@ -157,9 +157,29 @@ fn a_new_voter_that_has_lost_its_commit_index_is_asked_to_promise_again() {
     choose_through(&mut node, b, 4);
     node.sent();
     node.receive(4, learned_of(Vec::new(), 1));
+    node.tick(10);
     assert_eq!(prepares(&mut node), [(4, 5)]);
     node.receive(4, promise(b, 5, found, None, 1));
     assert_eq!(node.last(), 7);
+}
+
+/// Node 4 has compacted the values of its promise, and cannot send a snapshot.
+#[test]
+fn a_new_voter_that_refuses_its_values_is_asked_once_per_interval() {
+    for chosen in [7, 1] {
+        let (mut node, b) = leader_with_change(members(&[1, 4], &[]));
+        choose_through(&mut node, b, 4);
+        let found: Vec<_> = (5..=7).map(|slot| entry(slot, 0, 2)).collect();
+        for _ in 0..3 {
+            node.receive(4, without_values(promise(b, 5, found.clone(), None, chosen)));
+            node.sent();
+            node.receive(4, learned_of(Vec::new(), 0));
+            let is_request = |message: &Message| matches!(message, Message::Prepare(_) | Message::LearnRequest(_));
+            assert!(!node.sent_to(4).iter().any(is_request), "after a promise with {chosen} chosen slots");
+            node.tick(10);
+            assert_eq!(prepares(&mut node), [(4, 5)]);
+        }
+    }
 }
 
 #[test]
