@@ -8,9 +8,9 @@
 //!
 //! Every node stores the interval, since any node may become the leader.
 //!
-//! The log time goes at the pace of real time, and changes of leader do not stop it: a new leader continues from the
-//! latest timestamp in its log plus the time since it received that entry. Otherwise a cluster whose leaders change every
-//! second would never end a session.
+//! The log time advances at the rate of real time. A new leader continues from the latest timestamp in its log, and adds
+//! the time since it received that entry, within the two limits below. Otherwise a cluster whose leaders change every
+//! second might never expire a session.
 //!
 //! **No entry advances the log time by more than two intervals.** While the leader is paused, or while there is none,
 //! clients cannot renew what expires by the log time. If the whole gap counted, all of it would expire before the first
@@ -20,6 +20,12 @@
 //! The limit counts from the highest *committed* timestamp, because Multi-Paxos can choose an entry although the
 //! uncommitted entries before it are lost, including their renewals. So the log time is slower than real time while a commit
 //! takes more than two intervals. The timestamp of a removed entry does not count.
+//!
+//! **The log time advances by at most four times the time during which a leader accepts writes.** Outages may follow each
+//! other so closely that no client is heard in between: leaders crash right after their election, or a leader rejects
+//! writes during one failed transfer after another. Two intervals for each outage would add up without a bound. So a
+//! leader counts the preceding gap only as far as it has accepted writes since, and its first tick waits for a quarter of
+//! an interval.
 
 use std::time::Duration;
 
@@ -30,12 +36,14 @@ const PRECISION: Duration = Duration::from_millis(1);
 /// The most that an entry advances the log time before the state machine has asked for ticks. The log may already
 /// contain the entry after which it will.
 const ADVANCE_MAX_DEFAULT: Duration = Duration::from_millis(200);
+/// The maximum ratio of the log time to the time during which a leader accepts writes.
+const SPEED_MAX: u32 = 4;
 
 /// Sets the timestamps of entries and the times of ticks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LogTicker {
     interval: Option<Duration>,
-    // The highest timestamp in this node's log, and when it was the present log time.
+    // The highest timestamp in this node's log, and when it was the current log time.
     latest: LogTime,
     latest_at: MonoTime,
     // The index of the last written entry that has raised `latest`.
@@ -44,6 +52,8 @@ pub struct LogTicker {
     committed: LogTime,
     // When the interval before the next tick began.
     waits_since: MonoTime,
+    // When this node last began to accept writes.
+    accepts_since: MonoTime,
 }
 
 impl LogTicker {
@@ -56,6 +66,7 @@ impl LogTicker {
             latest_index: LogIndex::ZERO,
             committed,
             waits_since: now,
+            accepts_since: now,
         }
     }
 
@@ -115,8 +126,9 @@ impl LogTicker {
         self.latest = log_time;
     }
 
-    /// Starts the ticks of a new leader. The first is due as if the node had led since the latest timestamp.
-    pub fn start_leading(&mut self) {
+    /// Records that this node begins to accept writes: it has become the leader, or its leadership transfer has failed.
+    pub fn start_accepting(&mut self, now: MonoTime) {
+        self.accepts_since = now;
         self.waits_since = self.latest_at;
     }
 
@@ -128,7 +140,8 @@ impl LogTicker {
         };
         // An earlier leader may have known a higher committed timestamp, so `latest` can exceed this node's limit.
         let limit = after(self.committed, advance_max).max(self.latest);
-        after(self.latest, now.since(self.latest_at)).min(limit)
+        let elapsed = now.since(self.latest_at).min(now.since(self.accepts_since).saturating_mul(SPEED_MAX));
+        after(self.latest, elapsed).min(limit)
     }
 
     /// Restarts the interval after an entry was appended, or could not be.
@@ -138,7 +151,8 @@ impl LogTicker {
 
     /// When the next tick is due if no entry is appended before.
     pub fn deadline(&self) -> MonoTime {
-        self.interval.map_or(MonoTime::NEVER, |interval| self.waits_since + interval)
+        let Some(interval) = self.interval else { return MonoTime::NEVER };
+        (self.waits_since + interval).max(self.accepts_since + interval / SPEED_MAX)
     }
 }
 
@@ -177,9 +191,17 @@ mod tests {
     fn a_new_leader_continues_from_the_time_at_which_it_received_the_latest_timestamp() {
         let mut ticker = ticker(SECOND);
         ticker.observe(log_time(40), at(100));
-        ticker.observe(log_time(30), at(900));
-        ticker.start_leading();
+        ticker.observe(log_time(30), at(600));
+        ticker.start_accepting(at(700));
         assert_eq!((ticker.stamp(at(950)), ticker.deadline()), (log_time(890), at(1100)));
+    }
+
+    #[test]
+    fn a_gap_counts_only_as_far_as_the_leader_has_accepted_writes_since() {
+        let mut ticker = ticker(SECOND);
+        ticker.start_accepting(at(5000));
+        assert_eq!([5000, 5010].map(|now| ticker.stamp(at(now))), [0, 40].map(log_time));
+        assert_eq!((ticker.deadline(), ticker.stamp(at(5250))), (at(5250), log_time(1000)));
     }
 
     #[test]

@@ -318,6 +318,9 @@ fn an_idle_leader_ticks_when_asked_and_the_log_time_advances() {
     node.tick(60);
     assert_eq!(ticks(&node), 0, "a follower does not tick");
     node.step(Input::Campaign);
+    node.tick(7);
+    assert_eq!(ticks(&node), 0, "a new leader accepts writes for a quarter of the interval first");
+    node.tick(1);
     assert_eq!(ticks(&node), 1, "the latest timestamp is older than the interval");
     node.propose(1);
     commit(&mut node);
@@ -343,6 +346,23 @@ fn a_pause_of_the_leader_advances_the_log_time_by_two_intervals_at_most() {
     node.sync();
     let time = |index| node.disk.entries[&LogIndex(index)].log_time.millis;
     assert_eq!((ticks(&node), time(2)), (1, time(1) + 60));
+}
+
+/// Clients cannot renew their sessions, because the leader rejects writes during a transfer.
+#[test]
+fn the_log_time_does_not_advance_during_failed_transfers() {
+    let mut node = leader();
+    node.receive(3, Script::SetLeader(node.ballot()));
+    node.step(Input::SetTickInterval { every: Some(Duration::from_millis(30)) });
+    for attempt in 0..5 {
+        node.propose(2 * attempt + 1);
+        commit(&mut node);
+        node.transfer(2 * attempt + 2, Some(3));
+        node.tick(100);
+        assert_eq!(node.rejections(), [Rejection::TransferFailed { to: Some(NodeId(3)) }]);
+    }
+    let times: Vec<u64> = node.disk.entries.values().map(|entry| entry.log_time.millis).collect();
+    assert_eq!(times, [0; 5]);
 }
 
 /// Multi-Paxos may choose the last of these entries and replace the earlier entries with no-ops.

@@ -152,6 +152,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
         if let Some((reason, transfer)) = self.transfers.pending.take_if(|(_, transfer)| transfer.is_over(self.now)) {
             self.transfers.failed = Some(transfer.to);
+            self.ticker.start_accepting(self.now);
             match reason {
                 TransferReason::Request(id) => {
                     self.reject([Rejected { id, reason: Rejection::TransferFailed { to: Some(transfer.to) } }]);

@@ -307,7 +307,7 @@ impl<P: Protocol> ProtocolEngine<P> {
             self.seen_before_switch = Some(seen).filter(|(led_in, _)| led_in.era() < ballot.era());
         }
         if self.is_leader() {
-            self.ticker.start_leading();
+            self.ticker.start_accepting(self.now);
         }
     }
 

@@ -54,7 +54,8 @@ impl Nodes {
     fn change_leader(&mut self, gap_ms: u64) {
         self.now_ms += gap_ms;
         self.leader = (self.leader + 1) % self.tickers.len();
-        self.tickers[self.leader].start_leading();
+        let now = self.now();
+        self.tickers[self.leader].start_accepting(now);
     }
 
     fn is_open(&self) -> bool {
@@ -78,6 +79,18 @@ fn a_session_that_is_kept_alive_survives_a_pause_of_the_leader_and_an_outage() {
             assert!(matches!(reply, Reply::KeptAlive { .. }), "with a time to live of {ttl_ms} ms: {reply:?}");
         }
     }
+}
+
+#[test]
+fn a_session_survives_leaders_that_fail_before_its_client_finds_them() {
+    let mut nodes = Nodes::new(2_000);
+    for _ in 0..20 {
+        nodes.change_leader(1_000);
+        nodes.run(10);
+        // Another client happens to reach this leader.
+        nodes.append(|kv| kv.apply_next(Payload::Tick));
+    }
+    assert!(matches!(nodes.append(|kv| kv.keep_alive(1)), Reply::KeptAlive { .. }));
 }
 
 #[test]
