@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Multi-Paxos proposes up to α no-ops for a membership change ("Paxos Made Simple" §3). A run takes about as many
-//! bytes as one entry in a message, in the log store and in the cache. Some work is still done for each index: the log's
-//! hash covers every entry, and two lists of entry sizes have an element for each.
+//! bytes as one entry in a message, in the log store and in the cache. Some work is still done for each index: the
+//! log's hash covers every entry, and two lists of entry sizes have an element for each.
 
 use std::sync::Arc;
 

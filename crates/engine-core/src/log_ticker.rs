@@ -8,9 +8,9 @@
 //!
 //! Every node stores the interval, since any node may become the leader.
 //!
-//! The log time advances at the rate of real time. A new leader continues from the latest timestamp in its log, and adds
-//! the time since it received that entry, within the two limits below. Otherwise a cluster whose leaders change every
-//! second might never expire a session.
+//! The log time advances at the rate of real time. A new leader continues from the latest timestamp in its log, and
+//! adds the time since it received that entry, within the two limits below. Otherwise a cluster whose leaders change
+//! every second might never expire a session.
 //!
 //! **No entry advances the log time by more than two intervals.** While the leader is paused, or while there is none,
 //! clients cannot renew what expires by the log time. If the whole gap counted, all of it would expire before the first
@@ -21,11 +21,11 @@
 //! uncommitted entries before it are lost, including their renewals. So the log time is slower than real time while a commit
 //! takes more than two intervals. The timestamp of a removed entry does not count.
 //!
-//! **The log time advances by at most four times the time during which a leader accepts writes.** Outages may follow each
-//! other so closely that no client is heard in between: leaders crash right after their election, or a leader rejects
-//! writes during one failed transfer after another. Two intervals for each outage would add up without a bound. So a
-//! leader counts the preceding gap only as far as it has accepted writes since, and its first tick waits for a quarter of
-//! an interval.
+//! **The log time advances by at most four times the time during which a leader accepts writes.** Outages may follow
+//! each other so closely that no client is heard in between: leaders crash right after their election, or a leader
+//! rejects writes during one failed transfer after another. Two intervals for each outage would add up without a bound.
+//! So a leader counts the preceding gap only as far as it has accepted writes since, and its first tick waits for a
+//! quarter of an interval.
 
 use std::time::Duration;
 
