@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use consensus_api::membership_change::{check, check_learner, check_live, new_voters};
 use consensus_api::{
-    Data, EngineName, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, Rejected, Rejection, RequestId,
+    Data, EngineName, LogIndex, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, Rejected, Rejection,
+    RequestId,
 };
 
 use super::ProtocolEngine;
@@ -34,6 +35,8 @@ pub(super) struct Transfers {
     failed: Option<NodeId>,
     // Until then, a stalled disk starts no further transfer.
     paused_until: MonoTime,
+    // The last index of the log when a stalled disk was last handled.
+    logged_at_stall: LogIndex,
 }
 
 impl Transfers {
@@ -207,13 +210,21 @@ impl<P: Protocol> ProtocolEngine<P> {
     ///
     /// Without a successor this node continues. It does not try again at once, since it rejects requests during a
     /// transfer.
+    ///
+    /// Earlier commits without this disk do not show that the cluster still makes progress, and a transfer may never
+    /// succeed: a Multi-Paxos leader first waits for its open slots. So the leader also counts as blocked if an entry
+    /// has stayed uncommitted since the previous call.
     fn leave_stalled_disk(&mut self) {
         self.transfers.paused_until = self.now + stall_timeout(&self.config.timing);
-        if self.apply_queue.waits_for_disk() {
+        let status = self.protocol.status();
+        let logged_before = std::mem::replace(&mut self.transfers.logged_at_stall, status.last_index);
+        let has_committed_without_disk = self.apply_queue.waits_for_disk();
+        let is_blocked = !has_committed_without_disk || status.commit_index < logged_before;
+        if is_blocked && self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others() {
+            self.step_protocol(ProtocolInput::StepDown);
+        } else if has_committed_without_disk {
             // The transfer fails if too few voters are active.
             let _ = self.begin_transfer(TransferReason::DiskStalled, None);
-        } else if self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others() {
-            self.step_protocol(ProtocolInput::StepDown);
         }
     }
 

@@ -14,6 +14,7 @@ use super::sim::{MessageNames, ONE, Sim, THREE, TWO};
 scenarios! {
     both {
         a_leader_whose_disk_hangs_is_replaced,
+        a_leader_whose_disk_hangs_is_replaced_after_a_later_partition,
         slow_disks_elect_a_leader_that_stays,
         a_membership_change_on_slow_disks_causes_no_election,
         a_follower_whose_disk_hangs_gets_each_entry_once,
@@ -38,6 +39,20 @@ fn a_leader_whose_disk_hangs_is_replaced<P: MessageNames>() {
     assert!(leader != ONE, "node 1 still leads");
     sim.commits_write(leader);
     assert_eq!(sim.value(leader, "k").as_deref(), Some("x"));
+}
+
+/// Nodes 2 and 3 commit an entry without the leader's disk. The next entry stays open, because it does not reach node 3.
+fn a_leader_whose_disk_hangs_is_replaced_after_a_later_partition<P: MessageNames>() {
+    let mut sim = Sim::<P>::running_under_one(3, 1);
+    hang_disk(&mut sim, ONE);
+    sim.append(ONE, "k", "x");
+    sim.run(1);
+    sim.disconnect(ONE, THREE);
+    sim.append(ONE, "k", "y");
+    sim.run(8);
+    let leader = sim.elects_leader_within(4);
+    assert!(leader != ONE, "node 1 still leads");
+    sim.commits_write(leader);
 }
 
 /// A sync takes up to three election timeouts, and an election needs two.
