@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use consensus_api::membership_change::{check, check_learner, check_live, new_voters};
 use consensus_api::{
-    Data, EngineName, LogIndex, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, Rejected, Rejection,
-    RequestId,
+    Data, EngineName, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, Rejected, Rejection, RequestId,
 };
 
 use super::ProtocolEngine;
@@ -35,8 +34,6 @@ pub(super) struct Transfers {
     failed: Option<NodeId>,
     // Until then, a stalled disk starts no further transfer.
     paused_until: MonoTime,
-    // The last index of the log when a stalled disk was last handled.
-    logged_at_stall: LogIndex,
 }
 
 impl Transfers {
@@ -177,13 +174,17 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 
     /// Transfers leadership if another voter should lead ([`placement`](crate::placement)), and probes the voters for
-    /// the next check. It needs no deadline, since a leader is stepped every heartbeat interval.
+    /// the next check. A [blocked leader](super::blocked_leader) steps down instead. This needs no deadline, since a
+    /// leader is stepped every heartbeat interval.
     pub(super) fn check_placement(&mut self) {
         if !self.is_leader() || self.transfers.is_pending() || !self.placement.is_due(self.now, &self.config.timing) {
             return;
         }
         self.reports.expire(self.now, self.config.timing.election_timeout);
         let status = self.protocol.status();
+        if self.check_blocked_leader(&status) {
+            return self.step_protocol(ProtocolInput::StepDown);
+        }
         let view = ClusterView {
             config: &self.config,
             members: &status.membership,
@@ -210,21 +211,13 @@ impl<P: Protocol> ProtocolEngine<P> {
     ///
     /// Without a successor this node continues. It does not try again at once, since it rejects requests during a
     /// transfer.
-    ///
-    /// Earlier commits without this disk do not show that the cluster still makes progress, and a transfer may never
-    /// succeed: a Multi-Paxos leader first waits for its open slots. So the leader also counts as blocked if an entry
-    /// has stayed uncommitted since the previous call.
     fn leave_stalled_disk(&mut self) {
         self.transfers.paused_until = self.now + stall_timeout(&self.config.timing);
-        let status = self.protocol.status();
-        let logged_before = std::mem::replace(&mut self.transfers.logged_at_stall, status.last_index);
-        let has_committed_without_disk = self.apply_queue.waits_for_disk();
-        let is_blocked = !has_committed_without_disk || status.commit_index < logged_before;
-        if is_blocked && self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others() {
-            self.step_protocol(ProtocolInput::StepDown);
-        } else if has_committed_without_disk {
+        if self.apply_queue.waits_for_disk() {
             // The transfer fails if too few voters are active.
             let _ = self.begin_transfer(TransferReason::DiskStalled, None);
+        } else if self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others() {
+            self.step_protocol(ProtocolInput::StepDown);
         }
     }
 
@@ -234,7 +227,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     fn may_block_others(&self) -> bool {
         let (me, members) = (self.config.node, self.protocol.status().membership);
         self.apply_queue.has_uncommitted()
-            && members.all_voters().any(|node| node != me && !self.protocol.is_active(node))
+            && members.all_voters().any(|node| self.is_inactive(node))
             && members.quorums().for_elections(self.config.write_quorum).reached(|node| node != me)
     }
 

@@ -10,6 +10,7 @@
 //! ```
 
 mod admin;
+mod blocked_leader;
 mod probes;
 mod reads;
 mod requests;
@@ -22,6 +23,7 @@ use consensus_api::{
 };
 
 use self::admin::Transfers;
+use self::blocked_leader::CommitWait;
 use self::probes::QuorumProbe;
 use self::reads::ReadBatches;
 use crate::apply_queue::ApplyQueue;
@@ -63,6 +65,7 @@ pub struct ProtocolEngine<P: Protocol> {
     reads_repeated_at: MonoTime,
     transfers: Transfers,
     placement: Placement,
+    commit_wait: Option<CommitWait>,
     reports: Reports,
     quorum_probe: Option<QuorumProbe>,
     disk: DiskActivity,
@@ -121,6 +124,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             reads_repeated_at: now,
             transfers: Transfers::default(),
             placement: Placement::default(),
+            commit_wait: None,
             reports: Reports::default(),
             quorum_probe: None,
             disk: DiskActivity::default(),
@@ -299,6 +303,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         if is_new_era || before.0 == Some(self.config.node) {
             self.transfers = Transfers::default();
             self.placement.forget_candidates();
+            self.commit_wait = None;
             self.abandon_reads(is_new_era);
         }
         // A leader that resumes keeps its ballot, so copies of the requests that it has seen may still arrive.

@@ -15,6 +15,8 @@ scenarios! {
     both {
         a_leader_whose_disk_hangs_is_replaced,
         a_leader_whose_disk_hangs_is_replaced_after_a_later_partition,
+        a_leader_that_needs_a_hung_disk_is_replaced_if_a_follower_reaches_a_quorum,
+        a_leader_that_needs_a_hung_disk_stays_if_the_other_voters_are_down,
         slow_disks_elect_a_leader_that_stays,
         a_membership_change_on_slow_disks_causes_no_election,
         a_follower_whose_disk_hangs_gets_each_entry_once,
@@ -53,6 +55,32 @@ fn a_leader_whose_disk_hangs_is_replaced_after_a_later_partition<P: MessageNames
     let leader = sim.elects_leader_within(4);
     assert!(leader != ONE, "node 1 still leads");
     sim.commits_write(leader);
+}
+
+/// The leader reaches only nodes 2 and 3, and the disk of node 3 hangs.
+fn a_leader_that_needs_a_hung_disk_is_replaced_if_a_follower_reaches_a_quorum<P: MessageNames>() {
+    let mut sim = Sim::<P>::running_under_one(5, 1);
+    hang_disk(&mut sim, THREE);
+    for node in [4, 5].map(NodeId) {
+        sim.disconnect(ONE, node);
+    }
+    sim.append(ONE, "k", "x");
+    sim.run(8);
+    let leader = sim.elects_leader_within(4);
+    assert!(leader != ONE, "node 1 still leads");
+    sim.commits_write(leader);
+}
+
+/// No other node could commit either, and the leader can still serve reads.
+fn a_leader_that_needs_a_hung_disk_stays_if_the_other_voters_are_down<P: MessageNames>() {
+    let mut sim = Sim::<P>::running_under_one(5, 1);
+    hang_disk(&mut sim, THREE);
+    for node in [4, 5].map(NodeId) {
+        sim.crash(node);
+    }
+    let x = sim.append(ONE, "k", "x");
+    sim.run(20);
+    assert!(sim.leads(ONE) && !sim.acknowledged(x));
 }
 
 /// A sync takes up to three election timeouts, and an election needs two.
