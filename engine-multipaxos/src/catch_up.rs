@@ -304,7 +304,13 @@ impl MultiPaxosProtocol {
         }
         self.catch_up.take_if(|catch_up| catch_up.is_done(self.log.chosen_through()));
         match self.role {
-            RoleState::Candidate(_) => self.continue_campaign(),
+            RoleState::Candidate(_) => {
+                if !was_catching_up {
+                    // The sender has replied with its first page instead of a promise.
+                    self.request_chosen(from, chosen_through);
+                }
+                self.continue_campaign();
+            }
             RoleState::Follower { leader: Some(leader) } if !self.is_catching_up() => self.request_unsent(leader),
             // A learner without a leader has asked all voters, and continues with the first one that replies.
             _ if !was_catching_up => self.request_chosen(from, chosen_through),

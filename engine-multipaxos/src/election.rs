@@ -247,7 +247,7 @@ impl MultiPaxosProtocol {
             if self.config.timing.check_quorum && !prepare.forced && self.hears_leader() {
                 return;
             }
-            if self.inform_removed(from, prepare.from) {
+            if self.inform_removed(from, prepare.from) || self.inform_as_non_voter(from, prepare.from) {
                 return;
             }
             self.promise(prepare.ballot);
@@ -282,6 +282,20 @@ impl MultiPaxosProtocol {
             self.on_learn_request(candidate, all_chosen_after(from.previous()));
         }
         is_removed
+    }
+
+    /// Returns whether this node is not a voter and the candidate, which knows nothing from slot `from` on, lags behind
+    /// it. If so, sends the chosen values instead of a promise.
+    ///
+    /// This node may have lost the disk with which it was a voter in the candidate's configuration. The transport does
+    /// not prevent that connection, because it accepts any disk from a peer that knows a later configuration. The
+    /// candidate would count the promise for the old disk, and miss the values that the old disk had accepted.
+    fn inform_as_non_voter(&mut self, candidate: NodeId, from: LogIndex) -> bool {
+        let is_outdated = from <= self.log.chosen_through() && !self.is_voter();
+        if is_outdated {
+            self.on_learn_request(candidate, all_chosen_after(from.previous()));
+        }
+        is_outdated
     }
 
     /// Gives up this node's ballot if another node rejects it.

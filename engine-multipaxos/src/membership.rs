@@ -161,8 +161,8 @@ impl MultiPaxosProtocol {
         self.current().version == self.latest().version
     }
 
-    /// Returns whether this node may campaign. Whether it may *promise* is never checked: a candidate may know a newer
-    /// configuration in which this node is a voter, and the promise is as good as its durable state.
+    /// Returns whether this node may campaign. A node that may not campaign still promises a candidate that is not
+    /// behind it, because the candidate may know a newer configuration in which this node is a voter.
     pub(crate) fn is_voter(&self) -> bool {
         self.config.is_voter_in(self.current()) || self.config.is_voter_in(self.latest())
     }

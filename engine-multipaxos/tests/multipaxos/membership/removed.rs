@@ -1,5 +1,7 @@
 //! Removed nodes, learners, and a node that becomes the only voter.
 
+use consensus_api::StoreId;
+
 use super::*;
 
 #[test]
@@ -19,6 +21,31 @@ fn a_removed_candidate_gets_the_chosen_values_and_no_promise() {
     assert_eq!((node.ballot(), node.sent_to(1)), (promised, vec![learned_of(log[1..].to_vec(), 4)]));
     node.receive(1, prepare(ballot(9, 1), 5));
     assert_eq!(node.ballot(), ballot(9, 1), "a candidate that knows as much may know a newer configuration");
+}
+
+/// Node 3 has learnt of its removal on a new disk, which lacks what the old disk has accepted after slot 1.
+#[test]
+fn a_node_with_another_disk_gives_a_lagging_candidate_the_chosen_values_and_no_promise() {
+    let log = vec![config_at(1, 1, 2, 1, members(&[1, 2], &[]))];
+    let mut settings = config(3);
+    settings.store = Some(StoreId(99));
+    let mut node = Node::on(settings, members(&[1, 2, 3], &[]), Disk::of(log.clone(), ballot(1, 2), 1));
+    node.sent();
+    node.receive(1, prepare(ballot(9, 1), 1));
+    node.sync();
+    assert_eq!((node.ballot(), node.sent_to(1)), (ballot(1, 2), vec![learned(log)]));
+    node.receive(1, prepare(ballot(9, 1), 2));
+    assert_eq!(node.ballot(), ballot(9, 1), "a candidate that knows as much may know a newer configuration");
+}
+
+#[test]
+fn a_candidate_that_gets_a_page_instead_of_a_promise_requests_the_rest() {
+    let mut node = node_of(1, members(&[1, 2, 3], &[]), Disk::default());
+    node.step(Input::Campaign);
+    node.sync();
+    node.sent();
+    node.receive(3, learned_of(vec![entry(1, 0, 2)], 7));
+    assert!(node.sent_to(3).contains(&learn_request(2, 7)));
 }
 
 #[test]
