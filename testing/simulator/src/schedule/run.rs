@@ -283,21 +283,32 @@ impl<P: Protocol> Run<P> {
         self.world.repair_all()?;
         self.actions.retain(|_, action| matches!(action, ScheduledAction::Maintain));
         self.clients.stop();
-        self.wait("a membership change does not complete", |run| Ok(run.world.is_membership_stable()))?;
-        let nodes = self.world.intact_members();
+        loop {
+            self.wait("a membership change does not complete", |run| Ok(run.world.is_membership_stable()))?;
+            let nodes = self.world.intact_members();
+            let outcome = self.check_members_converge(&nodes);
+            // A delayed request may still remove a node, which then cannot serve. The remaining members must.
+            let was_removed = nodes.iter().any(|node| !self.world.chosen_membership().contains(*node));
+            if !(was_removed && matches!(outcome, Err(RunError::NotLive(_)))) {
+                return outcome;
+            }
+        }
+    }
+
+    fn check_members_converge(&mut self, nodes: &[NodeId]) -> Result<(), RunError> {
         let mut probes = Vec::new();
         self.wait("not all nodes apply the committed entries", |run| {
             // A new command tells all nodes the commit index.
             if probes.is_empty() {
                 probes.extend(run.probe(nodes[0])?);
             }
-            Ok(run.all_have_applied_everything(&nodes))
+            Ok(run.all_have_applied_everything(nodes))
         })?;
-        self.clients.read_all_keys(&nodes, self.world.now());
+        self.clients.read_all_keys(nodes, self.world.now());
         self.wait("not every key can be read at every node", |run| Ok(run.clients.are_done()))?;
         self.check_no_elections(nodes[0])?;
         for node in nodes {
-            self.world.compare_digest(node)?;
+            self.world.compare_digest(*node)?;
         }
         Ok(())
     }
