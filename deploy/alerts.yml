@@ -102,7 +102,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} rejects writes that add data"
-          description: Delete keys, raise --quota-mb or enlarge the disk; see docs/failures.md.
+          description: Delete keys, raise --quota-mb or --index-memory-mb, or enlarge the disk; see docs/failures.md.
 
       - alert: QuorateCertificateExpires
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400

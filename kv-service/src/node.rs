@@ -110,7 +110,8 @@ pub async fn run<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let failure = service.failure().subscribe();
     let (outcome, ended) = oneshot::channel();
     let (stopping, stopped) = watch::channel(false);
-    let serving_clients = quic::serve(service.clone(), connections, is_set(stopped.clone()));
+    let serving_clients =
+        quic::serve(service.clone(), connections, http_threads.handle().clone(), is_set(stopped.clone()));
     let client_url = etcd_server.as_ref().map(|etcd| config.advertised_etcd(etcd.local_addr()));
     let serving_etcd = OptionFuture::from(etcd_server.map(|etcd| etcd.spawn(service.clone(), is_set(stopped.clone()))));
     let router = http::router(service.clone());

@@ -148,7 +148,7 @@ pub(crate) struct Settings {
     /// The memory limit of the index of all keys, in MiB: about 170 bytes for each key, plus the key if it is long [default: 4096]
     #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB")]
     pub(crate) index_memory_mb: Option<u64>,
-    /// Reject puts and appends once all keys and values take this many MiB; 0: no quota [default: 0]
+    /// Reject writes that add data once all keys and values take this many MiB; 0: no quota [default: 0]
     #[arg(long, env = "QUORATE_QUOTA_MB", value_name = "MIB")]
     pub(crate) quota_mb: Option<u64>,
     /// The most connections from one IP address, for HTTP and for Rust clients each [default: half of all]

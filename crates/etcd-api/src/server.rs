@@ -1,18 +1,18 @@
 //! Serves HTTP requests: gRPC calls, the same calls as JSON, `/version` and `/health`.
 //!
 //! ```text
-//!   request ─▶ method ─▶ body, within limits ─▶ (JSON to gRPC) ─▶ service ─▶ answer, within limits ─▶ (gRPC to JSON)
+//!   request ─▶ method ─▶ body, within limits ─▶ (JSON to gRPC) ─▶ service ─▶ response, within limits ─▶ (gRPC to JSON)
 //! ```
 //!
 //! The services check permissions; nothing here does.
 
-mod answer;
 mod direct;
 mod gateway;
 mod health;
 mod json;
 mod memory;
 mod methods;
+mod response_body;
 #[cfg(test)]
 mod tests;
 
@@ -45,10 +45,10 @@ use crate::lease::LeaseService;
 use crate::maintenance::MaintenanceService;
 use crate::watch::WatchService;
 use crate::{Client, Error, REQUEST_BYTES_MAX, Store};
-use answer::Answer;
 use health::Health;
 use memory::Memory;
 use methods::{Kind, Method};
+use response_body::ResponseBody;
 
 /// The size of the prefix of each gRPC message, which holds the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
@@ -138,7 +138,7 @@ impl Server {
     ) -> Result<Response<Body>, Error> {
         let (message, _reservation) = self.memory.read(body, PREFIX_BYTES + REQUEST_BYTES_MAX, &sender).await?;
         self.check_leader(needs_leader)?;
-        let answer = if method.name == "Put"
+        let response = if method.name == "Put"
             && let Some(request) = direct::decode(&message)
         {
             direct::encode(&self.kv.on_put(&sender, request).await?)
@@ -149,7 +149,7 @@ impl Server {
         } else {
             return Box::pin(self.dispatch_malformed(method, message, sender)).await;
         };
-        Ok(direct::success(self.memory.hold(answer, method.kind)?))
+        Ok(direct::success(self.memory.hold(response, method.kind)?))
     }
 
     async fn dispatch_malformed(
@@ -193,11 +193,10 @@ impl Server {
         self.check_leader(needs_leader)?;
         request.extensions_mut().insert(sender);
         let Ok(response) = (route.call)(request).await;
-        let end = method
-            .kind
-            .is_stream()
-            .then(|| answer::end_of_stream(self.is_stopping.subscribe(), needs_leader.then(|| self.store.clone())));
-        Ok(response.map(|body| Body::new(Answer { body, kind: method.kind, memory: self.memory.clone(), end })))
+        let end = method.kind.is_stream().then(|| {
+            response_body::end_of_stream(self.is_stopping.subscribe(), needs_leader.then(|| self.store.clone()))
+        });
+        Ok(response.map(|body| Body::new(ResponseBody { body, kind: method.kind, memory: self.memory.clone(), end })))
     }
 }
 

@@ -6,8 +6,8 @@
 //!                                                 └ denied ─▶ hash the password, catch up with the leader, decide again
 //! ```
 //!
-//! A front end makes a [`Principal`] for each connection or request. Reads, writes and watches check it themselves. An
-//! administrative request is checked by [`Auth::authorize_audited`].
+//! A front end makes a [`Principal`] for each connection or request. Writes, gets, scans and watchers check it themselves.
+//! The caller of a multi-version read uses [`Auth::authorize`], and an administrative request [`Auth::authorize_audited`].
 
 mod audit;
 mod caller;
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use kv_machine::AuthState;
 
-use crate::backend::Backend;
+use crate::backend::{Backend, SharedBarrier};
 use crate::certificates::Certificates;
 use crate::error::AuthError;
 use crate::feature::Feature;
@@ -46,6 +46,7 @@ pub struct Auth {
     backend: Arc<Backend>,
     certificates: Certificates,
     passwords: Passwords,
+    barrier: Arc<SharedBarrier>,
     /// A node that starts without users may apply outdated users while it catches up.
     started_without_users: bool,
     /// Whether the node has had the current users at some time since its start.
@@ -59,6 +60,7 @@ impl Auth {
             passwords: Passwords::new(),
             started_without_users: backend.kv.auth().version == 0,
             has_caught_up: AtomicBool::new(false),
+            barrier: SharedBarrier::new(backend.clone(), CATCH_UP_TIMEOUT),
             backend,
         }
     }
@@ -162,8 +164,7 @@ impl Auth {
         if self.backend.leader().is_none() {
             return false;
         }
-        let has_caught_up =
-            matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, self.backend.shared_barrier()).await, Ok(Ok(())));
+        let has_caught_up = matches!(tokio::time::timeout(CATCH_UP_TIMEOUT, self.barrier.pass()).await, Ok(Ok(())));
         self.has_caught_up.fetch_or(has_caught_up, Ordering::Release);
         has_caught_up
     }

@@ -21,7 +21,8 @@ use tokio::sync::watch;
 use crate::error::Error;
 use crate::feature::{Feature, NotReady};
 use crate::memory::MemoryBudget;
-use shared_barrier::SharedBarrier;
+
+pub(crate) use shared_barrier::SharedBarrier;
 
 /// Describes a node that is not a member.
 pub(crate) const NOT_A_MEMBER: &str = "this node is not a member of the cluster: it was removed, or has not yet received the \
@@ -94,19 +95,11 @@ pub(crate) struct Backend {
     pub(crate) settings: Settings,
     /// The reason why the node must stop, once there is one.
     pub(crate) failure: watch::Sender<Option<String>>,
-    shared_barrier: SharedBarrier,
 }
 
 impl Backend {
     pub(crate) fn new(log: Arc<dyn ReplicatedLog>, kv: KvReader, peers: Arc<dyn Peers>, settings: Settings) -> Backend {
-        Backend {
-            log,
-            kv,
-            peers,
-            settings,
-            failure: watch::Sender::new(None),
-            shared_barrier: SharedBarrier::default(),
-        }
+        Backend { log, kv, peers, settings, failure: watch::Sender::new(None) }
     }
 
     pub(crate) fn node(&self) -> NodeId {
@@ -145,7 +138,8 @@ impl Backend {
     /// Converts an error of the state machine, and stops the node if its tables are damaged.
     pub(crate) fn machine_error(&self, error: KvError) -> Error {
         if matches!(error, KvError::BeingReplaced) {
-            return Error::Stopping(error.to_string());
+            // Clients try another node after this code.
+            return Error::refused(ErrorCode::Stopping, error);
         }
         tracing::error!(%error, "tables cannot be read");
         if matches!(error, KvError::Tables(_) | KvError::Damaged { .. }) {

@@ -43,7 +43,7 @@ pub enum Error {
     /// The request timed out before it could have an effect.
     #[error("{0}")]
     Unavailable(String),
-    /// The node is stopping, or is replacing its state.
+    /// The node is stopping.
     #[error("{0}")]
     Stopping(String),
     /// Some changes after the position of a watch are no longer available.

@@ -16,8 +16,10 @@ pub enum Share {
     EntryCache,
     /// The newest changes of the keys, for reads and watches.
     RecentChanges,
-    /// Requests, from their arrival until their response.
+    /// Large requests, from their arrival until their response.
     Requests,
+    /// Multi-version writes that wait for the log. They have their own share, because even the smallest must reserve memory.
+    Writes,
     /// Lease renewals. They have their own share, so that leases do not expire behind a backlog of writes.
     Renewals,
     /// The results of scans and transactions, which are reserved in advance at their largest possible size.
@@ -32,16 +34,17 @@ pub enum Share {
 
 /// Each share with its name in the metrics, its MiB of the first GiB, and its MiB of each further GiB. Most further memory
 /// goes to the caches, because only they can use any amount.
-const SHARES: [(Share, &str, usize, usize); 9] = [
+const SHARES: [(Share, &str, usize, usize); 10] = [
     (Share::Store, "store", 32, 384),
     (Share::EntryCache, "entry_cache", 8, 64),
     (Share::RecentChanges, "recent_changes", 16, 128),
-    (Share::Requests, "requests", 192, 96),
+    (Share::Requests, "requests", 128, 64),
+    (Share::Writes, "writes", 64, 32),
     (Share::Renewals, "renewals", 32, 0),
-    (Share::Results, "results", 128, 64),
-    (Share::Responses, "responses", 256, 96),
+    (Share::Results, "results", 256, 96),
+    (Share::Responses, "responses", 160, 64),
     (Share::Watches, "watches", 128, 64),
-    (Share::Other, "other", 232, 128),
+    (Share::Other, "other", 200, 128),
 ];
 
 /// The memory limits of a node.
@@ -89,6 +92,7 @@ pub struct Memory {
     pub requests: MemoryPool,
     pub results: MemoryPool,
     pub responses: MemoryPool,
+    pub(crate) writes: MemoryPool,
     pub(crate) renewals: MemoryPool,
     pub(crate) watches: MemoryPool,
 }
@@ -114,6 +118,7 @@ impl Memory {
             ),
             results: pool(Share::Results, "the node's result buffers are full; retry later"),
             responses: pool(Share::Responses, "the node's response buffers are full; retry later"),
+            writes: pool(Share::Writes, "too many writes are waiting; retry later"),
             renewals: pool(Share::Renewals, "too many lease renewals are waiting; retry later"),
             watches: pool(
                 Share::Watches,
@@ -126,6 +131,7 @@ impl Memory {
         SHARES.map(|(share, name, ..)| {
             let pool = match share {
                 Share::Requests => Some(&self.requests),
+                Share::Writes => Some(&self.writes),
                 Share::Renewals => Some(&self.renewals),
                 Share::Results => Some(&self.results),
                 Share::Responses => Some(&self.responses),

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A read is linearizable if it follows a barrier. Permissions are checked after the barrier, so that a revocation which was
-//! acknowledged before the read applies to it.
+//! acknowledged before the read applies to it. A read that has waited in a queue is checked again, so that it returns no value
+//! which was written after a revocation.
 
 mod queue;
 
@@ -22,7 +23,7 @@ use kv_api::{CommandError, Item, KeyRange, KvLimits, Quantity, ScanPage, Session
 use kv_machine::{KvError, KvReader, ScanLimits};
 
 use crate::auth::{Auth, Need, Permissions, Principal};
-use crate::backend::Backend;
+use crate::backend::{Backend, SharedBarrier};
 use crate::error::Error;
 use queue::ReadQueue;
 
@@ -35,12 +36,15 @@ const KEY_BATCH_MAX: usize = 32;
 ///
 /// # Errors
 /// Besides the errors that a method names, a read fails with [`Error::Busy`] if too many reads wait, with
-/// [`Error::Stopping`] if the node stops or installs a snapshot, and with an internal error if the tables are damaged.
+/// [`Error::Stopping`] if the node stops, with its code if the node installs a snapshot, and with an internal error if the tables are damaged.
 pub struct Reader {
     backend: Arc<Backend>,
     auth: Arc<Auth>,
     keys: ReadQueue,
+    /// Pages, which have a small limit. They do not queue behind multi-version ranges, which may visit every key.
+    scans: ReadQueue,
     ranges: ReadQueue,
+    barrier: Arc<SharedBarrier>,
     events: ReadQueue,
     /// Short reads that only wait for the state machine. Lease renewals need them, so they do not queue behind ranges.
     state: ReadQueue,
@@ -66,9 +70,10 @@ pub struct PendingGet {
 
 impl Reader {
     pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>) -> Reader {
-        let [keys, ranges, events, state] =
-            [KEY_BATCH_MAX, 1, 1, 1].map(|batch_max| ReadQueue::new(backend.kv.clone(), batch_max));
-        Reader { backend, auth, keys, ranges, events, state, live_event_reads: AtomicU64::new(0) }
+        let [keys, scans, ranges, events, state] =
+            [KEY_BATCH_MAX, 1, 1, 1, 1].map(|batch_max| ReadQueue::new(backend.kv.clone(), batch_max));
+        let barrier = SharedBarrier::new(backend.clone(), backend.settings.request_timeout);
+        Reader { backend, auth, barrier, keys, scans, ranges, events, state, live_event_reads: AtomicU64::new(0) }
     }
 
     /// Waits until a read has the given consistency.
@@ -85,7 +90,7 @@ impl Reader {
     /// # Errors
     /// As [`Reader::barrier`], within two request timeouts.
     pub async fn shared_barrier(&self) -> Result<(), Error> {
-        self.backend.shared_barrier().await
+        self.barrier.pass().await
     }
 
     /// Returns the current revision, which is zero for a blank store. A later read sees at least this revision.
@@ -102,7 +107,7 @@ impl Reader {
             self.auth.permissions_for(principal, &|permissions| permissions.check(Need::Get(&key))).await?;
         match self.try_get(&permissions, key)? {
             Lookup::Found(item) => Ok(item),
-            Lookup::Pending(get) => self.finish_gets(vec![get]).await?.remove(0),
+            Lookup::Pending(get) => self.finish_gets(principal, vec![get]).await?.remove(0),
         }
     }
 
@@ -119,9 +124,19 @@ impl Reader {
     }
 
     /// Reads these keys together, and returns a result for each.
-    pub async fn finish_gets(&self, gets: Vec<PendingGet>) -> Result<Vec<Result<Option<Item>, Error>>, Error> {
-        let found: Vec<_> = self.keys.run(move |kv| gets.iter().map(|get| kv.get(&get.key)).collect()).await?;
-        Ok(found.into_iter().map(|found| found.map_err(|error| self.backend.machine_error(error))).collect())
+    pub async fn finish_gets(
+        &self,
+        principal: &Principal,
+        gets: Vec<PendingGet>,
+    ) -> Result<Vec<Result<Option<Item>, Error>>, Error> {
+        let found: Vec<_> =
+            self.keys.run(move |kv| gets.into_iter().map(|get| (kv.get(&get.key), get.key)).collect()).await?;
+        let permissions = self.auth.permissions(principal);
+        let check = |(item, key): (Result<_, KvError>, Data)| {
+            permissions.check(Need::Get(&key))?;
+            item.map_err(|error| self.backend.machine_error(error))
+        };
+        Ok(found.into_iter().map(check).collect())
     }
 
     /// Limits the bounds of a range to the longest key, plus the byte that makes the next key.
@@ -147,12 +162,14 @@ impl Reader {
         self.check_range(&range)?;
         self.auth.authorize(principal, Need::Range(&range)).await?;
         let limits = ScanLimits { items_max: page_items(limit), ..ScanLimits::default() };
-        self.ranges.run(move |kv| kv.scan(&range, limits)).await?.map_err(|error| self.backend.machine_error(error))
+        let (page, range) = self.scans.run(move |kv| (kv.scan(&range, limits), range)).await?;
+        self.auth.permissions(principal).check(Need::Range(&range))?;
+        page.map_err(|error| self.backend.machine_error(error))
     }
 
     /// Returns a page of the open sessions that follow `after`. The caller checks that the client is an admin.
     pub async fn sessions(&self, after: Option<SessionId>, limit: u64) -> Result<SessionPage, Error> {
-        self.ranges.run(move |kv| kv.open_sessions(after, page_items(limit))).await
+        self.scans.run(move |kv| kv.open_sessions(after, page_items(limit))).await
     }
 }
 
@@ -192,6 +209,7 @@ impl Reader {
     }
 
     /// Returns how many pages of events the feed and the lagging watches have read.
+    #[cfg(any(test, feature = "testing"))]
     pub fn live_event_reads(&self) -> u64 {
         self.live_event_reads.load(Ordering::Relaxed)
     }
@@ -253,4 +271,25 @@ impl Reader {
 fn page_items(limit: u64) -> usize {
     // The cast is exact.
     limit.clamp(1, PAGE_ITEMS_MAX) as usize
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use kv_machine::AuthChange;
+
+    use super::*;
+    use crate::error::AuthError;
+    use crate::testing::{FakeLog, anonymous};
+
+    #[tokio::test]
+    async fn a_read_that_waits_in_a_queue_is_denied_after_a_revocation() {
+        let (log, principal) = (FakeLog::alone(), anonymous());
+        let service = log.service();
+        let scan = service.read().scan(&principal, KeyRange::default(), 1);
+        let gets = service.read().finish_gets(&principal, vec![PendingGet { key: "k".into(), value_bytes: 0 }]);
+        let (page, items, ()) = tokio::join!(scan, gets, async { log.change_users(&AuthChange::SetEnabled(true)) });
+        assert!(matches!(page, Err(Error::Auth(_))), "{page:?}");
+        assert!(matches!(items.unwrap()[..], [Err(Error::Auth(AuthError::UsersUnknown))]));
+    }
 }

@@ -214,8 +214,8 @@ impl Warnings {
         }
         let outcome = space.check(usage);
         match (std::mem::replace(&mut self.is_rejecting, outcome.is_err()), outcome) {
-            (false, Err(reason)) => tracing::warn!(%reason, "puts and appends are rejected"),
-            (true, Ok(())) => tracing::info!("puts and appends are accepted again"),
+            (false, Err(reason)) => tracing::warn!(%reason, "writes that add data are rejected"),
+            (true, Ok(())) => tracing::info!("writes that add data are accepted again"),
             _ => {}
         }
     }

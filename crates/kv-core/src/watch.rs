@@ -93,7 +93,8 @@ impl Watches {
         }
     }
 
-    /// Subscribes to the events after the current revision. The first subscription starts the feed on the current runtime.
+    /// Subscribes to the events after the current revision. The first subscription starts the feed on the current runtime,
+    /// which must not be the engine's thread.
     pub fn subscribe(&self) -> Subscription {
         let mut current = self.feed.lock();
         let feed =
@@ -103,6 +104,7 @@ impl Watches {
     }
 
     /// Returns whether the node reads new events for some subscription.
+    #[cfg(any(test, feature = "testing"))]
     pub fn has_subscriptions(&self) -> bool {
         self.feed.lock().strong_count() > 0
     }

@@ -72,7 +72,7 @@ impl Decoder for ToJson {
     type Error = Status;
 
     fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        let failed = |error: &dyn Display| Error::Unknown(format!("the answer has no JSON form ({error})"));
+        let failed = |error: &dyn Display| Error::Unknown(format!("the response has no JSON form ({error})"));
         let message = DynamicMessage::decode(self.0.output(), bytes).map_err(|error| failed(&error))?;
         let (before, after) = if self.0.is_server_streaming() { ("{\"result\":", "}\n") } else { ("", "") };
         let mut text = Vec::from(before);

@@ -329,7 +329,7 @@ async fn read(arguments: ScanArgs, context: &CommandContext) -> Result<ScanPage,
 
 fn key_of(key: OsString) -> Result<Bytes, CliError> {
     if key.is_empty() {
-        return Err(CliError::Usage("the key is empty; name a key of at least one byte".to_owned()));
+        return Err(CliError::Usage("the key is empty; use a key of at least one byte".to_owned()));
     }
     Ok(key.into_vec().into())
 }

@@ -42,7 +42,7 @@ pub enum ClientError {
         /// Which limit was exceeded.
         message: String,
     },
-    /// The quota is reached, or the disk is full. Reads and deletes still work.
+    /// The quota or the limit of the index is reached, or the disk is full. Reads and deletes still work.
     #[error("{message}")]
     NoSpace {
         /// The node's explanation.

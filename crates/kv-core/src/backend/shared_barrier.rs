@@ -3,6 +3,7 @@
 //! A read never joins a barrier that has begun, because that barrier may miss a write which was acknowledged since.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kv_api::protocol::Consistency;
 use parking_lot::Mutex;
@@ -15,14 +16,31 @@ const WAITING_MAX: usize = 65_536;
 
 type Waiter = oneshot::Sender<Result<(), Error>>;
 
-/// The reads that wait for the next barrier, or `None` while no task runs barriers.
-#[derive(Default)]
-pub(super) struct SharedBarrier(Mutex<Option<Vec<Waiter>>>);
+pub(crate) struct SharedBarrier {
+    backend: Arc<Backend>,
+    timeout: Duration,
+    /// The reads that wait for the next barrier, or `None` while no task runs barriers.
+    waiting: Mutex<Option<Vec<Waiter>>>,
+}
 
 impl SharedBarrier {
+    pub(crate) fn new(backend: Arc<Backend>, timeout: Duration) -> Arc<SharedBarrier> {
+        Arc::new(SharedBarrier { backend, timeout, waiting: Mutex::default() })
+    }
+
+    /// Waits until this node has applied every write that was acknowledged before the call. Returns within two timeouts.
+    pub(crate) async fn pass(self: &Arc<Self>) -> Result<(), Error> {
+        let (waiter, outcome) = oneshot::channel();
+        if self.join(waiter)? {
+            // The barrier has its own task, because the other reads need it even if this client leaves.
+            tokio::spawn(Task { shared: self.clone(), has_ended: false }.run());
+        }
+        outcome.await.unwrap_or_else(|_| Err(Error::stopping()))
+    }
+
     /// Adds a read. Returns whether the caller must start the task.
     fn join(&self, waiter: Waiter) -> Result<bool, Error> {
-        let mut state = self.0.lock();
+        let mut state = self.waiting.lock();
         let is_first = state.is_none();
         let waiting = state.get_or_insert_default();
         if waiting.len() == WAITING_MAX {
@@ -31,35 +49,39 @@ impl SharedBarrier {
         waiting.push(waiter);
         Ok(is_first)
     }
-
-    /// Takes the waiting reads. If there are none, the task must end.
-    fn take(&self) -> Option<Vec<Waiter>> {
-        let mut state = self.0.lock();
-        let waiting = state.take().filter(|waiting| !waiting.is_empty())?;
-        *state = Some(Vec::new());
-        Some(waiting)
-    }
 }
 
-impl Backend {
-    /// Waits until this node has applied every write that was acknowledged before the call. Returns within two request
-    /// timeouts.
-    pub(crate) async fn shared_barrier(self: &Arc<Self>) -> Result<(), Error> {
-        let (waiter, outcome) = oneshot::channel();
-        if self.shared_barrier.join(waiter)? {
-            // The barrier has its own task, because the other reads need it even if this client leaves.
-            tokio::spawn(self.clone().run_barriers());
-        }
-        outcome.await.unwrap_or_else(|_| Err(Error::stopping()))
-    }
+/// Runs barriers until no read waits.
+struct Task {
+    shared: Arc<SharedBarrier>,
+    has_ended: bool,
+}
 
-    async fn run_barriers(self: Arc<Self>) {
-        while let Some(waiting) = self.shared_barrier.take() {
-            let outcome = self.barrier(Consistency::Linearizable, self.settings.request_timeout).await;
+impl Task {
+    async fn run(mut self) {
+        while let Some(waiting) = self.take_waiting() {
+            let outcome = self.shared.backend.barrier(Consistency::Linearizable, self.shared.timeout).await;
             for waiter in waiting {
                 // The client may be gone.
                 let _ = waiter.send(outcome.clone());
             }
+        }
+    }
+
+    fn take_waiting(&mut self) -> Option<Vec<Waiter>> {
+        let mut state = self.shared.waiting.lock();
+        let waiting = state.take().filter(|waiting| !waiting.is_empty());
+        self.has_ended = waiting.is_none();
+        *state = waiting.is_some().then(Vec::new);
+        waiting
+    }
+}
+
+impl Drop for Task {
+    /// The runtime of one front end may stop before the others. Their reads must then fail, and later ones start a new task.
+    fn drop(&mut self) {
+        if !self.has_ended {
+            self.shared.waiting.lock().take();
         }
     }
 }
@@ -70,6 +92,7 @@ mod tests {
     use std::sync::atomic::Ordering;
     use std::time::Duration;
 
+    use futures_util::FutureExt;
     use futures_util::future::try_join_all;
 
     use crate::testing::FakeLog;
@@ -86,5 +109,18 @@ mod tests {
         };
         tokio::try_join!(reads(), late_reads).unwrap();
         assert_eq!(log.barriers.load(Ordering::Relaxed), 2);
+    }
+
+    #[test]
+    fn reads_go_on_after_the_runtime_of_an_earlier_read_has_stopped() {
+        let service = FakeLog::alone().service();
+        let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let reads = || async { (service.read().shared_barrier().await, service.read().leases().await) };
+        runtime().block_on(async {
+            assert!(service.read().shared_barrier().now_or_never().is_none());
+            assert!(service.read().leases().now_or_never().is_none());
+        });
+        let outcome = runtime().block_on(async { tokio::time::timeout(Duration::from_secs(20), reads()).await });
+        assert_eq!(outcome.unwrap(), (Ok(()), Ok(Vec::new())));
     }
 }

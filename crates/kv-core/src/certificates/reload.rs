@@ -36,10 +36,10 @@ pub(super) async fn watch(certificates: &Certificates, directory: PathBuf) {
 }
 
 fn replace(certificates: &Certificates, directory: &Path, pem: NodePem) -> Result<(), TransportError> {
-    let present = certificates.current();
-    if pem != *present.node.pem() {
+    let current = certificates.current();
+    if pem != *current.node.pem() {
         let new = NodeTls::from_pem(directory, pem)?;
-        new.check_replaces(&present.node)?;
+        new.check_replaces(&current.node)?;
         certificates.0.send_replace(Loaded::new(new)?);
         tracing::info!(expires_unix_s = certificates.expires_unix_s(), "certificates reloaded");
     }

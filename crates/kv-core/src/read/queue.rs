@@ -20,7 +20,6 @@ const WORKERS_MAX: usize = 4;
 /// whole batch.
 type Read = Box<dyn FnOnce(&KvReader) -> Box<dyn FnOnce() + Send> + Send>;
 
-#[derive(Clone)]
 pub(super) struct ReadQueue(Arc<Shared>);
 
 struct Shared {
@@ -64,14 +63,22 @@ impl ReadQueue {
         if begins_batch && state.workers < WORKERS_MAX {
             state.workers += 1;
             drop(state);
-            tokio::spawn(self.clone().work());
+            tokio::spawn(Worker { shared: self.0.clone(), has_ended: false }.run());
         }
         Ok(())
     }
+}
 
-    async fn work(self) {
+/// Runs batches until no read waits.
+struct Worker {
+    shared: Arc<Shared>,
+    has_ended: bool,
+}
+
+impl Worker {
+    async fn run(mut self) {
         while let Some(batch) = self.next_batch() {
-            let shared = self.0.clone();
+            let shared = self.shared.clone();
             let reading = tokio::task::spawn_blocking(move || batch.into_iter().map(|read| read(&shared.kv)).collect());
             // The task fails only if the node stops.
             let deliveries: Vec<_> = reading.await.unwrap_or_default();
@@ -79,12 +86,25 @@ impl ReadQueue {
         }
     }
 
-    /// Takes the next batch. If there is none, the worker must end.
-    fn next_batch(&self) -> Option<Vec<Read>> {
-        let mut state = self.0.state.lock();
-        let count = state.waiting.len().min(self.0.batch_max);
-        state.workers -= usize::from(count == 0);
+    fn next_batch(&mut self) -> Option<Vec<Read>> {
+        let mut state = self.shared.state.lock();
+        let count = state.waiting.len().min(self.shared.batch_max);
+        self.has_ended = count == 0;
+        state.workers -= usize::from(self.has_ended);
         (count > 0).then(|| state.waiting.drain(..count).collect())
+    }
+}
+
+impl Drop for Worker {
+    /// The runtime of one front end may stop before the others. Reads that have no worker left must then fail.
+    fn drop(&mut self) {
+        if !self.has_ended {
+            let mut state = self.shared.state.lock();
+            state.workers -= 1;
+            if state.workers == 0 {
+                state.waiting.clear();
+            }
+        }
     }
 }
 

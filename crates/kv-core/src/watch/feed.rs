@@ -44,14 +44,15 @@ pub(super) struct State {
     pub(super) waiting: RangeIndex<(u64, i64)>,
     pub(super) queues: HashMap<u64, Queue>,
     pub(super) last_subscription: u64,
-    /// Previous items cost reads, so the feed omits them until a watch wants them.
-    pub(super) with_previous: bool,
+    /// The number of subscriptions that have wanted previous items. These cost reads, so the feed omits them otherwise.
+    pub(super) previous_wanted_by: usize,
     pub(super) failure: Option<Error>,
 }
 
 pub(super) struct Queue {
     pub(super) turns: VecDeque<Turn>,
     pub(super) notify: Arc<Notify>,
+    pub(super) wants_previous: bool,
 }
 
 /// A watch that is ready.
@@ -74,7 +75,7 @@ impl Feed {
             queues: HashMap::new(),
             last_subscription: 0,
             read_bytes: watch::Sender::new(0),
-            with_previous: false,
+            previous_wanted_by: 0,
             failure: None,
         }));
         Arc::new(Feed { task: tokio::spawn(run(source, state.clone())), state })
@@ -114,7 +115,7 @@ async fn run(source: Arc<Source>, state: Arc<Mutex<State>>) {
 async fn read_next(source: &Source, state: &Mutex<State>) -> Result<(), Error> {
     let from_revision = state.lock().recent.next_revision();
     source.wait_for_revision(from_revision).await?;
-    let (revision, with_previous) = (source.reader.revision(), state.lock().with_previous);
+    let (revision, with_previous) = (source.reader.revision(), state.lock().previous_wanted_by > 0);
     let mut query = EventQuery {
         keys: KeyRange::default(),
         from_revision,

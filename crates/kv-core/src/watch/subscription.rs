@@ -26,7 +26,7 @@ impl Subscription {
         let mut state = feed.lock();
         state.last_subscription += 1;
         let (id, notify) = (state.last_subscription, Arc::new(Notify::new()));
-        state.queues.insert(id, Queue { turns: VecDeque::new(), notify: notify.clone() });
+        state.queues.insert(id, Queue { turns: VecDeque::new(), notify: notify.clone(), wants_previous: false });
         drop(state);
         Subscription { feed, source, id, notify }
     }
@@ -34,7 +34,9 @@ impl Subscription {
     /// Queues the watch if it has unsent events; otherwise parks it in the index.
     pub fn schedule(&self, id: i64, cursor: &Cursor) {
         let mut state = self.feed.lock();
-        state.with_previous |= cursor.with_previous;
+        if cursor.with_previous && !std::mem::replace(&mut state.queue(self.id).wants_previous, true) {
+            state.previous_wanted_by += 1;
+        }
         if cursor.may_be_compacted || cursor.next_revision < state.recent.next_revision() {
             state.enqueue(self.id, Turn { id, from_revision: cursor.next_revision });
         } else {
@@ -67,7 +69,10 @@ impl Subscription {
         for (id, keys) in watches {
             self.feed.lock().waiting.remove(keys, &(self.id, id));
         }
-        self.feed.lock().queues.remove(&self.id);
+        let mut state = self.feed.lock();
+        if state.queues.remove(&self.id).is_some_and(|queue| queue.wants_previous) {
+            state.previous_wanted_by -= 1;
+        }
     }
 
     /// Takes the watch that has been ready the longest. Schedule it again after its turn.

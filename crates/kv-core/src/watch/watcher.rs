@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_api::protocol::ErrorCode;
 use kv_api::{KeyRange, WatchPosition};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until};
@@ -19,8 +20,6 @@ use crate::error::Error;
 
 /// The maximum number of watchers per node, over HTTP and QUIC together.
 pub const WATCHERS_MAX: usize = 1024;
-const TOO_MANY: Error =
-    Error::Busy("this node has 1024 watches, which is its limit; end some, or watch at another node");
 /// The shortest time between two reads of a watcher that has caught up. Under load it then reads many revisions at once.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// A quiet watch sends its progress this often.
@@ -66,7 +65,11 @@ impl Watches {
         if let Some(position) = from.filter(|from| from.is_of_other_cluster(cluster)) {
             return Err(Error::OtherCluster { position });
         }
-        let slot = self.watcher_slots.clone().try_acquire_owned().map_err(|_| TOO_MANY)?;
+        let slot = self.watcher_slots.clone().try_acquire_owned().map_err(|_| {
+            let message =
+                format!("this node has {WATCHERS_MAX} watches, which is its limit; end some, or watch at another node");
+            Error::refused(ErrorCode::TooBusy, message)
+        })?;
         let position = match from {
             Some(position) => source.contact.check().await.map(|()| position)?,
             None => source.contact.read().await.map(|()| WatchPosition::before(source.reader.revision() + 1))?,
@@ -163,14 +166,13 @@ impl Watcher {
             () = sleep_until(self.reported_at + PROGRESS_INTERVAL) => true,
         };
         self.leave_feed();
-        match self.subscription.next_turn() {
-            Ok(_) => {}
-            Err(error @ Error::Partitioned(_)) => return Err(error),
-            // The feed may have missed revisions that this watcher can still read.
-            Err(_) => {
-                self.watches.source.signal.check_running()?;
-                std::mem::replace(&mut self.subscription, self.watches.subscribe()).close([]);
+        if let Err(failure) = self.subscription.next_turn() {
+            // The partition may have healed since, and this watcher may still be able to read revisions that the feed has missed.
+            self.watches.source.signal.check_running()?;
+            if matches!(failure, Error::Partitioned(_)) {
+                self.watches.source.contact.check().await?;
             }
+            std::mem::replace(&mut self.subscription, self.watches.subscribe()).close([]);
         }
         Ok(is_progress_due)
     }

@@ -11,12 +11,11 @@
 
 use consensus_api::Data;
 use kv_api::mvcc::{self, Op};
-use kv_api::{Command, Operation, Request};
-use kv_machine::KvReader;
+use kv_api::{Command, Operation, Request, SessionTag};
 
 use super::Writer;
 use crate::auth::{Need, Principal};
-use crate::error::{AuthError, Error};
+use crate::error::Error;
 use crate::space::Growth;
 
 /// A request that has passed admission. Only such requests can be proposed.
@@ -34,24 +33,19 @@ impl Admitted {
 }
 
 impl Writer {
-    /// Checks a request against the limits. It waits only if the node has reached one of them.
+    /// Checks a request against the limits. It waits only at a limit, and only while the state machine is locked.
     ///
     /// # Errors
-    /// [`Error::Command`] and [`Error::NoSpace`]. At a limit also [`Error::Auth`], which [`Writer::submit`] reports otherwise.
+    /// [`Error::Command`] and [`Error::NoSpace`].
     pub async fn admit(&self, principal: &Principal, request: Request) -> Result<Admitted, Error> {
         request.command.check(&self.backend.settings.limits)?;
-        if self.may_lack_space(&request.command) {
+        // A rejection tells whether a key exists, so a request that seems to be denied goes on to its denial. If this node
+        // has merely not applied a new role yet, the write exceeds the limit as other writes in flight do.
+        if self.may_lack_space(&request.command)
+            && self.auth.permissions(principal).check(Need::Write(&request)).is_ok()
+        {
             // Box this future, to keep the futures of other writes small.
-            Box::pin(async {
-                // The outcome tells whether a key exists, so the permissions come first. The use of a foreign session gets
-                // its reply from `submit`, and is not applied.
-                match self.auth.authorize(principal, Need::Write(&request)).await {
-                    Err(AuthError::ForeignSession) => Ok(()),
-                    Err(denial) => Err(denial.into()),
-                    Ok(()) => self.check_space(request.clone()).await,
-                }
-            })
-            .await?;
+            Box::pin(self.check_space(&request)).await?;
         }
         Ok(Admitted(request))
     }
@@ -60,7 +54,7 @@ impl Writer {
     pub(super) async fn admit_mvcc(&self, command: mvcc::Command) -> Result<Admitted, Error> {
         let request = Request::from(Command::from(command));
         if self.may_lack_space(&request.command) {
-            Box::pin(self.check_space(request.clone())).await?;
+            Box::pin(self.check_space(&request)).await?;
         }
         Ok(Admitted(request))
     }
@@ -69,19 +63,35 @@ impl Writer {
         command.may_create_key() && self.space.space().check(self.space.usage()).is_err()
     }
 
-    async fn check_space(&self, request: Request) -> Result<(), Error> {
-        let has_session = request.session.is_some();
-        let read = self.reader.state(move |kv| {
-            let growth = growth_of(kv, &request.command);
-            let is_duplicate = request.session.is_some_and(|tag| kv.has_reply(tag));
-            (!is_duplicate).then_some(growth)
+    async fn check_space(&self, request: &Request) -> Result<(), Error> {
+        let checked = self
+            .growth(&request.command)
+            .await
+            .and_then(|growth| Ok(self.space.space().check_growth(self.space.usage(), growth)?));
+        match (checked, request.session) {
+            (Err(_), Some(tag)) if self.may_be_duplicate(tag).await => Ok(()),
+            (checked, _) => checked,
+        }
+    }
+
+    async fn growth(&self, command: &Command) -> Result<Growth, Error> {
+        let mut is_locked = false;
+        let growth = growth_of(command, |key| {
+            let found = self.backend.kv.try_value_bytes(key);
+            is_locked |= found.is_none();
+            found.flatten()
         });
-        match read.await {
-            Ok(Some(growth)) => Ok(self.space.space().check_growth(self.space.usage(), growth)?),
-            Ok(None) => Ok(()),
-            // The request may be a duplicate.
-            Err(_) if has_session => Ok(()),
-            Err(error) => Err(error),
+        if !is_locked {
+            return Ok(growth);
+        }
+        let command = command.clone();
+        self.reader.state(move |kv| growth_of(&command, |key| kv.value_bytes(key))).await
+    }
+
+    async fn may_be_duplicate(&self, tag: SessionTag) -> bool {
+        match self.backend.kv.try_has_reply(tag) {
+            Some(has_reply) => has_reply,
+            None => self.reader.state(move |kv| kv.has_reply(tag)).await.unwrap_or(true),
         }
     }
 }
@@ -93,11 +103,11 @@ enum Value<'a> {
     Kept,
 }
 
-/// Compares the puts and appends of a command with the current items.
-fn growth_of(kv: &KvReader, command: &Command) -> Growth {
+/// Compares the puts and appends of a command with the sizes of the current values.
+fn growth_of(command: &Command, mut value_bytes: impl FnMut(&[u8]) -> Option<usize>) -> Growth {
     let mut growth = Growth::default();
     let mut add = |key: &Data, value: Value<'_>| {
-        let current_bytes = kv.value_bytes(key);
+        let current_bytes = value_bytes(key);
         growth.adds_key |= current_bytes.is_none();
         growth.adds_bytes |= current_bytes.is_none_or(|current_bytes| match value {
             Value::Replaced(value) => value.len() > current_bytes,

@@ -26,7 +26,7 @@ pub struct MvccWriter {
 
 impl MvccWriter {
     pub(crate) fn start(writer: Arc<Writer>, memory: &Memory) -> MvccWriter {
-        let writes = NodeSessions::start(writer.clone(), memory.requests.clone());
+        let writes = NodeSessions::start(writer.clone(), memory.writes.clone());
         MvccWriter { writes, renewals: NodeSessions::start(writer.clone(), memory.renewals.clone()), writer }
     }
 

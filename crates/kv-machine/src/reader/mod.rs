@@ -57,6 +57,11 @@ impl KvReader {
         self.store.read().get(key).map(|current| current.value_bytes())
     }
 
+    /// Like [`value_bytes`](KvReader::value_bytes), but returns `None` during a large revision. Never waits.
+    pub fn try_value_bytes(&self, key: &[u8]) -> Option<Option<usize>> {
+        Some(self.store.try_read()?.get(key).map(|current| current.value_bytes()))
+    }
+
     /// Returns the first items of the range, all as of the page's revision.
     pub fn scan(&self, range: &KeyRange, limits: ScanLimits) -> Result<ScanPage, KvError> {
         let (page, revision) = self.store.scan(range, limits, &[])?;

@@ -122,7 +122,7 @@ async fn serve_connection(shared: Shared, connection: &ClientConnection) -> Resu
             Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
             opened = connection.accept_stream(), if reading => match opened {
                 Ok((send, receive)) => {
-                    watches.spawn(watch::serve(shared.clone(), principal.clone(), send, receive));
+                    watches.spawn_on(watch::serve(shared.clone(), principal.clone(), send, receive), &shared.watch_runtime);
                 }
                 Err(error) => return Err(ConnectionError::Lost(error.to_string())),
             },
@@ -156,7 +156,7 @@ async fn serve_connection(shared: Shared, connection: &ClientConnection) -> Resu
 
 /// Work that has finished.
 enum Done {
-    Writes { answered: Vec<ClientAnswer>, bytes: usize, reservation: Reservation },
+    Writes { answered: Vec<ClientAnswer>, bytes: usize, result_bytes: usize, reservation: Reservation },
     Barrier { gets: Vec<(u64, Data)>, outcome: Result<(), Failure> },
     Scan { answered: ClientAnswer, bytes: usize, reservation: Reservation },
 }
@@ -170,6 +170,8 @@ struct ConnectionState {
     timers: RequestTimers,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
     batches: usize,
+    /// The memory that the batches in progress reserve for their results.
+    result_bytes: usize,
     barriers: usize,
     scans: usize,
     /// Gets whose read barrier has passed.
@@ -191,6 +193,7 @@ impl ConnectionState {
             frames: FrameReader::new(),
             work: FuturesUnordered::new(),
             batches: 0,
+            result_bytes: 0,
             barriers: 0,
             scans: 0,
             readable: VecDeque::new(),
@@ -225,9 +228,12 @@ impl ConnectionState {
 
     /// Starts waiting requests, up to the limits.
     fn dispatch(&mut self) {
-        while self.batches < BATCHES_MAX {
+        // One connection must leave memory for the results of other clients.
+        let result_bytes_max = self.service.memory().results.capacity_bytes() / 2;
+        while self.batches < BATCHES_MAX && self.result_bytes < result_bytes_max {
             let Some(batch) = self.backlog.next_batch() else { break };
             self.batches += 1;
+            self.result_bytes += batch.result_bytes;
             self.work.push(write(self.service.clone(), self.principal.clone(), batch).boxed());
         }
         for consistency in [Consistency::Linearizable, Consistency::Lease, Consistency::Stale] {
@@ -250,9 +256,10 @@ impl ConnectionState {
 
     fn finish(&mut self, finished: Done) {
         match finished {
-            Done::Writes { answered, bytes, reservation } => {
+            Done::Writes { answered, bytes, result_bytes, reservation } => {
                 self.reserved.push(reservation);
                 self.batches -= 1;
+                self.result_bytes -= result_bytes;
                 self.backlog.complete(answered.len(), bytes);
                 self.answers.extend(answered);
             }
@@ -283,8 +290,12 @@ impl ConnectionState {
             let (ids, pending) = self.read_from_memory(&mut frame);
             if !pending.is_empty() {
                 // Only this connection waits for the disk.
-                let items =
-                    self.service.read().finish_gets(pending).await.unwrap_or_else(|error| vec![Err(error); ids.len()]);
+                let items = self
+                    .service
+                    .read()
+                    .finish_gets(&self.principal, pending)
+                    .await
+                    .unwrap_or_else(|error| vec![Err(error); ids.len()]);
                 frame.extend(ids.into_iter().zip(items).map(|(id, item)| ClientAnswer { id, answer: got(item) }));
             }
             if !frame.is_empty() {
@@ -367,13 +378,14 @@ async fn write(service: Arc<Service>, principal: Arc<Principal>, batch: WriteBat
         service.write().submit(&principal, requests, timeout.saturating_sub(since.elapsed())).await
     };
     let answer_of = |reply: Result<_, _>| reply.map_or_else(|denial| Answer::Failed(failure(denial)), Answer::Reply);
-    let answers = match submitted.await {
+    let answers: Vec<Answer> = match submitted.await {
         Ok(replies) => replies.into_iter().map(answer_of).collect(),
         Err(error) => vec![Answer::Failed(failure(error)); tags.len()],
     };
+    reservation.shrink_to(answers.iter().map(answer_bytes).sum());
     let answered =
         tags.into_iter().zip(answers).map(|(Write { id, .. }, answer)| ClientAnswer { id, answer }).collect();
-    Done::Writes { answered, bytes, reservation }
+    Done::Writes { answered, bytes, result_bytes, reservation }
 }
 
 async fn wait_for_barrier(
@@ -402,5 +414,6 @@ async fn scan(service: Arc<Service>, principal: Arc<Principal>, scan: Scan) -> D
     }
     .await;
     let answer = page.map_or_else(|error| Answer::Failed(failure(error)), Answer::Scanned);
+    reservation.shrink_to(answer_bytes(&answer));
     Done::Scan { answered: ClientAnswer { id, answer }, bytes, reservation }
 }

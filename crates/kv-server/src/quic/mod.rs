@@ -27,6 +27,7 @@ use std::time::Duration;
 use consensus_api::Event;
 use futures_util::StreamExt;
 use kv_api::wire::{Failure, Leader, close};
+use tokio::runtime::Handle;
 use tokio::sync;
 use tokio::task::JoinSet;
 use transport_quic::ClientConnections;
@@ -41,6 +42,7 @@ struct Shared {
     service: Arc<Service>,
     leader: sync::watch::Receiver<Leader>,
     stopping: sync::watch::Receiver<bool>,
+    watch_runtime: Handle,
 }
 
 /// Encodes an error for a client.
@@ -51,11 +53,19 @@ fn failure(error: impl Into<Error>) -> Failure {
 
 /// Accepts clients until `stop` completes. Then reads no further requests, waits up to five seconds for those in
 /// progress, and returns.
-pub async fn serve(service: Arc<Service>, mut connections: ClientConnections, stop: impl Future<Output = ()>) {
+///
+/// Requests run on the current runtime, which is usually the engine's thread. Watches run on `watch_runtime`, because the feed
+/// handles a whole revision at once, and a range delete may have half a million events.
+pub async fn serve(
+    service: Arc<Service>,
+    mut connections: ClientConnections,
+    watch_runtime: Handle,
+    stop: impl Future<Output = ()>,
+) {
     let mut events = service.status().events();
     let (leader, leaders) = sync::watch::channel(hello::leader(&service));
     let (stopping, stopped) = sync::watch::channel(false);
-    let shared = Shared { service, leader: leaders, stopping: stopped };
+    let shared = Shared { service, leader: leaders, stopping: stopped, watch_runtime };
     let mut connections_open = JoinSet::new();
     let mut stop = pin!(stop);
     let mut has_events = true;

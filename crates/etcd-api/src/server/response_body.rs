@@ -21,7 +21,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream that needs a leader ends after this many checks in a row without one, so it outlasts an election.
 const LEADER_CHECKS: u32 = 3;
 
-pub(super) struct Answer {
+pub(super) struct ResponseBody {
     /// Each of its frames has whole messages.
     pub(super) body: Body,
     pub(super) kind: Kind,
@@ -29,7 +29,7 @@ pub(super) struct Answer {
     pub(super) end: Option<BoxFuture<'static, Error>>,
 }
 
-impl Answer {
+impl ResponseBody {
     fn fail(&mut self, error: Error) -> Result<Frame<Bytes>, Status> {
         self.body = Body::empty();
         let mut trailers = HeaderMap::new();
@@ -38,7 +38,7 @@ impl Answer {
     }
 }
 
-impl http_body::Body for Answer {
+impl http_body::Body for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
