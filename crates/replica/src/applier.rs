@@ -18,7 +18,7 @@ use crate::completions::{Completion, Completions};
 use crate::consistency_check::{AppliedHash, batch_max};
 use crate::counters::{self, Counters};
 use crate::pending::{Answer, Pending};
-use crate::snapshots::TransferTask;
+use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
 
 pub(crate) enum ApplierJob {

@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use consensus_api::{AppliedState, LogId, LogIndex, LogReadId, SharedEntry, WriteId};
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::oneshot;
 
 use crate::consistency_check::AppliedHash;
-use crate::snapshots::SnapshotReply;
+
+/// Receives the index that the snapshot covers, or the reason of a failure.
+pub(crate) type SnapshotReply = oneshot::Sender<Result<LogIndex, String>>;
 
 pub(crate) enum Completion {
     /// Every write up to this one is durable.

@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::applier::{ApplierJob, ApplyHere};
 use crate::clock;
-use crate::completions::Completion;
+use crate::completions::{Completion, SnapshotReply};
 use crate::consistency_check::{AppliedHash, Comparisons, JUDGE_INTERVAL, RecentHashes, SEND_INTERVAL};
 use crate::core::{ActionHandler, Core};
 use crate::counters::{self, Counters};
@@ -35,7 +35,7 @@ use crate::message::ReplicaMessage;
 use crate::pending::{Answer, Pending};
 use crate::receiver::{PeerContent, PeerMessage};
 use crate::role_metrics;
-use crate::snapshots::{SnapshotHandle, SnapshotReply};
+use crate::snapshots::SnapshotHandle;
 use crate::watchdog::{Iteration, Watchdog};
 use crate::writer::LogChange;
 

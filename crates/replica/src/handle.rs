@@ -3,8 +3,13 @@
 //! A request that is rejected because there is no leader was definitely not applied, so the handle retries it under a
 //! new id. The handle gives up after the time that an election takes, so that the client can try another node: this
 //! node may be partitioned. A write that times out has an unknown outcome. A read changes nothing and is retried.
-//! Operations that take several requests are in [`change_membership`](crate::change_membership) and
-//! [`leader_transfer`](crate::leader_transfer).
+//! Operations that take several requests are in [`change_membership`], [`leader_transfer`] and [`switch_engine`].
+
+mod change_membership;
+mod leader_transfer;
+mod switch_engine;
+#[cfg(test)]
+mod test_harness;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -311,7 +316,7 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::expect_used)]
 
     use super::*;
-    use crate::test_harness::{ATTEMPT, Harness, TEST_TIMEOUT, led_by};
+    use crate::handle::test_harness::{ATTEMPT, Harness, TEST_TIMEOUT, led_by};
 
     impl Harness {
         async fn next_read(&self) -> (RequestId, ReadMode) {

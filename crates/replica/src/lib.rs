@@ -49,7 +49,6 @@
 #![warn(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod applier;
-mod change_membership;
 pub mod clock;
 mod completions;
 mod consistency_check;
@@ -61,7 +60,6 @@ mod error;
 mod handle;
 mod histogram;
 mod holes;
-mod leader_transfer;
 mod message;
 mod pending;
 mod reader;
@@ -69,10 +67,8 @@ mod receiver;
 mod recovery;
 mod role_metrics;
 mod snapshots;
-mod switch_engine;
-#[cfg(test)]
-mod test_harness;
 pub mod transfer;
+mod transfer_task;
 mod watchdog;
 mod writer;
 
@@ -94,7 +90,8 @@ use crate::driver::{Driver, SharedStatus};
 use crate::handle::ATTEMPT_TIMEOUT_MARGIN;
 use crate::pending::Pending;
 use crate::receiver::PeerMessage;
-use crate::snapshots::{SnapshotDeps, SnapshotHandle, TransferTask};
+use crate::snapshots::{SnapshotDeps, SnapshotHandle};
+use crate::transfer_task::TransferTask;
 use crate::watchdog::Watchdog;
 use crate::writer::LogChange;
 

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::Sender;
 use crate::clock;
 use crate::consistency_check::AppliedHash;
 use crate::message::ReplicaMessage;
-use crate::snapshots::TransferTask;
+use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
 
 /// A message for the engine's task.

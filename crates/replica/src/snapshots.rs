@@ -33,12 +33,13 @@ use consensus_api::{
 
 pub use crate::snapshots::installations::Installations;
 pub use crate::snapshots::policy::{SnapshotPolicy, SnapshotSettings, trim_target, would_remove_snapshot_in_transfer};
-pub(crate) use snapshot_worker::{SnapshotReply, SnapshotWorker};
-pub(crate) use transfer_worker::{TransferTask, TransferWorker};
+pub(crate) use snapshot_worker::SnapshotWorker;
+pub(crate) use transfer_worker::TransferWorker;
 
 use crate::applier::{ApplierJob, Installed};
-use crate::completions::{Completions, SnapshotOutcome};
+use crate::completions::{Completions, SnapshotOutcome, SnapshotReply};
 use crate::transfer::{RetentionHold, TransferManager};
+use crate::transfer_task::TransferTask;
 
 /// The log and snapshots that transfers need retained, shared with the snapshots thread.
 pub(crate) type SharedHold = Arc<Mutex<RetentionHold>>;

@@ -4,15 +4,11 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::sync::{Arc, PoisonError};
 
 use consensus_api::{LogId, LogIndex, LogStore, SnapshotStore};
-use tokio::sync::oneshot;
 
 use super::{SharedHold, trim_target, would_remove_snapshot_in_transfer};
 use crate::applier::ApplierJob;
-use crate::completions::{Completion, Completions, SnapshotOutcome};
+use crate::completions::{Completion, Completions, SnapshotOutcome, SnapshotReply};
 use crate::transfer::RetentionHold;
-
-/// Receives the index that the snapshot covers, or the reason of a failure.
-pub(crate) type SnapshotReply = oneshot::Sender<Result<LogIndex, String>>;
 
 pub(crate) struct SnapshotWorker<L, N> {
     pub(crate) requests: Receiver<Option<SnapshotReply>>,

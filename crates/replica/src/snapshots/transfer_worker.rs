@@ -6,27 +6,15 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use consensus_api::{Lane, LogIndex, Membership, NodeId, SendSnapshot, SnapshotStore, Transport, codec};
+use consensus_api::{Lane, LogIndex, SnapshotStore, Transport, codec};
 
 use super::SharedHold;
 use crate::applier::{ApplierJob, Installed};
 use crate::clock;
+use crate::completions::SnapshotReply;
 use crate::message::ReplicaMessage;
-use crate::snapshots::SnapshotReply;
-use crate::transfer::{TransferManager, TransferMessage};
-
-pub(crate) enum TransferTask {
-    Message {
-        from: NodeId,
-        message: TransferMessage,
-    },
-    Send(SendSnapshot),
-    /// The applier has reported an installation.
-    Wake,
-    /// The peers to be connected to from now on.
-    PeersChanged(Membership),
-    Finish,
-}
+use crate::transfer::TransferManager;
+use crate::transfer_task::TransferTask;
 
 /// The longest wait for a task.
 const WAIT_MAX: Duration = Duration::from_secs(1);

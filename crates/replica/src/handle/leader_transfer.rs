@@ -70,7 +70,7 @@ mod tests {
     use consensus_api::RequestId;
 
     use super::*;
-    use crate::test_harness::{ATTEMPT, Harness, TEST_TIMEOUT, led_by, members, without_leader};
+    use crate::handle::test_harness::{ATTEMPT, Harness, TEST_TIMEOUT, led_by, members, without_leader};
 
     impl Harness {
         async fn next_transfer(&self) -> (RequestId, Option<NodeId>) {

@@ -42,7 +42,7 @@ mod tests {
     use consensus_api::{ReplicatedLog, RequestId};
 
     use super::*;
-    use crate::test_harness::{Harness, TEST_TIMEOUT};
+    use crate::handle::test_harness::{Harness, TEST_TIMEOUT};
 
     const NEXT: EngineName = EngineName::new("next");
 

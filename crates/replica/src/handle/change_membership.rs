@@ -243,7 +243,7 @@ mod tests {
     use consensus_api::{NodeId, RequestId, StoreId};
 
     use super::*;
-    use crate::test_harness::{ATTEMPT, Harness, led_by, members};
+    use crate::handle::test_harness::{ATTEMPT, Harness, led_by, members};
 
     impl Harness {
         /// Applies the next requested step, and returns it.
