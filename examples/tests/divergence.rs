@@ -9,7 +9,7 @@ use bytes::Bytes;
 use consensus_api::{
     Engine, EngineConfig, Limits, Member, Membership, NodeId, ReplicatedLog, StoreId, Timing, WriteQuorum,
 };
-use replica::{NoSnapshots, Parts, Replica, ReplicaConfig, SnapshotSettings};
+use replica::{FatalError, NoSnapshots, Parts, Replica, ReplicaConfig, SnapshotSettings};
 use storage_memory::{MemoryLog, MemoryMachine};
 use transport_memory::MemoryNetwork;
 
@@ -35,8 +35,7 @@ fn start<E: Engine>(id: u64, step: u64, network: &MemoryNetwork) -> Replica {
         options: Default::default(),
     };
     let config = ReplicaConfig { engine, founders, requests_max: 16, snapshots: SnapshotSettings::on_demand() };
-    replica::start::<E, _, _, _, _>(config, Parts { log, transport, machine, snapshots: Arc::new(NoSnapshots) })
-        .unwrap()
+    replica::start::<E>(config, Parts::new(log, transport, machine, Arc::new(NoSnapshots))).unwrap()
 }
 
 async fn the_replica_with_another_state_stops<E: Engine>() {
@@ -44,7 +43,8 @@ async fn the_replica_with_another_state_stops<E: Engine>() {
     let [one, two, three] = [(1, 1), (2, 1), (3, 2)].map(|(id, step)| start::<E>(id, step, &network));
     one.propose(Bytes::from("add"), TIMEOUT).await.unwrap();
     let reason = tokio::time::timeout(TIMEOUT, three.stopped()).await.unwrap().unwrap_err();
-    assert!(reason.contains("same entries") && reason.contains("another state"), "{reason}");
+    assert!(matches!(reason, FatalError::StateDiverged { .. }), "{reason}");
+    assert!(reason.to_string().contains("same entries") && reason.to_string().contains("another state"), "{reason}");
     // Node 3 may have been the leader. A read, unlike a write, waits for the next one.
     two.read_barrier(consensus_api::ReadMode::Index, TIMEOUT).await.unwrap();
     assert_eq!(two.propose(Bytes::from("add"), TIMEOUT).await.unwrap().reply, "2");

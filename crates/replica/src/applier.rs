@@ -2,21 +2,24 @@
 //!
 //! It has its own thread, because the state machine may block on the disk. There is a fast path: if the next entries
 //! need no disk access and the thread is idle, the engine's task applies them itself
-//! ([`try_apply`](ApplyHere::try_apply)). This saves a lone request two thread switches.
+//! ([`try_apply`]). This saves a lone request two thread switches.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender};
-use std::sync::{Arc, Mutex, TryLockError};
 use std::time::{Duration, Instant};
 
 use consensus_api::{
-    Applied, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest, SnapshotStore, StateMachine,
+    Applied, AppliedMembership, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest,
 };
+use parking_lot::Mutex;
 
 use crate::clock;
 use crate::completions::{Completion, Completions};
 use crate::consistency_check::{AppliedHash, batch_max};
-use crate::counters::{self, Counters};
+use crate::counters::Counters;
+use crate::erased::{DynMachine, DynSnapshots};
+use crate::error::{FatalError, PartError};
 use crate::pending::{Answer, Pending};
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
@@ -36,7 +39,7 @@ pub(crate) enum ApplierJob {
     /// Return the last index that would survive a power failure.
     Persisted(Sender<LogIndex>),
     /// Return the task that computes a digest of the tables.
-    Digest(Sender<DigestTask<String>>),
+    Digest(Sender<DigestTask<PartError>>),
     /// Flush the tables and end.
     Finish,
 }
@@ -54,70 +57,48 @@ impl ApplierJob {
 }
 
 /// The outcome of an installation: the applied index, or the reason of a failure.
-pub(crate) type Installed = (SnapshotId, Result<LogIndex, String>);
+pub(crate) type Installed = (SnapshotId, Result<LogIndex, PartError>);
 
 /// A batch takes in no further jobs once it has this many entries.
 const ENTRIES_PER_BATCH_MAX: usize = 4096;
 
-/// Applies entries on the calling thread, which must not wait.
-pub(crate) trait ApplyHere: Send + Sync {
-    /// Applies entries and removes them from `entries`; the rest are for the applier's thread. Applies nothing if that
-    /// thread is busy, or if the state machine may block on the disk. All earlier entries must have been applied.
-    fn try_apply(&self, epoch: u64, entries: &mut Vec<SharedEntry>) -> Result<Option<AppliedHash>, String>;
-}
-
-impl<S: StateMachine, N: SnapshotStore> ApplyHere for Mutex<Applier<S, N>> {
-    fn try_apply(&self, epoch: u64, entries: &mut Vec<SharedEntry>) -> Result<Option<AppliedHash>, String> {
-        let mut applier = match self.try_lock() {
-            Ok(applier) => applier,
-            Err(TryLockError::WouldBlock) => return Ok(None),
-            Err(TryLockError::Poisoned(_)) => return Err(PANICKED.into()),
-        };
+/// Applies entries on the calling thread, which must not wait, and removes them from `entries`; the rest are for the
+/// applier's thread. Applies nothing if that thread is busy, or if the state machine may block on the disk. All earlier
+/// entries must have been applied.
+pub(crate) fn try_apply(
+    applier: &Mutex<Applier>,
+    epoch: u64,
+    entries: &mut Vec<SharedEntry>,
+) -> Result<Option<AppliedHash>, FatalError> {
+    let Some(mut applier) = applier.try_lock() else { return Ok(None) };
+    let outcome = applier.unless_failed(|applier| {
         if epoch != applier.epoch || !applier.machine.is_quick(entries) {
             return Ok(None);
         }
-        match applier.apply(entries) {
-            Ok((count, applied)) => {
-                entries.drain(..count);
-                Ok(Some(applied))
-            }
-            Err(error) => {
-                let reason = failed(error);
-                applier.has_failed = true;
-                applier.completions.send(Completion::Fatal(reason.clone()));
-                Err(reason)
-            }
-        }
-    }
+        let (count, applied) = applier.apply(entries).map_err(FatalError::Machine)?;
+        entries.drain(..count);
+        Ok(Some(applied))
+    });
+    outcome.inspect_err(|error| applier.completions.send(Completion::Fatal(error.clone())))
 }
-
-const PANICKED: &str = "the state machine panicked";
 
 /// Runs the applier's thread until [`ApplierJob::Finish`], until the senders are gone, or until the state machine
 /// fails, which is fatal.
-pub(crate) fn run<S: StateMachine, N: SnapshotStore>(
-    applier: &Mutex<Applier<S, N>>,
-    jobs: &Receiver<ApplierJob>,
-) -> Result<(), String> {
-    let lock = || applier.lock().map_err(|_| PANICKED);
-    lock()?.report_tick_interval();
+pub(crate) fn run(applier: &Mutex<Applier>, jobs: &Receiver<ApplierJob>) -> Result<(), FatalError> {
+    applier.lock().report_tick_interval();
     let mut put_back = None;
     while let Some(job) = put_back.take().or_else(|| jobs.recv().ok()) {
         if matches!(job, ApplierJob::Finish) {
             break;
         }
-        put_back = lock()?.execute(job, jobs)?;
+        put_back = applier.lock().unless_failed(|applier| applier.execute(job, jobs))?;
     }
-    let mut applier = lock()?;
-    if applier.has_failed {
-        return Err("the state machine has failed, so it is not flushed".into());
-    }
-    applier.machine.flush().map_err(failed)
+    applier.lock().unless_failed(|applier| applier.machine.flush().map_err(FatalError::Machine))
 }
 
-pub(crate) struct Applier<S, N> {
-    pub(crate) machine: S,
-    pub(crate) snapshots: Arc<N>,
+pub(crate) struct Applier {
+    pub(crate) machine: Box<DynMachine>,
+    pub(crate) snapshots: Arc<DynSnapshots>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) completions: Completions,
     /// Outcomes of installations, for the transfers thread.
@@ -125,49 +106,62 @@ pub(crate) struct Applier<S, N> {
     pub(crate) tasks: SyncSender<TransferTask>,
     /// The applied index, shared with the transfers.
     pub(crate) applied: Arc<AtomicU64>,
+    /// The members as of the applied index, shared with the handle.
+    pub(crate) membership: Arc<Mutex<Option<AppliedMembership>>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
     /// The number of snapshots installed.
     pub(crate) epoch: u64,
     /// The last value reported to the engine.
     pub(crate) tick_interval: Option<Duration>,
-    /// The state machine has failed on another thread. It may have applied half of an entry.
-    pub(crate) has_failed: bool,
+    /// Why the state machine must not be used any more: it may have applied half of an entry.
+    pub(crate) failure: Option<FatalError>,
 }
 
-impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
+impl Applier {
+    /// Runs `work`, unless earlier work on either thread has failed or panicked.
+    fn unless_failed<R>(&mut self, work: impl FnOnce(&mut Applier) -> Result<R, FatalError>) -> Result<R, FatalError> {
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
+        // A panic releases the lock without poisoning it, and leaves this value behind.
+        self.failure = Some(FatalError::MachinePanicked);
+        let outcome = work(self);
+        self.failure = outcome.as_ref().err().cloned();
+        outcome
+    }
+
     /// Executes a job, and batches it with any directly following jobs that also contain entries. Returns the first job
     /// that was dequeued but not executed.
-    fn execute(&mut self, job: ApplierJob, jobs: &Receiver<ApplierJob>) -> Result<Option<ApplierJob>, String> {
+    fn execute(&mut self, job: ApplierJob, jobs: &Receiver<ApplierJob>) -> Result<Option<ApplierJob>, FatalError> {
         let (iteration, began) = (job.iteration(), clock::now());
         self.watchdog.applier.set(Some(began));
         let mut put_back = None;
         match job {
             ApplierJob::Apply { epoch, .. } | ApplierJob::ApplyNoops { epoch, .. } if epoch != self.epoch => {}
-            ApplierJob::ApplyNoops { run, .. } => self.apply_noops(run).map_err(failed)?,
+            ApplierJob::ApplyNoops { run, .. } => self.apply_noops(run).map_err(FatalError::Machine)?,
             ApplierJob::Apply { mut entries, .. } => {
                 put_back = self.add_waiting(&mut entries, jobs);
                 let mut rest = &entries[..];
                 while !rest.is_empty() {
-                    let (count, applied) = self.apply(rest).map_err(failed)?;
+                    let (count, applied) = self.apply(rest).map_err(FatalError::Machine)?;
                     self.completions.send(Completion::Applied(applied));
                     rest = &rest[count..];
                 }
             }
             ApplierJob::Install(manifest) => self.install(&manifest)?,
             ApplierJob::WriteTables(reply) => {
-                self.machine.write_tables().map_err(failed)?;
+                self.machine.write_tables().map_err(FatalError::Machine)?;
                 // The receiver may have ended.
                 let _ = reply.send(());
             }
             ApplierJob::Persisted(reply) => {
                 // The receiver may have ended.
-                let _ = reply.send(self.machine.persisted().map_err(failed)?);
+                let _ = reply.send(self.machine.persisted().map_err(FatalError::Machine)?);
             }
             ApplierJob::Digest(reply) => {
-                let task = self.machine.digest().map_err(failed)?;
                 // The receiver may have ended.
-                let _ = reply.send(Box::new(|is_cancelled| task(is_cancelled).map_err(failed)));
+                let _ = reply.send(self.machine.digest().map_err(FatalError::Machine)?);
             }
             // Ends the thread.
             ApplierJob::Finish => {}
@@ -190,11 +184,11 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
     }
 
     /// Applies as many entries as the state machine takes in one batch. Returns their number.
-    fn apply(&mut self, entries: &[SharedEntry]) -> Result<(usize, AppliedHash), S::Error> {
+    fn apply(&mut self, entries: &[SharedEntry]) -> Result<(usize, AppliedHash), PartError> {
         let entries = &entries[..entries.len().min(batch_max(entries[0].index))];
         let began = Instant::now();
         let replies = self.machine.apply(entries)?;
-        counters::lock(&self.counters.apply_durations).record(began.elapsed());
+        self.counters.apply_durations.lock().record(began.elapsed());
         let count = replies.len();
         assert!(count > 0 && count <= entries.len(), "{count} replies for {} entries", entries.len());
         let applied = self.record_applied(count, entries[count - 1].index)?;
@@ -207,7 +201,7 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
     }
 
     /// Applies a run of no-ops, in two parts if a batch must end within it.
-    fn apply_noops(&mut self, mut run: Record) -> Result<(), S::Error> {
+    fn apply_noops(&mut self, mut run: Record) -> Result<(), PartError> {
         let first = run.first().index;
         let rest = run.split_off(LogIndex(first.0 + batch_max(first) as u64));
         for part in [Some(run), rest].into_iter().flatten() {
@@ -220,11 +214,14 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
     }
 
     /// Publishes that the state machine has applied `count` more entries. Returns its hashes.
-    fn record_applied(&mut self, count: usize, through: LogIndex) -> Result<AppliedHash, S::Error> {
+    fn record_applied(&mut self, count: usize, through: LogIndex) -> Result<AppliedHash, PartError> {
         self.applied.store(through.0, Ordering::Release);
         self.counters.applied_entries.fetch_add(count as u64, Ordering::Relaxed);
         self.report_tick_interval();
-        Ok((&self.machine.applied()?).into())
+        let state = self.machine.applied()?;
+        let hashes = AppliedHash::from(&state);
+        *self.membership.lock() = state.membership;
+        Ok(hashes)
     }
 
     /// Tells the engine how often the state machine needs a tick, if that has changed.
@@ -237,19 +234,17 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
     }
 
     /// Installs a snapshot, unless the tables have already reached its index.
-    fn install(&mut self, manifest: &SnapshotManifest) -> Result<(), String> {
-        let applied = self.machine.applied().map_err(failed)?.position.index;
+    fn install(&mut self, manifest: &SnapshotManifest) -> Result<(), FatalError> {
+        let applied = self.machine.applied().map_err(FatalError::Machine)?.position.index;
         let outcome = if manifest.position.index <= applied {
             Ok(applied)
         } else {
             match self.snapshots.install(manifest.id) {
                 Ok(()) => Ok(self.reload_machine(manifest)?),
-                Err(error) if self.snapshots.is_fatal(&error) => {
-                    return Err(format!("installation of a snapshot failed: {error}"));
-                }
+                Err(error) if self.snapshots.is_fatal(&error) => return Err(FatalError::SnapshotInstall(error)),
                 Err(error) => {
                     tracing::error!(%error, "snapshot not installed");
-                    Err(error.to_string())
+                    Err(error)
                 }
             }
         };
@@ -261,15 +256,16 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
         Ok(())
     }
 
-    fn reload_machine(&mut self, manifest: &SnapshotManifest) -> Result<LogIndex, String> {
-        let state = self.machine.reload().map_err(failed)?;
+    fn reload_machine(&mut self, manifest: &SnapshotManifest) -> Result<LogIndex, FatalError> {
+        let state = self.machine.reload().map_err(FatalError::Machine)?;
         if state.position != manifest.position {
             let (found, expected) = (state.position.index, manifest.position.index);
-            return Err(format!("the snapshot's manifest covers {expected}, but its tables have applied {found}"));
+            return Err(FatalError::SnapshotMismatch { expected, found });
         }
         let index = state.position.index;
         tracing::info!(index = index.0, "snapshot installed");
         self.epoch += 1;
+        self.membership.lock().clone_from(&state.membership);
         self.applied.store(index.0, Ordering::Release);
         // The snapshot may cover these entries; their replies are lost.
         self.pending.fail_pending_entries();
@@ -277,8 +273,4 @@ impl<S: StateMachine, N: SnapshotStore> Applier<S, N> {
         self.report_tick_interval();
         Ok(index)
     }
-}
-
-fn failed<E: std::error::Error>(error: E) -> String {
-    format!("state machine failed: {error}")
 }

@@ -7,9 +7,10 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 use crate::consistency_check::AppliedHash;
+use crate::error::{FatalError, PartError};
 
 /// Receives the index that the snapshot covers, or the reason of a failure.
-pub(crate) type SnapshotReply = oneshot::Sender<Result<LogIndex, String>>;
+pub(crate) type SnapshotReply = oneshot::Sender<Result<LogIndex, PartError>>;
 
 pub(crate) enum Completion {
     /// Every write up to this one is durable.
@@ -31,7 +32,7 @@ pub(crate) enum Completion {
     /// How often the state machine needs a tick from now on.
     TickInterval(Option<Duration>),
     /// The replica cannot go on.
-    Fatal(String),
+    Fatal(FatalError),
 }
 
 #[derive(Clone)]
@@ -40,7 +41,7 @@ pub(crate) enum SnapshotOutcome {
     Taken(LogIndex),
     /// Not taken yet: it would remove a snapshot that is being sent. No caller waits for it.
     Postponed,
-    Failed(String),
+    Failed(PartError),
 }
 
 /// The channel for reports. It is unbounded, but each report completes one engine request or one snapshot request, and

@@ -19,8 +19,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use consensus_api::store::REPLACE_NODE;
 use consensus_api::{AppliedState, LogIndex, NodeId};
+
+use crate::error::FatalError;
 
 /// Every replica remembers its hash at the multiples of this index.
 const INTERVAL: u64 = 4096;
@@ -121,7 +122,7 @@ impl Comparisons {
     ///
     /// # Errors
     /// Returns the reason to stop: the first index at which this replica differs, and what to do.
-    pub(crate) fn judge(&mut self, leader: Option<NodeId>) -> Result<(), String> {
+    pub(crate) fn judge(&mut self, leader: Option<NodeId>) -> Result<(), FatalError> {
         let members = std::mem::take(&mut self.0);
         let differing: BTreeMap<NodeId, Difference> =
             members.iter().filter_map(|(member, outcome)| Some((*member, outcome.err()?))).collect();
@@ -130,18 +131,10 @@ impl Comparisons {
         if differing.len() < agreeing || differing.len() == agreeing && !leader_differs {
             return Ok(());
         }
-        let nodes: Vec<String> = differing.keys().map(|member| format!("node {member}")).collect();
-        let nodes = nodes.join(" and ");
-        match differing.values().min() {
-            Some(Difference::Entries(index)) => Err(format!(
-                "this node has applied other entries up to index {index} than {nodes}: its disk has lost or changed \
-                 entries; {REPLACE_NODE}"
-            )),
-            Some(Difference::State(index)) => Err(format!(
-                "this node has applied the same entries up to index {index} as {nodes}, but has another state: its build \
-                 executes an entry differently, or its memory is faulty; install the build of the other members, \
-                 {REPLACE_NODE}"
-            )),
+        let nodes = differing.keys().copied().collect();
+        match differing.values().min().copied() {
+            Some(Difference::Entries(index)) => Err(FatalError::EntriesDiverged { index, nodes }),
+            Some(Difference::State(index)) => Err(FatalError::StateDiverged { index, nodes }),
             None => Ok(()),
         }
     }
@@ -194,7 +187,7 @@ mod tests {
             let mut comparisons = Comparisons::default();
             members.iter().for_each(|(member, hashes)| comparisons.add(NodeId(*member), &same, &hashes.to_vec()));
             let outcome = comparisons.judge(leader.map(NodeId));
-            assert_eq!(comparisons.judge(leader.map(NodeId)), Ok(()), "each report counts once");
+            assert!(comparisons.judge(leader.map(NodeId)).is_ok(), "each report counts once");
             outcome.is_err()
         };
         assert!(is_wrong(&[(2, &other), (3, &other)], Some(1)), "a leader too");

@@ -1,8 +1,10 @@
+//! A replica's metrics.
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consensus_api::NodeId;
+use parking_lot::Mutex;
 
 use crate::histogram::Histogram;
 use crate::holes::{Holes, StoredIndexes};
@@ -56,18 +58,13 @@ impl Counters {
             applied_entries: read(&self.applied_entries),
             elections_started: read(&self.elections_started),
             leaderships: read(&self.leaderships),
-            holes: lock(&self.stored).holes(),
-            sync_durations: *lock(&self.sync_durations),
-            apply_durations: *lock(&self.apply_durations),
+            holes: self.stored.lock().holes(),
+            sync_durations: *self.sync_durations.lock(),
+            apply_durations: *self.apply_durations.lock(),
             pending_writes: read(&self.pending_writes),
             pending_messages: read(&self.pending_messages),
-            reported_lags: lock(&self.reported_lags).clone(),
+            reported_lags: self.reported_lags.lock().clone(),
             ..ReplicaCounts::default()
         }
     }
-}
-
-/// Locks the mutex and ignores poisoning: statistics stay usable after a panic.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

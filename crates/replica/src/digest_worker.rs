@@ -8,6 +8,7 @@ use consensus_api::LogIndex;
 use tokio::sync::oneshot;
 
 use crate::applier::ApplierJob;
+use crate::error::FatalError;
 
 /// The maximum number of callers that wait for the next digest.
 pub(crate) const DIGEST_REQUESTS_MAX: usize = 64;
@@ -25,7 +26,7 @@ pub(crate) struct DigestWorker {
 
 impl DigestWorker {
     /// Runs until the replica stops or the tables cannot be read, which is fatal.
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<(), FatalError> {
         while !self.is_stopping.load(Ordering::Acquire)
             && let Ok(first) = self.requests.recv()
         {
@@ -38,7 +39,7 @@ impl DigestWorker {
             let Ok(task) = task.recv() else { return Ok(()) };
             let is_cancelled =
                 || self.is_stopping.load(Ordering::Relaxed) || replies.iter().all(oneshot::Sender::is_closed);
-            if let Some(digest) = task(&is_cancelled)? {
+            if let Some(digest) = task(&is_cancelled).map_err(FatalError::Machine)? {
                 for reply in replies {
                     // The caller may have given up.
                     let _ = reply.send(digest);

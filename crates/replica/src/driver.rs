@@ -19,18 +19,20 @@ use std::sync::mpsc as threads;
 use std::time::Duration;
 
 use consensus_api::{
-    Engine, EngineName, EngineStatus, Input, Lane, LogId, LogIndex, LogRead, Membership, MonoTime, NodeId, Outgoing,
-    ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry, Transport, Write, WriteId,
-    codec,
+    AppliedMembership, Engine, EngineName, EngineStatus, Input, Lane, LogId, LogIndex, LogRead, Membership, MonoTime,
+    NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry,
+    Transport, Write, WriteId, codec,
 };
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use crate::applier::{ApplierJob, ApplyHere};
+use crate::applier::{self, Applier, ApplierJob};
 use crate::clock;
 use crate::completions::{Completion, SnapshotReply};
 use crate::consistency_check::{AppliedHash, Comparisons, JUDGE_INTERVAL, RecentHashes, SEND_INTERVAL};
 use crate::core::{ActionHandler, Core};
-use crate::counters::{self, Counters};
+use crate::counters::Counters;
+use crate::error::FatalError;
 use crate::message::ReplicaMessage;
 use crate::pending::{Answer, Pending};
 use crate::receiver::{PeerContent, PeerMessage};
@@ -57,19 +59,19 @@ const INPUTS_PER_BATCH_MAX: usize = 8192;
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The engine's task, with its channels.
-pub(crate) struct Driver<E: Engine, T: Transport> {
+pub(crate) struct Driver<E: Engine> {
     pub(crate) node: NodeId,
     pub(crate) core: Core<E>,
     pub(crate) requests: mpsc::Receiver<Request>,
     pub(crate) inbox: mpsc::Receiver<PeerMessage<E::Message>>,
     pub(crate) completions: mpsc::UnboundedReceiver<Completion>,
     pub(crate) changes: threads::Sender<LogChange>,
-    pub(crate) applier: Arc<dyn ApplyHere>,
+    pub(crate) applier: Arc<Mutex<Applier>>,
     /// The result of entries that this task applied itself, kept until it is reported to the engine.
     pub(crate) applied_here: Option<AppliedHash>,
     pub(crate) jobs: threads::Sender<ApplierJob>,
     pub(crate) log_reads: threads::Sender<LogRead>,
-    pub(crate) transport: Arc<T>,
+    pub(crate) transport: Arc<dyn Transport>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) shared: SharedStatus,
     pub(crate) backlog: Backlog,
@@ -128,6 +130,7 @@ pub(crate) struct StatusSnapshot {
 pub(crate) struct SharedStatus {
     pub(crate) status: Arc<watch::Sender<StatusSnapshot>>,
     pub(crate) role: Arc<watch::Sender<RoleChange>>,
+    pub(crate) applied_membership: Arc<Mutex<Option<AppliedMembership>>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
 }
@@ -141,8 +144,8 @@ impl SharedStatus {
 
     pub(crate) fn new(status: StatusSnapshot, role: RoleChange) -> SharedStatus {
         let (status, role) = (watch::Sender::new(status), watch::Sender::new(role));
-        let (counters, watchdog) = Default::default();
-        SharedStatus { status: Arc::new(status), role: Arc::new(role), counters, watchdog }
+        let (applied_membership, counters, watchdog) = Default::default();
+        SharedStatus { status: Arc::new(status), role: Arc::new(role), applied_membership, counters, watchdog }
     }
 
     pub(crate) fn read(&self) -> StatusSnapshot {
@@ -150,9 +153,9 @@ impl SharedStatus {
     }
 }
 
-impl<E: Engine, T: Transport> Driver<E, T> {
+impl<E: Engine> Driver<E> {
     /// Runs until a shutdown (`Ok`) or a fatal error (its reason).
-    pub(crate) async fn run(mut self) -> Result<(), String> {
+    pub(crate) async fn run(mut self) -> Result<(), FatalError> {
         loop {
             let since = clock::now();
             self.shared.watchdog.engine.set(Some(since));
@@ -197,7 +200,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
     }
 
     /// Steps the engine through the inputs, and dispatches the effects.
-    async fn step(&mut self, now: MonoTime, batch: Vec<Input<E::Message>>) -> Result<(), String> {
+    async fn step(&mut self, now: MonoTime, batch: Vec<Input<E::Message>>) -> Result<(), FatalError> {
         for input in batch {
             match &input {
                 Input::Persisted { write } => self.backlog.persisted(*write),
@@ -262,7 +265,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
 
     /// Returns the reason that a thread reported for exiting. Its channel closes shortly before the report arrives, and
     /// only the report names the cause, such as a full disk.
-    async fn fatal_report(&mut self) -> Option<String> {
+    async fn fatal_report(&mut self) -> Option<FatalError> {
         while let Some(completion) = self.completions.recv().await {
             if let Completion::Fatal(reason) = completion {
                 return Some(reason);
@@ -272,7 +275,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
     }
 
     /// Adds all waiting inputs to the batch. Returns whether a stop is among them.
-    fn drain_inputs(&mut self, batch: &mut Vec<Input<E::Message>>) -> Result<bool, String> {
+    fn drain_inputs(&mut self, batch: &mut Vec<Input<E::Message>>) -> Result<bool, FatalError> {
         for _ in 0..INPUTS_PER_BATCH_MAX {
             let Ok(completion) = self.completions.try_recv() else { break };
             batch.extend(self.on_completion(completion)?);
@@ -293,7 +296,7 @@ impl<E: Engine, T: Transport> Driver<E, T> {
 
     /// Converts a peer's message to an input if it is for the engine. Records a member's hashes for the consistency
     /// check.
-    fn on_peer_message(&mut self, message: PeerMessage<E::Message>) -> Result<Option<Input<E::Message>>, String> {
+    fn on_peer_message(&mut self, message: PeerMessage<E::Message>) -> Result<Option<Input<E::Message>>, FatalError> {
         let PeerMessage { from, content } = message;
         match content {
             PeerContent::Engine(message) => return Ok(Some(Input::Message { from, message })),
@@ -311,13 +314,13 @@ impl<E: Engine, T: Transport> Driver<E, T> {
     fn record_lag(&self, peer: NodeId, hashes: &[AppliedHash]) {
         let Some(applied) = hashes.iter().map(|hash| hash.index).max() else { return };
         let engine = &self.shared.status.borrow().engine;
-        let mut lags = counters::lock(&self.shared.counters.reported_lags);
+        let mut lags = self.shared.counters.reported_lags.lock();
         lags.insert(peer, engine.commit_index.0.saturating_sub(applied.0));
         lags.retain(|node, _| engine.membership.members.contains_key(node));
     }
 
     /// Converts a thread's report to an input, if the engine needs one. Returns a fatal report as the error.
-    fn on_completion(&mut self, completion: Completion) -> Result<Option<Input<E::Message>>, String> {
+    fn on_completion(&mut self, completion: Completion) -> Result<Option<Input<E::Message>>, FatalError> {
         match completion {
             Completion::Persisted(write) => return Ok(Some(Input::Persisted { write })),
             Completion::Applied(applied) => {
@@ -349,14 +352,14 @@ impl<E: Engine, T: Transport> Driver<E, T> {
         Ok(None)
     }
 
-    fn send_to_applier(&self, epoch: u64, entries: Vec<SharedEntry>) -> Result<(), String> {
+    fn send_to_applier(&self, epoch: u64, entries: Vec<SharedEntry>) -> Result<(), FatalError> {
         if entries.is_empty() {
             return Ok(());
         }
         self.jobs.send(ApplierJob::Apply { epoch, entries }).map_err(|_| thread_ended("applier"))
     }
 
-    fn trim(&self, position: LogId) -> Result<(), String> {
+    fn trim(&self, position: LogId) -> Result<(), FatalError> {
         self.changes.send(LogChange::Trim(position)).map_err(|_| thread_ended("writer"))
     }
 
@@ -386,14 +389,14 @@ impl<E: Engine, T: Transport> Driver<E, T> {
     }
 }
 
-fn thread_ended(thread: &str) -> String {
-    format!("the {thread} thread has ended")
+fn thread_ended(worker: &'static str) -> FatalError {
+    FatalError::WorkerEnded { worker }
 }
 
-impl<E: Engine, T: Transport> ActionHandler<E::Message> for Driver<E, T> {
-    type Error = String;
+impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
+    type Error = FatalError;
 
-    fn change_role(&mut self, change: RoleChange) -> Result<(), String> {
+    fn change_role(&mut self, change: RoleChange) -> Result<(), FatalError> {
         let before = *self.shared.role.borrow();
         let era = change.ballot.era();
         if era != before.ballot.era() {
@@ -406,19 +409,19 @@ impl<E: Engine, T: Transport> ActionHandler<E::Message> for Driver<E, T> {
         Ok(())
     }
 
-    fn change_connected_peers(&mut self, connected_peers: &Membership) -> Result<(), String> {
+    fn change_connected_peers(&mut self, connected_peers: &Membership) -> Result<(), FatalError> {
         tracing::info!(members = ?connected_peers.members.keys().map(|node| node.0).collect::<Vec<_>>(), "peers changed");
         self.transport.set_membership(connected_peers);
         self.snapshots.change_peers(connected_peers);
         Ok(())
     }
 
-    fn write(&mut self, write: Write) -> Result<(), String> {
+    fn write(&mut self, write: Write) -> Result<(), FatalError> {
         self.backlog.written(&write);
         self.changes.send(LogChange::Write(write)).map_err(|_| thread_ended("writer"))
     }
 
-    fn send(&mut self, messages: Vec<Outgoing<E::Message>>) -> Result<(), String> {
+    fn send(&mut self, messages: Vec<Outgoing<E::Message>>) -> Result<(), FatalError> {
         // Followers that keep up get the same message, which is encoded once. Shared entries compare by address.
         for same in messages.chunk_by(|one, next| one.message == next.message) {
             match codec::encode(&same[0].message) {
@@ -429,7 +432,7 @@ impl<E: Engine, T: Transport> ActionHandler<E::Message> for Driver<E, T> {
         Ok(())
     }
 
-    fn apply(&mut self, records: Vec<Record>) -> Result<(), String> {
+    fn apply(&mut self, records: Vec<Record>) -> Result<(), FatalError> {
         self.snapshots.policy.count(&records);
         let epoch = self.snapshots.installations.epoch();
         let mut entries = Vec::with_capacity(records.len());
@@ -443,27 +446,27 @@ impl<E: Engine, T: Transport> ActionHandler<E::Message> for Driver<E, T> {
         }
         let is_next = entries.first().is_some_and(|entry| entry.index == self.core.applied().next());
         if is_next {
-            self.applied_here = self.applier.try_apply(epoch, &mut entries)?;
+            self.applied_here = applier::try_apply(&self.applier, epoch, &mut entries)?;
         }
         self.send_to_applier(epoch, entries)
     }
 
-    fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), String> {
+    fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), FatalError> {
         let applied = self.core.applied();
         self.pending.answer(reads.into_iter().map(|id| (id, Answer::Ready(applied))));
         Ok(())
     }
 
-    fn reject(&mut self, rejected: Vec<Rejected>) -> Result<(), String> {
+    fn reject(&mut self, rejected: Vec<Rejected>) -> Result<(), FatalError> {
         self.pending.answer(rejected.into_iter().map(|rejected| (rejected.id, Answer::Rejected(rejected.reason))));
         Ok(())
     }
 
-    fn log_read(&mut self, read: LogRead) -> Result<(), String> {
+    fn log_read(&mut self, read: LogRead) -> Result<(), FatalError> {
         self.log_reads.send(read).map_err(|_| thread_ended("reader"))
     }
 
-    fn send_snapshot(&mut self, request: SendSnapshot) -> Result<(), String> {
+    fn send_snapshot(&mut self, request: SendSnapshot) -> Result<(), FatalError> {
         self.snapshots.send(request);
         Ok(())
     }

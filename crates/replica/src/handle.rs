@@ -17,8 +17,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{
-    Applied, EngineName, Era, Event, EventStream, LogIndex, Membership, NodeId, ReadMode, Rejection, ReplicaStatus,
-    ReplicatedLog, RequestError, RequestId, RoleChange,
+    Applied, AppliedMembership, EngineName, Era, Event, EventStream, LogIndex, Membership, NodeId, ReadMode, Rejection,
+    ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
@@ -26,6 +26,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::counters::ReplicaCounts;
 use crate::digest_worker::DigestReply;
 use crate::driver::{Request, SharedStatus, StatusSnapshot};
+use crate::error::FatalError;
 use crate::pending::{Answer, Awaits, Pending};
 
 /// The pause before a rejected request is repeated, unless the leader changes first. The node that rejected it may
@@ -37,6 +38,8 @@ pub(crate) const NEW_LEADER_GRACE: Duration = Duration::from_millis(500);
 /// How long one attempt of a repeatable request waits for the leader, beyond an election timeout. The request or its
 /// response may have been lost even though the leader is alive.
 pub(crate) const ATTEMPT_TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+/// The reason that requests and observers receive after an orderly shutdown.
+pub(crate) const SHUT_DOWN: &str = "it was shut down";
 
 /// The handle of a running replica, returned by [`start`](crate::start). It implements [`ReplicatedLog`].
 pub struct Replica {
@@ -48,7 +51,7 @@ pub struct Replica {
     pub(crate) digests: std::sync::mpsc::SyncSender<Option<DigestReply>>,
     pub(crate) pending: Arc<Pending>,
     pub(crate) shared: SharedStatus,
-    pub(crate) stopped: watch::Receiver<Option<Result<(), String>>>,
+    pub(crate) stopped: watch::Receiver<Option<Result<(), FatalError>>>,
 }
 
 /// Removes the request when its caller goes away, so that the number of waiting requests is bounded by the callers.
@@ -68,12 +71,18 @@ impl Replica {
     ///
     /// # Errors
     /// Returns the reason if the stop was not an orderly shutdown.
-    pub async fn stopped(&self) -> Result<(), String> {
+    pub async fn stopped(&self) -> Result<(), FatalError> {
         let mut stopped = self.stopped.clone();
         match stopped.wait_for(Option::is_some).await {
             Ok(outcome) => outcome.clone().unwrap_or(Ok(())),
-            Err(_) => Err("its task has ended".into()),
+            Err(_) => Err(FatalError::WorkerEnded { worker: "supervisor" }),
         }
+    }
+
+    /// Returns the members as of the last applied entry, with every node that has ever voted. Returns `None` if the
+    /// state machine has recorded no members.
+    pub fn applied_membership(&self) -> Option<AppliedMembership> {
+        self.shared.applied_membership.lock().clone()
     }
 
     /// Returns the replica's current metrics, without waiting for the engine's task.
@@ -268,7 +277,7 @@ impl ReplicatedLog for Replica {
         let (reply, outcome) = oneshot::channel();
         self.requests.send(Request::Snapshot(reply)).await.map_err(|_| self.stopped_error())?;
         let outcome = outcome.await.map_err(|_| self.stopped_error())?;
-        outcome.map_err(|reason| RequestError::SnapshotFailed { reason })
+        outcome.map_err(|error| RequestError::SnapshotFailed { reason: error.to_string() })
     }
 
     async fn digest(&self) -> Result<(LogIndex, [u8; 32]), RequestError> {
@@ -292,7 +301,8 @@ impl ReplicatedLog for Replica {
             };
             match reason {
                 Some(outcome) => {
-                    let reason = outcome.and_then(Result::err).unwrap_or_else(|| "it was shut down".into());
+                    let reason =
+                        outcome.and_then(Result::err).map_or_else(|| SHUT_DOWN.into(), |error| error.to_string());
                     Some((Event::Stopped { reason }, None))
                 }
                 None => {

@@ -1,5 +1,5 @@
-//! The driver: runs any [`Engine`] over any [`LogStore`], [`Transport`] and [`StateMachine`], and implements
-//! [`ReplicatedLog`](consensus_api::ReplicatedLog).
+//! The driver: runs any [`Engine`] over any [`LogStore`](consensus_api::LogStore), [`Transport`] and
+//! [`StateMachine`](consensus_api::StateMachine), and implements [`ReplicatedLog`](consensus_api::ReplicatedLog).
 //!
 //! ```
 //! use std::sync::Arc;
@@ -10,7 +10,7 @@
 //! use storage_memory::{MemoryLog, MemoryMachine};
 //!
 //! /// Counts the commands, on every node alike.
-//! async fn count<E: Engine, T: Transport>(
+//! async fn count<E: Engine>(
 //!     config: ReplicaConfig,
 //!     transport: Arc<T>,
 //! ) -> Result<(), Box<dyn std::error::Error>> {
@@ -19,8 +19,8 @@
 //!         count += 1;
 //!         count.to_string().into()
 //!     });
-//!     let parts = Parts { log: Arc::new(MemoryLog::default()), transport, machine, snapshots: Arc::new(NoSnapshots) };
-//!     let replica = replica::start::<E, _, _, _, _>(config, parts)?;
+//!     let parts = Parts::new(Arc::new(MemoryLog::default()), transport, machine, Arc::new(NoSnapshots));
+//!     let replica = replica::start::<E>(config, parts)?;
 //!     let applied = replica.propose("a command".into(), Duration::from_secs(5)).await?;
 //!     println!("entry {}: {:?}", applied.index, applied.reply);
 //!     replica.shutdown().await;
@@ -56,6 +56,7 @@ pub mod core;
 mod counters;
 mod digest_worker;
 mod driver;
+mod erased;
 mod error;
 mod handle;
 mod histogram;
@@ -72,22 +73,21 @@ mod transfer_task;
 mod watchdog;
 mod writer;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc as threads;
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-use consensus_api::{
-    Engine, EngineConfig, LogIndex, LogRead, LogStore, Membership, MonoTime, SnapshotStore, StateMachine, Transport,
-};
+use consensus_api::{Engine, EngineConfig, LogIndex, LogRead, Membership, MonoTime, Transport};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use crate::applier::{Applier, ApplierJob, ApplyHere};
+use crate::applier::{Applier, ApplierJob};
 use crate::completions::{Completion, Completions};
 use crate::consistency_check::{Comparisons, RecentHashes};
 use crate::digest_worker::{DIGEST_REQUESTS_MAX, DigestReply, DigestWorker};
 use crate::driver::{Driver, SharedStatus};
-use crate::handle::ATTEMPT_TIMEOUT_MARGIN;
+use crate::handle::{ATTEMPT_TIMEOUT_MARGIN, SHUT_DOWN};
 use crate::pending::Pending;
 use crate::receiver::PeerMessage;
 use crate::snapshots::{SnapshotDeps, SnapshotHandle};
@@ -96,7 +96,8 @@ use crate::watchdog::Watchdog;
 use crate::writer::LogChange;
 
 pub use counters::ReplicaCounts;
-pub use error::ReplicaError;
+pub use erased::Parts;
+pub use error::{FatalError, PartError, ReplicaError};
 pub use handle::Replica;
 pub use histogram::Histogram;
 pub use holes::Holes;
@@ -106,18 +107,6 @@ pub use snapshots::{
     would_remove_snapshot_in_transfer,
 };
 pub use watchdog::ITERATIONS;
-
-/// The storage, the transport and the state machine that a replica runs on.
-pub struct Parts<L, T, S, N> {
-    /// Stores the entries and the hard state.
-    pub log: Arc<L>,
-    /// Carries messages to and from the peers.
-    pub transport: Arc<T>,
-    /// Applies the committed entries.
-    pub machine: S,
-    /// Stores the snapshots. Use [`NoSnapshots`] for a state machine without snapshots.
-    pub snapshots: Arc<N>,
-}
 
 /// The settings that [`start`] takes.
 #[derive(Clone, Debug)]
@@ -132,8 +121,18 @@ pub struct ReplicaConfig {
     pub snapshots: SnapshotSettings,
 }
 
-/// A worker thread. Its error says why the replica must stop.
-type Worker = JoinHandle<Result<(), String>>;
+/// A worker thread.
+struct Worker {
+    name: &'static str,
+    thread: JoinHandle<Result<(), FatalError>>,
+}
+
+impl Worker {
+    /// Waits until the thread has ended. The error says why the replica must stop.
+    fn join(self) -> Result<(), FatalError> {
+        self.thread.join().unwrap_or(Err(FatalError::WorkerEnded { worker: self.name }))
+    }
+}
 
 /// The maximum number of peer messages queued for the engine's task.
 const INBOX_MAX: usize = 4096;
@@ -145,25 +144,18 @@ const INBOX_MAX: usize = 4096;
 ///
 /// # Panics
 /// Panics if called outside a tokio runtime.
-pub fn start<E, L, T, S, N>(config: ReplicaConfig, parts: Parts<L, T, S, N>) -> Result<Replica, ReplicaError>
-where
-    E: Engine,
-    L: LogStore,
-    T: Transport,
-    S: StateMachine,
-    N: SnapshotStore,
-{
+pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, ReplicaError> {
     let ReplicaConfig { engine, founders, requests_max, snapshots: settings } = config;
     let (node, boot) = (engine.node, engine.boot);
     let attempt_timeout = ATTEMPT_TIMEOUT_MARGIN + engine.timing.election_timeout;
-    let snapshot_error = |error: N::Error| ReplicaError::Snapshots(error.into());
+    let snapshot_error = |error: PartError| ReplicaError::Snapshots(error.into());
     let installed = parts.snapshots.installed().map_err(snapshot_error)?;
     let kept = parts.snapshots.list().map_err(snapshot_error)?;
-    let (core, stored) = recovery::recover_with_indexes::<E, L, S>(
+    let (core, stored) = recovery::recover_with_indexes::<E, _, _>(
         engine,
         founders,
-        &parts.log,
-        &parts.machine,
+        &*parts.log,
+        &*parts.machine,
         installed,
         clock::now(),
     )?;
@@ -177,7 +169,8 @@ where
     let transport = parts.transport.clone();
     let pending = Arc::new(Pending::new(node, boot, requests_max));
     let shared = SharedStatus::of(&core, newest);
-    *counters::lock(&shared.counters.stored) = stored;
+    *shared.counters.stored.lock() = stored;
+    shared.applied_membership.lock().clone_from(&applied.membership);
     let (completion_sender, completions) = mpsc::unbounded_channel();
     let completion_sender = Completions(completion_sender);
     let Threads { workers, changes, applier, jobs, log_reads, snapshots, digests, is_stopping } =
@@ -189,7 +182,7 @@ where
     let shutdown =
         Shutdown { jobs: jobs.clone(), tasks: snapshots.tasks.clone(), digests: digests.clone(), is_stopping };
     let (tasks, watchdog) = (snapshots.tasks.clone(), shared.watchdog.clone());
-    let receiver_task = spawn_receiver::<E, T>(transport.clone(), inbox_sender, tasks, watchdog, completion_sender);
+    let receiver_task = spawn_receiver::<E>(transport.clone(), inbox_sender, tasks, watchdog, completion_sender);
     let driver = Driver {
         node,
         core,
@@ -201,7 +194,7 @@ where
         applied_here: None,
         jobs,
         log_reads,
-        transport,
+        transport: transport.clone(),
         pending: pending.clone(),
         shared: shared.clone(),
         backlog: Default::default(),
@@ -211,7 +204,8 @@ where
         comparisons: Comparisons::default(),
         judged_at: clock::now(),
     };
-    tokio::spawn(supervise(driver, workers, shutdown, pending.clone(), stopped_sender, receiver_task));
+    let driver = tokio::spawn(driver.run());
+    tokio::spawn(supervise(driver, transport, workers, shutdown, pending.clone(), stopped_sender, receiver_task));
     Ok(Replica {
         engine_name: E::name_in,
         node,
@@ -228,7 +222,7 @@ where
 struct Threads {
     workers: Vec<Worker>,
     changes: threads::Sender<LogChange>,
-    applier: Arc<dyn ApplyHere>,
+    applier: Arc<Mutex<Applier>>,
     jobs: threads::Sender<ApplierJob>,
     log_reads: threads::Sender<LogRead>,
     snapshots: SnapshotHandle,
@@ -237,8 +231,8 @@ struct Threads {
 }
 
 /// Starts the worker threads. The applied index is `applied`, and the newest snapshot covers `newest`.
-fn start_threads<L: LogStore, T: Transport, S: StateMachine, N: SnapshotStore>(
-    parts: Parts<L, T, S, N>,
+fn start_threads(
+    parts: Parts,
     settings: SnapshotSettings,
     (applied, newest): (LogIndex, LogIndex),
     pending: &Arc<Pending>,
@@ -273,20 +267,21 @@ fn start_threads<L: LogStore, T: Transport, S: StateMachine, N: SnapshotStore>(
         installed: installed_sender,
         tasks: snapshots.tasks.clone(),
         applied,
+        membership: shared.applied_membership.clone(),
         counters: shared.counters.clone(),
         watchdog: shared.watchdog.clone(),
         epoch: 0,
         tick_interval: None,
-        has_failed: false,
+        failure: None,
     }));
     let workers = vec![
         thread("writer", completions, {
             let (log, completions, counters) = (log.clone(), completions.clone(), shared.counters.clone());
-            move || writer::run(&log, &change_receiver, &completions, &counters)
+            move || writer::run(&*log, &change_receiver, &completions, &counters)
         })?,
         thread("reader", completions, {
             let completions = completions.clone();
-            move || reader::run(&log, &log_read_receiver, &completions)
+            move || reader::run(&*log, &log_read_receiver, &completions)
         })?,
         thread("applier", completions, {
             let applier = applier.clone();
@@ -299,8 +294,8 @@ fn start_threads<L: LogStore, T: Transport, S: StateMachine, N: SnapshotStore>(
     Ok(Threads { workers, changes, applier, jobs, log_reads, snapshots, digests, is_stopping })
 }
 
-fn spawn_receiver<E: Engine, T: Transport>(
-    transport: Arc<T>,
+fn spawn_receiver<E: Engine>(
+    transport: Arc<dyn Transport>,
     inbox: mpsc::Sender<PeerMessage<E::Message>>,
     tasks: threads::SyncSender<TransferTask>,
     watchdog: Arc<Watchdog>,
@@ -308,7 +303,7 @@ fn spawn_receiver<E: Engine, T: Transport>(
 ) -> tokio::task::JoinHandle<()> {
     tokio::spawn(async move {
         let _guard = ExitGuard { worker: "receiver", completions };
-        receiver::run::<E, T>(transport, inbox, tasks, watchdog).await;
+        receiver::run::<E>(transport, inbox, tasks, watchdog).await;
     })
 }
 
@@ -336,17 +331,18 @@ impl Shutdown {
 fn thread(
     worker: &'static str,
     completions: &Completions,
-    work: impl FnOnce() -> Result<(), String> + Send + 'static,
+    work: impl FnOnce() -> Result<(), FatalError> + Send + 'static,
 ) -> Result<Worker, std::io::Error> {
     let completions = completions.clone();
-    std::thread::Builder::new().name(worker.into()).spawn(move || {
+    let thread = std::thread::Builder::new().name(worker.into()).spawn(move || {
         let _guard = ExitGuard { worker, completions: completions.clone() };
         let outcome = work();
         if let Err(reason) = &outcome {
             completions.send(Completion::Fatal(reason.clone()));
         }
         outcome
-    })
+    })?;
+    Ok(Worker { name: worker, thread })
 }
 
 /// Reports on drop that a worker has exited. After a normal shutdown nothing receives the report, and after an error
@@ -358,38 +354,36 @@ struct ExitGuard {
 
 impl Drop for ExitGuard {
     fn drop(&mut self) {
-        self.completions.send(Completion::Fatal(format!("the {} has ended", self.worker)));
+        self.completions.send(Completion::Fatal(FatalError::WorkerEnded { worker: self.worker }));
     }
 }
 
 /// Waits for the engine's task to exit, then shuts the rest down in order: applies and flushes committed entries, fails
 /// pending requests, and closes the transport.
-async fn supervise<E: Engine, T: Transport>(
-    driver: Driver<E, T>,
+async fn supervise(
+    driver: tokio::task::JoinHandle<Result<(), FatalError>>,
+    transport: Arc<dyn Transport>,
     workers: Vec<Worker>,
     shutdown: Shutdown,
     pending: Arc<Pending>,
-    stopped: watch::Sender<Option<Result<(), String>>>,
+    stopped: watch::Sender<Option<Result<(), FatalError>>>,
     receiver_task: tokio::task::JoinHandle<()>,
 ) {
-    let transport = driver.transport.clone();
-    let mut outcome = match tokio::spawn(driver.run()).await {
-        Ok(outcome) => outcome,
-        Err(panic) => Err(format!("an invariant of the engine is broken: {panic}")),
-    };
+    let mut outcome =
+        driver.await.unwrap_or_else(|panic| Err(FatalError::EnginePanicked { message: panic.to_string() }));
     let joined = tokio::task::spawn_blocking(move || {
         shutdown.run();
-        workers.into_iter().map(JoinHandle::join).collect::<Vec<_>>()
+        workers.into_iter().map(Worker::join).collect::<Vec<_>>()
     });
     for ended in joined.await.unwrap_or_default() {
         // The driver has exited, so this is the only place that can report a thread's error.
-        outcome = outcome.and(ended.unwrap_or_else(|_| Err("a thread of the replica panicked".into())));
+        outcome = outcome.and(ended);
     }
     match &outcome {
         Ok(()) => tracing::info!("replica stopped"),
         Err(reason) => tracing::error!(%reason, "replica stopped"),
     }
-    pending.stop(outcome.as_ref().err().map_or("it was shut down", String::as_str));
+    pending.stop(&outcome.as_ref().map_or_else(FatalError::to_string, |()| SHUT_DOWN.into()));
     transport.close().await;
     receiver_task.abort();
     stopped.send_replace(Some(outcome));

@@ -1,10 +1,10 @@
 //! Tracks this node's pending client requests.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus_api::{Applied, LogIndex, NodeId, Rejection, RequestId};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 #[derive(Debug)]
@@ -47,16 +47,11 @@ impl Pending {
         Pending { node, boot, next: AtomicU64::new(1), requests_max, state: Mutex::default() }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        // A panic cannot leave the map inconsistent.
-        self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
     /// Assigns an id to a request, and returns a receiver for its outcome. Fails if too many requests are pending or
     /// the replica has stopped.
     pub(crate) fn register(&self, awaits: Awaits) -> Result<(RequestId, oneshot::Receiver<Answer>), Answer> {
         let (sender, receiver) = oneshot::channel();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(reason) = &state.stopped {
             return Err(Answer::Stopped(reason.clone()));
         }
@@ -70,7 +65,7 @@ impl Pending {
 
     /// Completes requests. Ignores unknown ids, and ids from other nodes or from earlier runs of this node.
     pub(crate) fn answer(&self, answers: impl IntoIterator<Item = (RequestId, Answer)>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         for (id, answer) in answers {
             if id.origin == self.node
                 && id.boot == self.boot
@@ -85,23 +80,23 @@ impl Pending {
     /// Reports an unknown outcome to all requests that wait for an entry: a snapshot has replaced entries that this
     /// node will never apply individually.
     pub(crate) fn fail_pending_entries(&self) {
-        for (_, (_, sender)) in self.lock().waiting.extract_if(|_, (awaits, _)| *awaits == Awaits::Entry) {
+        for (_, (_, sender)) in self.state.lock().waiting.extract_if(|_, (awaits, _)| *awaits == Awaits::Entry) {
             // The client may have given up.
             let _ = sender.send(Answer::Unknown);
         }
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.lock().waiting.len()
+        self.state.lock().waiting.len()
     }
 
     pub(crate) fn remove(&self, id: RequestId) {
-        self.lock().waiting.remove(&id.sequence);
+        self.state.lock().waiting.remove(&id.sequence);
     }
 
     /// Fails all current and future requests with `reason`. If called again, it keeps the first reason.
     pub(crate) fn stop(&self, reason: &str) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let reason = state.stopped.get_or_insert_with(|| reason.to_owned()).clone();
         for (_, (_, sender)) in state.waiting.drain() {
             let _ = sender.send(Answer::Stopped(reason.clone()));
@@ -110,6 +105,6 @@ impl Pending {
 
     /// Returns why the replica has stopped, or `None` if it is running.
     pub(crate) fn stopped(&self) -> Option<String> {
-        self.lock().stopped.clone()
+        self.state.lock().stopped.clone()
     }
 }

@@ -27,8 +27,8 @@ pub(crate) enum PeerContent<M> {
 
 /// Runs until the transport is closed or the engine's task has ended. If the engine falls behind, this waits, and the
 /// transport's flow control slows the peers down.
-pub(crate) async fn run<E: Engine, T: Transport>(
-    transport: Arc<T>,
+pub(crate) async fn run<E: Engine>(
+    transport: Arc<dyn Transport>,
     inbox: Sender<PeerMessage<E::Message>>,
     tasks: SyncSender<TransferTask>,
     watchdog: Arc<Watchdog>,

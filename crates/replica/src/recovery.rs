@@ -40,7 +40,7 @@ pub fn recover<E: Engine, L: LogStore, S: StateMachine>(
 }
 
 /// Works like [`recover`], and also returns which indexes the log holds.
-pub(crate) fn recover_with_indexes<E: Engine, L: LogStore, S: StateMachine>(
+pub(crate) fn recover_with_indexes<E: Engine, L: LogStore + ?Sized, S: StateMachine + ?Sized>(
     config: EngineConfig,
     founders: Membership,
     log: &L,

@@ -21,15 +21,15 @@ mod policy;
 mod snapshot_worker;
 mod transfer_worker;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self as threads, Sender, SyncSender};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consensus_api::{
-    LogId, LogIndex, LogStore, Membership, MonoTime, SendSnapshot, SnapshotId, SnapshotManifest, SnapshotStore,
-    Transport,
+    LogId, LogIndex, Membership, MonoTime, SendSnapshot, SnapshotId, SnapshotManifest, SnapshotStore, Transport,
 };
+use parking_lot::Mutex;
 
 pub use crate::snapshots::installations::Installations;
 pub use crate::snapshots::policy::{SnapshotPolicy, SnapshotSettings, trim_target, would_remove_snapshot_in_transfer};
@@ -38,6 +38,8 @@ pub(crate) use transfer_worker::TransferWorker;
 
 use crate::applier::{ApplierJob, Installed};
 use crate::completions::{Completions, SnapshotOutcome, SnapshotReply};
+use crate::erased::{DynLog, DynSnapshots};
+use crate::error::PartError;
 use crate::transfer::{RetentionHold, TransferManager};
 use crate::transfer_task::TransferTask;
 
@@ -48,10 +50,10 @@ pub(crate) type SharedHold = Arc<Mutex<RetentionHold>>;
 const TASKS_MAX: usize = 64;
 
 /// What the two threads need from the rest of the replica.
-pub(crate) struct SnapshotDeps<L, T, N> {
-    pub(crate) store: Arc<N>,
-    pub(crate) log: Arc<L>,
-    pub(crate) transport: Arc<T>,
+pub(crate) struct SnapshotDeps {
+    pub(crate) store: Arc<DynSnapshots>,
+    pub(crate) log: Arc<DynLog>,
+    pub(crate) transport: Arc<dyn Transport>,
     pub(crate) jobs: Sender<ApplierJob>,
     pub(crate) completions: Completions,
     /// The applied index.
@@ -60,11 +62,11 @@ pub(crate) struct SnapshotDeps<L, T, N> {
 }
 
 /// Builds the driver's side and the two workers. The newest snapshot covers `newest`.
-pub(crate) fn build<L: LogStore, T: Transport, N: SnapshotStore>(
+pub(crate) fn build(
     settings: SnapshotSettings,
     newest: LogIndex,
-    deps: SnapshotDeps<L, T, N>,
-) -> (SnapshotHandle, SnapshotWorker<L, N>, TransferWorker<N, T>) {
+    deps: SnapshotDeps,
+) -> (SnapshotHandle, SnapshotWorker, TransferWorker) {
     let SnapshotDeps { store, log, transport, jobs, completions, applied: shared, installed } = deps;
     let applied = LogIndex(shared.load(Ordering::Acquire));
     let hold = SharedHold::default();
@@ -105,7 +107,7 @@ pub(crate) struct SnapshotHandle {
     pub(crate) tasks: SyncSender<TransferTask>,
     pub(crate) installations: Installations,
     /// Replies that wait until the status shows their outcome.
-    replies: Vec<(SnapshotReply, Result<LogIndex, String>)>,
+    replies: Vec<(SnapshotReply, Result<LogIndex, PartError>)>,
 }
 
 impl SnapshotHandle {

@@ -2,14 +2,15 @@
 //!
 //! While the disk is busy the next batch forms. So batches grow with the load, and a single write starts at once.
 
-use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
-use consensus_api::{LogId, LogStore, Write};
+use consensus_api::{LogId, Write};
 
 use crate::completions::{Completion, Completions};
-use crate::counters::{Counters, lock};
+use crate::counters::Counters;
+use crate::erased::DynLog;
+use crate::error::FatalError;
 
 pub(crate) enum LogChange {
     Write(Write),
@@ -21,12 +22,12 @@ const WRITES_PER_GROUP_MAX: usize = 1024;
 
 /// Runs until the senders are gone or the store fails. A failure is fatal: after a failed fsync the state of the disk
 /// is unknown.
-pub(crate) fn run<L: LogStore>(
-    log: &Arc<L>,
+pub(crate) fn run(
+    log: &DynLog,
     changes: &Receiver<LogChange>,
     completions: &Completions,
     counters: &Counters,
-) -> Result<(), String> {
+) -> Result<(), FatalError> {
     let mut group = Vec::new();
     while let Ok(first) = changes.recv() {
         let waiting = changes.try_iter().take(WRITES_PER_GROUP_MAX - 1);
@@ -35,8 +36,8 @@ pub(crate) fn run<L: LogStore>(
                 LogChange::Write(write) => group.push(write),
                 LogChange::Trim(base) => {
                     write(log, &mut group, completions, counters)?;
-                    log.trim(base).map_err(|error| format!("log trim failed: {error}"))?;
-                    lock(&counters.stored).trim(base.index);
+                    log.trim(base).map_err(FatalError::LogTrim)?;
+                    counters.stored.lock().trim(base.index);
                     completions.send(Completion::Trimmed(base));
                 }
             }
@@ -46,19 +47,19 @@ pub(crate) fn run<L: LogStore>(
     Ok(())
 }
 
-fn write<L: LogStore>(
-    log: &Arc<L>,
+fn write(
+    log: &DynLog,
     group: &mut Vec<Write>,
     completions: &Completions,
     counters: &Counters,
-) -> Result<(), String> {
+) -> Result<(), FatalError> {
     let Some(last) = group.last().map(|write| write.id) else { return Ok(()) };
     let base = log.base().index;
     group.iter_mut().for_each(|write| write.skip_through(base));
     let began = Instant::now();
-    log.write(group).map_err(|error| format!("log write failed: {error}"))?;
-    lock(&counters.sync_durations).record(began.elapsed());
-    lock(&counters.stored).write(group);
+    log.write(group).map_err(FatalError::LogWrite)?;
+    counters.sync_durations.lock().record(began.elapsed());
+    counters.stored.lock().write(group);
     group.clear();
     completions.send(Completion::Persisted(last));
     Ok(())

@@ -1,4 +1,5 @@
-//! A node that restarts: its counter is in memory, and its log restores it.
+//! A node that restarts: its counter is in memory, and its log restores it. This example assembles a replica from its
+//! parts; `examples/embedding` uses the builder instead.
 //!
 //! `cargo run --release -p examples --bin counter -- raft|paxos` adds 1 to 10, restarts the node with the same store
 //! and adds them again.
@@ -44,8 +45,8 @@ fn start<E: Engine>(store: &impl Store) -> Result<Replica, Box<dyn Error>> {
     let config =
         ReplicaConfig { engine, founders: members, requests_max: 1024, snapshots: SnapshotSettings::on_demand() };
     let transport = Arc::new(MemoryNetwork::default().connect(NODE));
-    let parts = Parts { log: store.log(), transport, machine, snapshots: Arc::new(NoSnapshots) };
-    Ok(replica::start::<E, _, _, _, _>(config, parts)?)
+    let parts = Parts::new(store.log(), transport, machine, Arc::new(NoSnapshots));
+    Ok(replica::start::<E>(config, parts)?)
 }
 
 async fn run<E: Engine>() -> Result<(), Box<dyn Error>> {

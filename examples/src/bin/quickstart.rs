@@ -31,12 +31,8 @@ fn sentence(members: &Membership) -> MemoryMachine<impl FnMut(&[u8]) -> Bytes + 
 /// Starts a node, which is an engine with four parts. To persist data, use a log on disk. To run on several machines,
 /// use a real network.
 fn start(node: NodeId, members: &Membership, network: &MemoryNetwork) -> Result<Replica, Box<dyn Error>> {
-    let parts = Parts {
-        log: Arc::new(MemoryLog::default()),
-        transport: Arc::new(network.connect(node)),
-        machine: sentence(members),
-        snapshots: Arc::new(NoSnapshots),
-    };
+    let (log, transport) = (Arc::new(MemoryLog::default()), Arc::new(network.connect(node)));
+    let parts = Parts::new(log, transport, sentence(members), Arc::new(NoSnapshots));
     let timing = Timing::default();
     let engine = EngineConfig {
         node,
@@ -55,7 +51,7 @@ fn start(node: NodeId, members: &Membership, network: &MemoryNetwork) -> Result<
         snapshots: SnapshotSettings::on_demand(),
     };
     // To use Multi-Paxos, write `engine_multipaxos::MultiPaxos` here. Nothing else changes.
-    Ok(replica::start::<Raft, _, _, _, _>(config, parts)?)
+    Ok(replica::start::<Raft>(config, parts)?)
 }
 
 #[tokio::main]

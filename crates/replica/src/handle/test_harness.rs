@@ -14,6 +14,7 @@ use consensus_api::{
 use tokio::sync::{Mutex, mpsc, watch};
 
 use crate::driver::{Request, SharedStatus, StatusSnapshot};
+use crate::error::FatalError;
 use crate::handle::Replica;
 use crate::pending::{Answer, Pending};
 
@@ -26,7 +27,7 @@ pub(crate) const ATTEMPT: Duration = Duration::from_secs(2);
 pub(crate) struct Harness {
     pub(crate) replica: Replica,
     requests: Mutex<mpsc::Receiver<Request>>,
-    pub(crate) stopped: watch::Sender<Option<Result<(), String>>>,
+    pub(crate) stopped: watch::Sender<Option<Result<(), FatalError>>>,
 }
 
 /// Returns the role of node 1 while `leader` leads.

@@ -1,28 +1,30 @@
 //! The snapshots thread: takes snapshots, and determines how far the log may be trimmed behind them.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
-use std::sync::{Arc, PoisonError};
 
-use consensus_api::{LogId, LogIndex, LogStore, SnapshotStore};
+use consensus_api::{LogId, LogIndex};
 
 use super::{SharedHold, trim_target, would_remove_snapshot_in_transfer};
 use crate::applier::ApplierJob;
 use crate::completions::{Completion, Completions, SnapshotOutcome, SnapshotReply};
+use crate::erased::{DynLog, DynSnapshots};
+use crate::error::FatalError;
 use crate::transfer::RetentionHold;
 
-pub(crate) struct SnapshotWorker<L, N> {
+pub(crate) struct SnapshotWorker {
     pub(crate) requests: Receiver<Option<SnapshotReply>>,
-    pub(crate) store: Arc<N>,
-    pub(crate) log: Arc<L>,
+    pub(crate) store: Arc<DynSnapshots>,
+    pub(crate) log: Arc<DynLog>,
     pub(crate) jobs: Sender<ApplierJob>,
     pub(crate) hold: SharedHold,
     pub(crate) tail_entries: u64,
     pub(crate) completions: Completions,
 }
 
-impl<L: LogStore, N: SnapshotStore> SnapshotWorker<L, N> {
+impl SnapshotWorker {
     /// Runs until the senders are gone. Only a failed read of the log or a failure of the tables is fatal.
-    pub(crate) fn run(self) -> Result<(), String> {
+    pub(crate) fn run(self) -> Result<(), FatalError> {
         // The node may have stopped between a snapshot and the trim.
         self.trim()?;
         while let Ok(first) = self.requests.recv() {
@@ -40,7 +42,7 @@ impl<L: LogStore, N: SnapshotStore> SnapshotWorker<L, N> {
     }
 
     /// Takes a snapshot. The error is fatal for the replica.
-    fn take(&self, is_requested: bool) -> Result<SnapshotOutcome, String> {
+    fn take(&self, is_requested: bool) -> Result<SnapshotOutcome, FatalError> {
         let kept = self.store.list().unwrap_or_default();
         if !is_requested && would_remove_snapshot_in_transfer(&kept, &self.retention_hold()) {
             tracing::debug!("snapshot postponed: it would remove one that is being sent");
@@ -55,20 +57,20 @@ impl<L: LogStore, N: SnapshotStore> SnapshotWorker<L, N> {
                 tracing::info!(index = index.0, bytes = manifest.bytes(), "snapshot taken");
                 Ok(SnapshotOutcome::Taken(index))
             }
-            Err(error) if self.store.is_fatal(&error) => Err(format!("the tables failed under a snapshot: {error}")),
+            Err(error) if self.store.is_fatal(&error) => Err(FatalError::SnapshotTake(error)),
             Err(error) => {
                 tracing::error!(%error, "snapshot not taken");
-                Ok(SnapshotOutcome::Failed(error.to_string()))
+                Ok(SnapshotOutcome::Failed(error))
             }
         }
     }
 
     fn retention_hold(&self) -> RetentionHold {
-        self.hold.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.hold.lock().clone()
     }
 
     /// Asks the driver to trim the log as far as is safe.
-    fn trim(&self) -> Result<(), String> {
+    fn trim(&self) -> Result<(), FatalError> {
         let kept = match self.store.list() {
             Ok(kept) => kept,
             Err(error) => {
@@ -83,7 +85,7 @@ impl<L: LogStore, N: SnapshotStore> SnapshotWorker<L, N> {
         if target <= self.log.base().index {
             return Ok(());
         }
-        let entries = self.log.read(target..=target, 0).map_err(|error| format!("log read failed: {error}"))?;
+        let entries = self.log.read(target..=target, 0).map_err(FatalError::LogRead)?;
         // The entry is missing if the log was trimmed to an installed snapshot by now.
         if let Some(entry) = entries.first() {
             let position = LogId { index: entry.index, ballot: entry.ballot };

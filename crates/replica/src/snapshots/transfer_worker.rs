@@ -1,17 +1,19 @@
 //! The transfers thread: runs the [`TransferManager`] over the bulk lane. Reading a disk or computing a checksum here
 //! does not delay the engine's heartbeats.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use consensus_api::{Lane, LogIndex, SnapshotStore, Transport, codec};
+use consensus_api::{Lane, LogIndex, Transport, codec};
 
 use super::SharedHold;
 use crate::applier::{ApplierJob, Installed};
 use crate::clock;
 use crate::completions::SnapshotReply;
+use crate::erased::DynSnapshots;
+use crate::error::FatalError;
 use crate::message::ReplicaMessage;
 use crate::transfer::TransferManager;
 use crate::transfer_task::TransferTask;
@@ -19,20 +21,20 @@ use crate::transfer_task::TransferTask;
 /// The longest wait for a task.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) struct TransferWorker<N, T> {
+pub(crate) struct TransferWorker {
     pub(crate) tasks: Receiver<TransferTask>,
     pub(crate) installed: Receiver<Installed>,
-    pub(crate) manager: TransferManager<N>,
-    pub(crate) transport: Arc<T>,
+    pub(crate) manager: TransferManager<DynSnapshots>,
+    pub(crate) transport: Arc<dyn Transport>,
     pub(crate) jobs: Sender<ApplierJob>,
     pub(crate) requests: Sender<Option<SnapshotReply>>,
     pub(crate) hold: SharedHold,
     pub(crate) applied: Arc<AtomicU64>,
 }
 
-impl<N: SnapshotStore, T: Transport> TransferWorker<N, T> {
+impl TransferWorker {
     /// Runs until [`TransferTask::Finish`] or until the senders are gone.
-    pub(crate) fn run(mut self) -> Result<(), String> {
+    pub(crate) fn run(mut self) -> Result<(), FatalError> {
         loop {
             self.execute_actions();
             let wait = self.manager.deadline().since(clock::now()).min(WAIT_MAX);
@@ -59,13 +61,14 @@ impl<N: SnapshotStore, T: Transport> TransferWorker<N, T> {
     }
 
     fn publish(&self) {
-        *self.hold.lock().unwrap_or_else(PoisonError::into_inner) = self.manager.retention_hold(clock::now());
+        *self.hold.lock() = self.manager.retention_hold(clock::now());
     }
 
     fn execute_actions(&mut self) {
         self.manager.applied(LogIndex(self.applied.load(Ordering::Acquire)));
         for (id, outcome) in self.installed.try_iter() {
-            self.manager.installed(id, outcome);
+            // The sender of the snapshot receives the error as text.
+            self.manager.installed(id, outcome.map_err(|error| error.to_string()));
         }
         let actions = self.manager.poll(clock::now());
         for (to, message) in actions.messages {

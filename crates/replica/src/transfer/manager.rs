@@ -60,7 +60,7 @@ struct Cooldown {
 /// Runs all snapshot transfers of one node: at most one to each peer, and one incoming. Outgoing transfers share a rate
 /// limit.
 #[derive(Debug)]
-pub struct TransferManager<N> {
+pub struct TransferManager<N: ?Sized> {
     store: Arc<N>,
     settings: TransferSettings,
     rate: Rate,
@@ -72,7 +72,7 @@ pub struct TransferManager<N> {
     actions: TransferActions,
 }
 
-impl<N: SnapshotStore> TransferManager<N> {
+impl<N: SnapshotStore + ?Sized> TransferManager<N> {
     /// Creates an idle manager for tables that have applied everything up to `applied`.
     pub fn new(store: Arc<N>, settings: TransferSettings, applied: LogIndex) -> TransferManager<N> {
         TransferManager {

@@ -26,7 +26,7 @@ struct Incoming {
 
 /// The receiving end of a transfer. It puts its responses and complete snapshots into [`TransferActions`].
 #[derive(Debug)]
-pub struct SnapshotReceiver<N> {
+pub struct SnapshotReceiver<N: ?Sized> {
     store: Arc<N>,
     /// Without a message from the sender for this long, another one may replace it.
     sender_timeout: Duration,
@@ -34,7 +34,7 @@ pub struct SnapshotReceiver<N> {
     incoming: Option<Incoming>,
 }
 
-impl<N: SnapshotStore> SnapshotReceiver<N> {
+impl<N: SnapshotStore + ?Sized> SnapshotReceiver<N> {
     /// Creates an idle receiver for tables that have applied `applied`. Another sender may replace a sender that is
     /// silent for `sender_timeout`.
     pub fn new(store: Arc<N>, sender_timeout: Duration, applied: LogIndex) -> SnapshotReceiver<N> {

@@ -130,7 +130,12 @@ impl SnapshotSender {
     }
 
     /// Returns the next message, or `None` if there is nothing to send until [`SnapshotSender::deadline`].
-    pub fn next<N: SnapshotStore>(&mut self, now: MonoTime, rate: &mut Rate, store: &N) -> Option<TransferMessage> {
+    pub fn next<N: SnapshotStore + ?Sized>(
+        &mut self,
+        now: MonoTime,
+        rate: &mut Rate,
+        store: &N,
+    ) -> Option<TransferMessage> {
         if self.outcome.is_none() && now.since(self.last_active) >= self.settings.peer_timeout {
             self.outcome = Some(TransferOutcome::Silent);
         }
@@ -151,7 +156,12 @@ impl SnapshotSender {
         }
     }
 
-    fn chunk<N: SnapshotStore>(&mut self, now: MonoTime, rate: &mut Rate, store: &N) -> Option<TransferMessage> {
+    fn chunk<N: SnapshotStore + ?Sized>(
+        &mut self,
+        now: MonoTime,
+        rate: &mut Rate,
+        store: &N,
+    ) -> Option<TransferMessage> {
         let (id, offset) = (self.manifest.id, self.next);
         let rest = usize::try_from(self.bytes - offset).unwrap_or(usize::MAX);
         let bytes = match store.read(id, offset, rest.min(self.settings.chunk_bytes)) {

@@ -17,8 +17,8 @@ fn start(id: u64, log: &Arc<MemoryLog>, wire: PairedTransport) -> Replica {
     let mut config = config(NodeId(id), 16, SnapshotSettings::on_demand());
     config.founders = Membership::of_voters([member(1), member(2)]);
     let snapshots = Arc::new(NoSnapshots);
-    let parts = Parts { log: log.clone(), transport: Arc::new(wire), machine: Counter::default(), snapshots };
-    replica::start::<Solo, _, _, _, _>(config, parts).unwrap()
+    let parts = Parts::new(log.clone(), Arc::new(wire), Counter::default(), snapshots);
+    replica::start::<Solo>(config, parts).unwrap()
 }
 
 #[tokio::test]
@@ -32,7 +32,7 @@ async fn a_replica_that_has_applied_other_entries_than_the_leader_stops_also_aft
             other.propose(Bytes::from("b"), TEST_TIMEOUT).await.unwrap();
         }
         let stopped = tokio::time::timeout(TEST_TIMEOUT, other.stopped()).await.unwrap();
-        let reason = stopped.unwrap_err();
+        let reason = stopped.unwrap_err().to_string();
         assert!(reason.contains("index 1 ") && reason.contains("node 1") && reason.contains(REPLACE_NODE), "{reason}");
         assert!(leader.read_barrier(ReadMode::Index, TEST_TIMEOUT).await.is_ok(), "the leader goes on");
         leader.shutdown().await;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::parts::{Counter, MemoryLog, TEST_TIMEOUT, start};
+use crate::parts::{Counter, Failure, MemoryLog, TEST_TIMEOUT, start};
 use bytes::Bytes;
 use consensus_api::{
     Event, LogIndex, Member, Membership, NodeId, ReadMode, Rejection, ReplicatedLog, RequestError, StoreId,
 };
 use futures_util::StreamExt;
-use replica::Replica;
+use replica::{FatalError, Replica};
 
 #[tokio::test]
 async fn a_proposal_returns_the_reply_of_the_state_machine() {
@@ -50,7 +50,8 @@ async fn a_state_machine_that_fails_is_not_flushed() {
         let failed = replica.propose(Bytes::from("fail"), TEST_TIMEOUT).await;
         assert!(matches!(failed, Err(RequestError::Stopped { .. })), "{failed:?}");
         let reason = replica.stopped().await.unwrap_err();
-        assert!(reason.contains("the tables are gone"), "{reason}");
+        assert!(matches!(&reason, FatalError::Machine(error) if error.is::<Failure>()), "{reason}");
+        assert!(reason.to_string().contains("the tables are gone"), "{reason}");
         assert!(!flushed.load(Ordering::SeqCst));
     }
 }
@@ -325,7 +326,7 @@ async fn a_failed_flush_at_shutdown_is_reported() {
     replica.propose(Bytes::from("a"), TEST_TIMEOUT).await.unwrap();
     replica.shutdown().await;
     let outcome = replica.stopped().await;
-    assert!(matches!(&outcome, Err(reason) if reason.contains("no room")), "{outcome:?}");
+    assert!(matches!(&outcome, Err(reason) if reason.to_string().contains("no room")), "{outcome:?}");
 }
 
 #[tokio::test]
@@ -406,11 +407,16 @@ async fn until(condition: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn a_thread_that_panics_stops_the_replica() {
-    let replica = start(&Arc::default(), Counter { panics: true, ..Counter::default() }, 16);
-    let failed = replica.propose(Bytes::from("a"), TEST_TIMEOUT).await;
-    assert!(matches!(failed, Err(RequestError::Stopped { .. })), "{failed:?}");
-    assert!(replica.stopped().await.is_err());
+async fn a_state_machine_that_panics_on_either_thread_stops_the_replica_and_is_not_flushed() {
+    for is_quick in [false, true] {
+        let machine = Counter { is_quick, panics: true, ..Counter::default() };
+        let flushed = machine.flushed.clone();
+        let replica = start(&Arc::default(), machine, 16);
+        let failed = replica.propose(Bytes::from("a"), TEST_TIMEOUT).await;
+        assert!(matches!(failed, Err(RequestError::Stopped { .. })), "{failed:?}");
+        assert!(replica.stopped().await.is_err());
+        assert!(!flushed.load(Ordering::SeqCst));
+    }
 }
 
 #[tokio::test]

@@ -124,10 +124,10 @@ fn a_hanging_disk_holds_up_a_bounded_number_of_messages() {
     let mut core = Core::new(FakeEngine::default(), LogIndex::ZERO);
     for _ in 0..10_000 {
         receive(&mut core, 1);
-        assert_eq!(sent(&mut core), []);
+        assert_eq!(sent(&mut core), [0u8; 0]);
     }
     receive(&mut core, 2);
-    assert_eq!(sent(&mut core), []);
+    assert_eq!(sent(&mut core), [0u8; 0]);
     core.step(MonoTime::default(), Input::Persisted { write: WriteId(2) });
     let released = sent(&mut core);
     assert_eq!((released.len(), released.last()), (4096, Some(&2)));

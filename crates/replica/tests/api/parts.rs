@@ -373,8 +373,8 @@ pub fn try_start(
 ) -> Result<Replica, replica::ReplicaError> {
     let config = config(NodeId(1), requests_max, SnapshotSettings::on_demand());
     let transport = Arc::new(NoNetwork::default());
-    let parts = Parts { log: log.clone(), transport, machine, snapshots: Arc::new(NoSnapshots) };
-    replica::start::<Solo, _, _, _, _>(config, parts)
+    let parts = Parts::new(log.clone(), transport, machine, Arc::new(NoSnapshots));
+    replica::start::<Solo>(config, parts)
 }
 
 /// No passing test waits this long.

@@ -40,8 +40,8 @@ fn start_over(
     machine.limit_unwritten_changes(0);
     let kv = machine.reader();
     let config = config(NodeId(id), 1024, snapshots);
-    let parts = Parts { log: log.clone(), transport: Arc::new(wire), machine, snapshots: store.clone() };
-    let replica = replica::start::<Solo, _, _, _, _>(config, parts).unwrap();
+    let parts = Parts::new(log.clone(), Arc::new(wire), machine, store.clone());
+    let replica = replica::start::<Solo>(config, parts).unwrap();
     Node { replica, log, tables, store, kv }
 }
 
@@ -216,7 +216,7 @@ async fn a_node_stopped_during_an_installation_restarts_from_the_snapshot() {
         while !matches!(read().await, Err(RequestError::Stopped { .. })) {}
         other.store.installs.release();
     });
-    assert_eq!(other.replica.stopped().await, Ok(()));
+    other.replica.stopped().await.unwrap();
     assert_eq!(other.log.base().index, LogIndex::ZERO);
 
     let stores = (other.log.clone(), other.tables.clone(), other.store.clone());
