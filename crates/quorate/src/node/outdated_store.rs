@@ -12,27 +12,17 @@
 
 use std::sync::Arc;
 
-use consensus_api::{AgreedOptions, ClusterId, InitialCluster, Member, NodeId, ReplicatedLog, SnapshotId};
-use tokio::sync::watch;
-use tokio::task::spawn_blocking;
+use consensus_api::{AgreedOptions, ClusterId, InitialCluster, Member, NodeId, ReplicatedLog, SnapshotId, StoreIdent};
+use replica::Replica;
 use transport_quic::{HandshakeRejection, QuicTransport, Rejection, RejectionCause};
 
-use crate::error::ServiceError;
-use crate::store::NodeStore;
+use super::error::StopError;
+use super::store::{StartHistory, on_disk};
 
-/// Runs until it is dropped. Reports through `failure` that the node must stop.
-pub async fn watch<S: NodeStore>(
-    store: &Arc<S>,
-    transport: &QuicTransport,
-    log: &dyn ReplicatedLog,
-    failure: &watch::Sender<Option<String>>,
-) {
-    tokio::join!(save_peer_starts(store, transport), stop_if_outdated(store, transport, log, failure));
-}
-
-async fn save_peer_starts<S: NodeStore>(store: &Arc<S>, transport: &QuicTransport) {
-    let mut starts = transport.peer_starts();
-    let mut saved = store.peer_starts().unwrap_or_default();
+/// Saves the peers' starts whenever they change, until the replica has stopped.
+pub(super) async fn save_peer_starts<S: StartHistory>(store: &Arc<S>, transport: &QuicTransport, replica: &Replica) {
+    let (mut starts, reader) = (transport.peer_starts(), store.clone());
+    let mut saved = on_disk(move || reader.peer_starts()).await.unwrap_or_default();
     loop {
         let latest = starts.borrow_and_update().clone();
         if latest != saved {
@@ -42,74 +32,61 @@ async fn save_peer_starts<S: NodeStore>(store: &Arc<S>, transport: &QuicTranspor
                 tracing::warn!(%error, "the peers' starts are not saved; after a restart this node may accept an old copy");
             }
         }
-        if starts.changed().await.is_err() {
-            return;
+        tokio::select! {
+            biased;
+            Ok(()) = starts.changed() => {}
+            _ = replica.stopped() => return,
         }
     }
 }
 
-async fn stop_if_outdated<S: NodeStore>(
-    store: &Arc<S>,
-    transport: &QuicTransport,
-    log: &dyn ReplicatedLog,
-    failure: &watch::Sender<Option<String>>,
-) {
-    let (node, mut rejections) = (store.ident().owner.node, transport.rejections());
-    let options = store.ident().initial.options;
-    let reason_of = |rejection: &Rejection| {
-        if is_rejected_as_outdated(node, rejection) {
-            return Some(rejection.to_string());
-        }
-        let member = recovered_member(log, &options, rejection)?;
-        Some(format!("node {member} was recovered as a new cluster; join that with a blank data directory"))
+/// Waits until a handshake shows that this node's store is outdated.
+pub(super) async fn detect(ident: &StoreIdent, transport: &QuicTransport, log: &dyn ReplicatedLog) -> StopError {
+    let error_of = |rejection: &Rejection| match as_outdated(ident.owner.node, rejection) {
+        Some(cause) => Some(StopError::Outdated(cause)),
+        None => Some(StopError::ClusterReplaced { member: recovered_member(log, &ident.initial.options, rejection)? }),
     };
-    let reason = loop {
-        let found = rejections.borrow_and_update().values().find_map(reason_of);
-        if let Some(reason) = found {
-            break reason;
+    let mut rejections = transport.rejections();
+    loop {
+        let found = rejections.borrow_and_update().values().find_map(error_of);
+        if let Some(error) = found {
+            return error;
         }
-        // An error means that the transport has stopped.
-        if rejections.changed().await.is_err() {
-            return;
-        }
-    };
-    let marked = store.clone();
-    if let Err(error) = on_disk(move || marked.mark_outdated()).await {
+        let changed = rejections.changed().await;
+        assert!(changed.is_ok(), "the transport owns the sender");
+    }
+}
+
+/// Marks the store as outdated. A failure is only logged, because the node stops anyway.
+pub(super) async fn mark(store: Arc<impl StartHistory>) {
+    if let Err(error) = on_disk(move || store.mark_outdated()).await {
         tracing::warn!(%error, "the data directory is not marked as outdated; do not start it again");
     }
-    failure.send_replace(Some(reason));
 }
 
-/// Returns the cluster that `recover` creates from a member of `old`. The other members can compute its id, and so
-/// recognise it. It keeps the old cluster's `options`, so that the node's configuration stays valid.
-pub(crate) fn successor(old: ClusterId, options: &AgreedOptions, node: NodeId, member: Member) -> InitialCluster {
+/// Returns the cause of the rejection if a peer has seen a later start of this node's store.
+pub(super) fn as_outdated(node: NodeId, rejection: &Rejection) -> Option<HandshakeRejection> {
+    let RejectionCause::Hello(cause) = &rejection.cause else { return None };
+    let went_back = matches!(cause, HandshakeRejection::StoreWentBack { node: rejected, .. } if *rejected == node);
+    (rejection.by_peer && went_back).then(|| cause.clone())
+}
+
+/// Returns the cluster that a recovery tool must create from one member of `old`, after `old` has lost its quorum.
+///
+/// The other members can compute the new cluster's id, so they stop when they meet it. It keeps the old cluster's
+/// `options`, so that the node's settings stay valid.
+pub fn successor_cluster(old: ClusterId, options: &AgreedOptions, node: NodeId, member: Member) -> InitialCluster {
     InitialCluster { options: options.clone(), ..InitialCluster::new([(node, member)], Some(SnapshotId(old.0))) }
 }
 
-/// Returns the member whose [`successor`] has rejected this node, if that is the cause.
+/// Returns the member whose [`successor_cluster`] has rejected this node, if that is the cause.
 fn recovered_member(log: &dyn ReplicatedLog, options: &AgreedOptions, rejection: &Rejection) -> Option<NodeId> {
     let RejectionCause::Hello(HandshakeRejection::OtherCluster { expected, found }) = rejection.cause else {
         return None;
     };
     let (ours, theirs) = if rejection.by_peer { (found, expected) } else { (expected, found) };
     let mut members = log.status().engine.membership.members.clone().into_iter();
-    members.find_map(|(node, member)| (successor(ours, options, node, member).cluster_id() == theirs).then_some(node))
-}
-
-/// Marks the store if a peer has rejected this node as outdated, while [`watch()`] does not run yet.
-pub fn mark_if_rejected(store: &impl NodeStore, transport: &QuicTransport) -> Result<(), ServiceError> {
-    let (node, rejections) = (store.ident().owner.node, transport.rejections());
-    let is_outdated = rejections.borrow().values().any(|rejection| is_rejected_as_outdated(node, rejection));
-    if is_outdated { store.mark_outdated() } else { Ok(()) }
-}
-
-/// Returns whether a peer has seen a later start of this node's store.
-pub fn is_rejected_as_outdated(node: NodeId, rejection: &Rejection) -> bool {
-    let cause = &rejection.cause;
-    let is_this_node = matches!(cause, RejectionCause::Hello(HandshakeRejection::StoreWentBack { node: rejected, .. }) if *rejected == node);
-    rejection.by_peer && is_this_node
-}
-
-async fn on_disk(work: impl FnOnce() -> Result<(), ServiceError> + Send + 'static) -> Result<(), ServiceError> {
-    spawn_blocking(work).await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+    members.find_map(|(node, member)| {
+        (successor_cluster(ours, options, node, member).cluster_id() == theirs).then_some(node)
+    })
 }

@@ -1,0 +1,123 @@
+//! Turns an [`InMemoryStateMachine`] into a [`StateMachine`].
+//!
+//! The adapter tracks the applied index, the members and the hashes that nodes compare. It saves them together with the
+//! state before each snapshot and at shutdown. After a crash, the log supplies the commands since then.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_api::{
+    AppliedMembership, AppliedState, DigestTask, EntryAction, LogIndex, Membership, Record, SharedEntry, StateMachine,
+    Tables,
+};
+use sha2::{Digest, Sha256};
+use twox_hash::XxHash3_64;
+
+use super::{InMemoryStateMachine, MachineError, Reader, tables};
+
+/// A [`StateMachine`] that runs an [`InMemoryStateMachine`], and saves it in a store's tables.
+///
+/// The methods that use the state machine block, and panic within an asynchronous task. A replica calls them on the
+/// applier's thread.
+pub struct Adapter<M, T> {
+    machine: Reader<M>,
+    tables: Arc<T>,
+    applied: AppliedState,
+    /// The applied index of the state in the tables, or `None` if they are blank.
+    saved: Option<LogIndex>,
+}
+
+impl<M: InMemoryStateMachine, T: Tables> Adapter<M, T> {
+    /// Restores `machine` from the tables. If they are blank, `machine` is the initial state, and `founders` are the
+    /// initial members.
+    ///
+    /// # Errors
+    /// Fails if the tables cannot be read, or if the state machine rejects the saved state.
+    pub fn open(mut machine: M, tables: Arc<T>, founders: &Membership) -> Result<Adapter<M, T>, MachineError> {
+        let saved = restore(&mut machine, &*tables)?;
+        let blank = || {
+            let membership = Some(AppliedMembership::initial(Arc::new(founders.clone())));
+            AppliedState { membership, ..AppliedState::default() }
+        };
+        Ok(Adapter {
+            machine: Reader::new(machine),
+            tables,
+            saved: saved.as_ref().map(|saved| saved.position.index),
+            applied: saved.unwrap_or_else(blank),
+        })
+    }
+
+    /// Returns a handle that reads the state machine while a replica owns the adapter.
+    pub fn reader(&self) -> Reader<M> {
+        self.machine.clone()
+    }
+}
+
+/// Restores the state machine from the tables, and returns their applied state. Returns `None` if they are blank.
+fn restore(machine: &mut impl InMemoryStateMachine, from: &impl Tables) -> Result<Option<AppliedState>, MachineError> {
+    let Some((applied, snapshot)) = tables::load(from)? else { return Ok(None) };
+    machine.restore(&snapshot).map_err(MachineError::Restore)?;
+    Ok(Some(applied))
+}
+
+fn apply_entry(machine: &mut impl InMemoryStateMachine, applied: &mut AppliedState, entry: &SharedEntry) -> Bytes {
+    match applied.advance(entry) {
+        EntryAction::Execute(command) => {
+            let reply = machine.apply(command);
+            // Hashing the state would encode all of it for each command, so nodes compare their replies instead.
+            applied.state_hash = XxHash3_64::oneshot_with_seed(applied.state_hash, &reply);
+            reply.into()
+        }
+        EntryAction::Reply(reply) => reply,
+    }
+}
+
+impl<M: InMemoryStateMachine, T: Tables> StateMachine for Adapter<M, T> {
+    type Error = MachineError;
+
+    fn applied(&self) -> Result<AppliedState, MachineError> {
+        Ok(self.applied.clone())
+    }
+
+    fn persisted(&self) -> Result<LogIndex, MachineError> {
+        Ok(self.saved.unwrap_or_default())
+    }
+
+    fn apply(&mut self, entries: &[SharedEntry]) -> Result<Vec<Bytes>, MachineError> {
+        self.machine.blocking_change(|machine| {
+            Ok(entries.iter().map(|entry| apply_entry(machine, &mut self.applied, entry)).collect())
+        })
+    }
+
+    fn apply_noops(&mut self, run: Record) -> Result<(), MachineError> {
+        self.applied.advance_noops(&run);
+        Ok(())
+    }
+
+    fn write_tables(&mut self) -> Result<(), MachineError> {
+        let index = self.applied.position.index;
+        if self.saved != Some(index) {
+            tables::save(&*self.tables, self.applied.clone(), self.machine.blocking_read(M::snapshot).into())?;
+            self.saved = Some(index);
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), MachineError> {
+        self.write_tables()
+    }
+
+    fn reload(&mut self) -> Result<AppliedState, MachineError> {
+        // Blank tables leave the applied state unchanged, and the replica reports that it differs from the snapshot.
+        if let Some(applied) = self.machine.blocking_change(|machine| restore(machine, &*self.tables))? {
+            self.saved = Some(applied.position.index);
+            self.applied = applied;
+        }
+        self.applied()
+    }
+
+    fn digest(&mut self) -> Result<DigestTask<MachineError>, MachineError> {
+        let (index, snapshot) = (self.applied.position.index, self.machine.blocking_read(M::snapshot));
+        Ok(Box::new(move |_| Ok(Some((index, Sha256::digest(snapshot).into())))))
+    }
+}

@@ -1,0 +1,93 @@
+//! Bootstraps a new cluster from nodes that list each other as peers.
+//!
+//! ```text
+//!   blank store ─▶ handshake with every peer, with this node's store id
+//!                          │ all have responded
+//!                          ▼
+//!       store the founders' addresses and store ids ─▶ cluster id ─▶ the engine starts
+//! ```
+//!
+//! A node stores its founders once, before its first vote. So a node that has lost its disk cannot return under its old
+//! id: it has another store id, and its peers know the old one.
+
+use std::collections::BTreeMap;
+
+use consensus_api::{InitialCluster, Member, NodeId, StoreIdent};
+use transport_quic::{Founder, HandshakeRejection, QuicTransport, Rejection, RejectionCause};
+
+use super::error::StartError;
+use super::outdated_store;
+use super::settings::Settings;
+use super::store::StartHistory;
+
+/// Waits without a time limit until every peer has sent its store id, and returns the cluster that they form. Fails if
+/// waiting cannot help.
+pub(super) async fn wait_for_founders(
+    settings: &Settings,
+    store: &impl StartHistory,
+    transport: &QuicTransport,
+) -> Result<InitialCluster, StartError> {
+    let founders = settings.peers.len() + 1;
+    if let Some(size) = settings.write_quorum.fixed_size().filter(|size| usize::from(*size) > founders) {
+        return Err(StartError::WriteQuorumTooLarge { size, founders });
+    }
+    let (mut handshakes, mut rejections) = (transport.founders(), transport.rejections());
+    let mut logged = Vec::new();
+    loop {
+        let rejected = rejections.borrow_and_update().clone();
+        check_rejections(store, &rejected)?;
+        let heard = handshakes.borrow_and_update().clone();
+        let missing: Vec<u64> =
+            settings.peers.keys().filter(|peer| !heard.contains_key(peer)).map(|peer| peer.0).collect();
+        if missing.is_empty() {
+            return initial_cluster(settings, &store.ident(), transport.address(), &heard);
+        }
+        if missing != logged {
+            tracing::info!(?missing, "bootstrapping, waiting for peers");
+            logged = missing;
+        }
+        tokio::select! {
+            Ok(()) = handshakes.changed() => {}
+            Ok(()) = rejections.changed() => {}
+            else => unreachable!("the transport owns both senders"),
+        }
+    }
+}
+
+/// Fails if a peer knows this node by an earlier store, or by a later start of this store.
+fn check_rejections(store: &impl StartHistory, rejections: &BTreeMap<NodeId, Rejection>) -> Result<(), StartError> {
+    let node = store.ident().owner.node;
+    if let Some(cause) = rejections.values().find_map(|rejection| outdated_store::as_outdated(node, rejection)) {
+        store.mark_outdated().map_err(StartError::store)?;
+        return Err(StartError::Outdated(cause));
+    }
+    for rejection in rejections.values().filter(|rejection| rejection.by_peer) {
+        if let RejectionCause::Hello(HandshakeRejection::DiskReplaced { node, known, found }) = rejection.cause {
+            return Err(StartError::StoreReplaced { node, known, found });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the cluster of this node and its peers. A peer that has already stored its cluster must have the same one.
+fn initial_cluster(
+    settings: &Settings,
+    ident: &StoreIdent,
+    address: String,
+    heard: &BTreeMap<NodeId, Founder>,
+) -> Result<InitialCluster, StartError> {
+    let peers = heard.iter().filter(|(node, _)| settings.peers.contains_key(node));
+    let peers = peers.map(|(node, Founder { address, store, .. })| (*node, address.clone(), *store));
+    let all = peers.chain([(settings.node, address, ident.store)]);
+    let all = all.map(|(node, address, store)| (node, Member { address, store, priority: 0 }));
+    let initial = InitialCluster {
+        write_quorum: settings.write_quorum,
+        options: settings.options_for_new_cluster()?,
+        ..InitialCluster::new(all, ident.initial.restored_from)
+    };
+    let ours = initial.cluster_id();
+    match heard.values().filter_map(|founder| founder.cluster).find(|theirs| *theirs != ours) {
+        Some(theirs) => Err(StartError::OtherFounders { ours, theirs }),
+        None => Ok(initial),
+    }
+}

@@ -1,0 +1,160 @@
+//! Collects the settings of a node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consensus_api::{Limits, NodeId, StoreIdent, Timing, WriteQuorum};
+use replica::SnapshotSettings;
+use transport_quic::TransportLimits;
+
+use super::error::StartError;
+use super::security::Security;
+use super::settings::Settings;
+use super::startup::Listening;
+use super::store::StartHistory;
+use crate::engine::EngineFactory;
+
+/// Configures and starts a [`Node`](crate::Node).
+///
+/// A founder of a cluster needs [`peers`](Builder::peers) and [`start`](Builder::start). A node that comes later needs
+/// [`listen`](Builder::listen) and [`join`](Builder::join). Both restart with the same calls. Every other setting has a
+/// default.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Builder {
+    pub(super) settings: Settings,
+}
+
+impl Builder {
+    /// Creates the builder of node `node`. Ids start at 1, and an id belongs to one data directory forever.
+    pub fn new(node: NodeId, engine: EngineFactory, security: Security) -> Builder {
+        let settings = Settings {
+            node,
+            engine,
+            security,
+            listen: None,
+            advertise: None,
+            peers: BTreeMap::new(),
+            timing: Timing::default(),
+            request_timeout: Duration::from_secs(5),
+            snapshots: SnapshotSettings::default(),
+            write_quorum: WriteQuorum::Majority,
+            engine_options: Vec::new(),
+            limits: Limits::default(),
+            transport_limits: TransportLimits::default(),
+            seed: None,
+            client_alpn: None,
+            service_address: None,
+        };
+        Builder { settings }
+    }
+
+    /// Adds founders of the cluster, each with its UDP address as `host:port`. Give every founder the same list. This
+    /// node's own entry is the address that it [advertises](Builder::advertise).
+    ///
+    /// At a restart the list only helps to find the peers; the log decides who the members are.
+    pub fn peers(mut self, peers: impl IntoIterator<Item = (NodeId, impl Into<String>)>) -> Builder {
+        let settings = &mut self.settings;
+        settings.peers.extend(peers.into_iter().map(|(node, address)| (node, address.into())));
+        let own = settings.peers.remove(&settings.node);
+        settings.advertise = settings.advertise.take().or(own);
+        self
+    }
+
+    /// Sets the UDP address to listen on, as `host:port`. The default is the advertised address. Port 0 picks a free
+    /// port.
+    pub fn listen(mut self, address: impl Into<String>) -> Builder {
+        self.settings.listen = Some(address.into());
+        self
+    }
+
+    /// Sets the address at which peers reach this node. The default is the listening address.
+    ///
+    /// If the membership lists another address for this node, the node replaces it with this address after its start.
+    pub fn advertise(mut self, address: impl Into<String>) -> Builder {
+        self.settings.advertise = Some(address.into());
+        self
+    }
+
+    /// Sets the heartbeat interval and the election timeout. The defaults are 50 ms and 500 ms.
+    pub fn timing(mut self, timing: Timing) -> Builder {
+        self.settings.timing = timing;
+        self
+    }
+
+    /// Sets how long [`propose`](crate::Node::propose) and [`read`](crate::Node::read) wait. The default is 5 s.
+    pub fn request_timeout(mut self, timeout: Duration) -> Builder {
+        self.settings.request_timeout = timeout;
+        self
+    }
+
+    /// Sets when the node takes snapshots, and how much of the log it keeps. By default it takes a snapshot after
+    /// 100,000 entries or 256 MiB.
+    pub fn snapshots(mut self, snapshots: SnapshotSettings) -> Builder {
+        self.settings.snapshots = snapshots;
+        self
+    }
+
+    /// Sets how many voters must store an entry; see `docs/quorums.md`. It is fixed when the cluster is bootstrapped.
+    /// The default is a majority for a new cluster, and otherwise the cluster's value.
+    pub fn write_quorum(mut self, write_quorum: WriteQuorum) -> Builder {
+        self.settings.write_quorum = write_quorum;
+        self
+    }
+
+    /// Adds values for the engine's [options](EngineFactory::options), each as `NAME=VALUE`.
+    pub fn engine_options(mut self, assignments: impl IntoIterator<Item = impl Into<String>>) -> Builder {
+        self.settings.engine_options.extend(assignments.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets the engine's bounds on memory and on messages in flight.
+    pub fn limits(mut self, limits: Limits) -> Builder {
+        self.settings.limits = limits;
+        self
+    }
+
+    /// Sets the transport's bounds on queues and connections.
+    pub fn transport_limits(mut self, limits: TransportLimits) -> Builder {
+        self.settings.transport_limits = limits;
+        self
+    }
+
+    /// Sets the seed of the random election timeouts. By default each start has a new seed.
+    pub fn seed(mut self, seed: u64) -> Builder {
+        self.settings.seed = Some(seed);
+        self
+    }
+
+    /// Accepts clients with this ALPN protocol on the peers' port, and tells the peers `service_address`. The program
+    /// serves these clients through [`Listening::transport`].
+    pub fn accept_clients(mut self, alpn: &'static [u8], service_address: impl Into<String>) -> Builder {
+        self.settings.client_alpn = Some(alpn);
+        self.settings.service_address = Some(service_address.into());
+        self
+    }
+
+    /// Checks the settings against the cluster of a store, as [`bind`](Builder::bind) does. Opening a store writes to
+    /// it, so a program may prefer to read its identity and call this first.
+    ///
+    /// # Errors
+    /// Fails if the write quorum or an engine option contradicts the cluster.
+    pub fn check(&self, ident: &StoreIdent) -> Result<(), StartError> {
+        if ident.cluster.is_some() {
+            self.settings.options_in(&ident.initial)?;
+        }
+        Ok(())
+    }
+
+    /// Starts to listen for peers, on a store that the program has opened. This is the first of the steps that
+    /// [`start`](Builder::start) and [`join`](Builder::join) take at once.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid or contradicts the store, or if the certificates or the address are unusable.
+    pub async fn bind<S: StartHistory>(self, store: Arc<S>) -> Result<Listening<S>, StartError> {
+        let endpoint = self.settings.prepare()?;
+        self.check(&store.ident())?;
+        Listening::bind(self.settings, endpoint, store).await
+    }
+}

@@ -1,0 +1,202 @@
+//! The errors of a node. Each message says what failed, the value, and what to do.
+
+use consensus_api::store::REPLACE_NODE;
+use consensus_api::{
+    ClusterId, EngineName, NodeId, OptionError, Rejection, RequestError, SnapshotId, StoreId, StoreOwner, WriteQuorum,
+};
+use replica::{FatalError, ReplicaError};
+use transport_quic::{HandshakeRejection, TransportError};
+
+use crate::machine::{BoxError, MachineError};
+
+/// The reason why a node cannot start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The builder has no address for this node.
+    #[error("node {node} has no address; list it in `peers`, or call `listen`")]
+    NoAddress {
+        /// This node's id.
+        node: NodeId,
+    },
+    /// A node's id is zero, or other nodes cannot connect to its address.
+    #[error(transparent)]
+    InvalidPeer(Rejection),
+    /// Development certificates were chosen for an address that other machines can reach.
+    #[error(
+        "development certificates are for one machine, but this node listens on {address}; listen on 127.0.0.1, or use \
+         `Security::Certificates`"
+    )]
+    NotLoopback {
+        /// The listening address.
+        address: String,
+    },
+    /// An engine option is invalid, or contradicts the cluster's value.
+    #[error(transparent)]
+    EngineOption(#[from] OptionError),
+    /// The write quorum differs from the cluster's write quorum.
+    #[error(
+        "the write quorum is {size}, but this cluster was bootstrapped with {cluster}, and quorums of both may not \
+         intersect; leave the setting out"
+    )]
+    OtherWriteQuorum {
+        /// The configured size.
+        size: u8,
+        /// The cluster's write quorum.
+        cluster: WriteQuorum,
+    },
+    /// A new cluster would have too few voters to commit.
+    #[error("the write quorum is {size}, but the number of founders is {founders}; lower it, or add peers")]
+    WriteQuorumTooLarge {
+        /// The configured size.
+        size: u8,
+        /// The number of founders, including this node.
+        founders: usize,
+    },
+    /// The data directory cannot be opened, for example because it belongs to another node or engine.
+    #[cfg(feature = "rocksdb")]
+    #[error(transparent)]
+    Directory(#[from] storage_rocks::StorageError),
+    /// The store that was passed to [`Builder::bind`](crate::Builder::bind) belongs to another node or engine.
+    #[error(
+        "the store belongs to node {} with engine {}; pass this id and engine to the builder, or use another store",
+        .owner.node,
+        .owner.engine
+    )]
+    OtherOwner {
+        /// The node and engine of the store.
+        owner: StoreOwner,
+    },
+    /// An operation on the open store failed.
+    #[error("{0}")]
+    Store(#[source] BoxError),
+    /// The certificates are unusable, or the address is not available.
+    #[error(transparent)]
+    Transport(#[from] TransportError),
+    /// The peers know this node with another store: its data directory was lost or replaced.
+    #[error(
+        "node {node} had store {known} and now has store {found}: its data directory was lost, and with it its votes; {}",
+        REPLACE_NODE
+    )]
+    StoreReplaced {
+        /// This node's id.
+        node: NodeId,
+        /// The store in the membership.
+        known: StoreId,
+        /// This node's current store.
+        found: StoreId,
+    },
+    /// A peer has seen a later start of this store, so the data directory is an old copy.
+    #[error(transparent)]
+    Outdated(HandshakeRejection),
+    /// A peer has bootstrapped a cluster with other founders or settings.
+    #[error(
+        "a peer belongs to cluster {theirs}, whose founders are not the nodes named here (they would be {ours}); give \
+         every founder the same peers, write quorum and engine options, or join the running cluster"
+    )]
+    OtherFounders {
+        /// The cluster that this node and its peers would form.
+        ours: ClusterId,
+        /// The peer's cluster.
+        theirs: ClusterId,
+    },
+    /// A configured peer has never belonged to this node's cluster.
+    #[error(
+        "node {peer} is listed as a peer, but it is no founder of this cluster, and this node has never met it; leave it \
+         out, and let it join"
+    )]
+    UnknownPeer {
+        /// The configured peer.
+        peer: NodeId,
+        /// The founders of the cluster.
+        founders: Vec<NodeId>,
+    },
+    /// A store that was restored from a backup cannot join, because its tables may differ from the cluster's tables.
+    #[error(
+        "the data directory was restored from snapshot {snapshot}, but a node that joins gets its tables from the \
+         cluster; use a blank directory"
+    )]
+    RestoredStore {
+        /// The snapshot of the backup.
+        snapshot: SnapshotId,
+    },
+    /// The function that asks a member for a [`JoinTicket`](crate::JoinTicket) has failed.
+    #[error("cannot join the cluster: {0}")]
+    Join(#[source] BoxError),
+    /// The ticket was issued for another node, or for an earlier data directory of this node.
+    #[error("the ticket is for store {found}, but this node has store {expected}; request a new ticket")]
+    OtherTicket {
+        /// This node's store.
+        expected: StoreId,
+        /// The store in the ticket.
+        found: StoreId,
+    },
+    /// The saved state of an in-memory state machine cannot be loaded.
+    #[error(transparent)]
+    Machine(#[from] MachineError),
+    /// The state machine's applied state has no members, so its snapshots would fail.
+    #[error("the state machine has no members; store `Ready::founders` in its applied state when its tables are blank")]
+    NoMembership,
+    /// The replica cannot recover from the store.
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
+}
+
+impl StartError {
+    pub(super) fn store(error: impl Into<BoxError>) -> StartError {
+        StartError::Store(error.into())
+    }
+}
+
+/// The reason why a running node had to stop.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StopError {
+    /// The store or the state machine has failed, or this node has diverged from the others.
+    #[error(transparent)]
+    Replica(#[from] FatalError),
+    /// A peer has seen a later start of this store, so the data directory is an old copy. It will not open again.
+    #[error("the peer rejected this node: {0}")]
+    Outdated(HandshakeRejection),
+    /// A member has become the founder of a new cluster, which replaces this cluster. The data directory will not open
+    /// again.
+    #[error("node {member} was recovered as a new cluster; join that with a blank data directory")]
+    ClusterReplaced {
+        /// The founder of the new cluster.
+        member: NodeId,
+    },
+}
+
+/// The reason why a node was not added, promoted or removed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MembershipError {
+    /// The new node runs another engine.
+    #[error("the new node runs {found}, but this cluster runs {expected}; start it with {expected} and a blank store")]
+    OtherEngine {
+        /// The cluster's engine.
+        expected: EngineName,
+        /// The new node's engine.
+        found: EngineName,
+    },
+    /// The new node's write quorum or engine options contradict the cluster's values.
+    #[error("the new node's settings do not fit: {0}")]
+    OtherSettings(#[source] Box<StartError>),
+    /// The id belongs to another store, whose votes the new node would lack.
+    #[error("node id {node} belongs to store {store}; join under an id that was never used")]
+    IdInUse {
+        /// The requested id.
+        node: NodeId,
+        /// The store that is a member under this id, or has voted under it.
+        store: StoreId,
+    },
+    /// The node to promote is not a member.
+    #[error("node {node} is not a member; add it as a learner first")]
+    NotAMember {
+        /// The requested node.
+        node: NodeId,
+    },
+    /// The cluster has rejected the change, or its outcome is unknown. It is safe to repeat the call.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+}

@@ -1,0 +1,100 @@
+//! The settings of a node, and the rules that relate them to each other and to the node's cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use consensus_api::{
+    AgreedOptions, EngineError, EngineOptions, InitialCluster, Limits, Member, Membership, NodeId, StoreId, Timing,
+    WriteQuorum, membership_change,
+};
+use replica::{ReplicaError, SnapshotSettings};
+use transport_quic::{NodeTls, TransportLimits};
+
+use super::error::StartError;
+use super::security::Security;
+use crate::engine::EngineFactory;
+
+/// The values of a [`Builder`](super::Builder), whose methods describe them.
+#[derive(Clone, Debug)]
+pub(super) struct Settings {
+    pub(super) node: NodeId,
+    pub(super) engine: EngineFactory,
+    pub(super) security: Security,
+    pub(super) listen: Option<String>,
+    pub(super) advertise: Option<String>,
+    /// The other founders.
+    pub(super) peers: BTreeMap<NodeId, String>,
+    pub(super) timing: Timing,
+    pub(super) request_timeout: Duration,
+    pub(super) snapshots: SnapshotSettings,
+    pub(super) write_quorum: WriteQuorum,
+    pub(super) engine_options: Vec<String>,
+    pub(super) limits: Limits,
+    pub(super) transport_limits: TransportLimits,
+    pub(super) seed: Option<u64>,
+    pub(super) client_alpn: Option<&'static [u8]>,
+    pub(super) service_address: Option<String>,
+}
+
+/// What the transport needs to listen.
+pub(super) struct Endpoint {
+    pub(super) listen: String,
+    pub(super) tls: NodeTls,
+}
+
+impl Settings {
+    /// Checks everything that does not depend on the store, and loads the certificates.
+    pub(super) fn prepare(&self) -> Result<Endpoint, StartError> {
+        let listen = self.listen.as_ref().or(self.advertise.as_ref());
+        let listen = listen.ok_or(StartError::NoAddress { node: self.node })?.clone();
+        // Port zero is replaced by a real port when the transport binds it.
+        let bound = || listen.strip_suffix(":0").map_or_else(|| listen.clone(), |host| format!("{host}:1"));
+        check_peer(self.node, self.advertise.clone().unwrap_or_else(bound))?;
+        self.peers.iter().try_for_each(|(node, address)| check_peer(*node, address.clone()))?;
+        self.given_options()?;
+        if self.write_quorum != WriteQuorum::Majority && !self.engine.has_flexible_quorums() {
+            let error = EngineError::WriteQuorum { engine: self.engine.name(), found: self.write_quorum };
+            return Err(ReplicaError::Engine(error).into());
+        }
+        Ok(Endpoint { tls: self.security.load(self.node, &listen)?, listen })
+    }
+
+    /// Returns the engine options that were set explicitly.
+    pub(super) fn given_options(&self) -> Result<EngineOptions, StartError> {
+        Ok(EngineOptions::parse(&self.engine.options(), &self.engine_options)?)
+    }
+
+    /// Returns the values that this node wants for the options on which a new cluster must agree.
+    pub(super) fn options_for_new_cluster(&self) -> Result<AgreedOptions, StartError> {
+        Ok(AgreedOptions::for_new_cluster(&self.engine.options(), &self.given_options()?))
+    }
+
+    /// Returns the engine options of this node as a member of `cluster`; see [`member_options`].
+    pub(super) fn options_in(&self, cluster: &InitialCluster) -> Result<EngineOptions, StartError> {
+        member_options(self.engine, &self.engine_options, self.write_quorum, cluster)
+    }
+}
+
+/// Returns the engine options of a member with these settings. A setting that is left out takes the cluster's value,
+/// and a setting that contradicts the cluster is an error.
+pub(super) fn member_options(
+    engine: EngineFactory,
+    assignments: &[String],
+    write_quorum: WriteQuorum,
+    cluster: &InitialCluster,
+) -> Result<EngineOptions, StartError> {
+    let declared = engine.options();
+    let options = cluster.options.apply_to(&declared, EngineOptions::parse(&declared, assignments)?)?;
+    match write_quorum.fixed_size() {
+        Some(size) if write_quorum != cluster.write_quorum => {
+            Err(StartError::OtherWriteQuorum { size, cluster: cluster.write_quorum })
+        }
+        _ => Ok(options),
+    }
+}
+
+/// Checks an id and an address by the rules for members.
+fn check_peer(node: NodeId, address: String) -> Result<(), StartError> {
+    let alone = Membership::of_voters([(node, Member { address, store: StoreId(1), priority: 0 })]);
+    membership_change::check(&alone, &alone).map_err(StartError::InvalidPeer)
+}

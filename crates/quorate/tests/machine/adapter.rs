@@ -1,0 +1,153 @@
+//! The adapter keeps the applied state, the members and the snapshots of an in-memory state machine consistent.
+
+use std::ops::ControlFlow;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use quorate::api::{
+    Ballot, Data, Entry, LogIndex, LogTime, Member, Membership, Payload, RequestId, SnapshotStore, StateMachine,
+    StoreId, Table, TableRead,
+};
+use quorate::machine::{Adapter, MachineError, Reader, read_applied};
+use quorate::{BoxError, InMemoryStateMachine, NodeId, RequestError};
+use storage_memory::{MemorySnapshots, MemoryTables};
+
+/// Holds the last command, and replies with the one before.
+#[derive(Default)]
+struct Register(Vec<u8>);
+
+impl InMemoryStateMachine for Register {
+    fn apply(&mut self, command: &[u8]) -> Vec<u8> {
+        assert_ne!(command, b"panic");
+        std::mem::replace(&mut self.0, command.to_vec())
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.clone()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), BoxError> {
+        if snapshot == b"unreadable" {
+            return Err("unknown version".into());
+        }
+        self.0 = snapshot.to_vec();
+        Ok(())
+    }
+}
+
+type Machine = Adapter<Register, MemoryTables>;
+
+fn members(version: u64) -> Membership {
+    let member = Member { address: "127.0.0.1:1".into(), store: StoreId(1), priority: 0 };
+    Membership { version, ..Membership::of_voters([(NodeId(1), member)]) }
+}
+
+fn open(tables: &Arc<MemoryTables>) -> Machine {
+    Adapter::open(Register::default(), tables.clone(), &members(0)).unwrap()
+}
+
+fn apply(machine: &mut Machine, payload: Payload) -> Vec<u8> {
+    let index = machine.applied().unwrap().position.index.next();
+    let entry = Entry { index, ballot: Ballot::new(1, NodeId(1)), log_time: LogTime { millis: index.0 }, payload };
+    machine.apply(&[Arc::new(entry)]).unwrap()[0].to_vec()
+}
+
+fn set(machine: &mut Machine, value: &[u8]) -> Vec<u8> {
+    apply(machine, Payload::Command { id: RequestId::default(), data: Data(value.to_vec().into()) })
+}
+
+fn value(reader: &Reader<Register>) -> Result<Vec<u8>, RequestError> {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(reader.read(Register::snapshot))
+}
+
+#[test]
+fn after_a_power_failure_the_state_and_the_applied_state_are_those_of_the_persisted_index() {
+    let tables = Arc::default();
+    let mut machine = open(&tables);
+    set(&mut machine, b"a");
+    apply(&mut machine, Payload::Membership { id: RequestId::default(), membership: Arc::new(members(1)) });
+    assert_eq!(machine.persisted().unwrap(), LogIndex::ZERO);
+    machine.write_tables().unwrap();
+    let saved = machine.applied().unwrap();
+    assert_eq!(set(&mut machine, b"b"), b"a");
+    assert_eq!(machine.persisted().unwrap(), LogIndex(2));
+
+    tables.crash(0);
+    let mut restarted = open(&tables);
+    assert_eq!(restarted.applied().unwrap(), saved);
+    assert_eq!(saved.membership.unwrap().latest.version, 1);
+    assert_eq!(set(&mut restarted, b"b"), b"a");
+    assert_eq!(restarted.applied().unwrap(), machine.applied().unwrap());
+}
+
+#[test]
+fn an_installed_snapshot_replaces_the_state_for_existing_readers() {
+    let tables: [Arc<MemoryTables>; 2] = Default::default();
+    let [mut sender, mut receiver] = tables.each_ref().map(open);
+    let [source, target] = tables.map(|tables| MemorySnapshots::new(tables, read_applied));
+    let reader = receiver.reader();
+    set(&mut receiver, b"a");
+    set(&mut sender, b"a");
+    set(&mut sender, b"b");
+    sender.write_tables().unwrap();
+
+    let manifest = source.take().unwrap();
+    assert_eq!((manifest.position.index, &manifest.membership), (LogIndex(2), &members(0)));
+    target.receive(&manifest).unwrap();
+    target.append(manifest.id, 0, &source.read(manifest.id, 0, 1 << 20).unwrap().unwrap()).unwrap();
+    target.install(manifest.id).unwrap();
+    assert_eq!(receiver.reload().unwrap(), sender.applied().unwrap());
+    assert_eq!(receiver.persisted().unwrap(), LogIndex(2));
+    assert_eq!(value(&reader).unwrap(), b"b");
+    let digest = |machine: &mut Machine| machine.digest().unwrap()(&|| false).unwrap().unwrap();
+    assert_eq!(digest(&mut receiver), digest(&mut sender));
+}
+
+#[test]
+fn a_state_that_shrinks_leaves_no_chunks_behind() {
+    let tables = Arc::default();
+    let mut machine = open(&tables);
+    for (bytes, expected_records) in [((2 << 20) + 1, 4), (1 << 20, 2), (1, 2)] {
+        let state: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
+        set(&mut machine, &state);
+        machine.flush().unwrap();
+        assert!(value(&open(&tables).reader()).unwrap() == state, "{bytes} bytes");
+        let mut records = 0;
+        let mut count = |_: &[u8], _: &[u8]| {
+            records += 1;
+            ControlFlow::Continue(())
+        };
+        tables.scan(Table(0), b"", None, &mut count).unwrap();
+        assert_eq!(records, expected_records);
+    }
+}
+
+#[test]
+fn another_reply_changes_only_the_state_hash() {
+    let mut same = open(&Arc::default());
+    let mut other = Adapter::open(Register("other".into()), Arc::default(), &members(0)).unwrap();
+    for value in [b"a", b"b"] {
+        set(&mut same, value);
+        set(&mut other, value);
+        let (same, other) = (same.applied().unwrap(), other.applied().unwrap());
+        assert!(same.hash == other.hash && same.state_hash != other.state_hash);
+    }
+}
+
+#[test]
+fn a_state_that_cannot_be_restored_prevents_the_start() {
+    let tables = Arc::default();
+    let mut machine = open(&tables);
+    set(&mut machine, b"unreadable");
+    machine.flush().unwrap();
+    let error = Adapter::open(Register::default(), tables, &members(0)).err().unwrap();
+    assert!(matches!(error, MachineError::Restore(_)) && error.to_string().contains("unknown version"), "{error}");
+}
+
+#[test]
+fn a_state_machine_that_has_panicked_is_not_read() {
+    let mut machine = open(&Arc::default());
+    let reader = machine.reader();
+    assert!(catch_unwind(AssertUnwindSafe(|| set(&mut machine, b"panic"))).is_err());
+    assert!(matches!(value(&reader), Err(RequestError::Stopped { .. })));
+}
