@@ -1,0 +1,159 @@
+//! Runs the example as three processes, and compares it with its listing in the documentation.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod common;
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
+
+use crate::common::{unique_address, within_limit};
+
+#[test]
+fn the_document_lists_the_whole_example_in_under_60_lines() {
+    let (source, document) = (include_str!("../src/main.rs"), include_str!("../../../docs/embedding.md"));
+    assert!(document.contains(&format!("```rust\n{source}```\n")), "copy src/main.rs into docs/embedding.md");
+    assert!(source.lines().count() < 60);
+}
+
+struct Process {
+    child: Child,
+    output: Lines<BufReader<ChildStdout>>,
+}
+
+struct Processes {
+    engine: &'static str,
+    addresses: [String; 3],
+    running: [Option<Process>; 3],
+    /// The possible sums: every acknowledged command counts, and a failed command may count.
+    sum: RangeInclusive<i64>,
+    root: TempDir,
+}
+
+impl Processes {
+    fn new(engine: &'static str) -> Processes {
+        let (addresses, root) = (std::array::from_fn(|_| unique_address()), tempfile::tempdir().unwrap());
+        Processes { engine, addresses, running: Default::default(), sum: 0..=0, root }
+    }
+
+    fn directory(&self, id: usize) -> PathBuf {
+        self.root.path().join(id.to_string())
+    }
+
+    fn start(&mut self, id: usize) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_embedding"));
+        command.args([self.engine, &id.to_string()]).arg(self.directory(id)).args(&self.addresses);
+        command.env("XDG_STATE_HOME", self.root.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.kill_on_drop(true).spawn().unwrap();
+        let output = BufReader::new(child.stdout.take().unwrap()).lines();
+        self.running[id - 1] = Some(Process { child, output });
+    }
+
+    /// Sends SIGKILL, and waits for the exit.
+    async fn kill(&mut self, id: usize) {
+        self.running[id - 1].take().unwrap().child.kill().await.unwrap();
+    }
+
+    /// Sends a line, and returns the sum in the response, or `None` after an error.
+    async fn request(&mut self, id: usize, line: &str) -> Option<i64> {
+        let Process { child, output } = self.running[id - 1].as_mut().unwrap();
+        child.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).await.unwrap();
+        let response = output.next_line().await.unwrap().expect("the process runs");
+        assert!(!response.contains("has stopped"), "{response}");
+        (!response.starts_with("error: ")).then(|| response.parse().unwrap())
+    }
+
+    /// Checks a sum. Later sums must not be smaller.
+    fn observe(&mut self, sum: i64) {
+        assert!(self.sum.contains(&sum), "{sum} is not in {:?}", self.sum);
+        self.sum = sum..=*self.sum.end();
+    }
+
+    /// Adds one, and repeats that until it is acknowledged.
+    async fn increment(&mut self, id: usize) {
+        loop {
+            self.sum = *self.sum.start()..=self.sum.end() + 1;
+            if let Some(sum) = self.request(id, "1").await {
+                self.sum = self.sum.start() + 1..=*self.sum.end();
+                return self.observe(sum);
+            }
+        }
+    }
+
+    async fn check_sum(&mut self, id: usize) {
+        loop {
+            if let Some(sum) = self.request(id, "").await {
+                return self.observe(sum);
+            }
+        }
+    }
+
+    fn snapshots(&self, id: usize) -> usize {
+        count_names(&self.directory(id).join("snapshots"), |name| u128::from_str_radix(name, 16).is_ok())
+    }
+
+    /// An installed snapshot becomes a new, numbered directory of tables; see docs/storage.md.
+    fn has_installed_a_snapshot(&self, id: usize) -> bool {
+        count_names(&self.directory(id), |name| name.starts_with("tables-")) > 0
+    }
+}
+
+fn count_names(directory: &Path, matches: impl Fn(&str) -> bool) -> usize {
+    let items = std::fs::read_dir(directory).into_iter().flatten();
+    items.filter(|item| matches(item.as_ref().unwrap().file_name().to_str().unwrap())).count()
+}
+
+async fn kill_and_restart_nodes(engine: &'static str) {
+    let mut nodes = Processes::new(engine);
+    (1..=3).for_each(|id| nodes.start(id));
+    for id in 1..=3 {
+        nodes.increment(id).await;
+    }
+
+    // A node trims its log behind the first snapshot before it takes the second one.
+    nodes.kill(3).await;
+    while nodes.snapshots(1) < 2 || nodes.snapshots(2) < 2 {
+        nodes.increment(1).await;
+    }
+    nodes.increment(2).await;
+    assert!(!nodes.has_installed_a_snapshot(3));
+    nodes.start(3);
+    nodes.check_sum(3).await;
+    assert!(nodes.has_installed_a_snapshot(3));
+
+    // One of the three is the leader.
+    for id in 1..=3 {
+        nodes.kill(id).await;
+        nodes.increment(id % 3 + 1).await;
+        nodes.start(id);
+        nodes.check_sum(id).await;
+    }
+
+    for id in 1..=3 {
+        nodes.kill(id).await;
+    }
+    (1..=3).for_each(|id| nodes.start(id));
+    for id in 1..=3 {
+        nodes.check_sum(id).await;
+    }
+
+    // `wait` closes the input, and the node then shuts down.
+    for process in nodes.running.iter_mut().flatten() {
+        assert!(process.child.wait().await.unwrap().success());
+    }
+}
+
+#[tokio::test]
+async fn with_raft_the_sum_survives_kills_a_snapshot_and_a_restart_of_all_nodes() {
+    within_limit(kill_and_restart_nodes("raft")).await;
+}
+
+#[tokio::test]
+async fn with_paxos_the_sum_survives_kills_a_snapshot_and_a_restart_of_all_nodes() {
+    within_limit(kill_and_restart_nodes("paxos")).await;
+}

@@ -1,0 +1,29 @@
+//! Tests of `quorate` with whole nodes. They compile both engines, so they are in this package, which is not optimised.
+//!
+//! No test here may start a process: until its `exec`, the child would hold the directory locks of all other tests.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+/// Runs each function as one test for each engine.
+macro_rules! with_each_engine {
+    ($($test:ident),* $(,)?) => {$(
+        mod $test {
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn raft() {
+                crate::common::within_limit(super::$test(quorate::RAFT)).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn paxos() {
+                crate::common::within_limit(super::$test(quorate::MULTI_PAXOS)).await;
+            }
+        }
+    )*};
+}
+
+mod cluster;
+#[path = "../common/mod.rs"]
+mod common;
+mod directories;
+mod members;
+mod settings;
