@@ -22,6 +22,10 @@ use storage_memory::MemoryTables;
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use tempfile::TempDir;
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
 /// The session that the first request of the first entry opens.

@@ -16,6 +16,10 @@ use kv_client::wire::{
 };
 use kv_machine::{Command, Expect, Reply, SessionId, SessionTag};
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const BALLOT: Ballot = Ballot { round: 3, node: NodeId(1) };
 /// The number of entries or requests in one message.
 const TOGETHER: u64 = 64;

@@ -22,6 +22,10 @@ use other_engines::Failover;
 use other_engines::omnipaxos::OmniPaxosReplicas;
 use other_engines::raft_rs::RaftRs;
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const VALUE: [u8; 16] = [7; 16];
 
 fn replace_leader<S: Failover>(group: &mut BenchmarkGroup<'_, WallTime>, entries: u64) {

@@ -18,6 +18,10 @@ use other_engines::omnipaxos::OmniPaxosReplicas;
 use other_engines::openraft::OpenRaft;
 use other_engines::raft_rs::RaftRs;
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// Logs are not trimmed. Above this size a new cluster takes over, outside the measured time.
 const LOG_BYTES_MAX: u64 = 64 << 20;

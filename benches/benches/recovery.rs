@@ -13,6 +13,10 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, 
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// The number of entries at the end of the log that are not applied.
 const UNAPPLIED: u64 = 64;
 

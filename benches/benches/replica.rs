@@ -14,6 +14,10 @@ use futures_util::future::join_all;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const ENGINES: [&str; 2] = ["raft", "paxos"];
 const NODES: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -12,6 +12,10 @@ use kv_machine::{read_applied, schema};
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use tempfile::TempDir;
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 const VALUE_BYTES: usize = 256;
 /// The log is trimmed after this many entries, outside the measured time.
 const LOG_ENTRIES_MAX: u64 = 65_536;

@@ -11,6 +11,10 @@ use consensus_api::Lane;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use tokio::runtime::Runtime;
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// The bytes sent in one iteration.
 const BURST_BYTES: usize = 1 << 20;
 

@@ -110,8 +110,8 @@ impl Replicas {
             requests_max: 65_536,
             snapshots: self.settings.snapshots.clone(),
         };
-        let parts = Parts { log: store.log(), transport: transport.clone(), machine, snapshots: store.snapshots() };
-        let replica = Arc::new(kv_service::engines::start(self.settings.engine, config, parts)?);
+        let parts = Parts::new(store.log(), transport.clone(), machine, store.snapshots());
+        let replica = Arc::new(kv_service::engines::factory(self.settings.engine)?.start(config, parts)?);
         Ok(self.nodes.entry(node).or_insert(Node { replica, transport, store, kv }))
     }
 

@@ -1,16 +1,14 @@
 //! The command line.
 //!
 //! ```text
-//!   kv-service --engine …                      a node                → store::run_node
-//!   kv-service cluster | bench                 local cluster, load   → cluster, bench
-//!   kv-service relay                           network faults        → udp_fault_proxy
-//!   kv-service put | get | append | … members  commands for a cluster → commands::client
-//!   kv-service repl                            the same at a prompt  → repl
-//!   kv-service lock | session                  locks, sessions       → commands
-//!   kv-service user | auth                     users and roles       → commands::users
-//!   kv-service snapshot save|status|restore    backups               → commands::snapshot
-//!   kv-service cert | inspect | recover        files                 → commands
-//!   kv-service completions | man               for shells, for man   → here
+//!   kv-service --engine …                      a node                 → node
+//!   kv-service cluster                         a local cluster        → cluster
+//!   kv-service put | get | append | … members  commands for a cluster → kv-cli
+//!   kv-service repl | bench | lock | session
+//!   kv-service user | auth | cert
+//!   kv-service relay                           network faults         → udp-fault-proxy
+//!   kv-service snapshot | inspect | recover    backups, directories   → commands
+//!   kv-service completions | man               for shells, for man    → here
 //! ```
 //!
 //! Exit status: 0 done, 1 failed, 2 wrong usage. An error is one line on standard error.
@@ -21,21 +19,6 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args as _, CommandFactory, FromArgMatches, Parser, Subcommand};
-use tokio::runtime::Builder;
-use udp_fault_proxy::cli::ControlCommand;
-
-use crate::cluster::{self, ClusterArgs};
-#[cfg(not(feature = "rocksdb"))]
-use crate::commands::no_disk::{self, NeedsDisk};
-#[cfg(feature = "rocksdb")]
-use crate::commands::{inspect, recover, snapshot};
-use crate::config::NodeConfig;
-use crate::engines;
-use crate::error::ServiceError;
-use crate::file_limit;
-use crate::settings::Settings;
-use crate::store;
-use crate::telemetry;
 use kv_cli::CliError;
 use kv_cli::bench::{self, BenchArgs};
 use kv_cli::commands::cert::{self, CertCommand};
@@ -48,6 +31,21 @@ use kv_cli::commands::users::{self, AuthArgs, UserArgs};
 use kv_cli::repl;
 use kv_cli::stop;
 use kv_cli::usage::one_line;
+use tokio::runtime::Builder;
+use udp_fault_proxy::cli::ControlCommand;
+
+use crate::cluster::{self, ClusterArgs};
+#[cfg(not(feature = "rocksdb"))]
+use crate::commands::no_disk::{self, NeedsDisk};
+#[cfg(feature = "rocksdb")]
+use crate::commands::{inspect, recover, snapshot};
+use crate::config::NodeConfig;
+use crate::engines;
+use crate::error::ServiceError;
+use crate::file_limit;
+use crate::node;
+use crate::settings::Settings;
+use crate::telemetry;
 
 /// A replicated key-value store with interchangeable consensus engines, Raft and Multi-Paxos.
 ///
@@ -171,7 +169,7 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
             let config = NodeConfig { exit_with_parent, ..NodeConfig::check(settings)? };
             let _output = config.telemetry.start();
             file_limit::raise()?;
-            block_on(Builder::new_current_thread(), store::run_node(config))
+            block_on(Builder::new_current_thread(), node::run(config))
         }
         // With several threads, a slow terminal does not delay the relay, nor the prompt the renewal of its session.
         Some(Command::Cluster(arguments)) => block_on(Builder::new_multi_thread(), cluster::run(arguments)),

@@ -17,6 +17,8 @@ use std::time::Duration;
 
 use anstyle::AnsiColor;
 use clap::Args;
+use kv_cli::commands::output::paint;
+use kv_cli::stop::Stop;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
@@ -25,8 +27,6 @@ use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::store::{self, StoreKind};
-use kv_cli::commands::output::paint;
-use kv_cli::stop::Stop;
 use nodes::{Node, Nodes};
 
 /// How long a node may take to stop before it is killed.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use consensus_api::membership_change::MEMBERS_MAX;
 use consensus_api::{EngineName, LeaseTiming, NodeId, ReadMode, Timing, WriteQuorum};
+use kv_core::memory::MemoryBudget;
 use kv_machine::KvLimits;
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
@@ -21,10 +22,9 @@ use crate::settings::Settings;
 use crate::store::{self, StoreKind};
 use crate::telemetry::Telemetry;
 use addresses::Addresses;
-use kv_core::memory::MemoryBudget;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeConfig {
+pub(crate) struct NodeConfig {
     /// The value of `--engine`, which a node that joins may leave out. After a switch another engine may run.
     pub engine: Option<EngineName>,
     /// The values of `--engine-option`, each `NAME=VALUE`. They are checked as soon as the engine is known.
@@ -82,7 +82,7 @@ pub struct NodeConfig {
 
 /// How a node joins a running cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Join {
+pub(crate) struct Join {
     /// The HTTP addresses of at least one member, excluding this node. Addresses with `https://` never get plain HTTP.
     pub endpoints: Vec<String>,
     /// Whether the node stays a learner.

@@ -20,24 +20,10 @@ impl From<OptionError> for ServiceError {
 
 /// Reads assignments of the form `NAME=VALUE` for a node with this engine.
 pub(crate) fn parse(engine: EngineName, assignments: &[String]) -> Result<EngineOptions, OptionError> {
-    EngineOptions::parse(&engines::options(engine), assignments)
-}
-
-/// Returns the values that a founder with these assignments wants for a new cluster.
-pub(crate) fn for_new_cluster(engine: EngineName, assignments: &[String]) -> Result<AgreedOptions, OptionError> {
-    Ok(AgreedOptions::for_new_cluster(&engines::options(engine), &parse(engine, assignments)?))
+    EngineOptions::parse(engines::catalog().options(engine), assignments)
 }
 
 /// Returns the assignments on which the members must agree.
 pub(crate) fn agreed_among(engine: EngineName, assignments: &[String]) -> Result<AgreedOptions, OptionError> {
-    Ok(AgreedOptions::given(&engines::options(engine), &parse(engine, assignments)?))
-}
-
-/// Returns the options of a member with these assignments. Fails if they contradict the cluster's values.
-pub(crate) fn of_member(
-    engine: EngineName,
-    assignments: &[String],
-    cluster: &AgreedOptions,
-) -> Result<EngineOptions, OptionError> {
-    engines::catalog().options_of_member(engine, assignments, cluster)
+    Ok(AgreedOptions::given(engines::catalog().options(engine), &parse(engine, assignments)?))
 }

@@ -33,8 +33,9 @@ pub enum ServiceError {
     Stopped { reason: String },
     #[error(transparent)]
     Cli(#[from] kv_cli::CliError),
+    /// The node cannot start, for a reason whose remedy needs no flag.
     #[error(transparent)]
-    Replica(#[from] replica::ReplicaError),
+    Start(Box<quorate::StartError>),
     #[error(transparent)]
     Request(#[from] RequestError),
     #[error("{0}")]

@@ -13,7 +13,7 @@ use std::time::Duration;
 use kv_core::{Feature, Service};
 use transport_quic::QuicTransport;
 
-use crate::store::NodeStore;
+use crate::node_store::NodeStore;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -10,6 +10,7 @@
 //! wrong engine.
 
 use consensus_api::{EngineName, Era};
+use kv_core::certificates::Certificates;
 use tokio::sync::watch;
 
 use crate::bootstrap;
@@ -18,8 +19,7 @@ use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::join;
-use crate::store::{NodeStore, StoredEngine};
-use kv_core::certificates::Certificates;
+use crate::node_store::{NodeStore, StoredEngine};
 
 /// Opens the node's store under its cluster's first engine. A blank node that joins waits for a member without a time
 /// limit; `waiting_for` receives the reason.
@@ -28,7 +28,7 @@ pub(crate) async fn open_store<S: NodeStore>(
     certificates: &Certificates,
     waiting_for: &watch::Sender<String>,
 ) -> Result<S, ServiceError> {
-    check_closed_store::<S>(config)?;
+    check_closed_store::<S>(config, certificates)?;
     let Some(join) = &config.join else {
         let named = config.engine.ok_or_else(engines::none_chosen)?;
         return S::open(config, named).or_else(|error| match S::stored_engine(config) {
@@ -50,11 +50,12 @@ pub(crate) async fn open_store<S: NodeStore>(
 }
 
 /// Rejects flags that contradict the store's cluster before the store is opened, which would write to it.
-fn check_closed_store<S: NodeStore>(config: &NodeConfig) -> Result<(), ServiceError> {
+fn check_closed_store<S: NodeStore>(config: &NodeConfig, certificates: &Certificates) -> Result<(), ServiceError> {
     if config.engine_options.is_empty() && config.write_quorum.fixed_size().is_none() {
         return Ok(());
     }
-    S::stored_ident(config).map_or(Ok(()), |ident| bootstrap::check_flags(config, &ident))
+    let Some(ident) = S::stored_ident(config) else { return Ok(()) };
+    Ok(bootstrap::builder(config, engines::factory(ident.owner.engine)?, certificates).check(&ident)?)
 }
 
 /// Returns whether a cluster that began with `first` and has reached `era` has ever switched to `named`.
@@ -87,7 +88,7 @@ async fn ask_cluster(
 /// Checks `--engine`, `--engine-option` and `--reads` of a node with `--join`.
 fn check_flags(config: &NodeConfig, first: EngineName, era: Era) -> Result<(), ServiceError> {
     if let Some(named) = config.engine.filter(|named| *named != first && !is_second(first, era, *named)) {
-        let present = engines::in_era(first, era);
+        let present = engines::catalog().in_era(first, era);
         let reason =
             format!("it runs {present}, not {named}; start this node with --engine {present}, or without --engine");
         return Err(ServiceError::Joining { reason });

@@ -1,4 +1,4 @@
-//! Joins a node with an empty data directory to a running cluster.
+//! Carries a new node's [`JoinRequest`] to a running cluster, over HTTP.
 //!
 //! ```text
 //!   empty directory ─▶ POST /v1/members {id, address, store, engine, learner} to one member after the other
@@ -14,19 +14,18 @@
 
 use std::time::Duration;
 
-use consensus_api::{
-    AgreedOptions, ClusterId, EngineName, InitialCluster, Member, NodeId, SnapshotId, StoreId, StoreIdent, WriteQuorum,
-};
+use consensus_api::{ClusterId, EngineName, InitialCluster, Member, NodeId, SnapshotId, StoreId, WriteQuorum};
 use hyper::Method;
 use kv_client::HttpError;
 use kv_client::protocol::{EngineReply, ErrorCode, FounderReply, MemberAddedReply, MemberRequest};
+use kv_core::certificates::Certificates;
+use quorate::{JoinRequest, JoinTicket};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::config::Join;
 use crate::engine_options;
 use crate::error::ServiceError;
-use kv_core::certificates::Certificates;
 
 /// How long one member may take before the next one is asked.
 const ATTEMPT: Duration = Duration::from_secs(5);
@@ -35,30 +34,24 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The member's timeout is a little less than [`ATTEMPT`], so that its response arrives in time.
 const PATH: &str = "/v1/members?timeout_ms=4500";
 
-/// Asks the cluster to add this node at `address`, without a time limit; returns the founders. `waiting_for` receives the
-/// reason of the wait. A fixed `write_quorum` and the `options` must be those of the cluster.
+/// Asks the cluster to add this node, without a time limit. `waiting_for` receives the reason of the wait.
 ///
 /// # Errors
 /// [`ServiceError::Joining`] if the cluster rejects the node permanently.
-pub async fn join(
+pub(crate) async fn join(
     join: &Join,
     certificates: &Certificates,
-    ident: &StoreIdent,
-    (write_quorum, options): (WriteQuorum, &AgreedOptions),
-    address: String,
+    request: &JoinRequest,
     waiting_for: &watch::Sender<String>,
-) -> Result<InitialCluster, ServiceError> {
-    refuse_restored(ident)?;
-    let (write_quorum, engine_options) = (write_quorum.fixed_size(), options.assignments());
-    let request = MemberRequest { write_quorum, engine_options, ..request(ident, address) };
-    let (endpoint, reply) = ask(join, certificates, &request, waiting_for).await?;
-    let initial = initial_cluster(&reply, ident.owner.engine).map_err(|reason| refused(&endpoint, &reason))?;
+) -> Result<JoinTicket, ServiceError> {
+    let (endpoint, reply) = ask(join, certificates, &member_request(request), waiting_for).await?;
+    let initial = initial_cluster(&reply, request.engine).map_err(|reason| refused(&endpoint, &reason))?;
     tracing::info!(members = reply.members.members.len(), version = reply.members.version, "joined");
-    Ok(initial)
+    Ok(JoinTicket::new(request, initial))
 }
 
 /// Asks the cluster for its engine. Waits and fails like [`join`].
-pub async fn engine(
+pub(crate) async fn engine(
     join: &Join,
     certificates: &Certificates,
     waiting_for: &watch::Sender<String>,
@@ -66,29 +59,17 @@ pub async fn engine(
     Ok(call(join, certificates, Method::GET, "/v1/engine", None, waiting_for).await?.1)
 }
 
-/// Builds the join request. A node joins as a learner, because no quorum depends on a learner.
-fn request(ident: &StoreIdent, address: String) -> MemberRequest {
+/// Builds the body of the request. A node joins as a learner, because no quorum depends on a learner.
+fn member_request(request: &JoinRequest) -> MemberRequest {
     MemberRequest {
-        id: ident.owner.node.0,
-        address: Some(address),
-        store: Some(ident.store.to_string()),
+        id: request.node.0,
+        address: Some(request.address.clone()),
+        store: Some(request.store.to_string()),
         learner: true,
-        engine: Some(ident.owner.engine.to_string()),
+        engine: Some(request.engine.to_string()),
+        write_quorum: request.write_quorum.fixed_size(),
+        engine_options: request.options.assignments(),
         ..MemberRequest::default()
-    }
-}
-
-/// Rejects a restored store, because its tables would differ from the cluster's tables.
-fn refuse_restored(ident: &StoreIdent) -> Result<(), ServiceError> {
-    match ident.initial.restored_from {
-        None => Ok(()),
-        Some(snapshot) => {
-            let reason = format!(
-                "the data directory was restored from snapshot {snapshot}, but a node that joins gets its tables from the \
-                 cluster; use a blank directory, or start a new cluster from this one with --peer"
-            );
-            Err(ServiceError::Joining { reason })
-        }
     }
 }
 

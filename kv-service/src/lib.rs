@@ -8,8 +8,7 @@
 //!        └▶ kv-cli       the commands for a running cluster, the prompt, the load generator
 //! ```
 
-mod address_update;
-pub mod bootstrap;
+mod bootstrap;
 mod certificates;
 pub mod cli;
 mod cluster;
@@ -18,20 +17,15 @@ mod config;
 mod engine_options;
 pub mod engines;
 mod error;
-pub mod features;
+mod features;
 mod file_limit;
 mod first_engine;
-pub mod join;
-pub mod node;
-pub mod outdated_store;
+mod join;
+mod node;
+mod node_store;
 mod peers;
 mod settings;
-pub mod store;
+mod store;
 mod telemetry;
 
 pub use error::ServiceError;
-
-/// The allocator is set here and not in `main.rs`, so that a program with further engines is measured with it too.
-#[cfg(feature = "jemalloc")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -33,7 +33,7 @@ static DROPPED_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum LogFormat {
+pub(crate) enum LogFormat {
     /// For people, coloured on a terminal
     #[default]
     Pretty,
@@ -42,14 +42,14 @@ pub enum LogFormat {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Telemetry {
+pub(crate) struct Telemetry {
     level: String,
     format: LogFormat,
 }
 
 impl Telemetry {
     /// Checks the level: a single word, or directives such as `info,replica=debug`.
-    pub fn new(level: &str, format: LogFormat) -> Result<Telemetry, ServiceError> {
+    pub(crate) fn new(level: &str, format: LogFormat) -> Result<Telemetry, ServiceError> {
         // The filter would take a misspelt level for a module name and log nothing.
         let is_known = level.split(',').all(|directive| {
             let word = directive.rsplit_once('=').map_or(directive, |(_, word)| word).trim();
@@ -65,7 +65,7 @@ impl Telemetry {
     }
 
     /// Starts logging, until the result is dropped. Only the first call in a process has an effect.
-    pub fn start(&self) -> LogOutput {
+    pub(crate) fn start(&self) -> LogOutput {
         let queue = NonBlockingBuilder::default().buffered_lines_limit(LINES_WAITING_MAX).thread_name("log");
         let (writer, worker) = queue.finish(StandardError::default());
         DROPPED_LINES.get_or_init(|| writer.error_counter());
@@ -90,7 +90,7 @@ pub(crate) fn dropped_lines() -> u64 {
 
 /// A guard that writes the queued lines when it is dropped, also after a panic. It gives up soon if nobody reads them.
 #[must_use = "logging ends when this is dropped"]
-pub struct LogOutput(Option<WorkerGuard>);
+pub(crate) struct LogOutput(Option<WorkerGuard>);
 
 impl Drop for LogOutput {
     fn drop(&mut self) {

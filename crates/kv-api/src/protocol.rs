@@ -11,10 +11,11 @@ mod members;
 mod quorum;
 mod status;
 
-use crate::{Change, Item, SessionId};
 use bincode::{Decode, Encode};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
+
+use crate::{Change, Item, SessionId};
 
 pub use auth::{AuthChangeReply, AuthReply, AuthRequest, UserReply, UsersReply};
 pub use certificate::DaysLeft;

@@ -162,7 +162,7 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
     let has_cluster = |ident: &&StoreIdent| ident.cluster.is_some();
     let any = stores.values().map(|(_, ident)| ident).find(has_cluster)?;
     let founders = any.initial.founders.clone();
-    let switched = (era > Era(0)).then(|| (era, crate::engines::in_era(any.owner.engine, era)));
+    let switched = (era > Era(0)).then(|| (era, crate::engines::catalog().in_era(any.owner.engine, era)));
     let is_founder = |id: NodeId| founders.iter().any(|(founder, _)| *founder == id);
     memberships.push(Membership::of_voters(founders.clone()));
     let ids = memberships.iter().flat_map(|members| members.members.keys()).chain(stores.keys());

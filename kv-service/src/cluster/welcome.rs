@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
+use kv_cli::commands::context::DEFAULT_ENDPOINTS;
+
 use super::nodes::{Node, Nodes, data_dir};
 use super::{ClusterArgs, relay};
-use kv_cli::commands::context::DEFAULT_ENDPOINTS;
 
 /// Returns the welcome text. `pids` has the process ids, in the order of the nodes.
 pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> String {

@@ -12,10 +12,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use kv_cli::stop::Stop;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::ServiceError;
-use kv_cli::stop::Stop;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 86_400);

@@ -9,6 +9,8 @@ use clap::Args;
 use consensus_api::ballot_index::BallotRange;
 use consensus_api::store::REPLACE_NODE;
 use consensus_api::{AppliedMembership, Ballot, Era, LogIndex, Member, Membership, NodeId, StoreIdent};
+use kv_cli::commands::display::hex;
+use kv_cli::commands::output;
 use kv_machine::{read_applied, schema};
 use serde_json::{Value, json};
 
@@ -16,8 +18,6 @@ use super::log_tail::LogTail;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::store::disk::{self, InspectedSnapshot, Inspection};
-use kv_cli::commands::display::hex;
-use kv_cli::commands::output;
 
 /// Only the latest ranges of one ballot are listed.
 const RUNS_MAX: usize = 20;
@@ -109,7 +109,7 @@ fn text(found: &Inspection) -> String {
 
 fn identity(ident: &StoreIdent, era: Era, lines: &mut Vec<(&'static str, String)>) {
     lines.push(("node", ident.owner.node.to_string()));
-    lines.push(("engine", engines::in_era(ident.owner.engine, era).to_string()));
+    lines.push(("engine", engines::catalog().in_era(ident.owner.engine, era).to_string()));
     lines.push(("era", format!("{}, founded with {}", era.0, ident.owner.engine)));
     lines.push(("cluster", ident.cluster.map_or_else(|| "none yet".into(), |cluster| cluster.to_string())));
     lines.push(("store", ident.store.to_string()));
@@ -196,7 +196,7 @@ fn object(found: &Inspection) -> Value {
         };
         json!({
             "node": ident.owner.node.0,
-            "engine": engines::in_era(ident.owner.engine, found.era()).to_string(),
+            "engine": engines::catalog().in_era(ident.owner.engine, found.era()).to_string(),
             "era": found.era().0,
             "first_engine": ident.owner.engine.to_string(),
             "cluster": ident.cluster.map(|cluster| cluster.to_string()),

@@ -35,7 +35,9 @@ pub(super) struct LogTail {
 impl LogTail {
     pub(super) fn of(found: &Inspection) -> LogTail {
         let Some(ident) = &found.ident else { return LogTail::default() };
-        LogTail::with_engines(found, |era| engines::has_independent_slots(engines::in_era(ident.owner.engine, era)))
+        LogTail::with_engines(found, |era| {
+            engines::has_independent_slots(engines::catalog().in_era(ident.owner.engine, era))
+        })
     }
 
     fn with_engines(found: &Inspection, has_independent_slots: impl Fn(Era) -> bool) -> LogTail {

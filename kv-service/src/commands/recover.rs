@@ -6,7 +6,7 @@
 //! ```
 //!
 //! etcd's `--force-new-cluster` has the same purpose. Here the cluster gets another id, so that old members cannot
-//! connect to it: see [`successor`].
+//! connect to it: see [`successor_cluster`].
 
 mod replay;
 
@@ -15,14 +15,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use consensus_api::{InitialCluster, LogIndex, LogStore, Member, StateMachine, Store, StoreIdent};
+use kv_cli::commands::output;
 use kv_machine::{KvMachine, RESTORED_REVISIONS_SKIPPED, read_applied, schema};
+use quorate::successor_cluster;
 
 use super::log_tail::LogTail;
 use crate::error::ServiceError;
-use crate::outdated_store::successor;
 use crate::store::disk::{self, Inspection, RocksStore, StoreOptions};
 use crate::store::keep_files_private;
-use kv_cli::commands::output;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RecoverArgs {
@@ -79,7 +79,12 @@ fn new_cluster(ident: &StoreIdent, found: &Inspection) -> Option<InitialCluster>
         return Some(ident.initial.clone());
     }
     let address = found.own_member().or(founder)?.address.clone();
-    Some(successor(ident.cluster?, &ident.initial.options, node, Member { address, store: ident.store, priority: 0 }))
+    Some(successor_cluster(
+        ident.cluster?,
+        &ident.initial.options,
+        node,
+        Member { address, store: ident.store, priority: 0 },
+    ))
 }
 
 /// Returns what an operator needs to choose among several nodes.

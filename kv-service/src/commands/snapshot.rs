@@ -16,6 +16,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use consensus_api::{Member, NodeId, SnapshotManifest, StoreOwner};
+use kv_cli::commands::context::{self, CommandContext, Connection};
+use kv_cli::commands::credentials::CredentialArgs;
+use kv_cli::commands::display::hex;
+use kv_cli::commands::flags::millis;
+use kv_cli::commands::output;
 use kv_client::HttpClient;
 use kv_client::protocol::{Consistency, SnapshotReply};
 use kv_machine::{RESTORED_REVISIONS_SKIPPED, read_applied, schema};
@@ -26,11 +31,6 @@ use crate::engines;
 use crate::error::ServiceError;
 use crate::store;
 use crate::store::disk::{Restore, StorageError, check_export, read_export};
-use kv_cli::commands::context::{self, CommandContext, Connection};
-use kv_cli::commands::credentials::CredentialArgs;
-use kv_cli::commands::display::hex;
-use kv_cli::commands::flags::millis;
-use kv_cli::commands::output;
 
 /// How long a download waits for its next piece.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(60);

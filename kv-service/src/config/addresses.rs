@@ -125,7 +125,7 @@ impl Addresses {
 }
 
 impl NodeConfig {
-    pub fn requires_https(&self) -> bool {
+    pub(crate) fn requires_https(&self) -> bool {
         self.requires_tls_on(self.http)
     }
 
@@ -134,7 +134,7 @@ impl NodeConfig {
     }
 
     /// Returns the URL at which clients reach etcd's API, which listens on `bound`.
-    pub fn advertised_etcd(&self, bound: SocketAddr) -> String {
+    pub(crate) fn advertised_etcd(&self, bound: SocketAddr) -> String {
         let default = || default_http(bound, self.listen, self.advertise.as_deref());
         let scheme = if self.requires_tls_on(bound) { "https" } else { "http" };
         format!("{scheme}://{}", self.advertise_etcd.clone().unwrap_or_else(default))
@@ -142,7 +142,7 @@ impl NodeConfig {
 
     /// Returns the address at which others reach the HTTP server, which is bound to `port`. It is `host:port`, preceded
     /// by `https://` if HTTPS is required.
-    pub fn advertised_http(&self, port: u16) -> String {
+    pub(crate) fn advertised_http(&self, port: u16) -> String {
         let default = || default_http(SocketAddr::new(self.http.ip(), port), self.listen, self.advertise.as_deref());
         let scheme = if self.requires_https() { "https://" } else { "" };
         format!("{scheme}{}", self.advertise_http.clone().unwrap_or_else(default))

@@ -2,7 +2,6 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use consensus_api::{EngineName, StoreOwner};
 use kv_client::protocol::MembersReply;
 
 use super::*;
@@ -91,10 +90,6 @@ fn temporary_errors_are_retried_and_permanent_ones_are_final() {
     }
 }
 
-fn ident() -> StoreIdent {
-    StoreIdent::new(StoreId(44), StoreOwner::new(NodeId(4), EngineName::new("paxos")))
-}
-
 #[test]
 fn a_node_joins_as_a_learner_with_its_store_and_address() {
     let expected = MemberRequest {
@@ -109,15 +104,21 @@ fn a_node_joins_as_a_learner_with_its_store_and_address() {
         replaces: None,
         expect_version: None,
     };
-    assert_eq!(request(&ident(), "127.0.0.1:7004".into()), expected);
+    let request = JoinRequest {
+        node: NodeId(4),
+        address: "127.0.0.1:7004".into(),
+        store: StoreId(44),
+        engine: EngineName::new("paxos"),
+        write_quorum: WriteQuorum::Majority,
+        options: Default::default(),
+    };
+    assert_eq!(member_request(&request), expected);
 }
 
 #[test]
-fn a_restored_data_directory_cannot_join() {
-    let mut ident = ident();
-    assert!(refuse_restored(&ident).is_ok());
-    ident.initial.restored_from = Some(SnapshotId(5));
-    let error = refuse_restored(&ident).unwrap_err().to_string();
+fn the_error_for_a_restored_data_directory_names_both_remedies() {
+    let error = ServiceError::from(quorate::StartError::RestoredStore { snapshot: SnapshotId(5) }).to_string();
+    assert!(error.contains("--peer"), "{error}");
     assert!(error.contains("blank directory") && !error.contains('\n'), "{error}");
 }
 

@@ -15,6 +15,10 @@ use benches::BoxError;
 use clap::{Parser, Subcommand};
 use tempfile::TempDir;
 
+/// The measurements use the allocator of `kv-service`.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Measures whole replicas.
 #[derive(Parser)]
 struct Arguments {

@@ -1,9 +1,8 @@
 //! The labels of a call in the request metrics.
 
 use hyper::Response;
-use tonic::{Code, Status};
-
 use kv_core::metrics::{Operation, Outcome};
+use tonic::{Code, Status};
 
 /// Returns the operation of a path, or `None` for monitoring, unknown paths, and calls that wait for another client.
 pub(super) fn operation(path: &str) -> Option<Operation> {

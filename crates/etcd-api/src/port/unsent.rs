@@ -5,10 +5,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_core::listener::STALL_MAX;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
-
-use kv_core::listener::STALL_MAX;
 
 /// Smaller parts of responses may wait forever: they take none of the memory that clients share.
 const LARGE_BYTES: usize = 16 << 10;

@@ -1,10 +1,10 @@
 //! The bodies of `/v1/auth` and `/v1/users`.
 
-use crate::{Grant, UserRole};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
 use crate::credentials::Secret;
+use crate::{Grant, UserRole};
 
 /// The body of `POST /v1/auth`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,12 +24,12 @@ pub mod hello;
 pub use frame::{FRAME_BYTES_MAX, FrameError, FrameReader, append_frame};
 pub use hello::{ClientHello, HelloError, HelloRejection, Leader, ServerHello, Welcome};
 
-use crate::{Change, Item, KeyRange, Reply, ScanPage};
 use bincode::{Decode, Encode};
 use consensus_api::Data;
 
 use crate::protocol::{Consistency, ErrorCode};
 use crate::watch_position::WatchPosition;
+use crate::{Change, Item, KeyRange, Reply, ScanPage};
 
 /// The protocol's name in the TLS handshake.
 pub const ALPN: &[u8] = b"quorate-client/1";

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::HttpError;
+use kv_client::protocol::missing_quorum;
 use kv_client::protocol::{ErrorCode, StatusReply};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
 use super::context::Connection;
 use crate::error::CliError;
-use kv_client::protocol::missing_quorum;
 
 /// How long each node may take to show its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);

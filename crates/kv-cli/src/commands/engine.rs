@@ -3,13 +3,13 @@
 use clap::{Args, Subcommand};
 use kv_api::EngineCatalog;
 use kv_client::HttpError;
+use kv_client::protocol::not_ready;
 use kv_client::protocol::{EngineReply, ErrorCode, MemberReadiness, SwitchReply, SwitchRequest};
 
 use super::context::CommandContext;
 use super::options;
 use super::output::{BAD, GOOD, paint, table};
 use crate::error::CliError;
-use kv_client::protocol::not_ready;
 
 #[derive(Args, Clone, Debug)]
 pub struct EngineArgs {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures_util::future::join_all;
 use hyper::Method;
+use kv_client::protocol::DaysLeft;
 use kv_client::protocol::{QuorumReply, RoleReply, StatusReply};
 use kv_client::{HttpClient, HttpError};
 use serde_json::{Value, json};
@@ -15,7 +16,6 @@ use super::diagnosis::is_member;
 use super::options;
 use super::output::{self, BAD, GOOD, PLAIN, paint, table};
 use crate::error::CliError;
-use kv_client::protocol::DaysLeft;
 
 #[derive(Args, Clone, Debug)]
 pub struct NodeArgs {

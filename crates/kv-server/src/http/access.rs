@@ -10,12 +10,12 @@ use axum::response::{IntoResponse, Response};
 use hyper::Method;
 use hyper::header::AUTHORIZATION;
 use kv_api::Credentials;
-
-use super::context::{Context, SharedContext};
-use super::errors::ApiError;
 use kv_api::protocol::ErrorCode;
 use kv_core::AuthError;
 use kv_core::auth::{AuditLine, Caller, Need, Principal};
+
+use super::context::{Context, SharedContext};
+use super::errors::ApiError;
 
 /// The caller of a request that comes from this process instead of a connection.
 const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certificate: None, is_encrypted: false };

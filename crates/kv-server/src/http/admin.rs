@@ -5,13 +5,13 @@ use consensus_api::{ReplicaStatus, Role};
 use kv_api::protocol::{
     BallotReply, DigestReply, REDIRECT_PARAMETER, RoleReply, StatusReply, TransferReply, quorums_of,
 };
+use kv_core::admin::member_id;
 use serde_json::json;
 
 use super::access::audit_detail;
 use super::context::{ApiResult, SharedContext, read_response, write_response};
 use super::query::Query;
 use super::redirect;
-use kv_core::admin::member_id;
 
 /// `GET /v1/status`.
 pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {

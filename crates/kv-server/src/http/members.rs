@@ -10,6 +10,7 @@ use consensus_api::{Member, NodeId};
 use kv_api::protocol::{
     FounderReply, MemberAddedReply, MemberRequest, MembersReply, REDIRECT_PARAMETER, TIMEOUT_PARAMETER,
 };
+use kv_core::admin::member_id;
 use tokio::time::Instant;
 
 use super::access::{audit_detail, principal};
@@ -17,7 +18,6 @@ use super::context::{ApiResult, Context, SharedContext, read_response, write_res
 use super::errors::ApiError;
 use super::query::Query;
 use super::redirect;
-use kv_core::admin::member_id;
 
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// The longest timeout of a change. A new node may need to receive a snapshot first.

@@ -7,12 +7,12 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use hyper::header::{ACCEPT, CONTENT_TYPE, VARY};
 use hyper::{Method, StatusCode};
+use kv_core::Service;
+use kv_core::metrics::{Format, Interface, Operation, Outcome};
 
 use super::context::{ApiResult, SharedContext};
 use super::errors::ApiError;
 use super::query::Query;
-use kv_core::Service;
-use kv_core::metrics::{Format, Interface, Operation, Outcome};
 
 pub(super) async fn metrics(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;

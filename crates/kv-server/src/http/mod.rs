@@ -52,10 +52,10 @@ use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::{any, get};
 use kv_api::protocol::ErrorCode;
+use kv_core::Service;
 
 use context::Context;
 use errors::ApiError;
-use kv_core::Service;
 
 pub use server::serve;
 pub use threads::HttpThreads;

@@ -2,11 +2,11 @@
 
 use axum::extract::{Request, State};
 use consensus_api::{NodeId, Role};
+use kv_core::metrics::{Reading, Recent};
 use serde::Serialize;
 
 use super::context::{ApiResult, SharedContext, read_response};
 use super::query::Query;
-use kv_core::metrics::{Reading, Recent};
 
 #[derive(Serialize)]
 struct Overview {

@@ -6,11 +6,11 @@ use axum::extract::Request;
 use consensus_api::Role;
 use hyper::http::uri::Authority;
 use kv_api::protocol::{ErrorCode, REDIRECT_PARAMETER};
+use kv_core::auth::Caller;
 
 use super::context::Context;
 use super::errors::ApiError;
 use super::query::Query;
-use kv_core::auth::Caller;
 
 /// Returns a redirect if the request asks for it and this node does not lead. It never leads from HTTPS to plain HTTP.
 pub(super) fn unless_leader(context: &Context, request: &Request, query: &Query) -> Result<(), ApiError> {

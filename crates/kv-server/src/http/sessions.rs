@@ -16,14 +16,14 @@ use kv_api::protocol::{
     REQUEST_HEADER, SESSION_HEADER, SessionEndReply, SessionReply, SessionRequest,
 };
 use kv_api::{Command, Reply, SessionId, SessionIdError, SessionTag};
+use kv_core::read::PAGE_ITEMS_MAX;
+use kv_core::write::SESSION_TTL_MS_DEFAULT;
 
 use super::context::{ApiResult, Context, SharedContext, read_response, write_response};
 use super::errors::ApiError;
 use super::headers::{number, single};
 use super::query::Query;
 use super::redirect;
-use kv_core::read::PAGE_ITEMS_MAX;
-use kv_core::write::SESSION_TTL_MS_DEFAULT;
 
 const BODY_BYTES_MAX: usize = 4 << 10;
 

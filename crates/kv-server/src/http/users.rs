@@ -4,12 +4,12 @@ use axum::extract::{Request, State};
 use consensus_api::Data;
 use kv_api::UserRole;
 use kv_api::protocol::{AuthReply, AuthRequest, Consistency, UserReply, UsersReply};
+use kv_core::auth::Need;
 
 use super::access::{audit_detail, principal};
 use super::context::{ApiResult, SharedContext, read_response, write_response};
 use super::errors::ApiError;
 use super::query::Query;
-use kv_core::auth::Need;
 
 const BODY_BYTES_MAX: usize = 8 << 10;
 

@@ -23,6 +23,8 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use kv_api::KeyRange;
 use kv_api::WatchPosition;
 use kv_api::protocol::{FROM_REVISION_PARAMETER, LAST_EVENT_ID_HEADER, PREFIX_PARAMETER, WatchEvent};
+use kv_core::Error;
+use kv_core::watch::Watcher;
 
 use super::access::principal;
 use super::context::{ApiResult, SharedContext};
@@ -31,8 +33,6 @@ use super::event_stream::{ENCODER, push_event};
 use super::headers::single;
 use super::query::Query;
 use super::sessions::reject_session_headers;
-use kv_core::Error;
-use kv_core::watch::Watcher;
 
 pub(super) async fn watch(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[PREFIX_PARAMETER, FROM_REVISION_PARAMETER])?;

@@ -4,12 +4,12 @@ use consensus_api::ClusterId;
 use kv_api::protocol::ErrorCode;
 use kv_api::wire::hello::{self, WELCOME_MEMBERS_MAX};
 use kv_api::wire::{ClientHello, HelloError, HelloRejection, Leader, ServerHello, Welcome};
-use transport_quic::{RecvStream, SendStream};
-
-use super::backlog::WINDOW;
 use kv_core::Service;
 use kv_core::auth::Caller;
 use kv_core::auth::{Need, Principal};
+use transport_quic::{RecvStream, SendStream};
+
+use super::backlog::WINDOW;
 
 /// Returns the leader and its address, as this node knows them.
 pub(super) fn leader(service: &Service) -> Leader {

@@ -27,12 +27,11 @@ use std::time::Duration;
 use consensus_api::Event;
 use futures_util::StreamExt;
 use kv_api::wire::{Failure, Leader, close};
+use kv_core::{Error, Service};
 use tokio::runtime::Handle;
 use tokio::sync;
 use tokio::task::JoinSet;
 use transport_quic::ClientConnections;
-
-use kv_core::{Error, Service};
 
 /// How long requests in progress may take once the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);

@@ -6,7 +6,6 @@ use std::time::Instant;
 
 use kv_api::wire::{Answer, ClientAnswer, ClientRequest, Request};
 use kv_api::{Command, Reply};
-
 use kv_core::Service;
 use kv_core::metrics::{Interface, Operation, Outcome};
 

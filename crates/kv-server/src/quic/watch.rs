@@ -6,15 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_api::protocol::ErrorCode;
 use kv_api::wire::{FrameReader, WatchEvent, WatchRequest, append_frame, close};
+use kv_core::Error;
+use kv_core::auth::Principal;
+use kv_core::metrics::{Interface, Operation, Outcome};
+use kv_core::watch::Encoder;
 use tokio::time::timeout;
 use transport_quic::{RecvStream, SendStream};
 
 use super::slow_reader::{SendError, write_all};
 use super::{Shared, failure};
-use kv_core::Error;
-use kv_core::auth::Principal;
-use kv_core::metrics::{Interface, Operation, Outcome};
-use kv_core::watch::Encoder;
 
 /// Sends all changes of a page in one frame.
 const ENCODER: Encoder = Encoder {

@@ -4,11 +4,11 @@ use consensus_api::StateMachine;
 use http_body_util::BodyExt;
 use kv_api::Credentials;
 use kv_api::{Compare, Operation, Txn};
+use kv_core::auth::Caller;
 use kv_machine::AuthChange;
 use serde_json::json;
 
 use super::*;
-use kv_core::auth::Caller;
 
 /// A client with the value of its header `Authorization`.
 struct User<'a>(&'a Node, String);

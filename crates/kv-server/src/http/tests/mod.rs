@@ -29,12 +29,12 @@ use hyper::header::HeaderMap;
 use hyper::{Method, Request, StatusCode};
 use kv_api::KvLimits;
 use kv_api::protocol::{ErrorCode, ErrorReply};
+use kv_core::Parts;
+use kv_core::testing::{FakeLog, Outcome};
 use serde_json::Value;
 use tower::ServiceExt;
 
 use super::*;
-use kv_core::Parts;
-use kv_core::testing::{FakeLog, Outcome};
 
 struct Node {
     log: Arc<FakeLog>,

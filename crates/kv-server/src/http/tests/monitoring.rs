@@ -1,10 +1,10 @@
 //! The metrics, the web page and its data.
 
+use kv_core::metrics::Counts;
 use replica::Holes;
 use serde_json::json;
 
 use super::*;
-use kv_core::metrics::Counts;
 
 impl Node {
     async fn assert_metrics(&self, lines: impl IntoIterator<Item = impl AsRef<str>>) {

@@ -6,13 +6,13 @@ use std::time::Duration;
 use consensus_api::{ClusterId, EngineName, Member, Membership, NodeId, Rejection, RequestError, StoreId};
 use kv_api::wire::ALPN;
 use kv_client::{Client, ClientError, KeyRange, Operation, TlsFiles, Txn};
+use kv_core::testing::{FakeLog, Outcome};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use transport_quic::{LinkTiming, QuicTransport, TransportConfig, TransportLimits, dev_certs};
 
 use crate::quic;
-use kv_core::testing::{FakeLog, Outcome};
 
 /// The time limit for every step.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,0 +1,114 @@
+//! The ports on which a node serves clients, and their threads.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use etcd_api::EtcdPort;
+use futures_util::future::OptionFuture;
+use kv_cli::stop::Stop;
+use kv_core::Service;
+use kv_core::certificates::Certificates;
+use kv_core::listener::{Listener, ListenerConfig};
+use kv_server::http::{self, HttpThreads};
+use kv_server::quic;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use transport_quic::ClientConnections;
+
+use crate::config::NodeConfig;
+use crate::error::ServiceError;
+use crate::{certificates, file_limit};
+
+pub(super) struct Ports {
+    http: Arc<Listener>,
+    etcd: Option<EtcdPort>,
+    http_threads: HttpThreads,
+}
+
+impl Ports {
+    /// Binds the TCP ports, and loads their certificates. This comes first, so that a port in use is reported before
+    /// anything is written.
+    pub(super) async fn bind(config: &NodeConfig) -> Result<(Ports, Certificates), ServiceError> {
+        let http_threads =
+            HttpThreads::start().map_err(ServiceError::io("cannot start the threads of the HTTP server"))?;
+        let (address, per_address_max) = (config.http, config.connections_per_address);
+        let binding =
+            Listener::bind(ListenerConfig { address, files_max: file_limit::connections_max(), per_address_max });
+        let bound = http_threads.handle().spawn(binding).await.unwrap_or_else(|panic| Err(panic.into()));
+        let http = bound.map_err(|source| ServiceError::HttpListen { address, source })?;
+        let certificates = certificates::load(config)?;
+        let names = [&config.http_names[..], certificates.tls().hosts()].concat();
+        let http = http.with_names(&names).with_tls(certificates.clone(), config.requires_https());
+        let mut etcd = None;
+        if let Some(address) = config.etcd {
+            let bound = EtcdPort::bind(address, config.requires_tls_on(address), &http).await;
+            etcd = Some(bound.map_err(|source| ServiceError::EtcdListen { address, source })?);
+        }
+        Ok((Ports { http: Arc::new(http), etcd, http_threads }, certificates))
+    }
+
+    pub(super) fn http_address(&self) -> SocketAddr {
+        self.http.local_addr()
+    }
+
+    pub(super) fn etcd_address(&self) -> Option<SocketAddr> {
+        self.etcd.as_ref().map(EtcdPort::local_addr)
+    }
+
+    /// Responds to HTTP requests with 503 and `progress` until `step` ends. Returns `None` if the node is stopped first.
+    pub(super) async fn wait_for<R>(
+        &self,
+        step: impl Future<Output = R>,
+        progress: &watch::Sender<String>,
+        stop: &mut Stop,
+    ) -> Option<R> {
+        let mut temporary_server = JoinSet::new();
+        let serving = async {
+            let (listener, router) = (self.http.clone(), http::waiting_router(progress.subscribe()));
+            let serving = async move { http::serve(&listener, router, std::future::pending()).await };
+            temporary_server.spawn_on(serving, self.http_threads.handle());
+            temporary_server.join_next().await
+        };
+        let outcome = tokio::select! {
+            // The step comes first. If the cluster already exists, no connection may reach the temporary server: it would
+            // be closed under the client's first write, whose outcome would then be unknown.
+            biased;
+            outcome = step => Some(outcome),
+            _ = serving => None,
+            reason = stop.requested() => {
+                tracing::info!(?reason, "stopped before the node joined a cluster");
+                None
+            }
+        };
+        temporary_server.shutdown().await;
+        outcome
+    }
+
+    /// Serves all client APIs until `stop` completes, and then lets the requests in progress finish.
+    pub(super) async fn serve(
+        &mut self,
+        service: Arc<Service>,
+        connections: ClientConnections,
+        stop: impl Future<Output = ()>,
+    ) {
+        let (stopping, runtime) = (watch::Sender::new(false), self.http_threads.handle());
+        let stopped = || is_set(stopping.subscribe());
+        let quic = quic::serve(service.clone(), connections, runtime.clone(), stopped());
+        let etcd = OptionFuture::from(self.etcd.take().map(|etcd| etcd.spawn(service.clone(), stopped())));
+        let (listener, router, http_stopped) = (self.http.clone(), http::router(service.clone()), stopped());
+        let http = runtime.spawn(async move { http::serve(&listener, router, http_stopped).await });
+        let stop = async {
+            stop.await;
+            // Watches do not end by themselves.
+            service.watch().stop();
+            stopping.send_replace(true);
+        };
+        // A server's task fails only by a panic, which has been logged.
+        let _ = tokio::join!(stop, http, quic, etcd);
+    }
+}
+
+/// Completes once the value is true, or its sender is gone.
+async fn is_set(mut value: watch::Receiver<bool>) {
+    let _ = value.wait_for(|value| *value).await;
+}

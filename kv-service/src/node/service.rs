@@ -1,0 +1,81 @@
+//! Starts the replica with the key-value state machine, and builds the service on it.
+
+use std::sync::Arc;
+
+use consensus_api::{ClusterId, StateMachine, StoreIdent};
+use kv_core::certificates::Certificates;
+use kv_core::memory::Share;
+use kv_core::metrics::{Counts, CountsSource};
+use kv_core::watch::RevisionSignal;
+use kv_core::{Identity, Parts, Service, Settings};
+use kv_machine::KvMachine;
+use quorate::{Node, Ready};
+use transport_quic::QuicTransport;
+
+use crate::config::NodeConfig;
+use crate::error::ServiceError;
+use crate::node_store::NodeStore;
+use crate::peers::QuicPeers;
+use crate::{engines, telemetry};
+
+/// Opens the state machine, with the founders as its first members, and starts the node. Dropping the node stops the replica.
+pub(super) fn start<S: NodeStore>(
+    config: &NodeConfig,
+    ready: Ready<S>,
+    store: &Arc<S>,
+    transport: &Arc<QuicTransport>,
+    certificates: Certificates,
+    http_address: String,
+) -> Result<(Node, Arc<Service>), ServiceError> {
+    let (settings, revisions) = (settings(config, store.ident(), ready.cluster())?, RevisionSignal::default());
+    let mut machine = KvMachine::open(store.tables())?;
+    if machine.applied()?.membership.is_none() {
+        machine.bootstrap(Arc::new(ready.founders().clone()))?;
+    }
+    machine.on_new_revision(Box::new(revisions.announcer()));
+    machine.limit_recent_changes(config.memory.bytes(Share::RecentChanges));
+    let kv = machine.reader();
+    let node = ready.start_with(machine)?;
+    let peers =
+        QuicPeers { node: config.node, http_address, transport: transport.clone(), certificates: certificates.clone() };
+    let parts = Parts {
+        log: node.replica().clone(),
+        kv,
+        revisions,
+        peers: Arc::new(peers),
+        disk: store.clone().disk(),
+        backups: store.backups(),
+        certificates,
+        counts: counts(&node, store.clone(), transport.clone()),
+        settings,
+    };
+    Ok((node, Arc::new(Service::new(parts))))
+}
+
+fn settings(config: &NodeConfig, ident: StoreIdent, cluster_id: ClusterId) -> Result<Settings, ServiceError> {
+    let (first_engine, engines) = (ident.owner.engine, engines::catalog());
+    Ok(Settings {
+        identity: Identity { cluster_id, first_engine, node: config.node, store: ident.store },
+        engine_options: engines.options_of_member(first_engine, &config.engine_options, &ident.initial.options)?,
+        initial: ident.initial,
+        engines,
+        limits: config.limits,
+        quota_bytes: config.quota_bytes,
+        memory: config.memory,
+        reads: config.reads,
+        request_timeout: config.request_timeout,
+        election_timeout: config.timing.election_timeout,
+    })
+}
+
+fn counts(node: &Node, store: Arc<impl NodeStore>, transport: Arc<QuicTransport>) -> CountsSource {
+    let replica = node.replica().clone();
+    Box::new(move || Counts {
+        store: store.counts(),
+        transport: transport.counts(),
+        peers: transport.peers(),
+        replica: replica.counts(),
+        dropped_log_lines: telemetry::dropped_lines(),
+        ..Counts::default()
+    })
+}

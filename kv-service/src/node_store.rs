@@ -1,0 +1,85 @@
+//! What a node needs from its store besides the log and the tables.
+
+#[cfg(feature = "rocksdb")]
+mod rocks;
+
+use std::sync::Arc;
+
+use consensus_api::{EngineName, Era, StoreId, StoreIdent, StoreOwner};
+use kv_core::admin::Backups;
+use kv_core::space::Disk;
+use kv_machine::read_applied;
+use quorate::StartHistory;
+use storage_memory::MemoryStore;
+
+use crate::config::NodeConfig;
+use crate::error::ServiceError;
+use crate::store::DISK;
+
+/// What a store says about its cluster's engine.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StoredEngine {
+    pub(crate) first: EngineName,
+    pub(crate) era: Era,
+    /// Whether the node has received the change that added it. Until then `era` may be earlier than the era in which it
+    /// joined.
+    pub(crate) is_member: bool,
+}
+
+/// A store that a node can run on.
+pub(crate) trait NodeStore: StartHistory + Sized {
+    /// Opens the node's store. Fails if the data belongs to another node or first engine, or is damaged.
+    fn open(config: &NodeConfig, first_engine: EngineName) -> Result<Self, ServiceError>;
+
+    /// Reads the engine from the node's closed store. Returns `None` if the store is blank, and fails if it is
+    /// unreadable.
+    fn stored_engine(config: &NodeConfig) -> Result<Option<StoredEngine>, ServiceError>;
+
+    /// Reads the identity of the node's closed store. Returns `None` if the store is blank or unreadable, which
+    /// [`open`](NodeStore::open) reports.
+    fn stored_ident(config: &NodeConfig) -> Option<StoreIdent>;
+
+    /// Snapshots that can be downloaded as files, if the store has them.
+    fn backups(&self) -> Option<Arc<dyn Backups>>;
+
+    /// Returns the store's disk, if it has one.
+    fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
+        None
+    }
+
+    /// Returns the set of [features](crate::features) that a build needs to open the store.
+    fn required_features(&self) -> u8;
+
+    /// Adds to the required features, if the store outlives the process.
+    fn require_features(&self, features: u8) -> Result<(), ServiceError>;
+}
+
+impl NodeStore for MemoryStore {
+    fn open(config: &NodeConfig, first_engine: EngineName) -> Result<MemoryStore, ServiceError> {
+        if !config.log_delay.is_zero() {
+            return Err(ServiceError::Usage(format!("--log-delay-ms needs a disk; remove it, or use {DISK}")));
+        }
+        tracing::warn!("data is kept in memory only and is lost when this node stops");
+        Ok(MemoryStore::new(StoreId(rand::random()), StoreOwner::new(config.node, first_engine), read_applied))
+    }
+
+    fn stored_engine(_: &NodeConfig) -> Result<Option<StoredEngine>, ServiceError> {
+        Ok(None)
+    }
+
+    fn stored_ident(_: &NodeConfig) -> Option<StoreIdent> {
+        None
+    }
+
+    fn backups(&self) -> Option<Arc<dyn Backups>> {
+        None
+    }
+
+    fn required_features(&self) -> u8 {
+        0
+    }
+
+    fn require_features(&self, _: u8) -> Result<(), ServiceError> {
+        Ok(())
+    }
+}
