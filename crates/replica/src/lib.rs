@@ -10,7 +10,7 @@
 //! use storage_memory::{MemoryLog, MemoryMachine};
 //!
 //! /// Counts the commands, on every node alike.
-//! async fn count<E: Engine>(
+//! async fn count<E: Engine, T: Transport>(
 //!     config: ReplicaConfig,
 //!     transport: Arc<T>,
 //! ) -> Result<(), Box<dyn std::error::Error>> {
