@@ -14,10 +14,10 @@ use bytes::Bytes;
 use consensus_api::{Data, EngineName, NodeId, SharedEntry, StateMachine, Store, StoreOwner};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use kv_machine::{
-    Batch, Command, Compare, Expect, KvMachine, Operation, Relation, Replies, Reply, Request, SessionId, SessionTag,
-    Target, Txn, read_applied, schema,
+use kv_api::{
+    Batch, Command, Compare, Expect, Operation, Relation, Replies, Reply, Request, SessionId, SessionTag, Target, Txn,
 };
+use kv_machine::{KvMachine, read_applied, schema};
 use storage_memory::MemoryTables;
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use tempfile::TempDir;

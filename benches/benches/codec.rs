@@ -11,10 +11,10 @@ use consensus_api::{Ballot, Data, LogId, LogIndex, NodeId, codec};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use engine_multipaxos::message as paxos;
 use engine_raft::message as raft;
+use kv_api::{Command, Expect, Reply, SessionId, SessionTag};
 use kv_client::wire::{
     Answer, ClientAnswer, ClientRequest, FrameReader, Request, Requests, ServerMessage, append_frame,
 };
-use kv_machine::{Command, Expect, Reply, SessionId, SessionTag};
 
 /// The measurements use the allocator of `kv-service`.
 #[global_allocator]
@@ -90,7 +90,7 @@ fn client_frames(criterion: &mut Criterion) {
         let (key, value) = (format!("key{id:012}").into_bytes().into(), vec![7; VALUE_BYTES].into());
         let session = Some(SessionTag { session: SessionId(7), number: id, acked_below: 1 });
         let command = Command::Put { key: Data(key), value: Data(value), expect: Expect::Any };
-        ClientRequest { id, request: Request::Write(kv_machine::Request { session, command }) }
+        ClientRequest { id, request: Request::Write(kv_api::Request { session, command }) }
     };
     let requests = Requests { timeout_ms: 5_000, requests: (1..=TOGETHER).map(put).collect() };
     framed(criterion, "client-64-puts", &requests);

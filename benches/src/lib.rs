@@ -1,11 +1,10 @@
-//! Shared parts of the benches: engines without I/O, whole replicas, clusters of processes, and the comparison.
+//! Shared parts of the benches: engines without I/O, whole replicas, and the comparison.
 
 #![allow(missing_docs, reason = "only the benches and programs of this package use it")]
 
 pub mod comparison;
 pub mod engines;
 pub mod entries;
-pub mod process_cluster;
 pub mod puts;
 pub mod replicas;
 pub mod transport_pair;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consensus_api::random::SeededRandom;
 use consensus_api::{Data, ReplicatedLog};
 use hdrhistogram::Histogram;
-use kv_machine::{Command, Expect};
+use kv_api::{Command, Expect};
 use tokio::task::JoinSet;
 
 use crate::BoxError;

@@ -14,12 +14,12 @@ use consensus_api::{
     Store, StoreId, StoreOwner, Timing, Transport, WriteQuorum,
 };
 use kv_machine::{KvMachine, KvReader, read_applied, schema};
+use local_cluster::free_port;
 use replica::{Parts, Replica, ReplicaConfig, SnapshotSettings};
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use transport_quic::{LinkTiming, QuicTransport, TransportConfig, TransportLimits, dev_certs};
 
 use crate::BoxError;
-use crate::process_cluster::free_port;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

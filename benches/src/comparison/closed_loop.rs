@@ -3,12 +3,13 @@
 
 use std::path::Path;
 
+use local_cluster::LocalCluster;
+
 use super::history_check::check_file;
 use super::load_generator::{GeneratedLoad, LoadGenerator, command};
 use super::results::{History, Load};
 use super::sampling::Sampling;
 use crate::BoxError;
-use crate::process_cluster::ProcessCluster;
 
 pub use super::load_generator::preload;
 
@@ -40,7 +41,7 @@ impl ClosedLoop {
     pub async fn run(
         &self,
         workload: Workload,
-        cluster: &ProcessCluster,
+        cluster: &LocalCluster,
         history: &Path,
     ) -> Result<(Load, u64), BoxError> {
         let mut command = command(cluster);
@@ -57,7 +58,7 @@ impl ClosedLoop {
             command.args([flag, &number.to_string()]);
         }
         let generator = LoadGenerator::start(command, self.warmup_s + self.seconds, self.keys)?;
-        let sampling = Sampling::of_processes(cluster.running().filter_map(|id| Some((id, cluster.pid(id)?))));
+        let sampling = Sampling::of_processes(cluster.pids());
         let generated = generator.finish().await;
         let readings = sampling.finish().await?;
         let GeneratedLoad { mut load, from, to } = generated?;

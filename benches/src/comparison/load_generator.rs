@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use local_cluster::LocalCluster;
 use serde::Deserialize;
 use tokio::process::{Child, Command};
 
 use super::results::{Latency, Load};
 use crate::BoxError;
-use crate::process_cluster::ProcessCluster;
 
 /// The time allowed for connecting before the measurement and for the last responses after it.
 const OVERTIME_MAX: Duration = Duration::from_secs(120);
@@ -62,12 +62,12 @@ struct Times {
 }
 
 /// Returns the command that runs `kv-service bench` against the running nodes.
-pub(super) fn command(cluster: &ProcessCluster) -> Command {
-    let mut command = Command::from(cluster.command());
-    let endpoints: Vec<String> = cluster.running().map(|id| cluster.http(id)).collect();
+pub(super) fn command(cluster: &LocalCluster) -> Command {
+    let mut command = Command::from(cluster.program_command());
+    let endpoints: Vec<String> = cluster.running().into_iter().map(|id| cluster.http(id)).collect();
     command.args(["bench", "--json", "--endpoints", &endpoints.join(",")]);
     // Older builds lack the flag, and always keep their keys.
-    let help = cluster.command().args(["bench", "--help"]).output();
+    let help = cluster.program_command().args(["bench", "--help"]).output();
     if help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--keep-keys")) {
         command.arg("--keep-keys");
     }
@@ -76,7 +76,7 @@ pub(super) fn command(cluster: &ProcessCluster) -> Command {
 }
 
 /// Writes this many keys in order.
-pub async fn preload(cluster: &ProcessCluster, keys: u64, value_bytes: u64) -> Result<(), BoxError> {
+pub async fn preload(cluster: &LocalCluster, keys: u64, value_bytes: u64) -> Result<(), BoxError> {
     if keys == 0 {
         return Ok(());
     }

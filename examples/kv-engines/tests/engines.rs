@@ -2,33 +2,26 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::collections::BTreeMap;
 use std::process::Command;
 
-use benches::process_cluster::{ClusterConfig, ProcessCluster};
+use local_cluster::LocalCluster;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_kv-engines");
 
 /// Runs a command at one node, and returns its output.
-fn run(cluster: &ProcessCluster, node: u64, words: &[&str]) -> String {
+fn run(cluster: &LocalCluster, node: u64, words: &[&str]) -> String {
     let flags = ["--endpoints", &cluster.http(node), "--timeout-ms", "60000"];
-    let output = cluster.command().args(words).args(flags).output().unwrap();
+    let output = cluster.program_command().args(words).args(flags).output().unwrap();
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
 async fn assert_keeps_data(engine: &str, elects_leaders: bool) {
     let directory = tempfile::tempdir().unwrap();
-    let config = ClusterConfig {
-        program: PROGRAM.into(),
-        engine: engine.to_owned(),
-        nodes: 3,
-        flags: vec!["--engine-option=uncommitted-entries-max=100".to_owned()],
-        node_settings: BTreeMap::new(),
-        relay_seed: None,
-    };
-    let mut cluster = ProcessCluster::bootstrap(config, directory.path()).await.unwrap();
-    let leader = cluster.leader().await.unwrap();
+    let mut cluster = LocalCluster::new(PROGRAM.as_ref(), engine, 3, directory.path()).unwrap();
+    cluster.flags.push("--engine-option=uncommitted-entries-max=100".to_owned());
+    let mut cluster = cluster.bootstrap().await.unwrap();
+    let leader = cluster.wait_for_leader().await.unwrap();
     let follower = leader % 3 + 1;
     run(&cluster, follower, &["put", "a", "1"]);
     assert!(run(&cluster, follower, &["status"]).contains("uncommitted-entries-max=100"));
@@ -41,15 +34,14 @@ async fn assert_keeps_data(engine: &str, elects_leaders: bool) {
     assert_eq!(run(&cluster, follower, &["get", "a"]), "1");
     run(&cluster, follower, &["put", "b", "2"]);
 
-    cluster.running().collect::<Vec<_>>().into_iter().for_each(|node| cluster.kill(node).unwrap());
-    (1..=3).for_each(|node| cluster.start(node).unwrap());
+    cluster.kill_all().unwrap();
+    cluster.start_stopped().unwrap();
     cluster.wait_in_sync().await.unwrap();
     for node in 1..=3 {
         assert_eq!(["a", "b"].map(|key| run(&cluster, node, &["get", key])), ["1", "2"], "at node {node}");
     }
 }
 
-/// One after the other, so that the clusters do not compete for ports.
 #[tokio::test]
 async fn each_engine_survives_the_loss_of_its_leader_and_a_restart() {
     for (engine, elects_leaders) in [("raft-rs", true), ("omni", true), ("fixed", false)] {

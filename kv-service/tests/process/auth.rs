@@ -21,7 +21,7 @@ impl Cluster {
     }
 
     /// Runs a command with this token; `''` is an empty word.
-    fn kv_as(&self, token: &str, line: &str) -> Ended {
+    pub fn kv_as(&self, token: &str, line: &str) -> Ended {
         let words: Vec<&str> = line.split(' ').map(|word| word.trim_matches('\'')).collect();
         run(self.kv(&words).env("QUORATE_TOKEN", token).current_dir(self.directory.path()))
     }

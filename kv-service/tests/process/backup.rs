@@ -11,9 +11,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cli::{Ended, Running, program, run};
-use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
+use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT, free_port};
 use crate::observe::file_names;
-use crate::ports::free_port;
 
 fn save(cluster: &Cluster, id: u64, file: &Path, flags: &[&str]) -> Ended {
     run(cluster.kv_at(&[id], &["snapshot", "save", "--json"]).arg(file).args(flags))

@@ -11,8 +11,7 @@ use kv_client::HttpError;
 use tempfile::TempDir;
 
 use crate::cli::{program, run};
-use crate::harness::Cluster;
-use crate::ports::free_port;
+use crate::harness::{Cluster, free_port};
 
 /// A node alone over this data directory, with these ports.
 fn alone(directory: &TempDir, data_dir: &Path, (engine, id): (&str, u64), (listen, http): (u16, u16)) -> Command {

@@ -11,8 +11,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
-use crate::harness::{POLL, TIMEOUT, poll_every, wait_for};
-use crate::ports::free_port;
+use crate::harness::{POLL, TIMEOUT, free_port, poll_every, wait_for};
 use crate::tools::{Background, is_installed};
 
 pub struct Browser {

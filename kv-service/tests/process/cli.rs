@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Instant;
 
+use local_cluster::program_at;
 use serde_json::Value;
 
 use crate::harness::{Cluster, POLL, TIMEOUT, signal};
@@ -15,16 +16,6 @@ pub const PROGRAM: &str = env!("CARGO_BIN_EXE_kv-service");
 /// The program without settings from the environment, with its development certificates in `directory`.
 pub fn program(directory: &Path) -> Command {
     program_at(PROGRAM.as_ref(), directory)
-}
-
-/// As [`program`], for any build.
-pub fn program_at(file: &Path, directory: &Path) -> Command {
-    let mut command = Command::new(file);
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
-        command.env_remove(name);
-    }
-    command.env("XDG_STATE_HOME", directory.join("state"));
-    command
 }
 
 /// How a command has ended.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kv_client::{Client, ClientError, Compare, Expect, KeyRange, Operation, OperationResult, TlsFiles, Txn};
+use kv_client::{Client, ClientError, Compare, Expect, KeyRange, Operation, OperationResult, Txn};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
 
@@ -14,9 +14,7 @@ impl Cluster {
     }
 
     pub async fn client_with_timeout(&self, ids: &[u64], timeout: Duration) -> Client {
-        let endpoints = ids.iter().map(|id| format!("127.0.0.1:{}", self.nodes[id].listen));
-        let tls = TlsFiles::in_dir(self.directory.path().join("state/quorate"));
-        Client::builder().endpoints(endpoints).request_timeout(timeout).tls(tls).connect().await.unwrap()
+        self.client_builder(ids).request_timeout(timeout).connect().await.unwrap()
     }
 }
 

@@ -8,7 +8,7 @@ async fn a_session_survives_steps_of_the_wall_clock(engine: &'static str) {
     const DAY_SECONDS: i64 = 86_400;
     let mut cluster = PowerCluster::new(engine, 1, &[]);
     let clock = Clock::at(cluster.directory.path().join("clock"));
-    cluster.node(1).environment.push(("POWER_LOSS_CLOCK", clock.environment().1));
+    cluster.node(1).environment.push(clock.environment());
     cluster.start_all().await;
     let client = cluster.client(&[1]).await;
     client.put_ephemeral("mine", "v", Default::default()).await.unwrap();

@@ -5,15 +5,15 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use local_cluster::base_port;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cli::{Ended, program, run};
 use crate::etcd::Endpoint;
 use crate::harness::{signal, wait_for};
-use crate::ports::base_port;
 
-struct LocalCluster {
+struct ClusterCommand {
     directory: TempDir,
     base: u16,
     _ports: TcpListener,
@@ -22,10 +22,10 @@ struct LocalCluster {
     starts: usize,
 }
 
-impl LocalCluster {
-    fn new() -> LocalCluster {
-        let (base, ports) = base_port();
-        LocalCluster { directory: TempDir::new().unwrap(), base, _ports: ports, children: Vec::new(), starts: 0 }
+impl ClusterCommand {
+    fn new() -> ClusterCommand {
+        let (base, ports) = base_port().unwrap();
+        ClusterCommand { directory: TempDir::new().unwrap(), base, _ports: ports, children: Vec::new(), starts: 0 }
     }
 
     fn output(&self) -> PathBuf {
@@ -84,7 +84,7 @@ impl LocalCluster {
     }
 }
 
-impl Drop for LocalCluster {
+impl Drop for ClusterCommand {
     fn drop(&mut self) {
         for child in &mut self.children {
             let _ = child.kill();
@@ -101,7 +101,7 @@ fn line_after<'a>(text: &'a str, mark: &str, words: &str) -> &'a str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn printed_commands_work_and_a_restart_has_the_current_members() {
-    let mut cluster = LocalCluster::new();
+    let mut cluster = ClusterCommand::new();
     let greeting = cluster.start(&[]).await;
     assert!(greeting.contains("3 nodes of raft, new cluster, data in /"), "{greeting}");
     let etcd = Endpoint { port: cluster.base + 1061 };

@@ -5,12 +5,12 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use kv_client::{Client, TlsFiles};
+use local_cluster::base_port;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cli::{Running, program, run, run_with_input};
-use crate::harness::{Cluster, signal, wait_for};
-use crate::ports::{base_port, free_port};
+use crate::harness::{Cluster, free_port, signal, wait_for};
 
 async fn every_command_works_on_any_node(engine: &'static str) {
     let mut cluster = Cluster::start(engine, 3).await;
@@ -263,7 +263,7 @@ fn the_exit_status_is_2_for_wrong_usage_and_1_without_a_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_local_cluster_with_a_relay_serves_until_ctrl_c() {
     let directory = TempDir::new().unwrap();
-    let (base, _held) = base_port();
+    let (base, _held) = base_port().unwrap();
     let (control, endpoint) = (format!("127.0.0.1:{}", base + 100), format!("127.0.0.1:{}", base + 1002));
     let kv = |arguments: &[&str]| run(program(directory.path()).args(arguments));
     let puts = || kv(&["put", "a", "1", "--timeout-ms", "300", "--endpoints", &endpoint]).status == Some(0);

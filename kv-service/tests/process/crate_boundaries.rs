@@ -83,6 +83,12 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("udp-fault-proxy", &[], &["rocksdb", "quinn"]),
     ("power-loss", &[], &["tokio", "rocksdb", "quinn"]),
     ("linearizability", &["consensus-api"], &["tokio", "rocksdb", "quinn"]),
+    // It knows the service only as a program. `power-loss` would replace `write` and `fsync` in the benchmarks.
+    (
+        "local-cluster",
+        &["consensus-api", "etcd-proto", "kv-api", "kv-client", "linearizability", "udp-fault-proxy"],
+        &["rocksdb", "kv-service", "kv-machine", "etcd-api", "power-loss"],
+    ),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),
     (
         "simulator",
@@ -121,8 +127,9 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
             "udp-fault-proxy",
             "power-loss",
             "linearizability",
+            "local-cluster",
         ],
-        &["power-loss", "linearizability", "raft", "omnipaxos"],
+        &["power-loss", "linearizability", "local-cluster", "raft", "omnipaxos"],
     ),
 ];
 /// The tests of every crate may depend on these crates.

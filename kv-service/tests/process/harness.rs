@@ -1,31 +1,24 @@
-//! A cluster of `kv-service` processes on loopback, each with its own data directory.
+//! A [`LocalCluster`] for one test: it lives in a temporary directory, and every error fails the test.
 //!
 //! Tests poll the processes with [`wait_for`] and do not sleep for a fixed time. No start waits for an election timeout:
-//! once all nodes answer, one is told to campaign.
+//! once all nodes respond, one of them is told to campaign.
 
-use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::ops::{Deref, DerefMut};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::Method;
 use kv_client::protocol::{
-    DigestReply, ErrorCode, MemberAddedReply, MemberRequest, MembersReply, RoleReply, StatusReply, TransferReply,
+    ErrorCode, MemberAddedReply, MemberRequest, MembersReply, RoleReply, StatusReply, TransferReply,
 };
 use kv_client::{HttpClient, HttpError, ReadOptions, WriteOptions, Written};
+use local_cluster::LocalCluster;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use udp_fault_proxy::{LinkName, Relay};
 
-use crate::cli::{PROGRAM, program_at};
-use crate::ports::free_port;
+use crate::cli::PROGRAM;
 
 /// A test fails if it waits longer for anything.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,47 +43,31 @@ pub async fn poll_every<T>(interval: Duration, what: &str, mut probe: impl Async
     }
 }
 
-pub struct Node {
-    pub program: PathBuf,
-    pub listen: u16,
-    pub http: u16,
-    /// The port for `--etcd`.
-    pub etcd: Option<u16>,
-    pub data_dir: PathBuf,
-    pub environment: Vec<(&'static str, OsString)>,
-    /// The flags to join a running cluster; `None` for a founder, which gets the other founders as peers.
-    pub joins: Option<Vec<String>>,
-    /// Flags in place of `--engine` with the cluster's first engine.
-    pub engine_flags: Option<Vec<&'static str>>,
-    process: Option<Child>,
-}
-
-impl Node {
-    fn new(id: u64, directory: &Path) -> Node {
-        let data_dir = directory.join(format!("node{id}"));
-        Node {
-            program: PROGRAM.into(),
-            listen: free_port(),
-            http: free_port(),
-            etcd: None,
-            data_dir,
-            environment: Vec::new(),
-            joins: None,
-            engine_flags: None,
-            process: None,
-        }
-    }
+/// Returns a port that no other test gets.
+pub fn free_port() -> u16 {
+    local_cluster::free_port().unwrap()
 }
 
 /// A cluster in a temporary directory. If its test fails, it prints the end of each node's log.
 pub struct Cluster {
+    processes: LocalCluster,
+    /// The engine with which the cluster is bootstrapped.
     pub engine: &'static str,
     pub directory: TempDir,
-    pub nodes: BTreeMap<u64, Node>,
-    /// The relay between the nodes, if there is one.
-    pub relay: Option<Relay>,
-    /// The flags of every node.
-    pub flags: Vec<String>,
+}
+
+impl Deref for Cluster {
+    type Target = LocalCluster;
+
+    fn deref(&self) -> &LocalCluster {
+        &self.processes
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut LocalCluster {
+        &mut self.processes
+    }
 }
 
 impl Cluster {
@@ -99,18 +76,21 @@ impl Cluster {
         Cluster::start_with(engine, count, &[]).await
     }
 
-    /// As `start`, with more flags for every node.
+    /// Starts `count` nodes with these additional flags, and waits for a leader.
     pub async fn start_with(engine: &'static str, count: u64, flags: &[&str]) -> Cluster {
         let mut cluster = Cluster::new(engine, count, flags);
         cluster.start_all().await;
         cluster
     }
 
-    /// Starts no node yet.
+    /// Creates a cluster whose nodes are stopped.
     pub fn new(engine: &'static str, count: u64, flags: &[&str]) -> Cluster {
         let directory = TempDir::new().unwrap();
-        let nodes = (1..=count).map(|id| (id, Node::new(id, directory.path()))).collect();
-        Cluster { engine, nodes, directory, relay: None, flags: flags.iter().map(|flag| (*flag).to_owned()).collect() }
+        let mut processes = LocalCluster::new(PROGRAM.as_ref(), engine, count, directory.path()).unwrap();
+        processes.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        // The nodes run as an operator would start them.
+        processes.exit_with_parent = false;
+        Cluster { processes, engine, directory }
     }
 
     /// Starts every stopped node, and returns the leader.
@@ -119,7 +99,7 @@ impl Cluster {
         self.ensure_leader().await
     }
 
-    /// Waits until the running nodes answer, makes the first one campaign if there is no leader, and returns the leader.
+    /// Waits until the running nodes respond, makes the first one campaign if there is no leader, and returns the leader.
     pub async fn ensure_leader(&self) -> u64 {
         let mut has_leader = false;
         for id in self.running() {
@@ -164,143 +144,65 @@ impl Cluster {
 
     /// Adds a node that joins through `contact` once it is started.
     pub fn add_joining_node(&mut self, id: u64, contact: u64, flags: &[&str]) {
-        let mut node = Node::new(id, self.directory.path());
-        let join = ["--join".to_owned(), self.http(contact)];
-        node.joins = Some(join.into_iter().chain(flags.iter().map(|flag| (*flag).to_owned())).collect());
-        assert!(self.nodes.insert(id, node).is_none(), "node {id} exists");
+        self.processes.add_joining_node(id, contact, flags).unwrap();
     }
 
-    pub fn node(&mut self, id: u64) -> &mut Node {
-        self.nodes.get_mut(&id).unwrap()
-    }
-
-    pub fn data_dir(&self, id: u64) -> PathBuf {
-        self.nodes[&id].data_dir.clone()
-    }
-
-    /// The address at which node `id` reaches `peer`.
-    fn peer_address(&self, id: u64, peer: u64) -> SocketAddr {
-        match &self.relay {
-            Some(relay) => relay.port(LinkName::new(id, peer)).unwrap(),
-            None => (Ipv4Addr::LOCALHOST, self.nodes[&peer].listen).into(),
-        }
-    }
-
-    pub fn command(&self, id: u64, data_dir: &Path) -> Command {
-        let node = &self.nodes[&id];
-        let mut command = program_at(&node.program, self.directory.path());
-        command.args(node.engine_flags.as_deref().unwrap_or(&["--engine", self.engine]));
-        command.args(["--id", &id.to_string()]).arg("--data-dir").arg(data_dir);
-        command.args(["--listen", &format!("127.0.0.1:{}", node.listen), "--http", &self.http(id)]);
-        command.args(node.etcd.map(|port| format!("--etcd=127.0.0.1:{port}")));
-        let founders = self.nodes.iter().filter(|(peer, other)| **peer != id && other.joins.is_none());
-        match &node.joins {
-            Some(flags) => command.args(flags),
-            None => command.args(founders.map(|(peer, _)| format!("--peer={peer}={}", self.peer_address(id, *peer)))),
-        };
-        command.args(&self.flags).envs(node.environment.iter().map(|(name, value)| (name, value)));
-        command
-    }
-
-    fn open_log(&self, id: u64) -> File {
-        File::options().create(true).append(true).open(self.log_file(id)).unwrap()
+    /// Makes every node serve etcd's API from its next start on.
+    pub fn enable_etcd(&mut self) {
+        self.processes.enable_etcd().unwrap();
     }
 
     /// Starts a stopped node, and does not wait.
     pub fn run(&mut self, id: u64) {
-        let log = self.open_log(id);
-        self.run_with_stderr(id, log.into());
+        self.processes.start(id).unwrap();
     }
 
-    /// As `run`, with log lines that do not go to the node's log file.
+    /// Starts a stopped node whose log lines go to `stderr` instead of its log file.
     pub fn run_with_stderr(&mut self, id: u64, stderr: Stdio) {
-        let mut command = self.command(id, &self.data_dir(id));
-        let child = command.stdin(Stdio::null()).stdout(self.open_log(id)).stderr(stderr).spawn().unwrap();
-        assert!(self.node(id).process.replace(child).is_none(), "node {id} runs already");
+        self.processes.start_with_stderr(id, stderr).unwrap();
     }
 
     /// Starts every stopped node, and does not wait.
     pub fn run_all(&mut self) {
-        let stopped: Vec<u64> = self.nodes.keys().copied().filter(|id| self.nodes[id].process.is_none()).collect();
-        stopped.into_iter().for_each(|id| self.run(id));
+        self.processes.start_stopped().unwrap();
     }
 
-    /// `kill -9`.
+    /// Kills a running node, like `kill -9`.
     pub fn kill(&mut self, id: u64) {
-        let mut child = self.node(id).process.take().expect("the node runs");
-        child.kill().unwrap();
-        child.wait().unwrap();
+        self.processes.kill(id).unwrap().expect("the node runs");
     }
 
-    /// `kill -9` for all running nodes at almost the same time.
+    /// Kills all running nodes at almost the same time.
     pub fn kill_all(&mut self) {
-        for child in self.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
-            child.kill().unwrap();
-        }
-        for mut child in self.nodes.values_mut().filter_map(|node| node.process.take()) {
-            child.wait().unwrap();
-        }
+        self.processes.kill_all().unwrap();
     }
 
-    /// Whether a started node has exited by itself.
-    pub fn has_exited(&mut self, id: u64) -> bool {
-        self.node(id).process.as_mut().expect("the node was started").try_wait().unwrap().is_some()
+    /// Returns whether a started node has exited by itself.
+    pub fn has_exited(&self, id: u64) -> bool {
+        assert!(self.processes.pid(id).is_some(), "node {id} was not started");
+        self.processes.has_exited(id)
     }
 
     /// Waits until a node exits by itself.
     pub async fn wait_for_exit(&mut self, id: u64) -> ExitStatus {
         wait_for("a node exits", async || self.has_exited(id).then_some(())).await;
-        self.node(id).process.take().unwrap().wait().unwrap()
+        self.processes.kill(id).unwrap().unwrap()
     }
 
+    /// Sends a signal such as `TERM` to a running node.
     pub fn signal(&self, id: u64, name: &str) {
         signal(self.pid(id), name);
     }
 
+    /// Returns the process id of a running node.
     pub fn pid(&self, id: u64) -> u32 {
-        self.nodes[&id].process.as_ref().expect("the node runs").id()
+        self.processes.pid(id).expect("the node runs")
     }
 
-    pub fn running(&self) -> Vec<u64> {
-        self.nodes.iter().filter(|(_, node)| node.process.is_some()).map(|(id, _)| *id).collect()
-    }
-
-    /// The running nodes except one.
-    pub fn others(&self, except: u64) -> Vec<u64> {
-        self.running().into_iter().filter(|id| *id != except).collect()
-    }
-
-    pub fn http(&self, id: u64) -> String {
-        format!("127.0.0.1:{}", self.nodes[&id].http)
-    }
-
-    /// A client that tries these nodes in order.
+    /// Returns a client that tries these nodes in order.
     pub fn http_client(&self, ids: &[u64]) -> HttpTestClient {
         let http = HttpClient::new(ids.iter().map(|id| self.http(*id))).unwrap();
         HttpTestClient { http, timeout: Duration::from_secs(10) }
-    }
-
-    /// One GET without a retry; `None` if it fails. The client library would retry with growing pauses.
-    pub async fn try_get<R: DeserializeOwned>(&self, id: u64, path: &str) -> Option<R> {
-        let node = self.http(id);
-        let answer = async {
-            let mut stream = TcpStream::connect(&node).await.ok()?;
-            stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {node}\r\n\r\n").as_bytes()).await.ok()?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.ok()?;
-            let (head, body) = answer.split_once("\r\n\r\n")?;
-            head.contains(" 200 ").then(|| serde_json::from_str(body).unwrap())
-        };
-        // A paused node accepts connections and does not answer.
-        tokio::time::timeout(Duration::from_secs(1), answer).await.ok()?
-    }
-
-    pub async fn status(&self, id: u64) -> Option<StatusReply> {
-        self.try_get(id, "/v1/status").await
-    }
-
-    pub async fn is_ready(&self, id: u64) -> bool {
-        self.try_get::<Value>(id, "/health/ready").await.is_some()
     }
 
     /// Waits until a node reports such members.
@@ -318,9 +220,9 @@ impl Cluster {
         wait_for(what, async || self.status(id).await.filter(|status| is_expected(status))).await
     }
 
-    /// Waits until a node is in its cluster and answers.
+    /// Waits until a node is in its cluster and responds.
     pub async fn wait_until_up(&self, id: u64) -> StatusReply {
-        self.wait_for_status(id, "a node answers", |_| true).await
+        self.wait_for_status(id, "a node responds", |_| true).await
     }
 
     /// Waits until a majority of all nodes follow a running leader, and returns the leader.
@@ -328,7 +230,7 @@ impl Cluster {
         self.leader_of(&self.nodes.keys().copied().collect::<Vec<_>>()).await
     }
 
-    /// As `leader`, for a cluster of these members.
+    /// Waits until a majority of these members follow a running leader, and returns the leader.
     pub async fn leader_of(&self, members: &[u64]) -> u64 {
         wait_for("a majority follows a leader", async || {
             let (mut leaders, mut followed) = (Vec::new(), Vec::new());
@@ -346,16 +248,11 @@ impl Cluster {
     /// Waits until all running nodes have the same applied index, asserts that their tables are equal, and returns the
     /// digest of the tables.
     pub async fn assert_same_tables(&self) -> String {
-        let digests = wait_for("all nodes have the same applied index", async || {
-            let mut found = Vec::new();
-            for id in self.running() {
-                found.push(self.try_get::<DigestReply>(id, "/v1/digest").await?);
-            }
-            found.iter().all(|reply| reply.index == found[0].index).then_some(found)
-        })
-        .await;
-        assert!(digests.iter().all(|reply| reply.digest == digests[0].digest), "tables differ: {digests:?}");
-        digests[0].digest.clone()
+        let digests = async || self.digests(&self.running(), Duration::from_secs(1)).await;
+        let digests = wait_for("all nodes have the same applied index", digests).await;
+        let first = digests.values().next().expect("a node runs");
+        assert!(digests.values().all(|digest| digest == first), "tables differ: {digests:?}");
+        first.clone()
     }
 }
 
@@ -368,7 +265,7 @@ impl Drop for Cluster {
     }
 }
 
-/// `name` is a signal without `SIG`, such as `TERM`.
+/// Sends a signal to a process. `name` lacks the prefix `SIG`, as in `TERM`.
 pub fn signal(pid: u32, name: &str) {
     let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status().unwrap();
     assert!(status.success(), "cannot send SIG{name} to process {pid}");

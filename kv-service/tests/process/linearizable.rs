@@ -55,7 +55,7 @@ async fn history_is_linearizable_under_faults(engine: &'static str, reads: &str)
         inject_fault(&mut cluster, number, &mut random).await;
     }
     cluster.leader().await;
-    let history = clients.finish(&cluster.client(&[1, 2, 3]).await).await;
+    let history = clients.finish(&cluster, &[1, 2, 3]).await;
     check_history(&format!("{engine}-{reads}-{seed}"), &history);
     assert!(3 * count(&history, Outcome::Ok) > 2 * history.len(), "too many operations fail");
     cluster.assert_same_tables().await;

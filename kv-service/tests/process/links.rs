@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kv_client::protocol::{RoleReply, StatusReply};
-use udp_fault_proxy::{Change, LinkName, LinkPattern, LinkReport, Relay, RelayConfig, RouteConfig, Share};
+use udp_fault_proxy::{Change, LinkPattern, LinkReport, Share};
 
 use crate::harness::{Cluster, QUICK_ELECTIONS};
 use crate::writers::{Writers, check};
@@ -16,22 +16,18 @@ pub async fn start_behind_relay(engine: &'static str, flags: &[&str]) -> Cluster
     cluster
 }
 
-/// Puts a relay between three nodes that are not started yet.
+/// Puts a relay between nodes that are not started yet.
 pub async fn add_relay(cluster: &mut Cluster) {
-    let free = ([127, 0, 0, 1], 0).into();
-    let target = |link: LinkName| ([127, 0, 0, 1], cluster.nodes[&link.to].listen).into();
-    let route = |link| RouteConfig { link, listen: free, target: target(link) };
-    let routes = LinkName::among(&[1, 2, 3]).into_iter().map(route).collect();
-    cluster.relay = Some(Relay::start(RelayConfig { seed: 1, control: free, routes }).await.unwrap());
+    cluster.add_relay(1).await.unwrap();
 }
 
 /// Changes the faults of the matching links.
 pub fn change_links(cluster: &Cluster, links: LinkPattern, change: &Change) {
-    cluster.relay.as_ref().unwrap().links().change(&[links], change).unwrap();
+    cluster.links().unwrap().change(&[links], change).unwrap();
 }
 
 fn reports(cluster: &Cluster) -> Vec<LinkReport> {
-    cluster.relay.as_ref().unwrap().links().show(&[LinkPattern::ALL]).unwrap()
+    cluster.links().unwrap().show(&[LinkPattern::ALL]).unwrap()
 }
 
 async fn a_cluster_serves_while_links_are_cut(engine: &'static str) {

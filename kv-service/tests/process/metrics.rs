@@ -10,8 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use crate::harness::{Cluster, POLL, poll_every, wait_for};
-use crate::ports::free_port;
+use crate::harness::{Cluster, POLL, free_port, poll_every, wait_for};
 use crate::raw_http::ask;
 use crate::tools::{Background, assert_succeeds, is_installed};
 

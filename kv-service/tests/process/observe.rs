@@ -21,14 +21,6 @@ pub struct Mark {
 }
 
 impl Cluster {
-    pub fn log_file(&self, id: u64) -> PathBuf {
-        self.directory.path().join(format!("node{id}.log"))
-    }
-
-    pub fn log_of(&self, id: u64) -> String {
-        fs::read_to_string(self.log_file(id)).unwrap_or_default()
-    }
-
     /// The last lines of every node's log.
     pub fn logs(&self) -> String {
         let tail = |id: &u64| {

@@ -3,8 +3,10 @@
 
 use std::path::PathBuf;
 
+use local_cluster::program_at;
+
 use crate::backup::start_restored;
-use crate::cli::{PROGRAM, program, program_at, run};
+use crate::cli::{PROGRAM, program, run};
 use crate::harness::Cluster;
 use crate::observe::file_versions;
 

@@ -35,16 +35,15 @@ impl PowerCluster {
         cluster
     }
 
-    /// Starts no node yet.
+    /// Creates a cluster whose nodes are stopped.
     pub fn new(engine: &'static str, count: u64, flags: &[&str]) -> PowerCluster {
         let library = library_beside(Path::new(PROGRAM)).unwrap_or_else(|error| panic!("{error}"));
         let mut cluster = Cluster::new(engine, count, flags);
         let mut disks = BTreeMap::new();
-        for (id, node) in &mut cluster.nodes {
+        for id in 1..=count {
             let disk = Disk::new(&cluster.directory.path().join(format!("disk{id}"))).unwrap();
-            node.data_dir = disk.root().join("data");
-            node.environment = disk.environment(&library).into();
-            disks.insert(*id, disk);
+            cluster.node(id).place_on_disk(disk.root(), disk.environment(&library));
+            disks.insert(id, disk);
         }
         PowerCluster { cluster, disks }
     }

@@ -177,7 +177,7 @@ async fn members_are_added_and_removed_while_members_are_killed(engine: &'static
     let client = cluster.http_client(&members);
     wait_for_members(&client, "three are members", |found| !found.changing && voters(found) == members).await;
     clients.all_succeed().await;
-    let history = clients.finish(&cluster.client(&members).await).await;
+    let history = clients.finish(&cluster, &members).await;
     println!("{engine}: {} kills; {:?}", killer.kills, started.elapsed());
     // The removed nodes still run, and must not disturb the members.
     let before = leadership(&cluster, &members).await;

@@ -48,7 +48,7 @@ async fn the_history_of_twenty_switches_with_faults_is_linearizable(engine: &'st
     }
     cluster.wait_for_era(20).await;
     clients.all_succeed().await;
-    let history = clients.finish(&cluster.client(&ALL).await).await;
+    let history = clients.finish(&cluster, &ALL).await;
     check_history(&format!("switch-{engine}-{seed}"), &history);
     assert!(3 * count(&history, Outcome::Ok) > 2 * history.len(), "too many operations fail");
     cluster.assert_same_tables().await;

@@ -5,8 +5,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use local_cluster::program_at;
+
 use crate::backup::start_restored;
-use crate::cli::{PROGRAM, program_at, run};
+use crate::cli::{PROGRAM, run};
 use crate::harness::{Cluster, wait_for};
 use crate::writers::{self, Journal, Writers};
 

@@ -4,8 +4,7 @@
 
 #![allow(unsafe_code)]
 
-use std::ffi::{CStr, OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
+use std::ffi::{CStr, OsString};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::{fs, io, mem};
@@ -29,8 +28,9 @@ impl Clock {
         Clock { link }
     }
 
-    pub fn environment(&self) -> (OsString, OsString) {
-        (OsStr::from_bytes(LINK.to_bytes()).into(), self.link.clone().into())
+    /// Returns the environment variable that makes a process with the preloaded library use this clock.
+    pub fn environment(&self) -> (&'static str, OsString) {
+        (LINK.to_str().unwrap_or_default(), self.link.clone().into())
     }
 
     /// Sets the clock `seconds` ahead of the machine's clock. This also affects running processes.

@@ -10,16 +10,14 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use benches::BoxError;
-use benches::process_cluster::{ClusterConfig, NodeSettings, ProcessCluster};
 use bytes::Bytes;
-use hyper::Method;
-use kv_client::protocol::{DigestReply, MemberRequest, MembersReply, SwitchRequest};
+use kv_client::protocol::{MemberRequest, MembersReply, SwitchRequest};
 use kv_client::{HttpClient, WriteOptions};
+use local_cluster::LocalCluster;
 use power_loss::{Clock, Disk, UnsyncedData, library_beside};
-use serde_json::Value;
 use tokio::net::unix::pipe;
 
+use crate::BoxError;
 use crate::schedule::Profile;
 
 pub(crate) const PERMANENT: [u64; 2] = [1, 2];
@@ -32,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Cluster {
-    pub(crate) processes: ProcessCluster,
+    pub(crate) processes: LocalCluster,
     pub(crate) profile: Profile,
     pub(crate) founders: Vec<u64>,
     pub(crate) disks: BTreeMap<u64, Disk>,
@@ -56,12 +54,6 @@ pub(crate) async fn within<T>(limit: Duration, mut attempt: impl AsyncFnMut() ->
     tokio::time::timeout(limit, repeated).await.ok()
 }
 
-fn node_settings(disk: &Disk, library: &Path) -> NodeSettings {
-    let environment = disk.environment(library).into_iter().map(|(name, value)| (name.into(), value));
-    let environment = environment.chain([clock_beside(disk).environment()]).collect();
-    NodeSettings { flags: Vec::new(), environment, data_dir: Some(disk.root().join("data")) }
-}
-
 /// Returns the wall clock of the node on this disk.
 pub(crate) fn clock_beside(disk: &Disk) -> Clock {
     Clock::at(disk.root().with_file_name("clock"))
@@ -79,37 +71,35 @@ impl Cluster {
         profile: Profile,
         directory: &Path,
     ) -> Result<Cluster, BoxError> {
-        let library = library_beside(program)?;
-        let (mut disks, mut settings) = (BTreeMap::new(), BTreeMap::new());
         let (count, flags) = match profile {
             Profile::Changing => (3, &[][..]),
             Profile::Long => (5, &LONG_FLAGS[..]),
         };
-        for id in 1..=count {
-            let disk = Disk::new(&disk_dir(directory, id))?;
-            settings.insert(id, node_settings(&disk, &library));
-            disks.insert(id, disk);
-        }
-        let config = ClusterConfig {
-            program: program.to_owned(),
-            engine: engine.to_owned(),
-            nodes: count,
-            flags: FLAGS.iter().chain(flags).map(|flag| (*flag).to_owned()).collect(),
-            node_settings: settings,
-            relay_seed: Some(seed),
-        };
-        let processes = ProcessCluster::bootstrap(config, directory).await?;
-        let (unread, founders) = (BTreeMap::new(), (1..=count).collect());
-        Ok(Cluster {
+        let mut processes = LocalCluster::new(program, engine, count, directory)?;
+        processes.flags = FLAGS.iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
+        processes.add_relay(seed).await?;
+        let mut cluster = Cluster {
             processes,
             profile,
-            founders,
-            disks,
-            unread,
+            founders: (1..=count).collect(),
+            disks: BTreeMap::new(),
+            unread: BTreeMap::new(),
             directory: directory.to_owned(),
-            library,
+            library: library_beside(program)?,
             last_id: count,
-        })
+        };
+        (1..=count).try_for_each(|id| cluster.start_on_new_disk(id))?;
+        cluster.processes.wait_in_sync().await?;
+        Ok(cluster)
+    }
+
+    /// Gives a new node its disk and its clock, and starts it.
+    fn start_on_new_disk(&mut self, id: u64) -> Result<(), BoxError> {
+        let disk = Disk::new(&disk_dir(&self.directory, id))?;
+        let environment = disk.environment(&self.library).into_iter().chain([clock_beside(&disk).environment()]);
+        self.processes.node(id).place_on_disk(disk.root(), environment);
+        self.disks.insert(id, disk);
+        Ok(self.processes.start(id)?)
     }
 
     /// Returns the ids of all members, in order. Members that are down are included.
@@ -129,46 +119,34 @@ impl Cluster {
     /// that took.
     pub(crate) async fn serves(&self, nodes: &[u64], limit: Duration) -> Result<Option<Duration>, BoxError> {
         let (http, since) = (self.client(nodes)?, Instant::now());
+        let quic = self.processes.client_builder(&self.members()).request_timeout(REQUEST_TIMEOUT);
         let options = WriteOptions { timeout: REQUEST_TIMEOUT, ..WriteOptions::default() };
         let written = within(limit, async || {
             http.put(b"served", Bytes::from_static(b"yes"), options).await.ok()?;
-            let client = self.processes.client_builder().request_timeout(REQUEST_TIMEOUT).connect().await.ok()?;
+            let client = quic.clone().connect().await.ok()?;
             client.put("served", "yes").await.ok()
         });
         Ok(written.await.map(|_| since.elapsed()))
     }
 
     /// Waits until all members are ready. Returns the members that are not ready in time.
-    pub(crate) async fn not_ready(&self, limit: Duration) -> Result<Vec<u64>, BoxError> {
+    pub(crate) async fn not_ready(&self, limit: Duration) -> Vec<u64> {
         let deadline = Instant::now() + limit;
         let mut missing = Vec::new();
         for id in self.members() {
-            let client = self.client(&[id])?;
-            let is_ready =
-                async || client.call::<(), Value>(Method::GET, "/health/ready", None, READY_TIMEOUT).await.ok();
+            let is_ready = async || self.processes.is_ready(id).await.then_some(());
             // A ready node has time to respond even if another node has used up the limit.
             let left = deadline.saturating_duration_since(Instant::now()).max(READY_TIMEOUT);
             if within(left, is_ready).await.is_none() {
                 missing.push(id);
             }
         }
-        Ok(missing)
+        missing
     }
 
     /// Returns the digests of all members, once they have the same applied index.
-    pub(crate) async fn digests(&self, limit: Duration) -> Result<Option<BTreeMap<u64, String>>, BoxError> {
-        let clients: Vec<(u64, HttpClient)> =
-            self.members().into_iter().map(|id| Ok((id, self.client(&[id])?))).collect::<Result<_, BoxError>>()?;
-        Ok(within(limit, async || {
-            let mut replies: Vec<(u64, DigestReply)> = Vec::new();
-            for (id, client) in &clients {
-                let reply = client.call::<(), _>(Method::GET, "/v1/digest", None, REQUEST_TIMEOUT).await.ok()?;
-                replies.push((*id, reply));
-            }
-            let is_equal = replies.iter().all(|(_, reply)| reply.index == replies[0].1.index);
-            is_equal.then(|| replies.into_iter().map(|(id, reply)| (id, reply.digest)).collect())
-        })
-        .await)
+    pub(crate) async fn digests(&self, limit: Duration) -> Option<BTreeMap<u64, String>> {
+        within(limit, async || self.processes.digests(&self.members(), REQUEST_TIMEOUT).await).await
     }
 
     /// Kills a node and removes what it has not synced.
@@ -208,16 +186,11 @@ impl Cluster {
 
     /// Starts a new node, which joins as a voter or stays a learner. Returns its id once it is a member.
     pub(crate) async fn add(&mut self, learner: bool, limit: Duration) -> Result<Option<u64>, BoxError> {
+        let Ok(leader) = tokio::time::timeout(limit, self.processes.wait_for_leader()).await else { return Ok(None) };
         self.last_id += 1;
         let id = self.last_id;
-        let disk = Disk::new(&disk_dir(&self.directory, id))?;
-        self.processes.configure(id, node_settings(&disk, &self.library));
-        // Joining waits for a leader.
-        match tokio::time::timeout(limit, self.processes.join(id, learner)).await {
-            Ok(joined) => joined?,
-            Err(_) => return Ok(None),
-        }
-        self.disks.insert(id, disk);
+        self.processes.add_joining_node(id, leader?, if learner { &["--learner"] } else { &[] })?;
+        self.start_on_new_disk(id)?;
         let is_in = |members: &MembersReply| members.members.iter().any(|it| it.id == id && (learner || it.voter));
         Ok(self.wait_for_members(limit, is_in).await?.map(|()| id))
     }

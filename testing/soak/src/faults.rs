@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use benches::BoxError;
 use kv_client::protocol::RoleReply;
 use power_loss::UnsyncedData;
 use rustix::process::Signal;
 use udp_fault_proxy::{Change, LinkPattern};
 
+use crate::BoxError;
 use crate::cluster::{Cluster, PERMANENT, clock_beside};
 use crate::findings::Findings;
 use crate::schedule::{Fault, Profile, Step};
@@ -38,7 +38,7 @@ pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findi
     tokio::time::sleep_until((since + step.duration).into()).await;
     repair(cluster, step.fault, target)?;
     restart_ended(cluster, findings)?;
-    let missing = cluster.not_ready(RECOVERY_LIMIT).await?;
+    let missing = cluster.not_ready(RECOVERY_LIMIT).await;
     if !missing.is_empty() {
         let problem = format!("node {target}: {step}: afterwards {missing:?} are not ready within {RECOVERY_LIMIT:?}");
         findings.add(problem.clone());
@@ -93,10 +93,10 @@ async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Find
         |id: u64| if step.number.is_multiple_of(2) { UnsyncedData::Lost } else { UnsyncedData::Torn(step.number ^ id) };
     let all = cluster.members();
     match step.fault {
-        Fault::Kill => cluster.processes.kill(target)?,
+        Fault::Kill => cluster.processes.kill(target).map(drop)?,
         Fault::PowerLoss => cluster.lose_power(target, unsynced(target))?,
         Fault::PowerLossEverywhere => {
-            all.iter().try_for_each(|id| cluster.processes.kill(*id))?;
+            cluster.processes.kill_all()?;
             all.iter().try_for_each(|id| cluster.lose_power(*id, unsynced(*id)))?;
             all.iter().try_for_each(|id| cluster.processes.start(*id))?;
             return Ok(all);
@@ -170,23 +170,24 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
     cluster.disks.values().try_for_each(|disk| disk.end_sync_delay().and(disk.thaw()))?;
     cluster.read_output()?;
     match fault {
-        Fault::Kill | Fault::PowerLoss | Fault::UnreadOutput => cluster.processes.start(target),
-        Fault::Pause => cluster.processes.signal(target, Signal::CONT),
+        Fault::Kill | Fault::PowerLoss | Fault::UnreadOutput => cluster.processes.start(target)?,
+        Fault::Pause => cluster.processes.signal(target, Signal::CONT)?,
         Fault::FullDisk => {
             cluster.processes.kill(target)?;
             cluster.disks[&target].make_room()?;
             cluster.log(target, DISK_HAS_ROOM)?;
-            cluster.processes.start(target)
+            cluster.processes.start(target)?;
         }
-        Fault::ClockStep => Ok(clock_beside(&cluster.disks[&target]).set_offset(0)?),
-        _ => Ok(()),
+        Fault::ClockStep => clock_beside(&cluster.disks[&target]).set_offset(0)?,
+        _ => {}
     }
+    Ok(())
 }
 
 /// Reports each node that exited by itself as a finding, and restarts it so that the run can continue.
 fn restart_ended(cluster: &mut Cluster, findings: &Findings) -> Result<(), BoxError> {
     for id in cluster.members() {
-        if cluster.processes.has_ended(id) {
+        if cluster.processes.has_exited(id) {
             findings.add(format!("node {id} ended by itself; see node{id}.log"));
             cluster.processes.kill(id)?;
             cluster.processes.start(id)?;

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use benches::BoxError;
 use consensus_api::random::SeededRandom;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
+use crate::BoxError;
 use crate::cluster::within;
 
 /// Slow readers ask for this key.

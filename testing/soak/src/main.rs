@@ -1,7 +1,7 @@
 //! Runs clusters of real nodes for a given time with random faults, and checks what clients saw.
 //!
 //! ```text
-//!   seed ──▶ schedule ──▶ faults ──▶ cluster of kv-service processes ◀── clients of every interface
+//!   seed ──▶ schedule ──▶ faults ──▶ cluster of kv-service processes ◀── clients of every API
 //!                           │           │ logs, digests                    │ history, watches
 //!                           ▼           ▼                                  ▼
 //!                        service?    errors? equal tables?              linearizable? gaps?   ──▶ findings, summary
@@ -15,7 +15,6 @@ mod cluster;
 mod faults;
 mod findings;
 mod hostile;
-mod interface;
 mod overload;
 mod resources;
 mod run;
@@ -27,14 +26,16 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use benches::{BoxError, process_cluster};
 use clap::{Parser, Subcommand, ValueEnum};
 use futures_util::future::try_join_all;
+use local_cluster::service_beside_this_program;
 
 use overload::Overload;
 use run::Run;
 use schedule::Profile;
 use summary::Summary;
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 const CLUSTER_SECONDS_MAX: f64 = 120.0;
 
@@ -114,7 +115,7 @@ async fn main() -> ExitCode {
 
 /// Returns whether nothing was found.
 async fn soak(arguments: Arguments) -> Result<bool, BoxError> {
-    let program = arguments.program.map_or_else(process_cluster::program, Ok)?.canonicalize()?;
+    let program = arguments.program.map_or_else(service_beside_this_program, Ok)?.canonicalize()?;
     std::fs::create_dir_all(&arguments.out)?;
     let out = arguments.out.canonicalize()?;
     let seed = arguments.seed.unwrap_or_else(|| u64::from(std::process::id()));

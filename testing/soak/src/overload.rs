@@ -3,13 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use benches::BoxError;
-use benches::process_cluster::{ClusterConfig, ProcessCluster};
 use kv_client::{HttpClient, ReadOptions, WriteOptions};
+use local_cluster::LocalCluster;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
+use crate::BoxError;
 use crate::findings::Findings;
 use crate::hostile::{HostileClients, LARGE_KEY, Ports};
 use crate::resources::Usage;
@@ -46,15 +44,8 @@ impl Overload {
         if directory.exists() {
             std::fs::remove_dir_all(&directory)?;
         }
-        let config = ClusterConfig {
-            program: program.to_owned(),
-            engine: engine.to_owned(),
-            nodes: 3,
-            flags: Vec::new(),
-            node_settings: Default::default(),
-            relay_seed: None,
-        };
-        let phases = self.run(engine, ProcessCluster::bootstrap(config, &directory).await?).await?;
+        let cluster = LocalCluster::new(program, engine, 3, &directory)?.bootstrap().await?;
+        let phases = self.run(engine, cluster).await?;
         let findings = Findings::new();
         self.report(&phases, &findings);
         scan_logs(&directory, &findings)?;
@@ -65,9 +56,9 @@ impl Overload {
         Ok(is_clean)
     }
 
-    async fn run(&self, engine: &str, cluster: ProcessCluster) -> Result<Vec<Phase>, BoxError> {
-        let leader = cluster.leader().await?;
-        cluster.client(1).await?.put(LARGE_KEY, "v".repeat(1 << 20)).await?;
+    async fn run(&self, engine: &str, cluster: LocalCluster) -> Result<Vec<Phase>, BoxError> {
+        let leader = cluster.wait_for_leader().await?;
+        cluster.client_with_window(1).await?.put(LARGE_KEY, "v".repeat(1 << 20)).await?;
         let mut all = Vec::new();
         for member in cluster.wait_status(leader, |_| true).await?.members {
             all.push(Ports { http: cluster.http(member.id).parse()?, quic: member.address.parse()? });
@@ -78,7 +69,7 @@ impl Overload {
             let _hostile = HostileClients::start(cluster.http(leader).parse()?, &all, self.idle).await?;
             phases.push(self.measure(&cluster, leader).await?);
             for path in ["/health/live", "/metrics"] {
-                tokio::time::timeout(TIMEOUT, check_answers(&cluster.http(leader), path)).await??;
+                tokio::time::timeout(TIMEOUT, cluster.fetch(leader, path)).await??;
             }
             let Usage { resident_mb, descriptors } =
                 cluster.pid(leader).and_then(Usage::of).ok_or("the leader has ended")?;
@@ -89,8 +80,8 @@ impl Overload {
     }
 
     /// Measures one phase on new connections, which a full node must still accept.
-    async fn measure(&self, cluster: &ProcessCluster, leader: u64) -> Result<Phase, BoxError> {
-        let (rust, http) = (cluster.client(2).await?, HttpClient::new([cluster.http(leader)])?);
+    async fn measure(&self, cluster: &LocalCluster, leader: u64) -> Result<Phase, BoxError> {
+        let (rust, http) = (cluster.client_with_window(2).await?, HttpClient::new([cluster.http(leader)])?);
         let session = http.open_session(TIMEOUT, TIMEOUT).await?;
         let read = ReadOptions { timeout: TIMEOUT, ..ReadOptions::default() };
         let write = WriteOptions { timeout: TIMEOUT, ..WriteOptions::default() };
@@ -136,12 +127,4 @@ impl Overload {
             }
         }
     }
-}
-
-/// Sends one request on a new connection, without retrying.
-async fn check_answers(node: &str, path: &str) -> Result<(), BoxError> {
-    let (mut stream, mut answer) = (TcpStream::connect(node).await?, String::new());
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {node}\r\n\r\n").as_bytes()).await?;
-    stream.read_to_string(&mut answer).await?;
-    if answer.starts_with("HTTP/1.0 200") { Ok(()) } else { Err(format!("{path} answers {answer:?}").into()) }
 }

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use benches::BoxError;
 use linearizability::{CheckResult, Limits, Model, Operation, check, page, write_history};
+use local_cluster::Access;
 
-use crate::clients::{Clients, PREFIX, Recorded};
+use crate::BoxError;
+use crate::clients::{Clients, PREFIX, REQUEST_TIMEOUT, Recorded};
 use crate::cluster::{Cluster, PERMANENT};
 use crate::faults::{DISK_FULL, DISK_HAS_ROOM, RECOVERY_LIMIT, SERVICE_LIMIT, perform};
 use crate::findings::{Finding, Findings};
-use crate::interface::Access;
 use crate::resources::{Resources, Usage};
 use crate::schedule::{Profile, steps};
 use crate::watches::Watches;
@@ -38,7 +38,7 @@ pub(crate) struct Run {
 pub(crate) struct Report {
     /// The number of faults of each kind.
     pub(crate) faults: BTreeMap<String, u64>,
-    /// The number of operations for each interface.
+    /// The number of operations for each API.
     pub(crate) operations: BTreeMap<&'static str, u64>,
     /// The longest time from a fault until a write succeeded.
     pub(crate) longest_outage: Duration,
@@ -84,8 +84,8 @@ impl Run {
         report: &mut Report,
     ) -> Result<(), BoxError> {
         let mut cluster = Cluster::start(program, self.engine, self.seed, self.profile, directory).await?;
-        let access = Access::new(&cluster.processes, &cluster.founders, program);
-        let (client, http) = (access.rust.clone().connect().await?, access.http_client(0)?);
+        let access = Access::new(&cluster.processes, &cluster.founders, REQUEST_TIMEOUT);
+        let (client, http) = (access.quic().connect().await?, access.http()?);
         let mut watches = Watches::start(client, http, PREFIX, findings.clone()).await?;
         let mut clients = Clients::start(access, self.throttle, findings.clone());
         if self.profile == Profile::Long {
@@ -128,7 +128,7 @@ async fn check_end(cluster: &Cluster, watches: &mut Watches, findings: &Findings
     let client = cluster.client(&cluster.members())?;
     let written = client.put(format!("{PREFIX}last").as_bytes(), "last".into(), Default::default()).await?;
     watches.missing(written.revision, SERVICE_LIMIT).await.into_iter().for_each(|missing| findings.add(missing));
-    match cluster.digests(RECOVERY_LIMIT).await? {
+    match cluster.digests(RECOVERY_LIMIT).await {
         None => findings.add(format!("the members do not reach the same applied index within {RECOVERY_LIMIT:?}")),
         Some(digests) if digests.values().any(|digest| Some(digest) != digests.values().next()) => {
             findings.add(format!("the members' tables differ: {digests:?}"));

@@ -8,13 +8,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use benches::BoxError;
 use bytes::Bytes;
 use kv_client::http::WatchRequest;
 use kv_client::{Change, Client, HttpClient, HttpError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::BoxError;
 use crate::findings::Findings;
 
 const TIMEOUT: Duration = Duration::from_secs(10);

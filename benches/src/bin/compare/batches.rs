@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use benches::BoxError;
 use benches::comparison::machine::{MachineTime, ProcessUse};
-use benches::process_cluster::ProcessCluster;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use kv_client::Client;
+use local_cluster::LocalCluster;
 
 use crate::figure::{Figure, Figures};
 use crate::metrics::Counters;
@@ -16,8 +16,8 @@ use crate::results::Violation;
 
 const VALUE: Bytes = Bytes::from_static(&[b'v'; VALUE_BYTES]);
 
-pub(crate) async fn measure(batch: usize, case: &Case, cluster: &ProcessCluster) -> Result<Figures, BoxError> {
-    let client = cluster.client(batch).await?;
+pub(crate) async fn measure(batch: usize, case: &Case, cluster: &LocalCluster) -> Result<Figures, BoxError> {
+    let client = cluster.client_with_window(batch).await?;
     // In a task, the client's own task runs only after a whole batch was handed to it.
     let put_for = |ms| tokio::spawn(put_batches(client.clone(), batch, Duration::from_millis(ms)));
     put_for(case.warmup_ms).await??;
@@ -52,6 +52,6 @@ async fn put_batches(client: Client, batch: usize, time: Duration) -> Result<f64
     Ok(batches as f64 * batch as f64)
 }
 
-fn cpu_s(cluster: &ProcessCluster) -> Result<f64, BoxError> {
-    cluster.running().filter_map(|id| cluster.pid(id)).map(|pid| Ok(ProcessUse::read(&pid.to_string())?.cpu_s)).sum()
+fn cpu_s(cluster: &LocalCluster) -> Result<f64, BoxError> {
+    cluster.pids().map(|(_, pid)| Ok(ProcessUse::read(&pid.to_string())?.cpu_s)).sum()
 }

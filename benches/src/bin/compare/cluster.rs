@@ -1,11 +1,10 @@
 //! The processes, leader and links that a case asks for.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use benches::BoxError;
-use benches::process_cluster::{ClusterConfig, NodeSettings, ProcessCluster};
+use local_cluster::LocalCluster;
 use power_loss::{Disk, library_beside};
 use tempfile::TempDir;
 use udp_fault_proxy::{Change, LinkName, LinkPattern};
@@ -19,7 +18,7 @@ use crate::round::Round;
 const CAMPAIGN_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct Cluster {
-    pub processes: ProcessCluster,
+    pub processes: LocalCluster,
     /// The disk of node 1, if it is to hang.
     pub disk: Option<Disk>,
     /// The id of the leader when the case began.
@@ -32,28 +31,19 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) async fn spawn(round: &Round<'_>, engine: &str, case: &Case) -> Result<Cluster, BoxError> {
         let directory = TempDir::with_prefix_in("cluster-", round.out)?;
-        let mut node_settings: BTreeMap<u64, NodeSettings> = BTreeMap::new();
-        for (id, flags) in &case.node_flags {
-            node_settings.entry(id.parse()?).or_default().flags.clone_from(flags);
-        }
+        let mut processes = LocalCluster::new(round.program, engine, case.nodes, directory.path())?;
+        processes.flags = options::flags(round.program, engine, case)?;
+        processes.flags.extend(case.flags.iter().chain(case.engine_flags.get(engine).into_iter().flatten()).cloned());
+        set_node_flags(&mut processes, case)?;
         let disk = (case.event == Some(Event::HangDisk)).then(|| Disk::new(directory.path())).transpose()?;
         if let Some(disk) = &disk {
-            let environment = disk.environment(&library_beside(&std::env::current_exe()?)?);
-            let settings = node_settings.entry(1).or_default();
-            settings.environment = environment.map(|(name, value)| (name.into(), value)).into();
-            settings.data_dir = Some(disk.root().join("data"));
+            let library = library_beside(&std::env::current_exe()?)?;
+            processes.node(1).place_on_disk(disk.root(), disk.environment(&library));
         }
-        let mut flags = options::flags(round.program, engine, case)?;
-        flags.extend(case.flags.iter().chain(case.engine_flags.get(engine).into_iter().flatten()).cloned());
-        let config = ClusterConfig {
-            program: round.program.to_owned(),
-            engine: engine.to_owned(),
-            nodes: case.nodes,
-            flags,
-            node_settings,
-            relay_seed: (!case.links.is_empty()).then_some(round.number as u64),
-        };
-        let processes = ProcessCluster::spawn(config, directory.path()).await?;
+        if !case.links.is_empty() {
+            processes.add_relay(round.number as u64).await?;
+        }
+        processes.start_stopped()?;
         Ok(Cluster { processes, disk, leader: 0, ids: Vec::new(), directory })
     }
 
@@ -71,7 +61,10 @@ impl Cluster {
             self.ids.rotate_left(self.leader as usize - 1);
         }
         if case.event == Some(Event::Promote) {
-            self.processes.join(case.nodes + 1, true).await?;
+            let (learner, contact) = (case.nodes + 1, self.processes.wait_for_leader().await?);
+            self.processes.add_joining_node(learner, contact, &["--learner"])?;
+            set_node_flags(&mut self.processes, case)?;
+            self.processes.start(learner)?;
             self.processes.wait_in_sync().await?;
         }
         for LinkFaults { between, into, faults } in &case.links {
@@ -92,9 +85,10 @@ impl Cluster {
         while self.processes.wait_status(leader, |_| true).await?.leader_id.is_none() {
             // Both can fail at first. The loop sees the outcome.
             let _ = self.processes.campaign(leader).await;
-            let _ = tokio::time::timeout(CAMPAIGN_INTERVAL, self.processes.leader()).await;
+            let _ = tokio::time::timeout(CAMPAIGN_INTERVAL, self.processes.wait_for_leader()).await;
         }
-        self.processes.make_leader(leader).await.map(drop)
+        self.processes.make_leader(leader).await?;
+        Ok(())
     }
 
     /// Returns the id of a node that the case names.
@@ -125,4 +119,14 @@ impl Cluster {
     pub(crate) fn keep_files(self) -> PathBuf {
         self.directory.keep()
     }
+}
+
+/// Gives the nodes that exist so far the flags that the case has for them.
+fn set_node_flags(processes: &mut LocalCluster, case: &Case) -> Result<(), BoxError> {
+    for (id, flags) in &case.node_flags {
+        if let Some(node) = processes.nodes.get_mut(&id.parse::<u64>()?) {
+            node.flags.clone_from(flags);
+        }
+    }
+    Ok(())
 }

@@ -46,29 +46,32 @@ impl Event {
                 }
                 cluster.change_links(&Change::cut(true), |one, other| {
                     !keep.contains(&[one, other]) && !keep.contains(&[other, one])
-                })
+                })?;
             }
             Event::HangDisk => {
                 cluster.disk.as_ref().ok_or("this disk cannot hang")?.hang_syncs()?;
-                processes.wait_status(client, has_new_leader).await.map(drop)
+                processes.wait_status(client, has_new_leader).await?;
             }
-            Event::Handover => processes.wait_status(client, has_new_leader).await.map(drop),
+            Event::Handover => {
+                processes.wait_status(client, has_new_leader).await?;
+            }
             Event::Promote => {
                 processes.promote(case.nodes + 1, client).await?;
-                processes.wait_members(client, |members| votes(members, case.nodes + 1)).await
+                processes.wait_members(client, |members| votes(members, case.nodes + 1)).await?;
             }
             Event::Remove(node) => {
                 let id = cluster.id(*node)?;
                 processes.remove(id, client).await?;
-                processes.wait_members(client, |members| !votes(members, id)).await
+                processes.wait_members(client, |members| !votes(members, id)).await?;
             }
             Event::Switch => {
                 let operator = HttpClient::new([processes.http(leader)])?;
                 let engine = operator.engine(TIMEOUT).await?.can_switch_to.ok_or("this engine cannot switch")?;
                 operator.switch_engine(&SwitchRequest { engine, ..SwitchRequest::default() }, TIMEOUT).await?;
-                processes.wait_status(client, |status| status.era > 0 && status.leader_id.is_some()).await.map(drop)
+                processes.wait_status(client, |status| status.era > 0 && status.leader_id.is_some()).await?;
             }
         }
+        Ok(())
     }
 }
 
@@ -78,7 +81,7 @@ async fn miss_put(node: u64, case: &Case, cluster: &Cluster) -> Result<(), BoxEr
     cluster.change_links(&Change::cut(true), |one, other| (one, other) == (case.leader.unwrap_or(1), node))?;
     HttpClient::new([processes.http(cluster.leader)])?.put(b"missed", Bytes::new(), WriteOptions::default()).await?;
     let last_index = processes.wait_status(outdated, |_| true).await?.last_index;
-    for id in processes.running().filter(|id| *id != outdated) {
+    for id in processes.others(outdated) {
         processes.wait_status(id, |status| status.last_index > last_index).await?;
     }
     Ok(())

@@ -55,11 +55,11 @@ impl Failover {
 
     pub(crate) async fn measure(self, case: &Case, cluster: &mut Cluster) -> Result<Figures, BoxError> {
         let leader = cluster.leader;
-        let followers: Vec<u64> = cluster.processes.running().filter(|id| *id != leader).collect();
+        let followers = cluster.processes.others(leader);
         self.write_large_values(cluster).await?;
         match self.pause_ms {
             Some(_) => cluster.processes.signal(leader, Signal::STOP)?,
-            None => cluster.processes.kill(leader)?,
+            None => cluster.processes.kill(leader).map(drop)?,
         }
         let failed_at = Instant::now();
         let before = Counters::ask(&cluster.processes, followers.clone()).await?;

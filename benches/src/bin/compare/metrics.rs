@@ -3,11 +3,7 @@
 use std::collections::BTreeMap;
 
 use benches::BoxError;
-use benches::process_cluster::ProcessCluster;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-
-const ANSWER_BYTES_MAX: u64 = 4 << 20;
+use local_cluster::LocalCluster;
 
 /// Each counter summed over its labels and over nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -16,12 +12,12 @@ pub(crate) struct Counters(BTreeMap<String, f64>);
 impl Counters {
     /// Fetches the counters of these nodes.
     pub(crate) async fn ask(
-        cluster: &ProcessCluster,
+        cluster: &LocalCluster,
         nodes: impl IntoIterator<Item = u64>,
     ) -> Result<Counters, BoxError> {
         let mut text = String::new();
         for id in nodes {
-            text += &fetch(&cluster.http(id)).await?;
+            text += &cluster.fetch(id, "/metrics").await?;
         }
         Ok(parse(&text))
     }
@@ -31,18 +27,6 @@ impl Counters {
         let name = format!("quorate_{name}_total");
         let (later, earlier) = self.0.get(&name).zip(earlier.0.get(&name)).ok_or(format!("/metrics lacks {name}"))?;
         Ok(later - earlier)
-    }
-}
-
-/// Fetches the metrics with HTTP/1.0, so that the response has no keep-alive and no chunks.
-async fn fetch(address: &str) -> Result<String, BoxError> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
-    let mut answer = String::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
-    match answer.split_once("\r\n\r\n") {
-        Some((head, body)) if head.lines().next().is_some_and(|line| line.contains(" 200")) => Ok(body.to_owned()),
-        _ => Err(format!("{address} does not serve /metrics").into()),
     }
 }
 

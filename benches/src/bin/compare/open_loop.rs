@@ -4,6 +4,7 @@
 //! Latency counts from when an operation was due. An operation that fails counts with [`TIMEOUT`].
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use benches::BoxError;
@@ -11,9 +12,8 @@ use benches::comparison::history_check::check_operations;
 use benches::comparison::machine::MachineTime;
 use benches::comparison::results::History;
 use benches::comparison::stats::quantile;
-use kv_client::protocol::Consistency;
-use kv_client::{HttpClient, HttpError, ReadOptions, WriteOptions};
 use linearizability::{Action, Operation, Outcome};
+use local_cluster::{Access, Api, ApiClient, Recorder, Write};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use udp_fault_proxy::Timer;
@@ -32,8 +32,8 @@ pub(crate) async fn measure(case: &Case, cluster: &Cluster) -> Result<Figures, B
     let (processes, node) = (&cluster.processes, cluster.id(case.client)?);
     // Counters are read outside the load, which they would disturb. So they include the warm-up.
     let before = Counters::ask(processes, processes.running()).await?;
-    let (client, start) = (HttpClient::new([processes.http(node)])?, Instant::now());
-    let load = tokio::spawn(generate(case.clone(), client, start));
+    let (client, start) = (Access::new(processes, &[node], TIMEOUT).connect(Api::Http).await?, Instant::now());
+    let load = tokio::spawn(generate(case.clone(), client.into(), start));
     let window = Duration::from_millis(case.warmup_ms)..Duration::from_millis(case.warmup_ms + case.window_ms);
     sleep_until(start + window.start).await;
     let (machine, mut figures) = (MachineTime::read()?, Figures::new());
@@ -78,41 +78,26 @@ async fn check_leader(cluster: &Cluster, at: u64) -> Result<(), BoxError> {
 
 /// Each operation is due at a random time within its interval, so that the load does not synchronize with heartbeats or
 /// with another subject. Times in the history are nanoseconds since `start`.
-async fn generate(case: Case, client: HttpClient, start: Instant) -> Vec<Operation> {
+async fn generate(case: Case, client: Arc<dyn ApiClient>, start: Instant) -> Vec<Operation> {
     let (timer, mut running) = (Timer::in_runtime(), JoinSet::new());
-    let prefix: u32 = rand::random();
+    let (recorder, prefix) = (Arc::new(Recorder::new(start.into_std())), rand::random::<u32>());
     for number in 0..((case.warmup_ms + case.window_ms) * u64::from(case.rate_per_s) / 1000) as u32 {
         let due = Duration::from_secs_f64((f64::from(number) + rand::random::<f64>()) / f64::from(case.rate_per_s));
-        let (client, key) = (client.clone(), format!("{prefix:08x}-{}", number % KEYS));
+        let (client, recorder, key) = (client.clone(), recorder.clone(), format!("{prefix:08x}-{}", number % KEYS));
         let is_get = number.is_multiple_of(case.get_every);
         timer.wait_until(start + due).await;
         running.spawn(async move {
-            let (action, outcome) = if is_get { get(&client, key).await } else { put(&client, key, number).await };
-            let returned = (outcome != Outcome::Unknown).then(|| start.elapsed().as_nanos() as u64);
-            Operation { client: number.into(), action, call: due.as_nanos() as u64, returned, outcome }
+            let call = due.as_nanos() as u64;
+            if is_get {
+                // The history has the outcome.
+                let _ = recorder.read(&*client, number.into(), key, call).await;
+            } else {
+                recorder.write(&*client, number.into(), key, Write::Put(format!("{number:0VALUE_BYTES$}")), call).await;
+            }
         });
     }
-    running.join_all().await
-}
-
-async fn put(client: &HttpClient, key: String, number: u32) -> (Action, Outcome) {
-    let (value, options) =
-        (format!("{number:0VALUE_BYTES$}"), WriteOptions { timeout: TIMEOUT, ..WriteOptions::default() });
-    let outcome = match client.put(key.as_bytes(), value.clone().into(), options).await {
-        Ok(_) => Outcome::Ok,
-        Err(HttpError::Api { .. } | HttpError::Unreachable { .. }) => Outcome::Fail,
-        Err(_) => Outcome::Unknown,
-    };
-    (Action::Put { key, value }, outcome)
-}
-
-async fn get(client: &HttpClient, key: String) -> (Action, Outcome) {
-    let options = ReadOptions { consistency: Consistency::Linearizable, timeout: TIMEOUT };
-    let (value, outcome) = match client.get(key.as_bytes(), options).await {
-        Ok(found) => (found.map(|found| String::from_utf8_lossy(&found.value).into_owned()), Outcome::Ok),
-        Err(_) => (None, Outcome::Fail),
-    };
-    (Action::Get { key, value }, outcome)
+    running.join_all().await;
+    recorder.take()
 }
 
 fn is_put(operation: &Operation) -> bool {

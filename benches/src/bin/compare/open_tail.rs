@@ -10,9 +10,9 @@
 use std::time::{Duration, Instant};
 
 use benches::BoxError;
-use benches::process_cluster::ProcessCluster;
 use bytes::Bytes;
 use kv_client::{HttpClient, HttpError, WriteOptions};
+use local_cluster::LocalCluster;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -45,7 +45,7 @@ impl OpenTail {
     }
 
     /// Fails unless the tail has exactly its length at every node, and the next leader commits all of it.
-    pub(crate) async fn measure(self, case: &Case, cluster: &mut ProcessCluster) -> Result<Figures, BoxError> {
+    pub(crate) async fn measure(self, case: &Case, cluster: &mut LocalCluster) -> Result<Figures, BoxError> {
         let client = HttpClient::new([cluster.http(2)])?;
         let put = || client.put(b"key", Bytes::from_static(&[b'v'; VALUE_BYTES]), WriteOptions::default());
         let revision = put().await?.revision;
@@ -75,7 +75,7 @@ impl OpenTail {
         ]))
     }
 
-    async fn open(self, cluster: &ProcessCluster) -> Result<(), BoxError> {
+    async fn open(self, cluster: &LocalCluster) -> Result<(), BoxError> {
         let committed = cluster.wait_status(1, |_| true).await?.commit_index;
         cluster.relay().ok_or("there is no relay")?.block_routes(LinkPattern::into(1));
         for first in (0..self.entries).step_by(BURST as usize) {

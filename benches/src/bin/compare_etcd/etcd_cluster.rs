@@ -2,13 +2,13 @@
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use benches::BoxError;
-use benches::process_cluster::free_port;
+use local_cluster::{free_port, loopback};
 
 use crate::grpc::{EtcdClient, with_timeout};
 
@@ -93,8 +93,8 @@ impl EtcdCluster {
     }
 }
 
-pub(crate) fn free_address() -> Result<SocketAddr, BoxError> {
-    Ok((Ipv4Addr::LOCALHOST, free_port()?).into())
+fn free_address() -> Result<SocketAddr, BoxError> {
+    Ok(loopback(free_port()?))
 }
 
 impl Member {

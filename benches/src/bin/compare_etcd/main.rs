@@ -25,8 +25,8 @@ use std::process::ExitCode;
 use benches::BoxError;
 use benches::comparison::closed_loop::ClosedLoop;
 use benches::comparison::results::Conditions;
-use benches::process_cluster;
 use clap::{Parser, Subcommand};
+use local_cluster::service_beside_this_program;
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -113,7 +113,7 @@ async fn compare(arguments: &Arguments) -> Result<(), BoxError> {
         return Err("only the native table has a base; leave out --base or --api etcd".into());
     }
     let etcd_version = etcd_cluster::version(&arguments.etcd)?;
-    let program = arguments.program.clone().map_or_else(process_cluster::program, Ok)?;
+    let program = arguments.program.clone().map_or_else(service_beside_this_program, Ok)?;
     let mut programs = [Some(&program), arguments.base.as_ref()].into_iter().flatten();
     if let Some(program) = programs.find(|path| !path.exists()) {
         return Err(format!("{} does not exist; build it, or name another kv-service", program.display()).into());

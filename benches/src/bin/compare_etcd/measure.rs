@@ -1,6 +1,5 @@
 //! One run: all workloads of a table on a fresh cluster.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,9 +8,9 @@ use benches::comparison::closed_loop::{self, ClosedLoop, Workload};
 use benches::comparison::machine::MachineTime;
 use benches::comparison::results::Load;
 use benches::comparison::units::Unit;
-use benches::process_cluster::{ClusterConfig, NodeSettings, ProcessCluster};
+use local_cluster::LocalCluster;
 
-use crate::etcd_cluster::{EtcdCluster, free_address};
+use crate::etcd_cluster::EtcdCluster;
 use crate::etcd_load::{Endpoint, Generator};
 use crate::figures::{Api, Run, VALUE_BYTES, WATCHERS, generator_cpu_us, nodes_cpu_us};
 use crate::table::System;
@@ -36,25 +35,18 @@ pub(crate) async fn measure(
             load_by_grpc(api, settings, leader).await?
         }
         System::Current(engine) | System::Base(engine) => {
-            let config = ClusterConfig {
-                program: program.to_owned(),
-                engine: engine.to_owned(),
-                nodes: NODES,
-                flags: Vec::new(),
-                node_settings: BTreeMap::new(),
-                relay_seed: None,
-            };
+            let cluster = LocalCluster::new(program, engine, NODES, directory)?;
             match api {
-                Api::Native => measure_native(config, settings, directory).await?,
-                Api::Etcd => measure_etcd_api(config, settings, directory).await?,
+                Api::Native => measure_native(cluster, settings, directory).await?,
+                Api::Etcd => measure_etcd_api(cluster, settings).await?,
             }
         }
     };
     Ok(Run { busy_before, ..run })
 }
 
-async fn measure_native(config: ClusterConfig, settings: &ClosedLoop, directory: &Path) -> Result<Run, BoxError> {
-    let cluster = ProcessCluster::bootstrap(config, directory).await?;
+async fn measure_native(cluster: LocalCluster, settings: &ClosedLoop, directory: &Path) -> Result<Run, BoxError> {
+    let cluster = cluster.bootstrap().await?;
     closed_loop::preload(&cluster, settings.keys, VALUE_BYTES).await?;
     let mut run = Run::default();
     for workload in Api::Native.workloads() {
@@ -65,17 +57,13 @@ async fn measure_native(config: ClusterConfig, settings: &ClosedLoop, directory:
     Ok(run)
 }
 
-async fn measure_etcd_api(mut config: ClusterConfig, settings: &ClosedLoop, directory: &Path) -> Result<Run, BoxError> {
-    let mut addresses = BTreeMap::new();
-    for id in 1..=NODES {
-        let address = free_address()?;
-        let flags = vec!["--etcd".to_owned(), address.to_string()];
-        config.node_settings.insert(id, NodeSettings { flags, ..NodeSettings::default() });
-        addresses.insert(id, address);
-    }
-    let cluster = ProcessCluster::bootstrap(config, directory).await?;
-    let processes = || cluster.running().filter_map(|id| Some((id, cluster.pid(id)?))).collect();
-    let leader = async || Ok(Endpoint { address: addresses[&cluster.leader().await?], processes: processes() });
+async fn measure_etcd_api(mut cluster: LocalCluster, settings: &ClosedLoop) -> Result<Run, BoxError> {
+    cluster.enable_etcd()?;
+    let cluster = cluster.bootstrap().await?;
+    let leader = async || {
+        let address = cluster.etcd_address(cluster.wait_for_leader().await?).ok_or("the leader has no etcd port")?;
+        Ok(Endpoint { address, processes: cluster.pids().collect() })
+    };
     load_by_grpc(Api::Etcd, settings, leader).await
 }
 

@@ -1,17 +1,16 @@
 //! Puts in a closed loop while a cluster of processes switches its engine, and switches back.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 use benches::BoxError;
-use benches::process_cluster::{ClusterConfig, ProcessCluster, program};
 use bytes::Bytes;
 use clap::{Args, value_parser};
 use consensus_api::Timing;
 use kv_client::protocol::SwitchRequest;
 use kv_client::{Client, HttpClient};
+use local_cluster::{LocalCluster, service_beside_this_program};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
@@ -39,22 +38,14 @@ struct Put {
 
 impl Switch {
     pub(crate) async fn run(self, engine: &str, directory: &Path) -> Result<(), BoxError> {
-        let config = ClusterConfig {
-            program: program()?,
-            engine: engine.to_owned(),
-            nodes: NODES,
-            flags: Vec::new(),
-            node_settings: BTreeMap::new(),
-            relay_seed: None,
-        };
-        let cluster = ProcessCluster::bootstrap(config, directory).await?;
+        let cluster = LocalCluster::new(&service_beside_this_program()?, engine, NODES, directory)?.bootstrap().await?;
         println!(
             "{NODES} processes with synced disks, {} puts of {} B in flight, election timeout {} ms\n",
             self.in_flight,
             VALUE.len(),
             Timing::default().election_timeout.as_millis()
         );
-        let client = cluster.client(self.in_flight.into()).await?;
+        let client = cluster.client_with_window(self.in_flight.into()).await?;
         let (start, seconds) = (Instant::now() + WARM_UP, 3 * self.seconds + 2);
         let end = start + SECOND * seconds;
         let writers: JoinSet<_> = (0..self.in_flight).map(|number| write(client.clone(), number, end)).collect();
@@ -85,11 +76,11 @@ impl Switch {
     /// row.
     async fn switch_twice(
         &self,
-        cluster: &ProcessCluster,
+        cluster: &LocalCluster,
         start: Instant,
         seconds: u32,
     ) -> Result<Vec<String>, BoxError> {
-        let operator = HttpClient::new([cluster.http(cluster.leader().await?)])?;
+        let operator = HttpClient::new([cluster.http(cluster.wait_for_leader().await?)])?;
         let mut engines = Vec::new();
         for second in 0..seconds {
             sleep_until(start + SECOND * second + SECOND / 4).await;

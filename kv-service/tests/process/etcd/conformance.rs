@@ -6,8 +6,7 @@ use std::process::Command;
 
 use super::clients::{has_python, python};
 use super::{Endpoint, PATIENT};
-use crate::harness::Cluster;
-use crate::ports::free_port;
+use crate::harness::{Cluster, free_port};
 use crate::tools::{Background, assert_succeeds, is_installed, report_skipped};
 
 /// Starts etcd with one member.

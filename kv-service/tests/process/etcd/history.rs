@@ -4,23 +4,22 @@
 //! must never appear, because etcd's clients may send it again.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::{Arc, Mutex};
 
 use consensus_api::random::SeededRandom;
-use etcd_proto::compare::{Operand, Target};
+use etcd_proto::RangeResponse;
 use etcd_proto::kv_client::KvClient;
-use etcd_proto::request_op::Request;
 use etcd_proto::response_op::Response;
-use etcd_proto::{Compare, DeleteRangeRequest, RangeResponse, RequestOp, TxnRequest};
 use kv_client::{Change, Client};
 use linearizability::{Action, Operation, Outcome};
+use local_cluster::etcd::{Channel, compare_and_swap, delete_request, put_request, range_request};
+use local_cluster::{Failure, FailureKind};
 use tokio::sync::watch;
-use tonic::{Code, Status};
+use tonic::Status;
 
-use super::{Channel, Endpoint, put_request, range_request};
+use super::Endpoint;
 use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
-use crate::history_clients::{HistoryClients, Shared, check_history, text};
+use crate::history_clients::{HistoryClients, Shared, check_history};
 use crate::linearizable::inject_fault;
 use crate::links::add_relay;
 
@@ -47,17 +46,8 @@ fn value_of(range: &RangeResponse) -> Option<String> {
     range.kvs.first().map(|item| text(&item.value))
 }
 
-fn compare_and_swap(key: &str, from: Option<String>, to: &str) -> TxnRequest {
-    let (target, operand) = match from {
-        Some(value) => (Target::Value, Operand::Value(value.into())),
-        None => (Target::Version, Operand::Version(0)),
-    };
-    let (target, operand) = (target.into(), Some(operand));
-    TxnRequest {
-        compare: vec![Compare { key: key.to_owned().into(), target, operand, ..Compare::default() }],
-        success: vec![RequestOp { request: Some(Request::RequestPut(put_request(key, to))) }],
-        failure: vec![RequestOp { request: Some(Request::RequestRange(range_request(key))) }],
-    }
+fn text(value: &[u8]) -> String {
+    String::from_utf8(value.to_vec()).unwrap()
 }
 
 /// Completes the action with the value that it reads. Returns the revision of its change, if it makes one.
@@ -70,8 +60,7 @@ async fn execute(client: &mut KvClient<Channel>, action: &mut Action) -> Result<
         }
         Action::Put { key, value } => (true, client.put(put_request(&key, &value)).await?.into_inner().header),
         Action::Delete { key } => {
-            let request = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
-            let reply = client.delete_range(request).await?.into_inner();
+            let reply = client.delete_range(delete_request(&key)).await?.into_inner();
             (reply.deleted > 0, reply.header)
         }
         Action::Cas { key, from, to } => {
@@ -92,15 +81,7 @@ async fn execute(client: &mut KvClient<Channel>, action: &mut Action) -> Result<
     Ok(has_changed.then(|| header.unwrap().revision.cast_unsigned()))
 }
 
-fn is_indefinite(status: &Status) -> bool {
-    // Only errors of the connection have a source. Nothing is sent on a connection that does not open.
-    match status.source() {
-        Some(error) => !error.downcast_ref().is_some_and(hyper_util::client::legacy::Error::is_connect),
-        None => status.code() == Code::Unknown,
-    }
-}
-
-/// `pid` is that of the node.
+/// Sends random calls to one node, and notes the revisions of their changes. `pid` is the process id of that node.
 async fn run_client(
     number: u64,
     node: Endpoint,
@@ -118,7 +99,7 @@ async fn run_client(
             (6..=8, _) => Action::Put { key, value },
             _ => Action::Delete { key },
         };
-        let call = shared.now();
+        let call = shared.workload.recorder.now();
         pid.mark_unchanged();
         let result = tokio::select! {
             biased;
@@ -129,9 +110,9 @@ async fn run_client(
                 Err(Status::unknown("the node was killed"))
             }
         };
-        let outcome = match (result, &action) {
+        let outcome = match (result.map_err(Failure::from), &action) {
             (Err(_), Action::Get { .. }) | (_, Action::CasRefused { .. }) => Outcome::Fail,
-            (Err(status), _) if is_indefinite(&status) => Outcome::Unknown,
+            (Err(failure), _) if failure.kind == FailureKind::Unknown => Outcome::Unknown,
             (Err(_), _) => Outcome::Fail,
             (Ok(_), Action::Get { key, value }) => {
                 last_read = Some((key.clone(), value.clone()));
@@ -144,7 +125,7 @@ async fn run_client(
             }
             (Ok(None), _) => Outcome::Ok,
         };
-        shared.record(number, action, call, outcome);
+        shared.workload.recorder.record(number, action, call, outcome);
     }
 }
 
@@ -204,10 +185,9 @@ async fn a_history_under_faults_is_linearizable_and_has_no_write_twice(engine: &
         }
         clients.all_succeed().await;
     }
-    let reader = cluster.client(&[1, 2, 3]).await;
-    let history = clients.finish(&reader).await;
+    let history = clients.finish(&cluster, &[1, 2, 3]).await;
     check_history(&format!("etcd-{engine}-{seed}"), &history);
-    let changes = all_changes(&reader).await;
+    let changes = all_changes(&cluster.client(&[1, 2, 3]).await).await;
     assert!(changes.len() > OPERATIONS_BETWEEN_FAULTS, "only {} writes were applied", changes.len());
     assert_applied_once(&history, std::mem::take(&mut acknowledged.lock().unwrap()), &changes);
     cluster.assert_same_tables().await;

@@ -14,28 +14,22 @@ mod watch;
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use bytes::Bytes;
 use etcd_proto::cluster_client::ClusterClient;
 use etcd_proto::kv_client::KvClient;
-use etcd_proto::{KeyValue, MemberListRequest, PutRequest, RangeRequest};
+use etcd_proto::{KeyValue, MemberListRequest};
 use hyper::Uri;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use local_cluster::etcd::{Channel, channel, put_request, range_request};
+use local_cluster::loopback;
 use serde_json::Value;
 use tonic::Status;
 
 use crate::harness::{Cluster, TIMEOUT, wait_for};
-use crate::ports::free_port;
 use crate::raw_http::{Answer, ask};
 use crate::tools::is_installed;
 
 /// A busy machine causes neither an election nor a timeout. A read that is lost while the nodes connect is repeated after
 /// an election timeout, so the request timeout is longer.
-const PATIENT: [&str; 2] = ["--election-timeout-ms=10000", "--request-timeout-ms=30000"];
-
-/// One HTTP/2 connection. It opens with the first call, and again after it broke.
-pub type Channel = Client<HttpConnector, tonic::body::Body>;
+pub const PATIENT: [&str; 2] = ["--election-timeout-ms=10000", "--request-timeout-ms=30000"];
 
 impl Cluster {
     /// Starts `count` nodes with `--etcd`, and waits until they have published their client URLs.
@@ -45,13 +39,6 @@ impl Cluster {
         cluster.start_all().await;
         cluster.wait_for_etcd().await;
         cluster
-    }
-
-    /// Gives every node `--etcd` from its next start on.
-    pub fn enable_etcd(&mut self) {
-        for node in self.nodes.values_mut() {
-            node.etcd.get_or_insert_with(free_port);
-        }
     }
 
     /// Waits until every running node lists a client URL for every member.
@@ -83,10 +70,8 @@ impl Endpoint {
 
     /// A generated client on a new channel, for example `grpc(KvClient::with_origin)`.
     pub fn grpc<C>(self, with_origin: fn(Channel, Uri) -> C) -> C {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        let channel = Client::builder(TokioExecutor::new()).http2_only(true).build(connector);
-        with_origin(channel, self.url().parse().unwrap())
+        let (channel, origin) = channel(loopback(self.port));
+        with_origin(channel, origin)
     }
 
     /// Returns the revision of the write.
@@ -142,14 +127,6 @@ impl Endpoint {
 /// If etcdctl is missing, says that the calling test is skipped.
 pub fn has_etcdctl() -> bool {
     is_installed("etcd-client", &["etcdctl", "--help"])
-}
-
-pub fn put_request(key: &str, value: &str) -> PutRequest {
-    PutRequest { key: Bytes::from(key.to_owned()), value: Bytes::from(value.to_owned()), ..PutRequest::default() }
-}
-
-pub fn range_request(key: &str) -> RangeRequest {
-    RangeRequest { key: Bytes::from(key.to_owned()), ..RangeRequest::default() }
 }
 
 /// A key or value as the JSON gateway encodes it.

@@ -12,8 +12,7 @@ use tonic::Code;
 use super::{Endpoint, PATIENT, base64, has_etcdctl};
 use crate::certificates::{cert, with_certificates};
 use crate::cli::{run, run_with_input};
-use crate::harness::{Cluster, TIMEOUT};
-use crate::ports::free_port;
+use crate::harness::{Cluster, TIMEOUT, free_port};
 use crate::raw_http::{ask, send};
 
 /// Runs a command as the admin, with a password as its input.

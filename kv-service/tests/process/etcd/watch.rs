@@ -5,9 +5,10 @@ use etcd_proto::watch_client::WatchClient;
 use etcd_proto::watch_request::Request;
 use etcd_proto::{DeleteRangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
 use futures_util::{StreamExt, stream};
+use local_cluster::etcd::put_request;
 use tonic::{Code, Status, Streaming};
 
-use super::{Endpoint, PATIENT, put_request};
+use super::{Endpoint, PATIENT};
 use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::raw_http::ask;
 
