@@ -32,6 +32,7 @@ mod auth;
 mod availability;
 mod backup;
 mod bad_input;
+mod behaviours;
 mod certificates;
 mod client;
 mod cluster_command;
