@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use kv_client::{Operation as TxnOperation, OperationResult, ReadOptions, Txn, WriteOptions};
 use linearizability::Operation;
-use local_cluster::{Access, Api, Worker, Workload};
+use local_cluster::{Access, Api, Worker, Workload, Write};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -25,8 +25,13 @@ const OPERATIONS_PER_CONNECTION: u32 = 300;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Each API, the number of its clients, and the longest random pause between two operations of a client in milliseconds.
-const CLIENTS: [(Api, u64, u64); 4] =
-    [(Api::Quic, 4, 40), (Api::Http, 3, 40), (Api::HttpSession, 2, 40), (Api::CommandLine, 1, 2_000)];
+const CLIENTS: [(Api, u64, u64); 5] = [
+    (Api::Quic, 4, 40),
+    (Api::Http, 3, 40),
+    (Api::HttpSession, 2, 40),
+    (Api::CommandLine, 1, 2_000),
+    (Api::Etcd, 2, 40),
+];
 
 pub(crate) struct Clients {
     shared: Arc<Shared>,
@@ -83,11 +88,12 @@ impl Clients {
         });
     }
 
-    /// Stops the clients. Then reads every key once more, unless the cluster is unusable: each read would time out.
+    /// Stops the clients. Then makes the last writes and reads, unless the cluster is unusable: they would time out.
     pub(crate) async fn finish(self, is_usable: bool) -> Recorded {
         self.shared.stop.store(true, Ordering::Relaxed);
         self.tasks.join_all().await;
         if is_usable {
+            self.shared.write_through_every_api().await;
             self.shared.read_every_key().await;
         }
         Recorded { history: self.shared.workload.recorder.take(), counts: self.shared.counts.lock().clone() }
@@ -105,6 +111,17 @@ impl Shared {
 
     fn count(&self, name: &'static str) {
         *self.counts.lock().entry(name).or_default() += 1;
+    }
+
+    /// Checks that every API still serves. A history cannot show that, because failed operations are linearizable too.
+    async fn write_through_every_api(&self) {
+        let write = Write::Put("yes".to_owned());
+        for (api, ..) in CLIENTS {
+            let put = async || self.access.connect(api).await.ok()?.write("served", &write).await.ok();
+            if within(SERVICE_LIMIT, put).await.is_none() {
+                self.findings.add(format!("after all repairs no write succeeds with this client: {}", api.name()));
+            }
+        }
     }
 
     /// Adds a last read of every key to the history, which reveals lost writes.

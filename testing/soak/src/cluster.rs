@@ -77,6 +77,7 @@ impl Cluster {
         };
         let mut processes = LocalCluster::new(program, engine, count, directory)?;
         processes.flags = FLAGS.iter().chain(flags).map(|flag| (*flag).to_owned()).collect();
+        processes.enable_etcd()?;
         processes.add_relay(seed).await?;
         let mut cluster = Cluster {
             processes,

@@ -19,6 +19,7 @@ fn a_short_run_injects_faults_and_sums_up_what_its_clients_did() {
     assert!(output.status.success(), "{log}{summary}");
     assert!(summary.contains("1 clusters") && summary.contains("nothing found"), "{summary}");
     assert!(summary.contains("switch engine") && summary.contains("Rust client "), "{summary}");
+    assert!(summary.contains("etcd's API "), "{summary}");
 }
 
 /// The tool fails if a request or a health check does.
