@@ -72,10 +72,10 @@ fn read(places: &[NodePlace]) -> Result<Reading, BoxError> {
     let mut nodes = BTreeMap::new();
     for (id, pid) in places {
         // A node that has exited has no further cost.
-        let used = ProcessUse::read(&pid.to_string()).unwrap_or_default();
+        let used = ProcessUse::read(*pid).unwrap_or_default();
         nodes.insert(*id, used);
     }
-    let runner_cpu_s = ProcessUse::read("self")?.cpu_s;
+    let runner_cpu_s = ProcessUse::read(std::process::id())?.cpu_s;
     Ok(Reading { at: Instant::now(), runner_cpu_s, nodes })
 }
 

@@ -4,7 +4,8 @@
 //! third, so peaks during faults do not count.
 
 use std::collections::BTreeMap;
-use std::fs;
+
+use procfs::process::Process;
 
 use crate::findings::Findings;
 
@@ -20,10 +21,9 @@ pub(crate) struct Usage {
 impl Usage {
     /// Returns the usage of a process, or `None` if it has exited.
     pub(crate) fn of(pid: u32) -> Option<Usage> {
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-        let resident_mb = resident.trim().strip_suffix(" kB")?.parse::<u64>().ok()? >> 10;
-        Some(Usage { resident_mb, descriptors: fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count() as u64 })
+        let process = Process::new(pid.cast_signed()).ok()?;
+        let resident_kb = process.status().ok()?.vmrss?;
+        Some(Usage { resident_mb: resident_kb >> 10, descriptors: process.fd_count().ok()? as u64 })
     }
 }
 
@@ -74,6 +74,11 @@ mod tests {
         }
         resources.check(&findings);
         findings.take().is_empty()
+    }
+
+    #[test]
+    fn a_running_process_has_memory_and_descriptors() {
+        assert!(Usage::of(std::process::id()).is_some_and(|usage| usage.resident_mb > 0 && usage.descriptors >= 3));
     }
 
     #[test]

@@ -53,5 +53,5 @@ async fn put_batches(client: Client, batch: usize, time: Duration) -> Result<f64
 }
 
 fn cpu_s(cluster: &LocalCluster) -> Result<f64, BoxError> {
-    cluster.pids().map(|(_, pid)| Ok(ProcessUse::read(&pid.to_string())?.cpu_s)).sum()
+    cluster.pids().map(|(_, pid)| Ok(ProcessUse::read(pid)?.cpu_s)).sum()
 }

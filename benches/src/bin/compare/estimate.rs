@@ -4,9 +4,8 @@
 //! factor by which Student's interval exceeds it for normal data: t/z · √(n/(n−1)). Power is that of a paired,
 //! two-sided t-test on logarithms, with a shifted t distribution in place of the noncentral distribution.
 
-use std::f64::consts::FRAC_PI_2;
-
 use consensus_api::random::SeededRandom;
+use statrs::distribution::{ContinuousCDF, StudentsT};
 
 /// The probability with which a plan is to detect its effect.
 pub(crate) const POWER: f64 = 0.8;
@@ -75,21 +74,18 @@ fn bootstrap(values: &[f64], mean: f64) -> [f64; 2] {
     [1.0 - UPPER, UPPER].map(|share| mean + (means[(share * RESAMPLES as f64) as usize] - mean) * widening)
 }
 
-/// Returns the CDF of Student's distribution. With t = √ν · tan θ, its density is proportional to cos θ to the power of
-/// ν − 1.
-fn t_cdf(t: f64, degrees: usize) -> f64 {
-    const STEPS: u32 = 100;
-    let area = |end: f64| {
-        let step = end / f64::from(STEPS);
-        (0..STEPS).map(|at| ((f64::from(at) + 0.5) * step).cos().powi(degrees as i32 - 1) * step).sum::<f64>()
-    };
-    0.5 + 0.5 * area((t / (degrees as f64).sqrt()).atan()) / area(FRAC_PI_2)
+/// Returns Student's t distribution. `degrees` is at least 1, because an interval needs several rounds.
+fn students_t(degrees: usize) -> StudentsT {
+    StudentsT::new(0.0, 1.0, degrees as f64).unwrap_or_else(|error| panic!("{degrees} degrees of freedom: {error}"))
 }
 
-/// Finds a quantile by bisection, for shares from 0.5 to [`UPPER`].
+/// `t` is NaN for an effect of 1 without deviation, for which `statrs` would panic.
+fn t_cdf(t: f64, degrees: usize) -> f64 {
+    if t.is_nan() { t } else { students_t(degrees).cdf(t) }
+}
+
 fn t_quantile(share: f64, degrees: usize) -> f64 {
-    let steps = (0..18).map(|halvings| 8.0 / f64::from(1 << halvings));
-    steps.fold(0.0, |t, step| if t_cdf(t + step, degrees) < share { t + step } else { t })
+    students_t(degrees).inverse_cdf(share)
 }
 
 #[cfg(test)]
@@ -130,6 +126,7 @@ mod tests {
         for value in [0.0, 1000.0] {
             assert_eq!(Estimate::of(&[value; 5]).unwrap().interval, Some((value, value)));
         }
+        assert_eq!(Estimate::of(&[1.0; 5]).unwrap().power(1.1), Some(1.0));
         assert_eq!(Estimate::of(&[1.0, 4.0]).unwrap().interval, None);
     }
 }

@@ -42,7 +42,7 @@ enum Kind {
 impl SingleLoad {
     /// Prints the figures. Fails if any request does.
     pub(crate) async fn run(&self) -> Result<(), BoxError> {
-        if let Some(pid) = self.pids.iter().find(|pid| ProcessUse::read(&pid.to_string()).is_err()) {
+        if let Some(pid) = self.pids.iter().find(|pid| ProcessUse::read(**pid).is_err()) {
             return Err(format!("there is no process {pid}; correct --pids").into());
         }
         let settings = ClosedLoop { keys: self.keys, warmup_s: 0, seconds: self.seconds };
