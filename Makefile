@@ -35,7 +35,16 @@ OLD_FORMAT ?= c990115
 BUILD = $(CARGO) build --release --workspace --examples
 
 # cargo-nextest where it is installed.
-TEST = $(if $(shell $(CARGO) nextest --version 2>/dev/null),$(CARGO) nextest run --release,$(CARGO) test --release --lib --bins --tests)
+NEXTEST = $(shell $(CARGO) nextest --version 2>/dev/null)
+TEST = $(if $(NEXTEST),$(CARGO) nextest run --release,$(CARGO) test --release --lib --bins --tests)
+
+# Writes the ignored tests that must not run on this machine to target/skipped-tests.
+FIND_SKIPPED_TESTS = mkdir -p target && \
+	$(CARGO) test --release --workspace --lib --bins --tests --quiet -- --list --ignored >target/ignored-tests && \
+	scripts/skipped-tests <target/ignored-tests >target/skipped-tests
+# Selects all other tests, ignored or not. nextest 0.9.143 accepts `--exact --skip NAME` too, but then skips nothing.
+UNLESS_SKIPPED = $(if $(NEXTEST),--run-ignored all -E "all() $$(awk '{ printf " - test(=%s)", $$1 }' target/skipped-tests)",\
+	-- --include-ignored --exact $$(awk '{ print "--skip", $$1 }' target/skipped-tests))
 
 # The crates that do without RocksDB: the protocols, the driver, the state machine and the simulator.
 PURE = consensus-api engine-core engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine \
@@ -85,9 +94,9 @@ check:
 test: deps
 	$(CARGO) test --release --workspace --doc
 	$(CARGO) run --release --package mutants -- --sample
-	@mkdir -p target && : >target/skipped-tests
-	SKIPPED_TESTS_FILE="$(CURDIR)/target/skipped-tests" $(TEST) --workspace --no-fail-fast
-	@sort target/skipped-tests
+	$(FIND_SKIPPED_TESTS)
+	$(TEST) --workspace --no-fail-fast $(UNLESS_SKIPPED)
+	@sed -n '/ is skipped; /p' target/skipped-tests
 
 .PHONY: test-upgrade test-old-format test-recovery test-etcd deb
 
@@ -108,7 +117,10 @@ test-recovery: deps
 # One test at a time, because `etcdctl check perf` judges latency.
 test-etcd: deps
 	scripts/install-etcd-clients
-	$(CARGO) test --release --workspace --test process -- --include-ignored --test-threads=1 --nocapture etcd::
+	$(FIND_SKIPPED_TESTS)
+	$(CARGO) test --release --workspace --test process -- --include-ignored --test-threads=1 --nocapture etcd:: \
+		$$(awk '/ is skipped; / { print "--skip", $$1 }' target/skipped-tests)
+	@sed -n '/^etcd::.* is skipped; /p' target/skipped-tests
 
 deb: deps
 	@$(CARGO) deb --version >/dev/null 2>&1 || { echo "cargo-deb is not installed; run: cargo install cargo-deb" >&2; exit 1; }

@@ -2,21 +2,40 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::net::{TcpStream, UdpSocket};
 use std::os::unix::fs::symlink;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
-/// `make cluster` and its processes, which end with this.
-struct Cluster(Child);
+/// How long the nodes may take to stop after `make` has ended.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A running `make cluster`. Dropping it stops its processes.
+struct Cluster {
+    make: Child,
+    /// The README's commands use fixed ports, so the tests take turns through this locked file.
+    _turn: File,
+}
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let _ = Command::new("kill").arg("--").arg(format!("-{}", self.0.id())).status();
-        let _ = self.0.wait();
+        let _ = Command::new("kill").arg("--").arg(format!("-{}", self.make.id())).status();
+        let _ = self.make.wait();
+        let since = Instant::now();
+        while !are_ports_free() && since.elapsed() < STOP_TIMEOUT {
+            std::thread::sleep(Duration::from_millis(20));
+        }
     }
+}
+
+/// Returns whether the three nodes have closed their ports for QUIC, HTTP and etcd's API.
+fn are_ports_free() -> bool {
+    let is_closed = |port: u16| TcpStream::connect(("127.0.0.1", port)).is_err();
+    (1..=3).all(|id| UdpSocket::bind(("127.0.0.1", 7000 + id)).is_ok() && is_closed(8000 + id) && is_closed(8060 + id))
 }
 
 fn root() -> PathBuf {
@@ -44,6 +63,8 @@ fn checkout() -> tempfile::TempDir {
 
 /// Runs `make cluster …` until the cluster says how to use it.
 fn start_cluster(command: &str, directory: &Path) -> Cluster {
+    let turn = File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("readme-ports")).unwrap();
+    turn.lock().unwrap();
     assert!(TcpStream::connect("127.0.0.1:8001").is_err(), "port 8001 is in use: stop your cluster to run this test");
     let mut child = Command::new("bash")
         .args(["-c", &format!("exec {command} CARGO=true")])
@@ -53,7 +74,7 @@ fn start_cluster(command: &str, directory: &Path) -> Cluster {
         .spawn()
         .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let cluster = Cluster(child);
+    let cluster = Cluster { make: child, _turn: turn };
     assert!(lines.any(|line| line.contains("Ctrl-C stops")), "`{command}` ended");
     std::thread::spawn(move || lines.for_each(drop));
     cluster
@@ -78,7 +99,7 @@ fn run(commands: &[&str], directory: &Path) -> String {
 fn the_readmes_commands_work_in_order() {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     let blocks = console_blocks(&readme);
-    let [start, use_it, quickstart, etcdctl, compare, switch] = &blocks[..] else {
+    let [start, use_it, quickstart, _etcdctl, compare, switch] = &blocks[..] else {
         panic!("test the new commands, too: {blocks:?}")
     };
 
@@ -86,12 +107,6 @@ fn the_readmes_commands_work_in_order() {
     let _cluster = start_cluster(start[0], directory.path());
     let printed = run(use_it, directory.path());
     assert!(printed.trim_end().ends_with("hello again"), "{printed}");
-
-    if Command::new("etcdctl").arg("version").output().is_ok() {
-        assert_eq!(run(etcdctl, directory.path()), "greeting\nhello again\n");
-    } else {
-        eprintln!("skipped {etcdctl:?}; to run it: scripts/install-etcd-clients");
-    }
 
     let greeting = Command::new(env!("CARGO_BIN_EXE_greeting")).output().unwrap();
     assert!(greeting.status.success(), "{}", String::from_utf8_lossy(&greeting.stderr));
@@ -101,6 +116,21 @@ fn the_readmes_commands_work_in_order() {
     assert_eq!(*quickstart, ["cargo run --release -p examples --bin quickstart"]);
     assert_eq!(*compare, ["make compare"]);
     assert_eq!(*switch, ["make switch"]);
+}
+
+mod needs_etcdctl {
+    use super::*;
+
+    #[test]
+    #[ignore = "make test runs it if it can"]
+    fn the_readmes_etcdctl_command_reads_what_the_earlier_commands_wrote() {
+        let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
+        let [start, use_it, _, etcdctl, ..] = &console_blocks(&readme)[..] else { panic!("the README lacks commands") };
+        let directory = checkout();
+        let _cluster = start_cluster(start[0], directory.path());
+        run(use_it, directory.path());
+        assert_eq!(run(etcdctl, directory.path()), "greeting\nhello again\n");
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::cli::{Ended, program, run};
 use crate::harness::poll_every;
-use crate::namespaces::{Network, succeeds_or_skip};
+use crate::namespaces::Network;
 
 /// The machine that runs commands and relays. Nodes 1 to 3 have one each.
 const CLIENT: u64 = 4;
@@ -29,12 +29,12 @@ struct Machines {
 }
 
 impl Machines {
-    fn new(engine: &'static str) -> Option<Machines> {
-        let network = Network::new(CLIENT)?;
+    fn new(engine: &'static str) -> Machines {
+        let network = Network::new(CLIENT);
         let machines = Machines { engine, network, directory: TempDir::new().unwrap(), processes: BTreeMap::new() };
         run(&mut machines.command(CLIENT, "cert cluster --dir certs 1=node1.example 2=node2.example 3=node3.example"))
             .ok();
-        Some(machines)
+        machines
     }
 
     fn command(&self, machine: u64, line: &str) -> Command {
@@ -128,7 +128,7 @@ impl Drop for Machines {
 }
 
 async fn nodes_listen_everywhere_and_follow_their_names_to_new_addresses(engine: &'static str) {
-    let Some(mut machines) = Machines::new(engine) else { return };
+    let mut machines = Machines::new(engine);
     (1..=3).for_each(|id| machines.start(id, &format!("{WILDCARD} {NAMED_PEERS}")));
     let names = [1, 2, 3].map(|id| format!("node{id}.example:7000"));
     let reply = machines.wait_for_voters("node1.example:8000", &names).await;
@@ -146,7 +146,7 @@ async fn nodes_listen_everywhere_and_follow_their_names_to_new_addresses(engine:
 }
 
 async fn a_whole_cluster_comes_back_at_other_addresses(engine: &'static str) {
-    let Some(mut machines) = Machines::new(engine) else { return };
+    let mut machines = Machines::new(engine);
     let address = |host: u64| format!("10.77.0.{host}:7000");
     (1..=2).for_each(|id| machines.start(id, &format!("{WILDCARD} --peer 1={},2={}", address(1), address(2))));
     // Node 3 is no founder.
@@ -167,10 +167,7 @@ async fn a_whole_cluster_comes_back_at_other_addresses(engine: &'static str) {
 }
 
 async fn nodes_and_clients_meet_through_published_ports(engine: &'static str) {
-    let Some(mut machines) = Machines::new(engine) else { return };
-    if !succeeds_or_skip(Command::new("socat").arg("-V"), "socat") {
-        return;
-    }
+    let mut machines = Machines::new(engine);
     let published = [1, 2, 3].map(|id| format!("node4.example:1700{id}"));
     for (id, address) in (1..).zip(&published) {
         // Like a container, a node reaches only the machine that publishes the ports.
@@ -197,18 +194,8 @@ async fn nodes_and_clients_meet_through_published_ports(engine: &'static str) {
     machines.assert_rust_client_writes(1, "--endpoints node4.example:18002 --tls-dir certs/admin");
 }
 
-with_each_engine!(
-    nodes_listen_everywhere_and_follow_their_names_to_new_addresses,
-    a_whole_cluster_comes_back_at_other_addresses,
-    nodes_and_clients_meet_through_published_ports,
-);
-
-#[tokio::test(flavor = "multi_thread")]
 async fn peers_and_both_clients_try_every_address_of_a_name() {
-    let Some(mut machines) = Machines::new("raft") else { return };
-    if !succeeds_or_skip(machines.network.command(1, "grep").args(["lo", "/proc/net/if_inet6"]), "IPv6") {
-        return;
-    }
+    let mut machines = Machines::new("raft");
     // Only the last address of each name leads to the node. The resolver puts loopback first.
     let lines = [1, 2].map(|id| {
         ["::1", "127.0.0.1", "10.77.0.3", &format!("10.77.0.{id}")].map(|ip| format!("{ip} node{id}.example"))
@@ -221,9 +208,8 @@ async fn peers_and_both_clients_try_every_address_of_a_name() {
     machines.assert_rust_client_writes(CLIENT, "--endpoints node1.example:8000 --tls-dir certs/admin");
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn a_small_mtu_causes_one_warning_with_the_address_and_the_error() {
-    let Some(mut machines) = Machines::new("paxos") else { return };
+    let mut machines = Machines::new("paxos");
     for id in 1..=2 {
         machines.network.ip(id, "link set eth0 mtu 1220");
         machines.start(id, &format!("{WILDCARD} --peer 1=node1.example:7000,2=node2.example:7000"));
@@ -237,9 +223,8 @@ async fn a_small_mtu_causes_one_warning_with_the_address_and_the_error() {
     assert!(["node2.example:7000", "timed out", "1,280 bytes"].iter().all(|part| warnings[0].contains(part)));
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn other_machines_are_served_without_certificates_only_if_insecure() {
-    let Some(mut machines) = Machines::new("paxos") else { return };
+    let mut machines = Machines::new("paxos");
     let flags = format!("{WILDCARD} --peer 1=node1.example:7000,2=node2.example:7000");
     run(&mut machines.command(1, &format!("--engine paxos {flags}"))).fails(2, &["--tls-dir", "--insecure"]);
     (1..=2).for_each(|id| machines.start_without_certificates(id, &format!("{flags} --insecure")));
@@ -249,12 +234,8 @@ async fn other_machines_are_served_without_certificates_only_if_insecure() {
     machines.assert_rust_client_writes(CLIENT, "--endpoints node1.example:8000 --tls-dir open");
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn curl_verifies_the_nodes_and_follows_a_redirect_over_https() {
-    let Some(mut machines) = Machines::new("raft") else { return };
-    if !succeeds_or_skip(Command::new("curl").arg("-V"), "curl") {
-        return;
-    }
+    let mut machines = Machines::new("raft");
     // The leader would serve plain HTTP as well.
     machines.start(1, &format!("{WILDCARD} --advertise node1.example:7000 --insecure"));
     machines.start(2, &format!("{WILDCARD} --advertise node2.example:7000 --join node1.example:8000 --learner"));
@@ -269,3 +250,18 @@ async fn curl_verifies_the_nodes_and_follows_a_redirect_over_https() {
     let get = "--cert client.pem --key client.key -w ,%{url_effective} https://node2.example:8000/v1/kv/k?redirect=1";
     assert_eq!(curl(CLIENT, get).ok(), "v,https://node1.example:8000/v1/kv/k?redirect=1");
 }
+
+with_prerequisites!(
+    needs_namespaces,
+    each_engine: [
+        nodes_listen_everywhere_and_follow_their_names_to_new_addresses,
+        a_whole_cluster_comes_back_at_other_addresses,
+    ],
+    once: [
+        a_small_mtu_causes_one_warning_with_the_address_and_the_error,
+        other_machines_are_served_without_certificates_only_if_insecure,
+    ],
+);
+with_prerequisites!(needs_namespaces_and_socat, each_engine: [nodes_and_clients_meet_through_published_ports]);
+with_prerequisites!(needs_namespaces_and_ipv6, once: [peers_and_both_clients_try_every_address_of_a_name]);
+with_prerequisites!(needs_namespaces_and_curl, once: [curl_verifies_the_nodes_and_follows_a_redirect_over_https]);

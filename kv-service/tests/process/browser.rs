@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 use crate::harness::{POLL, TIMEOUT, free_port, poll_every, wait_for};
-use crate::tools::{Background, is_installed};
+use crate::tools::Background;
 
 pub struct Browser {
     session_url: String,
@@ -21,11 +21,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// `None` if Chromium is not installed.
-    pub async fn start() -> Option<Browser> {
-        if !is_installed("chromium-driver", &["chromedriver", "--version"]) {
-            return None;
-        }
+    pub async fn start() -> Browser {
         let (port, home) = (free_port(), TempDir::new().unwrap());
         let folders = ["HOME", "TMPDIR"].map(|name| (name, home.path()));
         let driver = Background::start(Command::new("chromedriver").arg(format!("--port={port}")).envs(folders));
@@ -36,7 +32,7 @@ impl Browser {
         let session =
             post(&url, json!({"capabilities": {"alwaysMatch": {"goog:chromeOptions": {"args": args}}}})).await;
         let session_url = format!("{url}/{}", session["sessionId"].as_str().unwrap());
-        Some(Browser { session_url, _driver: driver, _home: home })
+        Browser { session_url, _driver: driver, _home: home }
     }
 
     async fn command(&self, path: &str, body: Value) -> Value {

@@ -10,9 +10,22 @@ use kv_client::{Client, TlsFiles};
 use crate::cli::run;
 use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::raw_http::ask;
-use crate::tools::is_installed;
 
-async fn health_and_metrics_answer_when_all_connections_are_taken(engine: &'static str) {
+async fn health_and_metrics_respond_when_all_connections_are_taken(engine: &'static str) {
+    with_all_connections_taken(engine, |node, path| assert_eq!(ask(node, "GET", path, &[], "").status, 200, "{path}"))
+        .await;
+}
+
+async fn health_and_metrics_respond_over_https_when_all_connections_are_taken(engine: &'static str) {
+    with_all_connections_taken(engine, |node, path| {
+        let flags = ["--insecure", "--fail", "--noproxy", "*", "--output", "/dev/null"];
+        run(Command::new("curl").args(flags).arg(format!("https://{node}{path}"))).ok();
+    })
+    .await;
+}
+
+/// Takes all connections of an address, and calls `assert_responds` with the node and each path that must still be served.
+async fn with_all_connections_taken(engine: &'static str, assert_responds: fn(&str, &str)) {
     let cluster = Cluster::start_with(engine, 1, &["--connections-per-address", "8"]).await;
     let node = cluster.http(1);
     let mut watches: Vec<_> = (0..6).map(|_| ask(&node, "GET", "/v1/watch", &[], "")).collect();
@@ -31,19 +44,7 @@ async fn health_and_metrics_answer_when_all_connections_are_taken(engine: &'stat
     }
     ask(&node, "GET", "/v1/kv/a", &[], "").into_error(429, "too_busy");
     for path in ["/health/live", "/health/ready", "/metrics"] {
-        assert_eq!(ask(&node, "GET", path, &[], "").status, 200, "{path}");
-        if is_installed("curl", &["curl", "--version"]) {
-            run(Command::new("curl").args([
-                "--insecure",
-                "--fail",
-                "--noproxy",
-                "*",
-                "--output",
-                "/dev/null",
-                &format!("https://{node}{path}"),
-            ]))
-            .ok();
-        }
+        assert_responds(&node, path);
     }
     cluster.client(&[1]).await.put("a", "1").await.unwrap();
     for watch in &mut watches {
@@ -51,7 +52,8 @@ async fn health_and_metrics_answer_when_all_connections_are_taken(engine: &'stat
     }
 }
 
-with_each_engine!(health_and_metrics_answer_when_all_connections_are_taken);
+with_each_engine!(health_and_metrics_respond_when_all_connections_are_taken);
+with_prerequisites!(needs_curl, each_engine: [health_and_metrics_respond_over_https_when_all_connections_are_taken]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_has_a_limited_number_of_rust_clients() {

@@ -30,17 +30,10 @@ fn run_on_small_disks(test: &str) {
     let directory = tempfile::TempDir::new().unwrap();
     let script =
         "for id in 1 2 3; do mkdir -p $0/$id && mount -t tmpfs -o size=256m tmpfs $0/$id || exit; done; exec \"$@\"";
-    let in_namespace = || {
-        let mut command = Command::new("unshare");
-        command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
-        command.args(["--mount", "sh", "-c", script]).arg(directory.path()).env(MOUNTS, directory.path());
-        command
-    };
-    if !in_namespace().arg("true").output().is_ok_and(|output| output.status.success()) {
-        crate::tools::report_skipped("be root, because it mounts file systems");
-        return;
-    }
-    let output = in_namespace().arg(std::env::current_exe().unwrap()).args(["--exact", test]).output().unwrap();
+    let mut command = Command::new("unshare");
+    command.args((!rustix::process::geteuid().is_root()).then_some("--map-root-user"));
+    command.args(["--mount", "sh", "-c", script]).arg(directory.path()).env(MOUNTS, directory.path());
+    let output = command.arg(std::env::current_exe().unwrap()).args(["--ignored", "--exact", test]).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains(" 1 passed"), "{text}{}", String::from_utf8_lossy(&output.stderr));
 }
@@ -77,7 +70,9 @@ fn other_file(disk: &Path) -> File {
 
 async fn nodes_start_on_full_disks_and_deletes_make_room(engine: &'static str) {
     let Some(mounts) = std::env::var_os(MOUNTS).map(PathBuf::from) else {
-        return run_on_small_disks(&format!("full_disk::{engine}::nodes_start_on_full_disks_and_deletes_make_room"));
+        return run_on_small_disks(&format!(
+            "full_disk::needs_mounts::{engine}::nodes_start_on_full_disks_and_deletes_make_room"
+        ));
     };
     let disk = |id: u64| mounts.join(id.to_string());
     let others = NODES.map(|id| other_file(&disk(id)));
@@ -129,4 +124,4 @@ async fn nodes_start_on_full_disks_and_deletes_make_room(engine: &'static str) {
     cluster.assert_same_tables().await;
 }
 
-with_each_engine!(nodes_start_on_full_disks_and_deletes_make_room);
+with_prerequisites!(needs_mounts, each_engine: [nodes_start_on_full_disks_and_deletes_make_room]);

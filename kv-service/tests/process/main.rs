@@ -5,17 +5,39 @@
 /// Makes a test of each function for each engine.
 macro_rules! with_each_engine {
     ($($test:ident),* $(,)?) => {
-        with_each_engine!(raft "raft" $($test)*);
-        with_each_engine!(paxos "paxos" $($test)*);
+        with_each_engine!(@engine raft "raft" $($test)*);
+        with_each_engine!(@engine paxos "paxos" $($test)*);
     };
-    ($engine:ident $name:literal $($test:ident)*) => {
+    (@engine $engine:ident $name:literal $($(#[$attribute:meta])* $test:ident)*) => {
         mod $engine {
             $(
                 #[tokio::test(flavor = "multi_thread")]
+                $(#[$attribute])*
                 async fn $test() {
                     super::$test($name).await;
                 }
             )*
+        }
+    };
+}
+
+/// Makes ignored tests of functions that need more than the build. The module's name lists the prerequisites, as in
+/// `needs_etcdctl_and_python`, and `make test` runs the tests if `scripts/skipped-tests` finds them all.
+macro_rules! with_prerequisites {
+    ($module:ident $(, each_engine: [$($of_engine:ident),+ $(,)?])? $(, once: [$($once:ident),+ $(,)?])? $(,)?) => {
+        mod $module {
+            $(
+                use super::{$($of_engine),+};
+                with_each_engine!(@engine raft "raft" $(#[ignore = "make test runs it if it can"] $of_engine)+);
+                with_each_engine!(@engine paxos "paxos" $(#[ignore = "make test runs it if it can"] $of_engine)+);
+            )?
+            $($(
+                #[tokio::test(flavor = "multi_thread")]
+                #[ignore = "make test runs it if it can"]
+                async fn $once() {
+                    super::$once().await;
+                }
+            )+)?
         }
     };
 }

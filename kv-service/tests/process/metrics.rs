@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::harness::{Cluster, POLL, free_port, poll_every, wait_for};
 use crate::raw_http::ask;
-use crate::tools::{Background, assert_succeeds, is_installed};
+use crate::tools::{Background, assert_succeeds};
 
 const CLASSIC: &str = "text/plain";
 const OPEN_METRICS: &str = "application/openmetrics-text";
@@ -104,11 +104,7 @@ async fn every_metric_is_documented_and_every_named_metric_exists() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
 async fn the_python_client_reads_the_same_samples_from_both_formats() {
-    if !is_installed("python3-prometheus-client", &[PYTHON, "-c", "import prometheus_client"]) {
-        return;
-    }
     let cluster = Cluster::start("paxos", 1).await;
     let script = "import sys
 from prometheus_client import parser as classic
@@ -123,21 +119,18 @@ assert series(classic, sys.argv[1]) == series(strict, sys.argv[2])";
 }
 
 #[test]
-fn every_alert_fires_in_its_unit_test() {
+fn every_alert_has_a_unit_test() {
     let tests = read("deploy/alerts.test.yml");
     for alert in read(ALERTS).lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tests.contains(&format!("alertname=\"{alert}\"")), "{alert} has no test");
     }
-    if is_installed("prometheus", &["promtool", "--version"]) {
-        assert_succeeds(Command::new("promtool").args(["test", "rules"]).arg(path("deploy/alerts.test.yml")));
-    }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+async fn every_alert_fires_in_its_unit_test() {
+    assert_succeeds(Command::new("promtool").args(["test", "rules"]).arg(path("deploy/alerts.test.yml")));
+}
+
 async fn prometheus_accepts_the_metrics_and_has_data_for_every_query_of_the_dashboard() {
-    if !is_installed("prometheus", &["prometheus", "--version"]) {
-        return;
-    }
     let cluster = Cluster::start("raft", 2).await;
     assert_succeeds(Command::new("promtool").args(["check", "metrics"]).stdin(scrape_to_file(&cluster, CLASSIC)));
     let (_prometheus, address) = start_prometheus(&cluster).await;
@@ -176,3 +169,12 @@ async fn start_prometheus(cluster: &Cluster) -> (Background, String) {
         .await;
     (server, address)
 }
+
+with_prerequisites!(needs_prometheus_client, once: [the_python_client_reads_the_same_samples_from_both_formats]);
+with_prerequisites!(
+    needs_prometheus,
+    once: [
+        every_alert_fires_in_its_unit_test,
+        prometheus_accepts_the_metrics_and_has_data_for_every_query_of_the_dashboard,
+    ],
+);

@@ -22,13 +22,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Machines 1 to `machines`. If that is not possible here, it reports the test as skipped and returns `None`.
-    pub fn new(machines: u64) -> Option<Network> {
-        let probe = "ip link add name br0 type bridge && ip link add type veth && mount --bind /etc/hosts /etc/hosts && nsenter -V";
-        if !succeeds_or_skip(Command::new("unshare").args(["--net", "--mount", "sh", "-c", probe]), "root and iproute2")
-        {
-            return None;
-        }
+    /// Creates the machines 1 to `machines`.
+    pub fn new(machines: u64) -> Network {
         let network =
             Network { holders: (0..=machines).map(|_| holder()).collect(), hosts: NamedTempFile::new().unwrap() };
         network.ip(SWITCH, "link add name br0 up type bridge");
@@ -43,7 +38,7 @@ impl Network {
             hosts.push(format!("10.77.0.{machine} node{machine}.example"));
         }
         network.set_hosts(&hosts.join("\n"));
-        Some(network)
+        network
     }
 
     /// Replaces `/etc/hosts`, also for running processes. `localhost` is always known.
@@ -96,15 +91,6 @@ impl Drop for Network {
             holder.wait().unwrap();
         }
     }
-}
-
-/// Whether `probe` succeeds. If not, says that the test is skipped, and what it `needs`.
-pub fn succeeds_or_skip(probe: &mut Command, needs: &str) -> bool {
-    let succeeds = probe.output().is_ok_and(|output| output.status.success());
-    if !succeeds {
-        crate::tools::report_skipped(&format!("it needs {needs}"));
-    }
-    succeeds
 }
 
 /// Returns once the process is in its new namespace.

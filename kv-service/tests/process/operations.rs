@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::cli::{PROGRAM, run};
 use crate::harness::wait_for;
-use crate::namespaces::{Network, succeeds_or_skip};
+use crate::namespaces::Network;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const NAMES: [&str; 5] = ["node1", "node2", "node3", "node4", "admin"];
@@ -100,13 +100,7 @@ fn steps(page: &str) -> Vec<(&str, &str)> {
 }
 
 async fn every_command_of_the_page_works(engine: &'static str) {
-    let Some(network) = Network::new(NAMES.len() as u64) else { return };
-    let probe = "curl -V && mount -t overlay overlay -o lowerdir=/etc:/usr/bin /etc";
-    let mut unshare = Command::new("unshare");
-    unshare.args(["--mount", "--uts", "--pid", "--mount-proc", "--fork", "sh", "-c", probe]);
-    if !succeeds_or_skip(&mut unshare, "curl, process namespaces and overlay mounts") {
-        return;
-    }
+    let network = Network::new(NAMES.len() as u64);
     let directory = TempDir::new().unwrap();
     let mut machines = BTreeMap::new();
     for (number, name) in (1..).zip(NAMES) {
@@ -126,8 +120,6 @@ async fn every_command_of_the_page_works(engine: &'static str) {
     }
 }
 
-with_each_engine!(every_command_of_the_page_works);
-
 #[test]
 fn every_block_names_its_machines_and_every_check_has_its_section() {
     let page = read("docs/operations.md");
@@ -135,11 +127,7 @@ fn every_block_names_its_machines_and_every_check_has_its_section() {
     assert_eq!(AFTER.iter().find(|(heading, ..)| !page.contains(&format!("\n## {heading}\n"))), None);
 }
 
-#[test]
-fn systemd_accepts_the_units() {
-    if !succeeds_or_skip(Command::new("systemd-analyze").arg("--version"), "systemd-analyze") {
-        return;
-    }
+async fn systemd_accepts_the_units() {
     let directory = TempDir::new().unwrap();
     let units = ["quorate.service", "quorate-backup.service"].map(|name| {
         let unit = directory.path().join(name);
@@ -150,3 +138,6 @@ fn systemd_accepts_the_units() {
     // An unknown setting is only a warning.
     assert!(ended.status == Some(0) && !ended.stderr.contains("quorate"), "{ended:?}");
 }
+
+with_prerequisites!(needs_namespaces_and_overlays_and_curl, each_engine: [every_command_of_the_page_works]);
+with_prerequisites!(needs_systemd, once: [systemd_accepts_the_units]);

@@ -12,9 +12,8 @@ const FITS: &str =
     .every(([inner, outer]) => !inner.width || (inner.left >= outer.left && inner.right <= outer.right))";
 
 /// One test for both engines, because Chromium takes seconds to start.
-#[tokio::test(flavor = "multi_thread")]
 async fn the_page_shows_the_loss_of_the_leader_on_a_phone_and_on_a_desktop() {
-    let Some(browser) = Browser::start().await else { return };
+    let browser = Browser::start().await;
     for engine in ["raft", "paxos"] {
         let mut cluster = Cluster::start(engine, 3).await;
         let leader = cluster.leader().await;
@@ -63,3 +62,5 @@ async fn holes_and_lag_are_drawn_and_markup_stays_text(browser: &Browser) {
     assert_eq!(browser.run(script).await, json!([2, "9", 0, true]));
     browser.wait_until(FITS).await;
 }
+
+with_prerequisites!(needs_chromium, once: [the_page_shows_the_loss_of_the_leader_on_a_phone_and_on_a_desktop]);

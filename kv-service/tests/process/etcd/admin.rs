@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::{Endpoint, PATIENT, base64, has_etcdctl};
+use super::{Endpoint, PATIENT, base64};
 use crate::backup::{restore, start_restored};
 use crate::cli::run;
 use crate::harness::{Cluster, wait_for};
@@ -47,9 +47,6 @@ fn hash_at(node: Endpoint, revision: i64) -> u64 {
 }
 
 async fn etcdctl_replaces_a_member(engine: &'static str) {
-    if !has_etcdctl() {
-        return;
-    }
     let mut cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
     cluster.add_joining_node(2, 1, &["--learner"]);
     cluster.enable_etcd();
@@ -99,9 +96,6 @@ async fn invalid_administration_gets_the_errors_of_etcd(engine: &'static str) {
 }
 
 async fn etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored(engine: &'static str) {
-    if !has_etcdctl() {
-        return;
-    }
     let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
     let node = cluster.etcd(1);
     ctl(node, "endpoint hashkv");
@@ -203,10 +197,13 @@ async fn a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_withou
 }
 
 with_each_engine!(
-    etcdctl_replaces_a_member,
     invalid_administration_gets_the_errors_of_etcd,
-    etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored,
     without_space_there_is_an_alarm_and_only_growth_is_rejected,
     administration_needs_the_admin_role_and_is_audited,
     a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum,
+);
+
+with_prerequisites!(
+    needs_etcdctl,
+    each_engine: [etcdctl_replaces_a_member, etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored],
 );

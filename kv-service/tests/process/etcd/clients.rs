@@ -10,9 +10,8 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
-use super::{PATIENT, has_etcdctl};
+use super::PATIENT;
 use crate::harness::{Cluster, TIMEOUT, wait_for};
-use crate::tools::{is_installed, report_skipped, succeeds};
 
 /// Longer than the timeouts within the programs, which say more.
 const PROGRAM_TIMEOUT: Duration = TIMEOUT.saturating_mul(3);
@@ -20,22 +19,14 @@ const PROGRAM_TIMEOUT: Duration = TIMEOUT.saturating_mul(3);
 const LEADERLESS_TIME: Duration = Duration::from_millis(750);
 /// Another Python on the path does not see Debian's modules.
 const DEBIAN_PYTHON: &str = "/usr/bin/python3";
-/// The tests of Patroni use its internal class, whose methods differ between releases.
-const IMPORT_PATRONI: &str = "import patroni.dcs.etcd3, patroni.version as v; assert v.__version__ == '3.0.2'";
-const INSTALL: &str = "scripts/install-etcd-clients";
 
 fn source(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd-clients").join(name)
 }
 
-/// `None` skips the calling test.
-fn installed(name: &str) -> Option<PathBuf> {
+fn installed(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/etcd-clients").join(name);
-    path.canonicalize().inspect_err(|_| report_skipped(INSTALL)).ok()
-}
-
-pub fn has_python() -> bool {
-    is_installed("python3", &["python3", "--version"])
+    path.canonicalize().unwrap_or_else(|error| panic!("{}: {error}; run scripts/install-etcd-clients", path.display()))
 }
 
 pub fn python(interpreter: &str, script: &str) -> Command {
@@ -84,52 +75,34 @@ async fn kill_as_leader(cluster: &mut Cluster, id: u64) {
 }
 
 async fn etcdctl_works_across_a_leader_failure(engine: &'static str) {
-    if has_etcdctl() && has_python() {
-        run_across_a_leader_failure(engine, python("python3", "with_etcdctl.py")).await;
-    }
+    run_across_a_leader_failure(engine, python("python3", "with_etcdctl.py")).await;
 }
 
 async fn patroni_works_across_a_leader_failure(engine: &'static str) {
-    if !succeeds(&[DEBIAN_PYTHON, "-c", IMPORT_PATRONI]) {
-        return report_skipped(&format!("{INSTALL}, on Debian 12 (Patroni 3.0.2)"));
-    }
     run_across_a_leader_failure(engine, python(DEBIAN_PYTHON, "with_patroni.py")).await;
 }
 
 async fn etcd3gw_works_across_a_leader_failure(engine: &'static str) {
-    let Some(package) = installed("python/etcd3gw") else { return };
+    let package = installed("python/etcd3gw");
     let mut command = python("python3", "with_etcd3gw.py");
     command.env("PYTHONPATH", package.parent().unwrap());
     run_across_a_leader_failure(engine, command).await;
 }
 
 async fn etcd3_for_node_works_across_a_leader_failure(engine: &'static str) {
-    // npm writes this file last.
-    let Some(lock_file) = installed("node/node_modules/.package-lock.json") else { return };
     let mut command = Command::new("node");
-    command.arg(source("node/main.js")).env("NODE_PATH", lock_file.parent().unwrap());
+    command.arg(source("node/main.js")).env("NODE_PATH", installed("node/node_modules"));
     run_across_a_leader_failure(engine, command).await;
 }
 
 async fn etcd_client_for_rust_works_across_a_leader_failure(engine: &'static str) {
-    let Some(program) = installed("rust/debug/etcd-client-test") else { return };
+    let program = installed("rust/debug/etcd-client-test");
     run_across_a_leader_failure(engine, Command::new(program)).await;
 }
-
-with_each_engine!(
-    etcdctl_works_across_a_leader_failure,
-    patroni_works_across_a_leader_failure,
-    etcd3gw_works_across_a_leader_failure,
-    etcd3_for_node_works_across_a_leader_failure,
-    etcd_client_for_rust_works_across_a_leader_failure,
-);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes two minutes and judges latency: make test-etcd"]
 async fn etcdctl_check_perf_passes() {
-    if !has_etcdctl() {
-        return;
-    }
     for engine in ["raft", "paxos"] {
         let cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
         let others = [2, 3].map(|id| format!("--endpoints={}", cluster.etcd(id).url()));
@@ -138,3 +111,9 @@ async fn etcdctl_check_perf_passes() {
         output.lines().filter(|line| line.starts_with("PASS:")).for_each(|line| println!("{engine}: {line}"));
     }
 }
+
+with_prerequisites!(needs_etcdctl_and_python, each_engine: [etcdctl_works_across_a_leader_failure]);
+with_prerequisites!(needs_patroni, each_engine: [patroni_works_across_a_leader_failure]);
+with_prerequisites!(needs_etcd3gw, each_engine: [etcd3gw_works_across_a_leader_failure]);
+with_prerequisites!(needs_etcd3, each_engine: [etcd3_for_node_works_across_a_leader_failure]);
+with_prerequisites!(needs_etcd_client, each_engine: [etcd_client_for_rust_works_across_a_leader_failure]);

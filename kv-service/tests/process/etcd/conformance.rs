@@ -4,10 +4,10 @@ use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 
-use super::clients::{has_python, python};
+use super::clients::python;
 use super::{Endpoint, PATIENT};
 use crate::harness::{Cluster, free_port};
-use crate::tools::{Background, assert_succeeds, is_installed, report_skipped};
+use crate::tools::{Background, assert_succeeds};
 
 /// Starts etcd with one member.
 async fn start_real_etcd(directory: &Path) -> (Endpoint, Background) {
@@ -22,9 +22,6 @@ async fn start_real_etcd(directory: &Path) -> (Endpoint, Background) {
 }
 
 async fn compare_with_etcd(engine: &'static str, seeds: u64) {
-    if !(is_installed("etcd-server", &["etcd", "--version"]) && has_python()) {
-        return;
-    }
     let cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
     let follower = cluster.others(cluster.leader().await)[0];
     let (etcd, _process) = start_real_etcd(cluster.directory.path()).await;
@@ -48,9 +45,7 @@ async fn many_random_requests_get_the_answers_of_etcd() {
 
 /// `ETCD_CASES` names a directory with recorded cases and `run-cases.py`, which are not part of this repository.
 async fn recorded_cases_pass_through_each_node(engine: &'static str) {
-    let Some(directory) = std::env::var_os("ETCD_CASES") else {
-        return report_skipped("set ETCD_CASES to a directory with run-cases.py");
-    };
+    let directory = std::env::var_os("ETCD_CASES").expect("set ETCD_CASES to a directory with run-cases.py");
     for (nodes, id) in [(1, 1), (3, 1), (3, 2), (3, 3)] {
         let cluster = Cluster::start_with_etcd(engine, nodes, &PATIENT).await;
         let script = Path::new(&directory).join("run-cases.py");
@@ -65,4 +60,5 @@ async fn recorded_cases_pass_through_each_node(engine: &'static str) {
     }
 }
 
-with_each_engine!(random_requests_get_the_answers_of_etcd, recorded_cases_pass_through_each_node);
+with_prerequisites!(needs_etcd_and_python, each_engine: [random_requests_get_the_answers_of_etcd]);
+with_prerequisites!(needs_etcd_cases, each_engine: [recorded_cases_pass_through_each_node]);

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Status;
 
-use super::{Endpoint, PATIENT, base64, has_etcdctl};
+use super::{Endpoint, PATIENT, base64};
 use crate::cli::Running;
 use crate::harness::{Cluster, poll_every, wait_for};
 use crate::raw_http::ask;
@@ -144,9 +144,6 @@ async fn a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up(engi
 }
 
 async fn etcdctl_shares_locks_and_elections_with_the_services(engine: &'static str) {
-    if !has_etcdctl() {
-        return;
-    }
     let cluster = start(engine).await;
     let node = cluster.etcd(2);
     grant(node, 1, LONG_S);
@@ -199,6 +196,7 @@ with_each_engine!(
     a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api,
     a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart,
     a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up,
-    etcdctl_shares_locks_and_elections_with_the_services,
     a_user_needs_roles_on_all_keys_of_a_lease,
 );
+
+with_prerequisites!(needs_etcdctl, each_engine: [etcdctl_shares_locks_and_elections_with_the_services]);

@@ -25,7 +25,6 @@ use tonic::Status;
 
 use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::raw_http::{Answer, ask};
-use crate::tools::is_installed;
 
 /// A busy machine causes neither an election nor a timeout. A read that is lost while the nodes connect is repeated after
 /// an election timeout, so the request timeout is longer.
@@ -122,11 +121,6 @@ impl Endpoint {
         })
         .await;
     }
-}
-
-/// If etcdctl is missing, says that the calling test is skipped.
-pub fn has_etcdctl() -> bool {
-    is_installed("etcd-client", &["etcdctl", "--help"])
 }
 
 /// A key or value as the JSON gateway encodes it.

@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::{Endpoint, PATIENT, base64, has_etcdctl};
+use super::{Endpoint, PATIENT, base64};
 use crate::certificates::{cert, with_certificates};
 use crate::cli::{run, run_with_input};
 use crate::harness::{Cluster, TIMEOUT, free_port};
@@ -85,9 +85,6 @@ fn statuses_on_one_connection(endpoint: Endpoint, tokens: &[Option<&str>]) -> Ve
 }
 
 async fn etcdctl_works_over_tls_with_a_certificate_or_a_password(engine: &'static str) {
-    if !has_etcdctl() {
-        return;
-    }
     let (mut cluster, endpoint) = (with_certificates(engine, 1), Endpoint { port: free_port() });
     cluster.node(1).environment.push(("QUORATE_ETCD", format!("0.0.0.0:{}", endpoint.port).into()));
     cluster.start_all().await;
@@ -116,10 +113,7 @@ async fn etcdctl_works_over_tls_with_a_certificate_or_a_password(engine: &'stati
     assert_fails(password, "role add r", "use 'kv-service user grant'");
 }
 
-with_each_engine!(
-    a_login_counts_on_every_node_until_the_password_or_the_user_changes,
-    etcdctl_works_over_tls_with_a_certificate_or_a_password,
-);
+with_each_engine!(a_login_counts_on_every_node_until_the_password_or_the_user_changes);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn web_pages_and_large_requests_are_rejected_and_all_calls_are_counted() {
@@ -177,3 +171,5 @@ async fn a_port_in_use_is_reported_before_the_data_directory_is_made() {
     assert!(cluster.log_of(1).contains("choose another with --etcd"));
     assert!(!cluster.data_dir(1).exists());
 }
+
+with_prerequisites!(needs_etcdctl, each_engine: [etcdctl_works_over_tls_with_a_certificate_or_a_password]);
