@@ -101,7 +101,9 @@ async fn a_membership_change_on_slow_disks_causes_no_election(engine: &'static s
     cluster.output_of(&format!("members demote {}", cluster.others(leader)[0]));
     client.put("k", "after").await.unwrap();
     for id in cluster.running() {
-        assert_eq!(cluster.wait_until_up(id).await.ballot, before, "the ballot of node {id}");
+        // Not the whole ballot: a Raft node that lost the first election keeps its own vote for that term.
+        let status = cluster.wait_until_up(id).await;
+        assert_eq!((status.ballot.round, status.leader_id), (before.round, Some(leader)), "node {id}");
     }
 }
 
