@@ -10,9 +10,8 @@
 
 use bincode::{Decode, Encode};
 
-use crate::engine::LogId;
 use crate::entries::Entries;
-use crate::ids::{Ballot, LogIndex};
+use crate::ids::{Ballot, LogId, LogIndex};
 
 /// Maps indexes to ballots. Stores maximal ranges of equal ballots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

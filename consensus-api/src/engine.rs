@@ -27,15 +27,15 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 
 use crate::entry::{Data, SharedEntry};
+use crate::error::EngineError;
 pub use crate::hard_state::{decode_ballot, encode_ballot};
-use crate::ids::{Ballot, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
+use crate::ids::{Ballot, EngineName, Era, LogId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 use crate::limits::Limits;
 use crate::log_store::{RecoveredLog, Write};
 use crate::membership::{AppliedMembership, Membership};
 use crate::options::{EngineOption, EngineOptions};
 use crate::read_mode::ReadMode;
 use crate::record::Record;
-use crate::store::REPLACE_NODE;
 use crate::time::{LogTime, MonoTime};
 use crate::timing::Timing;
 use crate::transport::Lane;
@@ -126,15 +126,6 @@ impl EngineConfig {
         let is_known = |store| members.members.get(&self.node).is_none_or(|member| member.store == store);
         members.is_voter(self.node) && self.store.is_none_or(is_known)
     }
-}
-
-/// The index and ballot of an entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
-pub struct LogId {
-    /// The entry's position in the log.
-    pub index: LogIndex,
-    /// The ballot under which the entry was accepted.
-    pub ballot: Ballot,
 }
 
 /// The state that a node reads from its storage when it starts.
@@ -523,32 +514,4 @@ pub struct EngineStatus {
     pub is_changing: bool,
     /// The last index that each peer is known to hold. Only a leader tracks this.
     pub progress: BTreeMap<NodeId, LogIndex>,
-}
-
-/// The reason why an engine cannot start.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum EngineError {
-    /// The engine cannot have written this hard state.
-    #[error("invalid hard state: {reason}; {}", REPLACE_NODE)]
-    HardState {
-        /// What is wrong with the hard state.
-        reason: String,
-    },
-    /// The log is inconsistent with the hard state or with itself.
-    #[error("the log is damaged: {reason}; {}", REPLACE_NODE)]
-    Log {
-        /// A description of the inconsistency.
-        reason: String,
-    },
-    /// The log has switched engines, so a single protocol would mistake the other protocol's entries for its own.
-    #[error("this log has switched its engine; start it with the `Switchable` pair of protocols that wrote it")]
-    Switched,
-    /// A fixed write quorum is configured, but the engine lacks [`Engine::FLEXIBLE_QUORUMS`].
-    #[error("engine {engine} supports only majorities, but the write quorum is {found}; choose another engine")]
-    WriteQuorum {
-        /// The engine that supports only majorities.
-        engine: EngineName,
-        /// The configured write quorum.
-        found: WriteQuorum,
-    },
 }

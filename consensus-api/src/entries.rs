@@ -9,9 +9,18 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
 use crate::entry::SharedEntry;
 use crate::ids::LogIndex;
 use crate::record::{Record, records};
+
+/// The maximum number of records to preallocate. The decoder knows only the number of entries, which may be far higher
+/// than the number of records.
+const RECORDS_RESERVED_MAX: usize = 256;
 
 /// An immutable list of entries in order of index. A clone copies no entry, so a write and the messages to all peers
 /// share one list. Two lists are equal if they have the same entries, however these are divided into records.
@@ -135,6 +144,32 @@ impl<'a> IntoIterator for &'a Entries {
         self.iter()
     }
 }
+
+impl Encode for Entries {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        (self.len() as u64).encode(encoder)?;
+        self.records().try_for_each(|record| record.encode(encoder))
+    }
+}
+
+impl<C> Decode<C> for Entries {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Entries, DecodeError> {
+        let count = usize::decode(decoder)?;
+        // Checks the limit before it allocates.
+        decoder.claim_container_read::<Record>(count)?;
+        let (mut records, mut missing) = (Vec::with_capacity(count.min(RECORDS_RESERVED_MAX)), count);
+        while missing > 0 {
+            let record = Record::decode(decoder)?;
+            missing = missing
+                .checked_sub(record.count())
+                .ok_or(DecodeError::Other("a run of no-ops exceeds the number of entries"))?;
+            records.push(record);
+        }
+        Ok(Entries::from_records(records))
+    }
+}
+
+bincode::impl_borrow_decode!(Entries);
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::engine::EngineError;
+use crate::error::EngineError;
 use crate::ids::{Ballot, NodeId};
 
 /// The state that a node must store durably before it responds.

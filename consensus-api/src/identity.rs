@@ -6,7 +6,7 @@
 use bincode::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
-use crate::ids::{ClusterId, EngineName, NodeId, StoreId};
+use crate::ids::{ClusterId, EngineName, NodeId, StoreId, first_half};
 use crate::membership::Member;
 use crate::options::AgreedOptions;
 use crate::snapshot::SnapshotId;
@@ -82,10 +82,6 @@ impl InitialCluster {
         }
         ClusterId(first_half(&hash.finalize().into()))
     }
-}
-
-pub(crate) fn first_half(hash: &[u8; 32]) -> u128 {
-    hash[..16].iter().fold(0, |number, byte| number << 8 | u128::from(*byte))
 }
 
 /// A store's identity.

@@ -191,6 +191,15 @@ impl fmt::Display for Ballot {
     }
 }
 
+/// The index and ballot of an entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct LogId {
+    /// The entry's position in the log.
+    pub index: LogIndex,
+    /// The ballot under which the entry was accepted.
+    pub ballot: Ballot,
+}
+
 /// Identifies a client's request forever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct RequestId {
@@ -206,4 +215,9 @@ impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}/{}", self.origin, self.boot, self.sequence)
     }
+}
+
+/// Returns the first 128 bits of a hash, for use as an id.
+pub(crate) fn first_half(hash: &[u8; 32]) -> u128 {
+    hash[..16].iter().fold(0, |number, byte| number << 8 | u128::from(*byte))
 }

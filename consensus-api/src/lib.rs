@@ -38,6 +38,7 @@ pub mod codec;
 pub mod engine;
 pub mod entries;
 pub mod entry;
+mod error;
 pub mod hard_state;
 pub mod identity;
 pub mod ids;
@@ -62,14 +63,15 @@ pub mod transport;
 pub mod write_quorum;
 
 pub use engine::{
-    Effects, Engine, EngineConfig, EngineError, EngineStatus, Input, LogId, LogRead, Outgoing, ReadReady, Recovered,
-    Rejected, Rejection, Role, RoleChange, SendSnapshot,
+    Effects, Engine, EngineConfig, EngineStatus, Input, LogRead, Outgoing, ReadReady, Recovered, Rejected, Rejection,
+    Role, RoleChange, SendSnapshot,
 };
 pub use entries::Entries;
 pub use entry::{Data, Entry, Payload, SharedEntry};
+pub use error::EngineError;
 pub use hard_state::HardState;
 pub use identity::{InitialCluster, StoreIdent, StoreOwner};
-pub use ids::{Ballot, ClusterId, EngineName, Era, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
+pub use ids::{Ballot, ClusterId, EngineName, Era, LogId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use limits::Limits;
 pub use log_store::{LogStore, RecoveredLog, Write};
 pub use membership::{AppliedMembership, Member, Membership};

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::ballot_index::BallotIndex;
-use crate::engine::LogId;
 use crate::entries::Entries;
 use crate::entry::{Entry, Payload, SharedEntry};
-use crate::ids::{LogIndex, WriteId};
+use crate::ids::{LogId, LogIndex, WriteId};
 use crate::membership::Membership;
 
 /// An atomic change: either all of it becomes durable, or none of it.

@@ -19,11 +19,10 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::engine::{
-    EngineConfig, EngineError, EngineStatus, LogId, LogRead, Outgoing, Recovered, Rejection, Role, SendSnapshot,
-};
+use crate::engine::{EngineConfig, EngineStatus, LogRead, Outgoing, Recovered, Rejection, Role, SendSnapshot};
 use crate::entry::{Payload, SharedEntry};
-use crate::ids::{Ballot, EngineName, Era, LogIndex, LogReadId, NodeId, WriteId};
+use crate::error::EngineError;
+use crate::ids::{Ballot, EngineName, Era, LogId, LogIndex, LogReadId, NodeId, WriteId};
 use crate::log_store::Write;
 use crate::membership::{AppliedMembership, Membership};
 use crate::options::EngineOption;

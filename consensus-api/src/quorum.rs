@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::ids::NodeId;
 use crate::write_quorum::WriteQuorum;
+pub use crate::write_quorum::majority;
 
 /// The quorums of a configuration: of one set of voters, or of two during a change. They are majorities unless
 /// [`for_writes`](Self::for_writes) or a similar method sets another size.
@@ -108,12 +109,6 @@ impl<'a> Quorums<'a> {
             VoteResult::Lost
         }
     }
-}
-
-/// Returns the size of the smallest majority of `voters`. The result is one for zero voters, so that an empty set never
-/// decides.
-pub fn majority(voters: usize) -> usize {
-    voters / 2 + 1
 }
 
 /// The responses to a pre-vote, a vote or a Prepare. Only a voter's first response counts.

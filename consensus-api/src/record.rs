@@ -17,15 +17,11 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
-use crate::entries::Entries;
 use crate::entry::{Entry, Payload, SharedEntry};
 use crate::ids::LogIndex;
 
 /// The maximum number of entries in a record. A longer run of no-ops takes several records.
 pub const RECORD_ENTRIES_MAX: usize = 4096;
-/// The maximum number of records to preallocate. The decoder knows only the number of entries, which may be far higher
-/// than the number of records.
-const RECORDS_RESERVED_MAX: usize = 256;
 
 /// An entry, or consecutive no-ops with the same ballot and log time.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -165,38 +161,13 @@ impl<C> Decode<C> for Record {
     }
 }
 
-impl Encode for Entries {
-    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        (self.len() as u64).encode(encoder)?;
-        self.records().try_for_each(|record| record.encode(encoder))
-    }
-}
-
-impl<C> Decode<C> for Entries {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Entries, DecodeError> {
-        let count = usize::decode(decoder)?;
-        // Checks the limit before it allocates.
-        decoder.claim_container_read::<Record>(count)?;
-        let (mut records, mut missing) = (Vec::with_capacity(count.min(RECORDS_RESERVED_MAX)), count);
-        while missing > 0 {
-            let record = Record::decode(decoder)?;
-            missing = missing
-                .checked_sub(record.count())
-                .ok_or(DecodeError::Other("a run of no-ops exceeds the number of entries"))?;
-            records.push(record);
-        }
-        Ok(Entries::from_records(records))
-    }
-}
-
-bincode::impl_borrow_decode!(Entries);
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::expect_used, clippy::unwrap_used)]
 
     use super::*;
     use crate::codec::{self, CodecError};
+    use crate::entries::Entries;
     use crate::ids::{Ballot, NodeId};
     use crate::time::LogTime;
 

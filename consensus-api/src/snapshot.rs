@@ -15,8 +15,7 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use crate::codec::{self, CodecError};
-use crate::engine::LogId;
-use crate::identity::first_half;
+use crate::ids::{LogId, first_half};
 use crate::membership::Membership;
 use crate::time::LogTime;
 

@@ -6,9 +6,8 @@ use bytes::Bytes;
 use twox_hash::XxHash3_64;
 
 use crate::codec;
-use crate::engine::LogId;
 use crate::entry::{Entry, Payload, SharedEntry};
-use crate::ids::{LogIndex, RequestId};
+use crate::ids::{LogId, LogIndex, RequestId};
 use crate::membership::{AppliedMembership, Membership, VOID_REPLY};
 use crate::record::Record;
 use crate::time::LogTime;

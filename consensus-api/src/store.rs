@@ -11,6 +11,7 @@ use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::ballot_index::BallotIndex;
+pub use crate::error::REPLACE_NODE;
 use crate::identity::{InitialCluster, StoreIdent};
 use crate::ids::{Ballot, ClusterId, LogIndex};
 use crate::log_store::{LogStore, Write};
@@ -55,11 +56,6 @@ pub trait Store: Send + Sync + 'static {
 
 /// Reads the applied state from the tables. The state machine provides this function, since only it knows their format.
 pub type ReadApplied<E> = fn(&dyn TableRead<Error = E>) -> Result<AppliedState, Box<dyn Error + Send + Sync>>;
-
-/// The remedy for a store that is damaged, has lost durable data or went back in time. A restored backup would lack
-/// recent votes and promises, and could lead to two leaders.
-pub const REPLACE_NODE: &str = "remove this node from the cluster, then join under a new id with a blank store; \
-                                do not restore a backup, which lacks recent promises";
 
 /// Statistics of a store since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

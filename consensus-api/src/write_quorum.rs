@@ -18,7 +18,11 @@ use std::num::NonZeroU8;
 
 use bincode::{Decode, Encode};
 
-use crate::quorum::majority;
+/// Returns the size of the smallest majority of `voters`. The result is one for zero voters, so that an empty set never
+/// decides.
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
 
 /// How many voters must hold an entry before it is committed. The size of an election quorum follows from it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]

@@ -1,0 +1,38 @@
+//! The errors that prevent an engine from starting, and the remedy for a damaged store.
+
+use crate::ids::EngineName;
+use crate::write_quorum::WriteQuorum;
+
+/// The remedy for a store that is damaged, has lost durable data or went back in time. A restored backup would lack
+/// recent votes and promises, and could lead to two leaders.
+pub const REPLACE_NODE: &str = "remove this node from the cluster, then join under a new id with a blank store; \
+                                do not restore a backup, which lacks recent promises";
+
+/// The reason why an engine cannot start.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum EngineError {
+    /// The engine cannot have written this hard state.
+    #[error("invalid hard state: {reason}; {}", REPLACE_NODE)]
+    HardState {
+        /// What is wrong with the hard state.
+        reason: String,
+    },
+    /// The log is inconsistent with the hard state or with itself.
+    #[error("the log is damaged: {reason}; {}", REPLACE_NODE)]
+    Log {
+        /// A description of the inconsistency.
+        reason: String,
+    },
+    /// The log has switched engines, so a single protocol would mistake the other protocol's entries for its own.
+    #[error("this log has switched its engine; start it with the `Switchable` pair of protocols that wrote it")]
+    Switched,
+    /// A fixed write quorum is configured, but the engine lacks
+    /// [`Engine::FLEXIBLE_QUORUMS`](crate::Engine::FLEXIBLE_QUORUMS).
+    #[error("engine {engine} supports only majorities, but the write quorum is {found}; choose another engine")]
+    WriteQuorum {
+        /// The engine that supports only majorities.
+        engine: EngineName,
+        /// The configured write quorum.
+        found: WriteQuorum,
+    },
+}
