@@ -25,27 +25,17 @@
 
 use std::collections::BTreeMap;
 
-use bincode::{Decode, Encode};
 use consensus_api::entry::size_bytes;
 use consensus_api::{Entries, Limits, LogIndex, MonoTime, NodeId, SharedEntry};
 use engine_core::inflights::AskTimer;
 
 use crate::MultiPaxosProtocol;
-use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message};
+use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message, Wanted};
 use crate::role::RoleState;
 
 /// A source is silent if it has not replied to a read query for this many heartbeat intervals. Reports overtake pages,
 /// so a slow link does not make a source silent.
 const SILENT_INTERVALS: u32 = 2;
-
-/// The kind of values that a node requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
-pub enum Wanted {
-    /// Only values that the source knows to be chosen.
-    Chosen,
-    /// Any values that the source has accepted.
-    Accepted,
-}
 
 /// The values that this node is fetching.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -25,9 +25,9 @@ use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, VoteResult, Votes};
 
 use crate::MultiPaxosProtocol;
 use crate::message::{LearnRequest, Message, Nack, PreVote, PreVoteReply, Prepare, Wanted};
-use crate::prepare_phase::{Candidate, PROMISE_VALUE_BYTES_MAX};
+use crate::prepare_phase::PROMISE_VALUE_BYTES_MAX;
 use crate::promises::PromiseSet;
-use crate::role::{Leader, RoleState};
+use crate::role::{Candidate, Leader, RoleState};
 
 impl MultiPaxosProtocol {
     /// Steps down, or suspends the leadership, if no quorum has replied for an election timeout. Called before an input

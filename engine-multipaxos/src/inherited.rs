@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use consensus_api::{Ballot, LogIndex, NodeId, SharedEntry};
 
 use crate::MultiPaxosProtocol;
-use crate::catch_up::Wanted;
 use crate::log_reads::ReadPurpose;
+use crate::message::Wanted;
 use crate::promises::Report;
 
 /// Whether the nodes that satisfy a predicate are an election quorum for the slots in question.

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use consensus_api::{Entries, LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
 
 use crate::MultiPaxosProtocol;
-use crate::catch_up::{Wanted, pages_max};
-use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message};
+use crate::catch_up::pages_max;
+use crate::message::{LearnQuery, LearnReport, LearnRequest, Learned, Message, Wanted};
 
 /// The pending reads from the log store. There are at most [`pages_max`] for each peer, and one for this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -32,8 +32,6 @@ use consensus_api::ballot_index::BallotRange;
 use consensus_api::{Ballot, Entries, Lane, LogId, LogIndex};
 use engine_core::leader_transfer::TimeoutNow;
 
-pub use crate::catch_up::Wanted;
-
 /// A message between two Multi-Paxos nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Message {
@@ -241,6 +239,15 @@ pub struct Nack {
     pub ballot: Ballot,
     /// The ballot that the sender has promised.
     pub promised: Ballot,
+}
+
+/// The kind of values that a node requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub enum Wanted {
+    /// Only values that the source knows to be chosen.
+    Chosen,
+    /// Any values that the source has accepted.
+    Accepted,
 }
 
 /// Requests the values of a range of slots. It belongs to no ballot, and gets one [`Learned`] in reply.

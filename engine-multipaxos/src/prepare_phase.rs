@@ -23,7 +23,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::{Ballot, Entries, LogIndex, LogTime, MonoTime, NodeId, Payload, SharedEntry};
+use consensus_api::{Entries, LogIndex, LogTime, NodeId, Payload, SharedEntry};
 use engine_core::commit_notice::CommitNotice;
 use engine_core::detector::QuorumActivity;
 use engine_core::lease::Lease;
@@ -32,9 +32,7 @@ use engine_core::reads::ReadQueue;
 use crate::MultiPaxosProtocol;
 use crate::message::{Message, Prepare, Promise};
 use crate::open_slots::OpenSlots;
-use crate::promises::PromiseSet;
-use crate::queued_proposals::QueuedProposals;
-use crate::role::{Leader, RoleState};
+use crate::role::{Leader, QueuedProposals, RoleState};
 
 /// The maximum size in bytes of the values in a promise, and also of its ranges. On a link of 10 Mbit/s each takes 26
 /// ms.
@@ -42,17 +40,6 @@ pub(crate) const PROMISE_VALUE_BYTES_MAX: usize = 32 << 10;
 
 /// The number of bytes that one range counts towards the size of a promise.
 const RANGE_BYTES: usize = 64;
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Candidate {
-    pub(crate) promises: PromiseSet,
-    /// When to repeat the requests that have had no reply.
-    pub(crate) resend_at: MonoTime,
-    /// Whether an operator or the previous leader has requested this election.
-    pub(crate) forced: bool,
-    /// The ballot of the leader that transfers its leadership to this node.
-    pub(crate) transferred_from: Option<Ballot>,
-}
 
 impl MultiPaxosProtocol {
     /// Requests the next page of every incomplete promise, unless that was requested recently.

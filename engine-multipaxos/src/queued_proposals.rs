@@ -4,25 +4,10 @@
 //! values again, or while a membership change fills the window. That is not overload, so the command waits instead of
 //! being rejected. If the leader steps down first, the command is lost like an entry that no other node has received.
 
-use std::collections::VecDeque;
-
 use consensus_api::{LogTime, Payload, Protocol, Rejection};
 
 use crate::MultiPaxosProtocol;
 use crate::role::RoleState;
-
-/// A queue of commands that wait for a slot. The limits on uncommitted entries bound its size.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct QueuedProposals {
-    proposals: VecDeque<(Payload, LogTime)>,
-    bytes: usize,
-}
-
-impl QueuedProposals {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.proposals.is_empty()
-    }
-}
 
 /// Returns the size of a command. Other payloads do not wait, because the checks before them would be outdated.
 fn command_bytes(payload: &Payload) -> Option<usize> {

@@ -16,11 +16,11 @@
 //! A learner is a follower without a vote. It never campaigns, but without a leader it asks the voters which values are
 //! chosen.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use consensus_api::ballot_index::BallotRange;
-use consensus_api::{Ballot, HardState, LogIndex, MonoTime, NodeId, Timing, Votes, WriteId};
+use consensus_api::{Ballot, HardState, LogIndex, LogTime, MonoTime, NodeId, Payload, Timing, Votes, WriteId};
 use engine_core::commit_notice::CommitNotice;
 use engine_core::detector::QuorumActivity;
 use engine_core::inflights::InFlight;
@@ -30,9 +30,7 @@ use engine_core::reads::ReadQueue;
 
 use crate::MultiPaxosProtocol;
 use crate::open_slots::OpenSlots;
-use crate::prepare_phase::Candidate;
 use crate::promises::PromiseSet;
-use crate::queued_proposals::QueuedProposals;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RoleState {
@@ -47,6 +45,17 @@ pub(crate) enum RoleState {
     },
     Candidate(Box<Candidate>),
     Leader(Box<Leader>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Candidate {
+    pub(crate) promises: PromiseSet,
+    /// When to repeat the requests that have had no reply.
+    pub(crate) resend_at: MonoTime,
+    /// Whether an operator or the previous leader has requested this election.
+    pub(crate) forced: bool,
+    /// The ballot of the leader that transfers its leadership to this node.
+    pub(crate) transferred_from: Option<Ballot>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -72,6 +81,19 @@ pub(crate) struct Leader {
     /// The version of the latest configuration that has promised with a quorum.
     pub(crate) prepared_config: u64,
     pub(crate) transfer: Option<Transfer>,
+}
+
+/// A queue of commands that wait for a slot. The limits on uncommitted entries bound its size.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct QueuedProposals {
+    pub(crate) proposals: VecDeque<(Payload, LogTime)>,
+    pub(crate) bytes: usize,
+}
+
+impl QueuedProposals {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.proposals.is_empty()
+    }
 }
 
 /// What a leader knows of one peer.

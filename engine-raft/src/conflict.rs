@@ -9,31 +9,13 @@
 //!                                  yes: everything from 6 on follows
 //! ```
 
-use std::collections::BTreeMap;
-
-use consensus_api::{Ballot, LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
+use consensus_api::{LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
 
 use crate::RaftProtocol;
 use crate::log::Log;
 use crate::message::Conflict;
 use crate::replication::Sender;
 use crate::role::{Phase, Progress};
-
-/// The pending reads from the log store, each with the peer that needs the entries and the ballot of the request. There
-/// is at most one read per peer and leadership.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct LogReads {
-    last: LogReadId,
-    pending: BTreeMap<LogReadId, (NodeId, Ballot)>,
-}
-
-impl LogReads {
-    /// Returns an unused id for a read from the log store.
-    pub(crate) fn next_id(&mut self) -> LogReadId {
-        self.last = LogReadId(self.last.0 + 1);
-        self.last
-    }
-}
 
 impl Progress {
     /// Handles a reply that the peer has kept an append that arrived after a gap. If the entries in the gap are in

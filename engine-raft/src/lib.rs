@@ -54,6 +54,7 @@
 //! follower.rs       the follower: accepts entries, acknowledges them
 //! early_appends.rs  appends that wait for a gap to close
 //! conflict.rs       finds where two logs differ
+//! log_reads.rs      the pending reads of entries that have left the cache
 //! reads.rs          ReadIndex and leases
 //! quorum_reads.rs   reads without the leader
 //! catch_up.rs       fetches committed entries from any peer, for such reads
@@ -72,6 +73,7 @@ mod early_appends;
 mod election;
 mod follower;
 mod log;
+mod log_reads;
 mod membership;
 pub mod message;
 pub mod options;
@@ -96,8 +98,8 @@ use engine_core::lease::LeaseGrant;
 use engine_core::quorum_reads::QuorumReads;
 
 use crate::catch_up::CatchUp;
-use crate::conflict::LogReads;
 use crate::log::Log;
+use crate::log_reads::LogReads;
 pub use crate::message::Message;
 use crate::options::Options;
 use crate::role::{FollowerState, RoleState};

@@ -55,34 +55,11 @@ use consensus_api::{
 use engine_core::detector::QuorumActivity;
 
 use crate::RaftProtocol;
-use crate::role::{Leader, Phase, Progress, RoleState};
+use crate::role::{Leader, Phase, Progress, RemovedPeer, RoleState};
 
 /// A removed peer is dropped this many election timeouts after its removal is committed, or earlier if it confirms the
 /// removal.
 const REMOVED_PEER_TIMEOUTS: u32 = 2;
-
-/// A peer that is no longer a member.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct RemovedPeer {
-    member: Member,
-    /// The entry that removed it.
-    since: LogIndex,
-    /// Set once that entry is committed. Holds the time at which to drop the peer, and the first read round whose
-    /// heartbeats carry the commit.
-    notified: Option<(MonoTime, u64)>,
-    /// The last read round to which the peer has replied.
-    answered_round: u64,
-}
-
-impl RemovedPeer {
-    fn new(member: &Member, since: LogIndex) -> RemovedPeer {
-        RemovedPeer { member: member.clone(), since, notified: None, answered_round: 0 }
-    }
-
-    pub(crate) fn record_answer(&mut self, round: u64) {
-        self.answered_round = self.answered_round.max(round);
-    }
-}
 
 impl RaftProtocol {
     /// Returns whether this node may campaign: it is a voter in the configuration in force, or in a configuration to

@@ -20,8 +20,8 @@ use engine_core::quorum_reads::QuorumReads;
 
 use crate::RaftProtocol;
 use crate::catch_up::CatchUp;
-use crate::conflict::LogReads;
 use crate::log::Log;
+use crate::log_reads::LogReads;
 use crate::options::Options;
 use crate::role::{FollowerState, RoleState};
 

@@ -28,8 +28,8 @@ use consensus_api::{
 };
 
 use crate::RaftProtocol;
-use crate::conflict::LogReads;
 use crate::log::Log;
+use crate::log_reads::LogReads;
 use crate::message::{Append, AppendOutcome, AppendReply, Heartbeat, HeartbeatReply, Message};
 use crate::role::{Leader, Phase, Progress, RoleState};
 

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::{Ballot, HardState, Limits, LogIndex, LogReadId, MonoTime, NodeId, Timing, Votes, WriteId};
+use consensus_api::{Ballot, HardState, Limits, LogIndex, LogReadId, Member, MonoTime, NodeId, Timing, Votes, WriteId};
 use engine_core::commit_notice::CommitNotice;
 use engine_core::detector::QuorumActivity;
 use engine_core::inflights::InFlight;
@@ -28,7 +28,6 @@ use engine_core::reads::ReadQueue;
 
 use crate::RaftProtocol;
 use crate::early_appends::EarlyAppends;
-use crate::membership::RemovedPeer;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RoleState {
@@ -103,6 +102,29 @@ pub(crate) struct Progress {
     pub(crate) pending_read: Option<LogReadId>,
     /// Set when the peer is no longer a member.
     pub(crate) removed: Option<RemovedPeer>,
+}
+
+/// A peer that is no longer a member.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RemovedPeer {
+    pub(crate) member: Member,
+    /// The entry that removed it.
+    pub(crate) since: LogIndex,
+    /// Set once that entry is committed. Holds the time at which to drop the peer, and the first read round whose
+    /// heartbeats carry the commit.
+    pub(crate) notified: Option<(MonoTime, u64)>,
+    /// The last read round to which the peer has replied.
+    pub(crate) answered_round: u64,
+}
+
+impl RemovedPeer {
+    pub(crate) fn new(member: &Member, since: LogIndex) -> RemovedPeer {
+        RemovedPeer { member: member.clone(), since, notified: None, answered_round: 0 }
+    }
+
+    pub(crate) fn record_answer(&mut self, round: u64) {
+        self.answered_round = self.answered_round.max(round);
+    }
 }
 
 /// How entries are sent to one peer.
