@@ -21,10 +21,10 @@ use bincode::{Decode, Encode};
 use consensus_api::{LogId, SnapshotFile};
 use rocksdb::DB;
 
-use crate::compaction::{Background, FileSizes};
 use crate::database::open_error;
 use crate::directory;
 use crate::error::StorageError;
+use crate::file_sizes::{Background, FileSizes};
 use crate::files;
 use crate::manifest_repair;
 use crate::record::{decode, encode};

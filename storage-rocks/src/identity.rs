@@ -6,10 +6,9 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use consensus_api::{Data, StoreId, StoreIdent, StoreOwner, codec};
+use consensus_api::{Data, NodeId, StoreId, StoreIdent, StoreOwner, codec};
 
 use crate::error::StorageError;
-use crate::new_cluster::is_between_clusters;
 use crate::record::decode;
 
 /// The data format that this build reads and writes. It covers everything in the directory, including the state
@@ -21,6 +20,12 @@ pub(crate) const KNOWN_FEATURES: u8 = 0b11;
 
 fn format_at(features: u8) -> u32 {
     FORMAT + 100 * u32::from(features)
+}
+
+/// Returns whether a move to a new cluster has begun but not finished. To continue the move, open the store as
+/// `ident.owner`.
+pub fn is_between_clusters(ident: &StoreIdent) -> bool {
+    ident.owner.node == NodeId::NONE
 }
 
 /// Checks that the directory belongs to this node and engine.
@@ -92,7 +97,7 @@ mod tests {
             };
             let before = files();
 
-            let owner = StoreOwner::new(consensus_api::NodeId(1), consensus_api::EngineName::new("any"));
+            let owner = StoreOwner::new(NodeId(1), consensus_api::EngineName::new("any"));
             let memory_bytes = MEMORY_BYTES_DEFAULT;
             let options = StoreOptions { sync: true, tables: &[], applied: |_| Ok(Default::default()), memory_bytes };
             let error = RocksStore::open(root.path(), owner, options).err().unwrap();

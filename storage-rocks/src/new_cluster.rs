@@ -11,16 +11,10 @@ use consensus_api::{Ballot, InitialCluster, LogId, LogIndex, NodeId, SnapshotSto
 use crate::database::Durability;
 use crate::error::StorageError;
 use crate::files;
-use crate::identity;
+use crate::identity::{self, is_between_clusters};
 use crate::record::{BASE_KEY, HARD_STATE_KEY, IDENT_KEY};
 use crate::snapshots;
 use crate::store::RocksStore;
-
-/// Returns whether a move to a new cluster has begun but not finished. To continue the move, open the store as
-/// `ident.owner`.
-pub fn is_between_clusters(ident: &StoreIdent) -> bool {
-    ident.owner.node == NodeId::NONE
-}
 
 impl RocksStore {
     /// Durably leaves the current cluster for `initial`. No node can open the store until

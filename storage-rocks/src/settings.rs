@@ -9,7 +9,7 @@
 use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, Options};
 use rustix::process::{Resource, getrlimit};
 
-use crate::compaction::Background;
+use crate::file_sizes::Background;
 
 /// The column family of the log's entries. It is separate from the marks because every batch overwrites the marks: all
 /// files would overlap, and each compaction would rewrite the whole log.

@@ -4,10 +4,10 @@ use std::sync::{MutexGuard, PoisonError};
 
 use consensus_api::{LogStore, Store};
 
-use crate::compaction::FileSizes;
 use crate::database::check_background;
 use crate::directory;
 use crate::error::StorageError;
+use crate::file_sizes::FileSizes;
 use crate::files;
 use crate::record::key_after;
 use crate::reserve::Reserve;
