@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use crate::address_limit::{AddressLimit, LimitReached, Permit};
 use crate::cert_name::CertificateName;
-use crate::context::Context;
+use crate::config::TransportLimits;
 use crate::endpoint;
 use crate::lock::lock;
 use crate::tls::PEER_ALPN;
@@ -70,7 +70,8 @@ impl ClientListener {
     /// Passes the connection to the service, or closes it and returns the reason.
     pub(crate) fn accept(
         &self,
-        context: &Context,
+        cluster_name: &str,
+        limits: &TransportLimits,
         connection: &Connection,
         certificate: Option<Result<CertificateName, String>>,
     ) -> Result<(), String> {
@@ -78,13 +79,13 @@ impl ClientListener {
             connection.close(VarInt::from_u32(code as u32), reason.as_bytes());
             Err(reason)
         };
-        let ours = &context.cluster_name;
         let name = match certificate {
             None => None,
-            Some(Ok(name)) if name.cluster() == ours => Some(name),
+            Some(Ok(name)) if name.cluster() == cluster_name => Some(name),
             Some(Ok(name)) => {
-                let reason =
-                    format!("the certificate of {name} does not belong to cluster \"{ours}\"; use one of that cluster");
+                let reason = format!(
+                    "the certificate of {name} does not belong to cluster \"{cluster_name}\"; use one of that cluster"
+                );
                 return reject(ClientCloseCode::OtherCluster, reason);
             }
             Some(Err(reason)) => {
@@ -102,8 +103,8 @@ impl ClientListener {
         if let Some(evicted) = evicted {
             evicted.close(VarInt::from_u32(ClientCloseCode::Full as u32), LimitReached::Address.to_string().as_bytes());
         }
-        endpoint::apply_client_limits(connection, &context.limits);
-        let window_bytes = context.limits.client_window_bytes;
+        endpoint::apply_client_limits(connection, limits);
+        let window_bytes = limits.client_window_bytes;
         let accepted = ClientConnection { connection: connection.clone(), name, window_bytes, _permit: permit };
         match lock(&self.service).as_ref().map(|service| service.try_send(accepted)) {
             Some(Ok(())) => Ok(()),

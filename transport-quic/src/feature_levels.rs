@@ -6,7 +6,7 @@ use bincode::enc::{Encode, Encoder};
 use bincode::error::{DecodeError, EncodeError};
 
 use crate::frame::PROTOCOL_VERSION;
-use crate::handshake::HandshakeRejection;
+use crate::handshake_rejection::HandshakeRejection;
 
 /// The highest feature level that this build supports. The service defines what each level contains.
 pub const FEATURE_LEVEL: u8 = 2;

@@ -18,12 +18,14 @@ use tracing::debug;
 use crate::address_limit::AddressLimit;
 use crate::cert_name::{CertificateName, CertificateRole};
 use crate::clients;
-use crate::context::SharedContext;
 use crate::endpoint;
 use crate::frame::{FrameError, FrameReader};
-use crate::handshake::{self, HandshakeRejection, Hello};
+use crate::handshake;
+use crate::handshake_rejection::HandshakeRejection;
+use crate::hello::Hello;
 use crate::link::{CLOSE_BAD_FRAME, CLOSE_DONE, Link, LinkError, close_rejected, rejection_of};
 use crate::lock::write;
+use crate::peers::context::SharedContext;
 use crate::rejections::{Rejection, RejectionCause};
 
 /// The maximum number of incoming connections that belong to peers or are not authenticated yet.
@@ -82,7 +84,7 @@ async fn serve(context: SharedContext, incoming: Incoming) {
         return serve_peer(&context, connection).await;
     }
     let certificate = has_certificate.then(|| certificate_of(&connection));
-    if let Err(reason) = context.clients.accept(&context, &connection, certificate) {
+    if let Err(reason) = context.clients.accept(&context.cluster_name, &context.limits, &connection, certificate) {
         debug!(%from, %reason, "client not accepted");
     }
 }

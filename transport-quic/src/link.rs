@@ -6,7 +6,8 @@ use consensus_api::codec;
 use quinn::{ApplicationClose, Connection, ConnectionError, TransportErrorCode, VarInt};
 
 use crate::frame::FrameError;
-use crate::handshake::{HandshakeRejection, Hello};
+use crate::handshake_rejection::HandshakeRejection;
+use crate::hello::Hello;
 use crate::rejections::{Rejection, RejectionCause};
 
 /// This side stops or no longer uses the connection.

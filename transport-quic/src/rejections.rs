@@ -12,7 +12,7 @@ use consensus_api::NodeId;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::handshake::HandshakeRejection;
+use crate::handshake_rejection::HandshakeRejection;
 use crate::lock::lock;
 
 /// Each kind of rejection is logged once per peer in this interval, and once for all unknown hosts together.

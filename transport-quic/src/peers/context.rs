@@ -7,16 +7,17 @@ use consensus_api::{ClusterId, NodeId, StoreId};
 use quinn::{ClientConfig, Endpoint};
 use tokio::sync::watch;
 
+use super::starts::PeerStarts;
+use super::table::PeerTable;
 use crate::clients::ClientListener;
 use crate::config::{LinkTiming, TransportLimits};
 use crate::counters::Counters;
 use crate::frame::Scope;
-use crate::handshake::{HandshakeRejection, Hello};
+use crate::handshake_rejection::HandshakeRejection;
+use crate::hello::Hello;
 use crate::inbox::Inbox;
 use crate::link::Link;
 use crate::lock::{read, write};
-use crate::peer_starts::PeerStarts;
-use crate::peer_table::PeerTable;
 use crate::rejections::Rejections;
 
 /// What a peer reported in its last successful handshake. The founders of a cluster need this to agree on the first

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use quinn::Connection;
 use tokio::time::{sleep, timeout};
 
-use crate::context::Context;
+use super::context::Context;
 use crate::link::LinkError;
 use crate::lock::read;
 

@@ -23,8 +23,8 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tracing::warn;
 
+use super::context::SharedContext;
 use crate::config::TransportLimits;
-use crate::context::SharedContext;
 use crate::counters::Counters;
 use crate::frame::{self, HEADER_BYTES};
 use crate::lock::lock;

@@ -22,11 +22,12 @@ use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
+use super::context::SharedContext;
+use super::dial;
+use super::lanes::{self, Lanes};
 use crate::cert_name::CertificateName;
-use crate::context::SharedContext;
-use crate::dial;
-use crate::handshake::{self, HandshakeRejection};
-use crate::lanes::{self, Lanes};
+use crate::handshake;
+use crate::handshake_rejection::HandshakeRejection;
 use crate::link::{CLOSE_DONE, Link, LinkError, close_rejected};
 use crate::lock::{read, write};
 

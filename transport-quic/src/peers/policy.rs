@@ -11,7 +11,7 @@
 //! | is not listed, but belongs to the cluster             | unlisted, but rejected if it was removed          |
 //! | is not listed, and has no cluster                     | rejected                                          |
 //!
-//! [`peer_starts`](crate::peer_starts) then rejects a store that went back in time.
+//! [`peer_starts`](crate::peers::starts) then rejects a store that went back in time.
 //!
 //! Why unlisted peers are accepted: a node with an outdated membership may need to catch up from a leader that has
 //! joined, moved or replaced its disk since. If it rejected that leader or responded to the old address, it would never
@@ -30,7 +30,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::{ClusterId, Member, Membership, NodeId};
 
-use crate::handshake::{HandshakeRejection, Hello};
+use crate::handshake_rejection::HandshakeRejection;
+use crate::hello::Hello;
 
 /// The number of removed members that are remembered.
 const REMOVED_MAX: usize = 1024;

@@ -14,7 +14,8 @@ use consensus_api::NodeId;
 use consensus_api::identity::StoreStart;
 use tokio::sync::watch;
 
-use crate::handshake::{HandshakeRejection, Hello};
+use crate::handshake_rejection::HandshakeRejection;
+use crate::hello::Hello;
 
 const STARTS_MAX: usize = 1024;
 

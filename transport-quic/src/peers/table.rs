@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use consensus_api::{ClusterId, Lane, Membership, NodeId};
 
-use crate::context::{Context, SharedContext};
-use crate::handshake::HandshakeRejection;
+use super::context::{Context, SharedContext};
+use super::peer::Peer;
+use super::policy::{DialTarget, PeerPolicy};
+use crate::handshake_rejection::HandshakeRejection;
 use crate::link::{CLOSE_DONE, Link, close_rejected};
-use crate::peer::Peer;
-use crate::peer_policy::{DialTarget, PeerPolicy};
 
 /// The maximum number of peers that are not in the membership.
 const UNLISTED_MAX: usize = 16;

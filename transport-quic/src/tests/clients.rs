@@ -10,7 +10,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
 use super::{TestCluster, closed, reach, within};
-use crate::handshake::HandshakeRejection;
+use crate::handshake_rejection::HandshakeRejection;
 use crate::link::CLOSE_REJECTED;
 use crate::{Authority, CertificateName, CertificateRole, ClientCloseCode, NodeTls};
 

@@ -10,7 +10,9 @@ use quinn::{ApplicationClose, ConnectionClose, ConnectionError, TransportErrorCo
 use super::{CLUSTER, TestCluster, closed, reach, store_of, within};
 use crate::QuicTransport;
 use crate::frame::{self, FrameError, Scope};
-use crate::handshake::{self, HandshakeRejection, Hello};
+use crate::handshake;
+use crate::handshake_rejection::HandshakeRejection;
+use crate::hello::Hello;
 use crate::link::{CLOSE_BAD_FRAME, CLOSE_REJECTED, LinkError};
 use crate::tls::PEER_ALPN;
 

@@ -1,0 +1,147 @@
+//! The reasons why a node rejects another node's hello.
+//!
+//! A rejection is sent as the connection's close reason, so that both nodes can report it. It contains numbers and
+//! validated names, but no free text, with which the sender could forge lines in the receiver's log.
+
+use bincode::{Decode, Encode};
+use consensus_api::store::REPLACE_NODE;
+use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum};
+
+use crate::cert_name::CertificateName;
+
+/// The reason why a node rejects another node. Both nodes report it, so the messages use the third person.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+pub enum HandshakeRejection {
+    /// The protocol versions differ, or a node lacks a required feature level; each level adds 100 to the versions.
+    /// This variant must stay first, so that every build can decode it.
+    #[error("protocol version {found}, but version {expected} is required; {}", version_remedy(*.expected, *.found))]
+    OtherProtocol {
+        /// The version that is required.
+        expected: u8,
+        /// The version that was found instead.
+        found: u8,
+    },
+    /// The nodes run different engines.
+    #[error("engine {found}, but {expected} is required; start every node with the same engine")]
+    OtherEngine {
+        /// The rejecting node's engine.
+        expected: EngineName,
+        /// The rejected node's engine.
+        found: EngineName,
+    },
+    /// The nodes belong to different clusters.
+    #[error("cluster {found}, but {expected} is required; check the peers' addresses and the data directory")]
+    OtherCluster {
+        /// The rejecting node's cluster.
+        expected: ClusterId,
+        /// The rejected node's cluster.
+        found: ClusterId,
+    },
+    /// Two founders would start from different tables.
+    #[error(
+        "it starts with {}, but {} is required; restore the data directories of all founders from the same snapshot, or \
+         none",
+        initial_tables(.found),
+        initial_tables(.expected)
+    )]
+    OtherSnapshot {
+        /// The snapshot that the rejecting node was restored from, if any.
+        expected: Option<SnapshotId>,
+        /// The snapshot that the rejected node was restored from, if any.
+        found: Option<SnapshotId>,
+    },
+    /// Two founders want different write quorums.
+    #[error("its write quorum is {found}, but {expected} is required; start all founders with the same write quorum")]
+    OtherWriteQuorum {
+        /// The rejecting node's write quorum.
+        expected: WriteQuorum,
+        /// The rejected node's write quorum.
+        found: WriteQuorum,
+    },
+    /// The certificate is not for the node in the hello, or not for this cluster.
+    #[error(
+        "it claims to be node {claimed}, but its certificate is for {}; use the certificate of node {claimed}",
+        certified(.certificate)
+    )]
+    WrongCertificate {
+        /// The node id in the hello.
+        claimed: NodeId,
+        /// The name in the certificate, or `None` if it contains no valid name.
+        certificate: Option<CertificateName>,
+    },
+    /// Both ends of the connection have the same node id.
+    #[error("both sides are node {node}; give every node its own id")]
+    SameNode {
+        /// The duplicate id.
+        node: NodeId,
+    },
+    /// The node is not a member, and is not accepted as an unlisted peer either.
+    #[error(
+        "node {node} is not a member of the cluster; start it with --join and an empty data directory, or, to start a \
+         new cluster, list it as a peer on every node"
+    )]
+    UnknownNode {
+        /// The rejected node.
+        node: NodeId,
+    },
+    /// A member has a different store than the membership lists, so it may have lost its votes.
+    #[error(
+        "node {node} had store {known} and now has store {found}: its disk was replaced, so it may have lost its votes; \
+         remove it ('kv-service members remove {node}') and join under an id that was never used, with --join and an \
+         empty data directory"
+    )]
+    DiskReplaced {
+        /// The rejected node.
+        node: NodeId,
+        /// The store in the membership.
+        known: StoreId,
+        /// The store in the hello.
+        found: StoreId,
+    },
+    /// The node's data directory is an old copy, or was restored from a backup.
+    #[error(
+        "the store of node {node} went back in time: it reports start {found}, but start {known} was seen before, so it \
+         lacks recent promises; {}",
+        REPLACE_NODE
+    )]
+    StoreWentBack {
+        /// The rejected node.
+        node: NodeId,
+        /// The latest boot count that the rejecting node has seen.
+        known: u64,
+        /// The boot count in the hello.
+        found: u64,
+    },
+    /// A hello or a rejection could not be encoded, decoded or validated.
+    #[error("a message of the handshake is invalid; run the same build on every node")]
+    Malformed,
+    /// Two founders want different engine options.
+    #[error(
+        "its engine options are [{found}], but [{expected}] are required; start all founders with the same values of \
+         these options"
+    )]
+    OtherOptions {
+        /// The rejecting node's options.
+        expected: AgreedOptions,
+        /// The rejected node's options.
+        found: AgreedOptions,
+    },
+}
+
+/// Returns the advice for a version mismatch. The hundreds digit of a version is a [feature
+/// level](crate::feature_levels), which upgrading a single node can raise.
+fn version_remedy(expected: u8, found: u8) -> &'static str {
+    if expected % 100 == found % 100 {
+        return "run the same build on every node";
+    }
+    "run the same build on every node; to move a cluster to another version, save a backup with the old build and restore \
+     it with the new one"
+}
+
+fn certified(certificate: &Option<CertificateName>) -> String {
+    certificate.as_ref().map_or_else(|| "no node".to_owned(), CertificateName::to_string)
+}
+
+fn initial_tables(restored_from: &Option<SnapshotId>) -> String {
+    restored_from.map_or_else(|| "empty tables".to_owned(), |id| format!("the tables of snapshot {:032x}", id.0))
+}
