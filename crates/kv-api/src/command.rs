@@ -15,7 +15,6 @@
 //! Unknown fields are rejected where a typo would change the meaning: without that, a misspelt `"els"` would silently
 //! drop the alternative.
 
-use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr};
 
 use bincode::de::Decoder;
@@ -24,7 +23,8 @@ use bincode::{Decode, Encode};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
-use crate::{SessionId, mvcc};
+use crate::decode::claimed;
+use crate::{Relation, SessionId, mvcc};
 
 /// A command that the state machine executes atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -194,35 +194,6 @@ pub enum Target {
     Value(Option<Data>),
 }
 
-/// The relation that a comparison tests between a key's property and a constant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-pub enum Relation {
-    /// The property equals the constant.
-    #[serde(rename = "=", alias = "equal")]
-    Equal,
-    /// The property differs from the constant.
-    #[serde(rename = "!=", alias = "not_equal")]
-    NotEqual,
-    /// The property is less than the constant.
-    #[serde(rename = "<", alias = "less")]
-    Less,
-    /// The property is greater than the constant.
-    #[serde(rename = ">", alias = "greater")]
-    Greater,
-}
-
-impl Relation {
-    /// Returns whether the relation holds between two values that compare as `ordering`.
-    pub fn holds(self, ordering: Ordering) -> bool {
-        match self {
-            Relation::Equal => ordering.is_eq(),
-            Relation::NotEqual => ordering.is_ne(),
-            Relation::Less => ordering.is_lt(),
-            Relation::Greater => ordering.is_gt(),
-        }
-    }
-}
-
 /// One step of a transaction. Later steps see the effects of earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
@@ -311,16 +282,6 @@ impl<C> Decode<C> for Txn {
     }
 }
 bincode::impl_borrow_decode!(Txn);
-
-/// Decodes a list, and counts its size in memory against the decoder's limit. An empty operation takes two bytes
-/// encoded, so a small message could otherwise become a large list.
-pub(crate) fn claimed<T: Decode<C>, C, D: Decoder<Context = C>>(decoder: &mut D) -> Result<Vec<T>, DecodeError> {
-    /// The approximate size of an item. It is a constant, so that all builds reject the same bytes.
-    const ITEM_BYTES: usize = 96;
-    let items = Vec::<T>::decode(decoder)?;
-    decoder.claim_bytes_read(ITEM_BYTES * items.len())?;
-    Ok(items)
-}
 
 impl Compare {
     /// Creates a comparison that holds if `key` does not exist.

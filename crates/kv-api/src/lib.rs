@@ -18,13 +18,17 @@
 #![warn(missing_docs)]
 
 mod auth;
+mod check;
 mod command;
 mod credentials;
+mod decode;
 mod engine_catalog;
+mod item;
 mod limits;
 pub mod mvcc;
 pub mod protocol;
 mod range;
+mod relation;
 mod reply;
 mod request;
 mod session;
@@ -32,15 +36,17 @@ mod watch_position;
 pub mod wire;
 
 pub use auth::{Grant, UserRole};
-pub use command::{Command, Compare, Expect, Operation, Relation, Target, Txn};
+pub use check::CommandError;
+pub use command::{Command, Compare, Expect, Operation, Target, Txn};
 pub use credentials::{Credentials, Secret};
 pub use engine_catalog::{EngineCatalog, EngineInfo, UnknownEngine};
+pub use item::{Change, Item, ScanItem, ScanPage};
 pub use limits::{
-    BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, CommandError, ITEM_OVERHEAD_BYTES, KvLimits, Quantity,
-    TXN_RESULT_BYTES_MAX,
+    BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, KvLimits, Quantity, TXN_RESULT_BYTES_MAX,
 };
 pub use range::KeyRange;
-pub use reply::{Change, Deleted, Item, OperationResult, Reply, ScanItem, ScanPage, SessionLimit, TxnReply, Written};
+pub use relation::Relation;
+pub use reply::{Deleted, OperationResult, Reply, SessionLimit, TxnReply, Written};
 pub use request::{Batch, Replies, Request};
 pub use session::{SessionId, SessionIdError, SessionInfo, SessionPage, SessionTag};
 pub use watch_position::{WatchPosition, WatchPositionError};

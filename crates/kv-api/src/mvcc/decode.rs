@@ -8,7 +8,7 @@ use bincode::error::DecodeError;
 
 use super::{Reply, Txn};
 use crate::KvLimits;
-use crate::command::claimed;
+use crate::decode::claimed;
 
 /// The maximum depth that [`Op::check`](super::Op::check) allows: each transaction but the innermost counts as one
 /// operation.
