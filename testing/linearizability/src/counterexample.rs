@@ -8,9 +8,10 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use super::plan::{Effect, Step, remove_unobservable};
+use super::plan::remove_unobservable;
 use super::search::{SearchLimits, SearchResult, search};
 use super::states::{State, States};
+use super::step::{Effect, Step};
 use super::{Action, Operation, quoted};
 
 /// The maximum number of states for all searches for a smaller part together.

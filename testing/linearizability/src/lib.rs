@@ -20,6 +20,7 @@ mod page;
 mod plan;
 mod search;
 mod states;
+mod step;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,9 +33,9 @@ pub use counterexample::Counterexample;
 pub use history::{HistoryError, OPERATIONS_MAX, read_history, read_history_for, write_history};
 pub use page::page;
 
-use plan::steps_of;
 use search::{SearchLimits, SearchResult, search};
 use states::States;
+use step::steps_of;
 
 /// A client's operation. Times are in nanoseconds, on one clock for the whole history.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::plan::{Effect, Step};
 use super::states::{State, States};
+use super::step::{Effect, Step};
 
 /// The maximum number of bytes to search for appended pieces. Above this limit, every append counts as observable.
 const SEARCHED_BYTES_MAX: usize = 1 << 30;

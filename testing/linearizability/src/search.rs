@@ -21,8 +21,9 @@ use std::iter;
 use std::ops::Range;
 use std::time::Instant;
 
-use super::plan::{Contradiction, Effect, Plan, Step};
+use super::plan::{Contradiction, Plan};
 use super::states::{State, States};
+use super::step::{Effect, Step};
 
 /// The clock is read once per this many states.
 const CLOCK_INTERVAL: usize = 256;

@@ -10,9 +10,9 @@ use clap::{Args, Parser, Subcommand};
 use crate::control::{self, Request};
 use crate::error::RelayError;
 use crate::faults::{Change, Faults};
-use crate::links::LinkReport;
 use crate::names::{LinkName, LinkPattern};
 use crate::relay::{Relay, RelayConfig, RouteConfig};
+use crate::report::LinkReport;
 
 /// A UDP relay that injects faults: delay, loss, duplication, reordering and partitions, for each directed link.
 #[derive(Debug, Parser)]

@@ -21,8 +21,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::RelayError;
 use crate::faults::Change;
-use crate::links::{LinkReport, Links};
+use crate::links::Links;
 use crate::names::LinkPattern;
+use crate::report::LinkReport;
 
 const REQUEST_BYTES_MAX: u64 = 16 << 10;
 /// The maximum response size, which is enough for all links of the largest relay.

@@ -3,13 +3,13 @@
 use std::io;
 use std::net::SocketAddr;
 
-use crate::names::{LinkName, LinkPattern};
+use crate::names::{LinkName, LinkPattern, MalformedLink};
 
 /// An error of the relay or its command line. Each message is one line that says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum RelayError {
-    #[error("'{found}' is not a link; write FROM:TO, for example 1:2, or several of them: 1:all, all:2, all")]
-    MalformedLink { found: String },
+    #[error(transparent)]
+    MalformedLink(#[from] MalformedLink),
     #[error("'{found}' is not a share of packets; write a percentage between 0% and 100%, for example 5% or 0.1%")]
     MalformedShare { found: String },
     #[error("'{found}' is not a time; write milliseconds with at most three decimals, for example 0.25 or 20")]

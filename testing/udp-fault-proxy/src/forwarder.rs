@@ -20,8 +20,8 @@ use crate::delay_queue::DelayQueue;
 use crate::error::RelayError;
 use crate::faults::{Change, Faults};
 use crate::link::{DropCause, Link, PacketAction};
-use crate::links::LinkReport;
 use crate::names::LinkName;
+use crate::report::LinkReport;
 use crate::timer::Timer;
 
 /// The number of packets that are taken from the queue under one lock.

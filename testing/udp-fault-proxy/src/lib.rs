@@ -44,13 +44,15 @@ pub mod link;
 mod links;
 mod names;
 mod relay;
+mod report;
 mod route;
 mod timer;
 
 pub use error::RelayError;
 pub use faults::{Change, Faults, Share};
 pub use link::Counters;
-pub use links::{LinkReport, Links};
-pub use names::{LinkName, LinkPattern};
+pub use links::Links;
+pub use names::{LinkName, LinkPattern, MalformedLink};
 pub use relay::{Relay, RelayConfig, RouteConfig};
+pub use report::LinkReport;
 pub use timer::Timer;

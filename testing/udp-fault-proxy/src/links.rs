@@ -1,37 +1,13 @@
+//! All links of a relay, whose faults can be changed and shown while it runs.
+
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use crate::error::RelayError;
-use crate::faults::{Change, Faults};
+use crate::faults::Change;
 use crate::forwarder::Forwarder;
-use crate::link::Counters;
 use crate::names::{LinkName, LinkPattern};
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LinkReport {
-    pub link: LinkName,
-    pub faults: Faults,
-    pub counters: Counters,
-    pub waiting_packets: u64,
-    pub waiting_bytes: u64,
-}
-
-impl fmt::Display for LinkReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counters { packets, bytes, duplicated, reordered, .. } = self.counters;
-        let dropped = self.counters.dropped();
-        let waiting = self.waiting_packets;
-        write!(
-            f,
-            "{:<6} {packets:>10} packets {bytes:>13} bytes {dropped:>8} dropped {duplicated:>8} duplicated {reordered:>8} reordered {waiting:>6} waiting   {}",
-            self.link.to_string(),
-            self.faults
-        )
-    }
-}
+use crate::report::LinkReport;
 
 #[derive(Clone, Debug)]
 pub struct Links {

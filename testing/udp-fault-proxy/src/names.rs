@@ -5,15 +5,21 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::RelayError;
+/// The error for a text that is not a link or a pattern of links.
+#[derive(Debug, thiserror::Error)]
+#[error("'{found}' is not a link; write FROM:TO, for example 1:2, or several of them: 1:all, all:2, all")]
+pub struct MalformedLink {
+    /// The rejected text.
+    pub found: String,
+}
 
 /// Serializes a type as the text that it is parsed from.
 macro_rules! serialize_as_text {
     ($name:ident) => {
         impl TryFrom<String> for $name {
-            type Error = RelayError;
+            type Error = <$name as std::str::FromStr>::Err;
 
-            fn try_from(text: String) -> Result<$name, RelayError> {
+            fn try_from(text: String) -> Result<$name, Self::Error> {
                 text.parse()
             }
         }
@@ -60,12 +66,12 @@ impl fmt::Display for LinkName {
 }
 
 impl FromStr for LinkName {
-    type Err = RelayError;
+    type Err = MalformedLink;
 
-    fn from_str(text: &str) -> Result<LinkName, RelayError> {
+    fn from_str(text: &str) -> Result<LinkName, MalformedLink> {
         match text.parse()? {
             LinkPattern { from: Some(from), to: Some(to) } => Ok(LinkName { from, to }),
-            _ => Err(RelayError::MalformedLink { found: text.to_owned() }),
+            _ => Err(MalformedLink { found: text.to_owned() }),
         }
     }
 }
@@ -113,10 +119,10 @@ impl fmt::Display for LinkPattern {
 }
 
 impl FromStr for LinkPattern {
-    type Err = RelayError;
+    type Err = MalformedLink;
 
-    fn from_str(text: &str) -> Result<LinkPattern, RelayError> {
-        let malformed = || RelayError::MalformedLink { found: text.to_owned() };
+    fn from_str(text: &str) -> Result<LinkPattern, MalformedLink> {
+        let malformed = || MalformedLink { found: text.to_owned() };
         if text == "all" {
             return Ok(LinkPattern::ALL);
         }
