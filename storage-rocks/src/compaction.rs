@@ -3,8 +3,6 @@
 //! A compaction writes its output before it deletes its input, and a write to a full disk is fatal. So background
 //! compaction stops while its output may not fit, and deleted data is removed in steps that do fit.
 
-use std::sync::PoisonError;
-
 use rocksdb::{BottommostLevelCompaction, ColumnFamily, CompactOptions};
 
 use crate::database::check_background;
@@ -19,7 +17,7 @@ const UNBOUNDED: Option<&[u8]> = None;
 impl Generation {
     /// Sets which files are compacted automatically. Does nothing during a manual compaction.
     pub(crate) fn set_background(&self, wanted: Background) -> Result<(), StorageError> {
-        let Ok(mut background) = self.background.try_lock() else { return Ok(()) };
+        let Some(mut background) = self.background.try_lock() else { return Ok(()) };
         if *background != wanted {
             *background = wanted;
             for family in self.families() {
@@ -61,7 +59,7 @@ impl Generation {
     }
 
     fn compact_family(&self, family: &ColumnFamily, age_cutoff: f64) -> Result<(), StorageError> {
-        let background = self.background.lock().unwrap_or_else(PoisonError::into_inner);
+        let background = self.background.lock();
         self.configure(family, Background::Nothing, age_cutoff)?;
         let mut options = CompactOptions::default();
         if age_cutoff > 0.0 {

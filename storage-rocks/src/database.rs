@@ -1,11 +1,11 @@
 //! The log's RocksDB, which writes numbered batches one at a time. After a batch fails, no further batch is written.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bincode::Encode;
 use consensus_api::record::Record;
 use consensus_api::{LogCounter, LogIndex, StoreId};
+use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions, properties};
 
 use crate::error::StorageError;
@@ -31,6 +31,7 @@ pub(crate) struct Database {
     /// The record of this run, which is closed together with the database. It is `None` until the store is open.
     pub(crate) last_run: Option<LastRun>,
     sync: bool,
+    // A panic during a batch leaves `failed` set.
     writer: Mutex<Writer>,
 }
 
@@ -81,7 +82,7 @@ impl Database {
     }
 
     pub(crate) fn commit_index(&self) -> LogIndex {
-        self.writer().last.commit
+        self.writer.lock().last.commit
     }
 
     /// Writes the batch that `fill` builds, of about `bytes` bytes, together with the commit index. After a failure
@@ -93,7 +94,7 @@ impl Database {
         durability: Durability,
         fill: impl FnOnce(&mut Batch<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let mut writer = self.writer();
+        let mut writer = self.writer.lock();
         if writer.failed {
             return Err(StorageError::EarlierWriteFailed);
         }
@@ -139,7 +140,7 @@ impl Database {
     /// distinguished from a torn tail.
     fn seal(&self) -> Result<(), StorageError> {
         let unsealed = {
-            let mut writer = self.writer();
+            let mut writer = self.writer.lock();
             if writer.unsealed && !writer.failed && writer.synced < writer.last.number {
                 self.db.flush_wal(true).map_err(StorageError::rocks("sync the log"))?;
                 self.counter.add_sync();
@@ -152,16 +153,11 @@ impl Database {
 
     fn close(&self) -> Result<(), StorageError> {
         self.seal()?;
-        let has_failed = self.writer().failed;
+        let has_failed = self.writer.lock().failed;
         match &self.last_run {
             Some(run) if !has_failed => run.close(),
             _ => Ok(()),
         }
-    }
-
-    fn writer(&self) -> MutexGuard<'_, Writer> {
-        // A panic during a batch leaves `failed` set.
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

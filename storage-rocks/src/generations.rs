@@ -14,11 +14,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use bincode::{Decode, Encode};
 use consensus_api::{LogId, SnapshotFile};
+use parking_lot::Mutex;
 use rocksdb::DB;
 
 use crate::database::open_error;
@@ -147,7 +148,7 @@ impl Generations {
     }
 
     pub(crate) fn live(&self) -> LivePointer {
-        self.pointer.lock().unwrap_or_else(PoisonError::into_inner).live
+        self.pointer.lock().live
     }
 
     /// Creates and opens the next generation from these files in `from`. If it is dropped before
@@ -173,7 +174,7 @@ impl Generations {
     /// Makes a prepared generation live. After [`StorageError::PointerNotSynced`], either generation may be live; after
     /// any other error, the old generation is live.
     pub(crate) fn switch(&self, next: &Generation, installed: LogId) -> Result<(), StorageError> {
-        let mut pointer = self.pointer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pointer = self.pointer.lock();
         if pointer.uncertain {
             return Err(StorageError::EarlierWriteFailed);
         }

@@ -18,10 +18,10 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use bincode::{Decode, Encode};
+use parking_lot::Mutex;
 
 use crate::directory;
 use crate::error::StorageError;
@@ -102,7 +102,7 @@ impl LastRun {
     }
 
     fn change_to(&self, next: State) -> Result<(), StorageError> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if *state != State::Outdated {
             files::write_note(&self.path, &(next, self.lock_file))?;
             *state = next;

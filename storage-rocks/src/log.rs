@@ -15,12 +15,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::record::{RECORD_ENTRIES_MAX, Record, records};
 use consensus_api::{Data, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, StoreId, Write};
+use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, ReadOptions};
 
 use crate::database::{Batch, Database, Durability};
@@ -76,7 +76,7 @@ impl RocksLog {
     }
 
     fn set_base(&self, base: LogId) {
-        *self.base.lock().unwrap_or_else(PoisonError::into_inner) = base;
+        *self.base.lock() = base;
     }
 
     pub(crate) fn highest(&self) -> LogIndex {
@@ -155,7 +155,7 @@ impl LogStore for RocksLog {
     }
 
     fn base(&self) -> LogId {
-        *self.base.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.base.lock()
     }
 
     fn recover(&self, tail_bytes_max: usize) -> Result<RecoveredLog, StorageError> {

@@ -19,13 +19,14 @@ mod retained;
 
 use std::io::{Read, Write};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::{
     AppliedState, LogId, LogIndex, LogStore, Membership, ReadApplied, SnapshotId, SnapshotManifest, SnapshotStore,
     TableRead, Tables,
 };
+use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 
 pub use archive::check_export;
@@ -95,7 +96,7 @@ impl RocksSnapshots {
             }
             Ok(())
         });
-        read.inspect_err(|_| self.incoming().give_up())?;
+        read.inspect_err(|_| self.retained.incoming.lock().give_up())?;
         Ok(snapshot)
     }
 
@@ -117,8 +118,8 @@ impl RocksSnapshots {
 
     /// Deletes the snapshots that are not being exported. First waits until no snapshot is being taken or installed.
     pub(crate) fn discard_unpinned(&self) {
-        let _taking = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
-        let _incoming = self.incoming();
+        let _taking = self.taking.lock();
+        let _incoming = self.retained.incoming.lock();
         self.retained.discard_unpinned();
     }
 
@@ -143,10 +144,6 @@ impl RocksSnapshots {
             }
         }
         self.read_applied(&*self.tables.view(), "this node")
-    }
-
-    fn incoming(&self) -> MutexGuard<'_, Incoming> {
-        self.retained.incoming.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes a snapshot of `live` in the directory `taking`.
@@ -220,7 +217,7 @@ impl SnapshotStore for RocksSnapshots {
     type Error = StorageError;
 
     fn take(&self) -> Result<Arc<SnapshotManifest>, StorageError> {
-        let _lock = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        let _lock = self.taking.lock();
         let retained = &self.retained;
         let live = self.tables.live();
         let applied = self.applied_state()?;
@@ -255,18 +252,18 @@ impl SnapshotStore for RocksSnapshots {
             return Ok(kept.bytes());
         }
         self.retained.directory()?;
-        self.incoming().receive(manifest)
+        self.retained.incoming.lock().receive(manifest)
     }
 
     fn append(&self, id: SnapshotId, offset: u64, bytes: &[u8]) -> Result<u64, StorageError> {
         if let Some(kept) = self.retained.find(id) {
             return Ok(kept.bytes());
         }
-        self.incoming().append(id, offset, bytes)
+        self.retained.incoming.lock().append(id, offset, bytes)
     }
 
     fn install(&self, id: SnapshotId) -> Result<(), StorageError> {
-        let mut incoming = self.incoming();
+        let mut incoming = self.retained.incoming.lock();
         let applied = self.applied_state()?.position.index;
         let snapshot = self.check_and_keep(&mut incoming, id, applied)?;
         if snapshot.position.index == applied {
@@ -285,7 +282,7 @@ impl SnapshotStore for RocksSnapshots {
     }
 
     fn cancel_receive(&self) {
-        self.incoming().give_up();
+        self.retained.incoming.lock().give_up();
     }
 
     fn is_fatal(&self, error: &StorageError) -> bool {

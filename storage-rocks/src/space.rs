@@ -1,7 +1,5 @@
 //! Measures and reclaims a store's disk space. All of these calls block on disk I/O.
 
-use std::sync::{MutexGuard, PoisonError};
-
 use consensus_api::{LogStore, Store};
 
 use crate::database::check_background;
@@ -33,7 +31,7 @@ impl RocksStore {
     /// # Errors
     /// Fails if the file system cannot be measured.
     pub fn check_space(&self) -> Result<DiskSpace, StorageError> {
-        let reserve = self.reserve();
+        let reserve = self.reserve.lock();
         let disk = files::file_system(&self.path)?;
         let (margin_bytes, missing_bytes) = (reserve.target_bytes(disk), reserve.missing_bytes(disk));
         drop(reserve);
@@ -57,7 +55,7 @@ impl RocksStore {
     /// # Errors
     /// Fails on an I/O error, or if the file system cannot allocate blocks without writing them.
     pub fn allocate_reserve(&self) -> Result<(), StorageError> {
-        self.reserve().allocate(files::file_system(&self.path)?)
+        self.reserve.lock().allocate(files::file_system(&self.path)?)
     }
 
     /// Returns the reserve's disk space to the file system. Does nothing if no reserve is allocated.
@@ -65,7 +63,7 @@ impl RocksStore {
     /// # Errors
     /// Fails if the reserve file cannot be truncated and synced.
     pub fn release_reserve(&self) -> Result<(), StorageError> {
-        self.reserve().release()
+        self.reserve.lock().release()
     }
 
     /// Frees the space of all trimmed entries. A trim alone deletes only some of their files.
@@ -102,9 +100,5 @@ impl RocksStore {
     /// Returns the space that a manual compaction may use. A quarter of the free space is left for writes to the log.
     fn compaction_room_bytes(&self) -> Result<u64, StorageError> {
         Ok(files::file_system(&self.path)?.available_bytes / 4 * 3)
-    }
-
-    fn reserve(&self) -> MutexGuard<'_, Reserve> {
-        self.reserve.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

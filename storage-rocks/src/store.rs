@@ -1,12 +1,13 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use consensus_api::identity::StoreStart;
 use consensus_api::{
     ClusterId, InitialCluster, NodeId, ReadApplied, SnapshotId, Store, StoreCounts, StoreIdent, StoreOwner,
 };
+use parking_lot::Mutex;
 
 use crate::database::{Database, Durability, memory_bytes};
 use crate::directory;
@@ -133,7 +134,7 @@ impl RocksStore {
     /// Returns the features that a build needs to open this directory. Bit 0 stands for the feature of level 1, and so
     /// on.
     pub fn required_features(&self) -> u8 {
-        self.ident.lock().unwrap_or_else(PoisonError::into_inner).1
+        self.ident.lock().1
     }
 
     /// Durably adds `added` to the [required features](RocksStore::required_features).
@@ -145,7 +146,7 @@ impl RocksStore {
     /// Panics if `added` has a feature that this build does not know, because it could not open the directory again.
     pub fn require_features(&self, added: u8) -> Result<(), StorageError> {
         assert!(added <= identity::KNOWN_FEATURES, "the features {added:#b} are unknown");
-        let (ident, features) = &mut *self.ident.lock().unwrap_or_else(PoisonError::into_inner);
+        let (ident, features) = &mut *self.ident.lock();
         if added & !*features != 0 {
             write_ident(self.log().database(), ident, *features | added)?;
             *features |= added;
@@ -165,7 +166,7 @@ impl RocksStore {
         &self,
         change: impl FnOnce(&StoreIdent) -> Result<StoreIdent, StorageError>,
     ) -> Result<(), StorageError> {
-        let (ident, features) = &mut *self.ident.lock().unwrap_or_else(PoisonError::into_inner);
+        let (ident, features) = &mut *self.ident.lock();
         let next = change(ident)?;
         if next != *ident {
             write_ident(self.log().database(), &next, *features)?;
@@ -194,7 +195,7 @@ impl Store for RocksStore {
     }
 
     fn ident(&self) -> StoreIdent {
-        self.ident.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.ident.lock().0.clone()
     }
 
     fn bind_cluster(&self, initial: InitialCluster) -> Result<ClusterId, StorageError> {

@@ -12,12 +12,13 @@
 //! Installing a snapshot replaces the database atomically. Readers keep the old database until they are done.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use consensus_api::tables::Visit;
 use consensus_api::{Table, TableBatch, TableRead, Tables};
+use parking_lot::RwLock;
 use rocksdb::{
     ColumnFamily, DBAccess, DBRawIteratorWithThreadMode, FlushOptions, ReadOptions, ReadTier, Snapshot, WriteBatch,
     WriteOptions, properties,
@@ -40,7 +41,7 @@ impl RocksTables {
     }
 
     pub(crate) fn live(&self) -> Arc<Generation> {
-        self.live.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.live.read().clone()
     }
 
     /// Returns the number of batches written since the tables were opened.
@@ -49,7 +50,7 @@ impl RocksTables {
     }
 
     pub(crate) fn replace(&self, next: Generation) -> Arc<Generation> {
-        std::mem::replace(&mut *self.live.write().unwrap_or_else(PoisonError::into_inner), Arc::new(next))
+        std::mem::replace(&mut *self.live.write(), Arc::new(next))
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use crate::lock::lock;
+use parking_lot::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct AddressLimit<C> {
@@ -43,14 +43,14 @@ impl<C> AddressLimit<C> {
 
     /// Returns whether the total limit is reached, so that a new connection would have to evict another.
     pub(crate) fn is_full(&self) -> bool {
-        lock(&self.table).addresses.values().map(BTreeMap::len).sum::<usize>() >= self.total_max
+        self.table.lock().addresses.values().map(BTreeMap::len).sum::<usize>() >= self.total_max
     }
 
     /// Adds a connection. At the total limit, it evicts the newest connection of the busiest address, provided that
     /// address has at least two more connections than this address. The caller closes the evicted connection.
     pub(crate) fn add(&self, address: IpAddr, connection: C) -> Result<(Permit<C>, Option<C>), LimitReached> {
         let address = address.to_canonical();
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         let own = table.addresses.get(&address).map_or(0, BTreeMap::len);
         if own >= self.per_address_max {
             return Err(LimitReached::Address);
@@ -69,7 +69,7 @@ impl<C> AddressLimit<C> {
 
 impl<C> Drop for Permit<C> {
     fn drop(&mut self) {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         let Some(own) = table.addresses.get_mut(&self.address) else { return };
         own.remove(&self.id);
         if own.is_empty() {
@@ -94,6 +94,6 @@ mod tests {
         assert_eq!(add(1, 'd'), Err(LimitReached::Address));
         assert_eq!([add(2, 'e'), add(2, 'f'), add(2, 'g')], [Ok(None), Ok(Some('c')), Err(LimitReached::Total)]);
         drop(permits);
-        assert!(lock(&limit.table).addresses.is_empty());
+        assert!(limit.table.lock().addresses.is_empty());
     }
 }

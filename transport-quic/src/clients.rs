@@ -9,8 +9,8 @@
 //! A node may connect as a client too. A client cannot connect as a peer, because its certificate contains no node id.
 
 use std::net::SocketAddr;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 use tokio::sync::mpsc;
@@ -19,7 +19,6 @@ use crate::address_limit::{AddressLimit, LimitReached, Permit};
 use crate::cert_name::CertificateName;
 use crate::config::TransportLimits;
 use crate::endpoint;
-use crate::lock::lock;
 use crate::tls::PEER_ALPN;
 
 /// The maximum number of accepted connections that wait for the service.
@@ -58,13 +57,13 @@ impl ClientListener {
     /// Passes clients to the returned receiver from now on.
     pub(crate) fn open(&self) -> ClientConnections {
         let (sender, receiver) = mpsc::channel(BACKLOG);
-        *lock(&self.service) = Some(sender);
+        *self.service.lock() = Some(sender);
         ClientConnections { receiver }
     }
 
     /// Rejects clients from now on.
     pub(crate) fn close(&self) {
-        *lock(&self.service) = None;
+        *self.service.lock() = None;
     }
 
     /// Passes the connection to the service, or closes it and returns the reason.
@@ -106,7 +105,7 @@ impl ClientListener {
         endpoint::apply_client_limits(connection, limits);
         let window_bytes = limits.client_window_bytes;
         let accepted = ClientConnection { connection: connection.clone(), name, window_bytes, _permit: permit };
-        match lock(&self.service).as_ref().map(|service| service.try_send(accepted)) {
+        match self.service.lock().as_ref().map(|service| service.try_send(accepted)) {
             Some(Ok(())) => Ok(()),
             Some(Err(mpsc::error::TrySendError::Full(_))) => reject(
                 ClientCloseCode::Full,

@@ -9,13 +9,12 @@
 //! [`ConnectionMeter`] preserves the counts of a closed connection.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::{Incoming, Lane};
+use parking_lot::Mutex;
 use quinn::Connection;
-
-use crate::lock::lock;
 
 /// A transport's traffic counters since it was bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,32 +84,32 @@ struct WireTotals {
 
 impl Counters {
     pub(crate) fn sent(&self, lane: Lane, batch: &[Bytes]) {
-        let counts = &mut lock(&self.lanes)[lane as usize];
+        let counts = &mut self.lanes.lock()[lane as usize];
         counts.sent_messages += batch.len() as u64;
         counts.sent_bytes += batch.iter().map(|message| message.len() as u64).sum::<u64>();
     }
 
     pub(crate) fn received(&self, lane: Lane, batch: &[Incoming]) {
-        let counts = &mut lock(&self.lanes)[lane as usize];
+        let counts = &mut self.lanes.lock()[lane as usize];
         counts.received_messages += batch.len() as u64;
         counts.received_bytes += batch.iter().map(|message| message.payload.len() as u64).sum::<u64>();
     }
 
     pub(crate) fn dropped(&self, lane: Lane) {
-        lock(&self.lanes)[lane as usize].dropped_messages += 1;
+        self.lanes.lock()[lane as usize].dropped_messages += 1;
     }
 
     /// Includes a connection in the wire counts.
     pub(crate) fn meter(self: &Arc<Self>, connection: &Connection) -> ConnectionMeter {
-        lock(&self.wire).open.insert(connection.stable_id(), connection.clone());
+        self.wire.lock().open.insert(connection.stable_id(), connection.clone());
         ConnectionMeter { counters: Arc::clone(self), connection: connection.stable_id() }
     }
 
     pub(crate) fn read(&self) -> TransportCounts {
-        let wire = lock(&self.wire);
+        let wire = self.wire.lock();
         let mut total = wire.ended;
         wire.open.values().map(WireCounts::of).for_each(|counts| total.add(counts));
-        TransportCounts { lanes: *lock(&self.lanes), wire: total }
+        TransportCounts { lanes: *self.lanes.lock(), wire: total }
     }
 }
 
@@ -124,7 +123,7 @@ pub(crate) struct ConnectionMeter {
 
 impl Drop for ConnectionMeter {
     fn drop(&mut self) {
-        let mut wire = lock(&self.counters.wire);
+        let mut wire = self.counters.wire.lock();
         if let Some(connection) = wire.open.remove(&self.connection) {
             wire.ended.add(WireCounts::of(&connection));
         }

@@ -8,13 +8,12 @@
 //! ```
 
 use std::collections::VecDeque;
-use std::sync::Mutex;
 
 use consensus_api::{Incoming, Lane};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::frame::HEADER_BYTES;
-use crate::lock::lock;
 
 #[derive(Debug)]
 pub(crate) struct Inbox {
@@ -56,7 +55,7 @@ impl Inbox {
     }
 
     fn try_deliver(&self, index: usize, batch: &mut Vec<Incoming>) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.closed {
             batch.clear();
             return true;
@@ -86,7 +85,7 @@ impl Inbox {
     /// Returns the number of messages; `None` once closed.
     fn take(&self, batch: &mut Vec<Incoming>) -> Option<usize> {
         let before = batch.len();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.closed {
             return None;
         }
@@ -101,7 +100,7 @@ impl Inbox {
 
     /// Makes `receive` return false, and drops all messages.
     pub(crate) fn close(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.closed = true;
         state.queues = Default::default();
         drop(state);

@@ -24,7 +24,6 @@ use crate::handshake;
 use crate::handshake_rejection::HandshakeRejection;
 use crate::hello::Hello;
 use crate::link::{CLOSE_BAD_FRAME, CLOSE_DONE, Link, LinkError, close_rejected, rejection_of};
-use crate::lock::write;
 use crate::peers::context::SharedContext;
 use crate::rejections::{Rejection, RejectionCause};
 
@@ -97,7 +96,7 @@ async fn serve_peer(context: &SharedContext, connection: Connection) {
         Ok(link) => {
             let _meter = context.counters.meter(&connection);
             read_lanes(context, &link).await;
-            write(&context.peers).remove_incoming(context, &link);
+            context.peers.write().remove_incoming(context, &link);
             // The peer may reject this node while this connection is the only one between them, so the rejection is
             // recorded here too.
             if let Some(rejection) = connection.close_reason().as_ref().and_then(rejection_of) {
@@ -133,9 +132,9 @@ async fn handshake(
     let (hello, stream) = handshake::receive(connection).await?;
     check_certificate(context, &certificate, &hello)?;
     let link = Link { connection: connection.clone(), hello };
-    write(&context.peers).add_incoming(context, &link)?;
+    context.peers.write().add_incoming(context, &link)?;
     if let Err(error) = handshake::reply(connection, stream, &context.hello()).await {
-        write(&context.peers).remove_incoming(context, &link);
+        context.peers.write().remove_incoming(context, &link);
         return Err(error);
     }
     Ok(link)

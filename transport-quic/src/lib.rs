@@ -73,7 +73,6 @@ mod hello;
 mod inbox;
 mod incoming;
 mod link;
-mod lock;
 mod peers;
 mod rejections;
 mod runtime;

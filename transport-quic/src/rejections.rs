@@ -5,15 +5,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::mem::{Discriminant, discriminant};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use consensus_api::NodeId;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::handshake_rejection::HandshakeRejection;
-use crate::lock::lock;
 
 /// Each kind of rejection is logged once per peer in this interval, and once for all unknown hosts together.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -111,7 +110,7 @@ impl Rejections {
 
     fn should_log(&self, peer: Option<NodeId>, rejection: &Rejection) -> bool {
         let (key, now) = (log_key(peer, rejection), Instant::now());
-        let mut logged = lock(&self.logged);
+        let mut logged = self.logged.lock();
         if logged.get(&key).is_some_and(|before| now.duration_since(*before) < LOG_INTERVAL) {
             return false;
         }

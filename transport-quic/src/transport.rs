@@ -1,12 +1,13 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::identity::StoreStart;
 use consensus_api::{ClusterId, Incoming, Lane, Membership, NodeId, Transport};
+use parking_lot::RwLock;
 use rustls::crypto::SecureRandom;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -24,7 +25,6 @@ use crate::hello::{Hello, SERVICE_ADDRESS_BYTES_MAX};
 use crate::inbox::Inbox;
 use crate::incoming;
 use crate::link::CLOSE_DONE;
-use crate::lock::{read, write};
 use crate::peers::context::{Context, Founder, SharedContext};
 use crate::peers::policy::PeerPolicy;
 use crate::peers::starts::PeerStarts;
@@ -110,7 +110,7 @@ impl QuicTransport {
             rejections: Rejections::new(),
             founders: watch::Sender::new(BTreeMap::new()),
         });
-        write(&context.peers).dial_known(&context);
+        context.peers.write().dial_known(&context);
         let acceptor = tokio::spawn(incoming::accept(Arc::clone(&context))).abort_handle();
         info!(node = node.0, address = %local, "listening for peers");
         Ok(QuicTransport { context, acceptor, local })
@@ -125,7 +125,7 @@ impl QuicTransport {
         let context = &self.context;
         let (server, client) = endpoint::configs(tls, context.client_alpn, &context.limits, &context.timing)?;
         context.endpoint.set_server_config(Some(server));
-        *write(&context.client) = client;
+        *context.client.write() = client;
         Ok(())
     }
 
@@ -147,14 +147,14 @@ impl QuicTransport {
 
     /// Returns the [service address](TransportConfig::service_address) of a connected peer, if it has one.
     pub fn service_address(&self, node: NodeId) -> Option<String> {
-        let peers = read(&self.context.peers);
+        let peers = self.context.peers.read();
         let link = peers.peers.get(&node)?.links().next()?;
         link.hello.service_address.clone()
     }
 
     /// Returns the address that a connected peer advertises. The membership may list a different address.
     pub fn advertised_address(&self, node: NodeId) -> Option<String> {
-        let peers = read(&self.context.peers);
+        let peers = self.context.peers.read();
         let link = peers.peers.get(&node)?.links().next()?;
         Some(link.hello.address.clone())
     }
@@ -171,23 +171,23 @@ impl QuicTransport {
     /// # Panics
     /// Panics if the node is already bound to another cluster.
     pub fn set_cluster(&self, cluster: ClusterId, membership: &Membership) {
-        write(&self.context.peers).set_members(&self.context, Some(cluster), membership);
+        self.context.peers.write().set_members(&self.context, Some(cluster), membership);
     }
 
     /// Returns the highest feature level that a peer supports, or `None` if it is not connected.
     pub fn feature_level_of(&self, node: NodeId) -> Option<u8> {
-        read(&self.context.peers).peers.get(&node)?.links().map(|link| link.hello.levels.supported).min()
+        self.context.peers.read().peers.get(&node)?.links().map(|link| link.hello.levels.supported).min()
     }
 
     /// Rejects peers that lack any of these features from now on. Bit 0 is the feature of level 1, and so on. Peers
     /// that connect later adopt the requirement.
     pub fn require_features(&self, features: u8) {
-        write(&self.context.peers).require_features(features);
+        self.context.peers.write().require_features(features);
     }
 
     /// Returns the bit set of features that this node or one of its peers has required.
     pub fn required_features(&self) -> u8 {
-        read(&self.context.peers).policy.hello().levels.required
+        self.context.peers.read().policy.hello().levels.required
     }
 
     /// Watches the current rejections between this node and its peers.
@@ -208,7 +208,7 @@ impl QuicTransport {
 
     /// Returns the connection state of every known peer, including disconnected peers.
     pub fn peers(&self) -> BTreeMap<NodeId, PeerStatus> {
-        let peers = read(&self.context.peers);
+        let peers = self.context.peers.read();
         let status = peers.peers.iter().map(|(node, peer)| {
             let status = PeerStatus {
                 address: peer.address.clone(),
@@ -225,7 +225,7 @@ impl QuicTransport {
         self.context.inbox.close();
         self.context.clients.close();
         self.acceptor.abort();
-        write(&self.context.peers).peers.clear();
+        self.context.peers.write().peers.clear();
         self.context.endpoint.close(CLOSE_DONE, b"closed");
     }
 }
@@ -233,7 +233,7 @@ impl QuicTransport {
 #[async_trait]
 impl Transport for QuicTransport {
     fn send(&self, to: NodeId, lane: Lane, payload: Bytes) {
-        read(&self.context.peers).send(to, lane, payload);
+        self.context.peers.read().send(to, lane, payload);
     }
 
     async fn receive(&self, batch: &mut Vec<Incoming>) -> bool {
@@ -241,7 +241,7 @@ impl Transport for QuicTransport {
     }
 
     fn set_membership(&self, membership: &Membership) {
-        write(&self.context.peers).set_members(&self.context, None, membership);
+        self.context.peers.write().set_members(&self.context, None, membership);
     }
 
     async fn close(&self) {

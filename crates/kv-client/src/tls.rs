@@ -12,9 +12,10 @@
 //! checks. Session resumption and early data are disabled, because early data can be replayed.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::{fmt, fs, io};
 
+use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
@@ -134,7 +135,7 @@ impl ClientTls {
 
     /// Reloads the files and returns the configuration for a new connection with this ALPN protocol.
     pub(crate) async fn config(&self, alpn: &[u8]) -> ClientConfig {
-        let last = || self.config.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = || self.config.lock();
         if let Some(files) = self.files.clone() {
             let has_certificate = self.has_certificate;
             match tokio::task::spawn_blocking(move || read_config(&files, has_certificate)).await {

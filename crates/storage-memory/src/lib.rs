@@ -18,9 +18,10 @@ mod snapshots;
 mod tables;
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use consensus_api::{ClusterId, InitialCluster, ReadApplied, Store, StoreCounts, StoreId, StoreIdent, StoreOwner};
+use parking_lot::Mutex;
 
 pub use log::MemoryLog;
 pub use machine::MemoryMachine;
@@ -60,11 +61,7 @@ impl MemoryStore {
 
     /// Starts the node's next run on this store by incrementing the boot count.
     pub fn reopen(&self) {
-        self.lock().boots += 1;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, StoreIdent> {
-        self.ident.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ident.lock().boots += 1;
     }
 }
 
@@ -87,12 +84,12 @@ impl Store for MemoryStore {
     }
 
     fn ident(&self) -> StoreIdent {
-        self.lock().clone()
+        self.ident.lock().clone()
     }
 
     fn bind_cluster(&self, initial: InitialCluster) -> Result<ClusterId, OtherCluster> {
         let expected = initial.cluster_id();
-        let mut ident = self.lock();
+        let mut ident = self.ident.lock();
         *ident = ident.bound_to(initial).map_err(|found| OtherCluster { found, expected })?;
         Ok(expected)
     }

@@ -1,10 +1,11 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::{LogCounter, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, SharedEntry, Write};
+use parking_lot::RwLock;
 
 /// A [`LogStore`] in memory. It never fails. A clone shares the same log.
 #[derive(Clone, Debug, Default)]
@@ -25,15 +26,6 @@ impl MemoryLog {
     /// Returns the write statistics since the log was created.
     pub fn counts(&self) -> LogCounts {
         self.counter.read()
-    }
-
-    // Only a reader can have panicked: writes do not.
-    fn read_state(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write_state(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -64,11 +56,11 @@ impl LogStore for MemoryLog {
     type Error = Infallible;
 
     fn base(&self) -> LogId {
-        self.read_state().base
+        self.state.read().base
     }
 
     fn recover(&self, tail_bytes_max: usize) -> Result<RecoveredLog, Infallible> {
-        let state = self.read_state();
+        let state = self.state.read();
         let mut log = RecoveredLog {
             hard_state: state.hard_state.clone(),
             commit: state.commit,
@@ -83,7 +75,7 @@ impl LogStore for MemoryLog {
     }
 
     fn write(&self, writes: &[Write]) -> Result<(), Infallible> {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         writes.iter().for_each(|write| state.write(write));
         self.counter.add_batch(false);
         self.counter.add_entries(writes);
@@ -95,11 +87,11 @@ impl LogStore for MemoryLog {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(within(self.read_state().entries.range(range).map(|(_, entry)| entry), bytes_max))
+        Ok(within(self.state.read().entries.range(range).map(|(_, entry)| entry), bytes_max))
     }
 
     fn trim(&self, base: LogId) -> Result<(), Infallible> {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         if base.index > state.base.index {
             state.base = base;
             state.entries = state.entries.split_off(&base.index.next());
@@ -109,7 +101,7 @@ impl LogStore for MemoryLog {
     }
 
     fn reset_to(&self, base: LogId) -> Result<(), Infallible> {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         state.base = base;
         state.entries.clear();
         self.counter.opened_with(&Default::default());

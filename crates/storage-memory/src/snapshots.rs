@@ -11,7 +11,7 @@
 use std::convert::Infallible;
 use std::error::Error;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::codec::{self, CodecError};
@@ -19,6 +19,7 @@ use consensus_api::{
     LogId, LogIndex, ReadApplied, SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore, Table, TableBatch,
     TableRead,
 };
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
 use crate::tables::{Contents, MemoryTables};
@@ -114,7 +115,7 @@ impl MemorySnapshots {
     /// Simulates a power failure. Complete snapshots survive, and a partly received snapshot survives only if
     /// `incoming_survives` is true. Crash the tables separately.
     pub fn crash(&self, incoming_survives: bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !incoming_survives {
             state.incoming = None;
         }
@@ -122,33 +123,28 @@ impl MemorySnapshots {
 
     /// Sets whether the simulated disk is full. While it is full, taking or receiving a snapshot fails.
     pub fn set_full(&self, full: bool) {
-        self.state().full = full;
+        self.state.lock().full = full;
     }
 
     /// Returns the number of operations that failed because the disk was full.
     pub fn disk_full_errors(&self) -> u64 {
-        self.state().disk_full_errors
+        self.state.lock().disk_full_errors
     }
 
     /// Returns the snapshots in which [`flip_bit`](Self::flip_bit) can damage a byte, with their lengths.
     pub fn stored_lengths(&self) -> Vec<(SnapshotId, u64)> {
-        let state = self.state();
+        let state = self.state.lock();
         let all = state.incoming.iter().chain(&state.kept);
         all.filter(|it| !it.stream.is_empty()).map(|it| (it.manifest.id, it.stream.len() as u64)).collect()
     }
 
     /// Flips a bit in a stored or incoming snapshot. Returns false if there is no such byte.
     pub fn flip_bit(&self, id: SnapshotId, offset: u64) -> bool {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         let all = state.incoming.iter_mut().chain(&mut state.kept);
         let snapshot = all.into_iter().find(|snapshot| snapshot.manifest.id == id);
         let byte = snapshot.and_then(|snapshot| snapshot.stream.get_mut(usize::try_from(offset).ok()?));
         byte.map(|byte| *byte ^= 1).is_some()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // No operation panics halfway.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -156,26 +152,26 @@ impl SnapshotStore for MemorySnapshots {
     type Error = MemorySnapshotError;
 
     fn take(&self) -> Result<Arc<SnapshotManifest>, MemorySnapshotError> {
-        self.state().check_space()?;
+        self.state.lock().check_space()?;
         let snapshot = encode(&self.tables.contents(), self.applied)?;
         let manifest = snapshot.manifest.clone();
-        self.state().keep(snapshot);
+        self.state.lock().keep(snapshot);
         Ok(manifest)
     }
 
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, MemorySnapshotError> {
-        Ok(self.state().kept.iter().map(|snapshot| snapshot.manifest.clone()).collect())
+        Ok(self.state.lock().kept.iter().map(|snapshot| snapshot.manifest.clone()).collect())
     }
 
     fn read(&self, id: SnapshotId, offset: u64, bytes_max: usize) -> Result<Option<Bytes>, MemorySnapshotError> {
-        let state = self.state();
+        let state = self.state.lock();
         let Some(snapshot) = state.kept.iter().find(|snapshot| snapshot.manifest.id == id) else { return Ok(None) };
         let rest = usize::try_from(offset).ok().and_then(|offset| snapshot.stream.get(offset..)).unwrap_or_default();
         Ok(Some(Bytes::copy_from_slice(&rest[..rest.len().min(bytes_max)])))
     }
 
     fn receive(&self, manifest: &SnapshotManifest) -> Result<u64, MemorySnapshotError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.check_space()?;
         match &state.incoming {
             Some(incoming) if incoming.manifest.id == manifest.id => Ok(incoming.stream.len() as u64),
@@ -187,7 +183,7 @@ impl SnapshotStore for MemorySnapshots {
     }
 
     fn append(&self, id: SnapshotId, offset: u64, bytes: &[u8]) -> Result<u64, MemorySnapshotError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.check_space()?;
         let incoming = state.incoming.as_mut().filter(|incoming| incoming.manifest.id == id);
         let incoming = incoming.ok_or(MemorySnapshotError::NotReceived { id })?;
@@ -198,11 +194,11 @@ impl SnapshotStore for MemorySnapshots {
     }
 
     fn cancel_receive(&self) {
-        self.state().incoming = None;
+        self.state.lock().incoming = None;
     }
 
     fn install(&self, id: SnapshotId) -> Result<(), MemorySnapshotError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let incoming = state.incoming.take_if(|incoming| incoming.manifest.id == id);
         let incoming = incoming.ok_or(MemorySnapshotError::NotReceived { id })?;
         let snapshot = incoming.manifest.position.index;
@@ -221,7 +217,7 @@ impl SnapshotStore for MemorySnapshots {
     }
 
     fn installed(&self) -> Result<Option<LogId>, MemorySnapshotError> {
-        Ok(self.state().installed)
+        Ok(self.state.lock().installed)
     }
 }
 

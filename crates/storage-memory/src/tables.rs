@@ -9,11 +9,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::tables::Visit;
 use consensus_api::{Table, TableBatch, TableRead, Tables};
+use parking_lot::RwLock;
 
 /// The maximum number of unflushed batches. Beyond it, the oldest batch is persisted, as if a memtable were full.
 pub const UNFLUSHED_BATCHES_MAX: usize = 4096;
@@ -109,22 +110,22 @@ impl MemoryTables {
 
     /// Returns the number of batches written since the tables were created.
     pub fn writes(&self) -> u64 {
-        self.read().writes
+        self.state.read().writes
     }
 
     /// Returns the number of batches that a power failure could lose now.
     pub fn unflushed(&self) -> usize {
-        self.read().unflushed.len()
+        self.state.read().unflushed.len()
     }
 
     /// Persists the oldest `batches` unflushed batches, as a store may do at any time.
     pub fn persist(&self, batches: usize) {
-        self.write_state().persist(batches);
+        self.state.write().persist(batches);
     }
 
     /// Simulates a power failure: the oldest `kept` unflushed batches survive, the others are lost.
     pub fn crash(&self, kept: usize) {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         state.persist(kept);
         state.unflushed.clear();
         state.unflushed_bytes = 0;
@@ -141,25 +142,16 @@ impl MemoryTables {
 
     /// Returns the live content, for a snapshot.
     pub(crate) fn contents(&self) -> Contents {
-        self.read().live.clone()
+        self.state.read().live.clone()
     }
 
     /// Replaces the content atomically and durably. Existing views keep the old content.
     pub(crate) fn replace(&self, contents: Contents) {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         state.unflushed.clear();
         state.unflushed_bytes = 0;
         state.persisted = contents.clone();
         state.live = contents;
-    }
-
-    // Only a reader's visitor can have panicked: writes do not.
-    fn read(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write_state(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -167,22 +159,22 @@ impl TableRead for MemoryTables {
     type Error = Infallible;
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Infallible> {
-        self.read().live.get(table, key)
+        self.state.read().live.get(table, key)
     }
 
     fn scan(&self, table: Table, start: &[u8], end: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Infallible> {
-        let live = self.read().live.clone();
+        let live = self.state.read().live.clone();
         live.scan(table, start, end, visit)
     }
 }
 
 impl Tables for MemoryTables {
     fn view(&self) -> Box<dyn TableRead<Error = Infallible> + '_> {
-        Box::new(self.read().live.clone())
+        Box::new(self.state.read().live.clone())
     }
 
     fn write(&self, batch: TableBatch) -> Result<(), Infallible> {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         state.writes += 1;
         state.live.change(&batch);
         state.unflushed_bytes += size_bytes(&batch);
@@ -194,11 +186,11 @@ impl Tables for MemoryTables {
     }
 
     fn get_persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Infallible> {
-        self.read().persisted.get(table, key)
+        self.state.read().persisted.get(table, key)
     }
 
     fn discard(&self, table: Table, last: &[u8]) -> Result<(), Infallible> {
-        let mut state = self.write_state();
+        let mut state = self.state.write();
         let State { live, persisted, .. } = &mut *state;
         for contents in [live, persisted] {
             let map = contents.table_mut(table);

@@ -25,11 +25,12 @@
 #![warn(missing_docs)]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::{Incoming, Lane, Membership, NodeId, Transport};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The maximum number of bytes queued for a node on one lane. Further messages are dropped.
@@ -71,7 +72,7 @@ impl MemoryNetwork {
     /// Connects a node. An earlier connection with the same id receives no new messages.
     pub fn connect(&self, node: NodeId) -> MemoryTransport {
         let inbox = Arc::new(Inbox::default());
-        lock(&self.inboxes).insert(node, inbox.clone());
+        self.inboxes.lock().insert(node, inbox.clone());
         MemoryTransport { node, network: self.clone(), inbox, members: Mutex::default() }
     }
 }
@@ -79,11 +80,11 @@ impl MemoryNetwork {
 #[async_trait]
 impl Transport for MemoryTransport {
     fn send(&self, to: NodeId, lane: Lane, payload: Bytes) {
-        if !lock(&self.members).contains(&to) {
+        if !self.members.lock().contains(&to) {
             return;
         }
-        let Some(inbox) = lock(&self.network.inboxes).get(&to).cloned() else { return };
-        let mut queues = lock(&inbox.queues);
+        let Some(inbox) = self.network.inboxes.lock().get(&to).cloned() else { return };
+        let mut queues = inbox.queues.lock();
         let closed = queues.closed;
         let queue = queues.lanes.entry(lane).or_default();
         if !closed && queue.bytes + payload.len() <= LANE_BYTES_MAX {
@@ -96,7 +97,7 @@ impl Transport for MemoryTransport {
     async fn receive(&self, batch: &mut Vec<Incoming>) -> bool {
         loop {
             {
-                let mut queues = lock(&self.inbox.queues);
+                let mut queues = self.inbox.queues.lock();
                 if queues.closed {
                     return false;
                 }
@@ -111,16 +112,11 @@ impl Transport for MemoryTransport {
     }
 
     fn set_membership(&self, membership: &Membership) {
-        *lock(&self.members) = membership.members.keys().copied().collect();
+        *self.members.lock() = membership.members.keys().copied().collect();
     }
 
     async fn close(&self) {
-        *lock(&self.inbox.queues) = Queues { closed: true, ..Queues::default() };
+        *self.inbox.queues.lock() = Queues { closed: true, ..Queues::default() };
         self.inbox.changed.notify_one();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code panics under these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

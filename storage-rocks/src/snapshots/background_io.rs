@@ -3,10 +3,10 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle, ScopedJoinHandle};
 
 use consensus_api::{SnapshotFile, SnapshotId, SnapshotManifest};
+use parking_lot::Mutex;
 
 use super::manifest;
 use crate::error::StorageError;
@@ -25,7 +25,7 @@ impl NextFileCheck {
     /// Checks file number `at` of the snapshot in `directory`, and starts checking the next file in the background. If
     /// several nodes read at the same time, they may discard each other's background check and repeat it.
     pub(crate) fn check(&self, directory: &Path, snapshot: &SnapshotManifest, at: usize) -> Outcome {
-        let started = self.lock().take();
+        let started = self.0.lock().take();
         let outcome = match started {
             Some((id, number, check)) if (id, number) == (snapshot.id, at) => join(check),
             _ => manifest::check_file(directory, snapshot.id, &snapshot.files[at]),
@@ -34,13 +34,9 @@ impl NextFileCheck {
             let (directory, id, next) = (directory.to_owned(), snapshot.id, next.clone());
             let check = spawn(move || manifest::check_file(&directory, id, &next));
             // If no thread can be started, the file is checked when it is read.
-            *self.lock() = check.map(|check| (snapshot.id, at + 1, check));
+            *self.0.lock() = check.map(|check| (snapshot.id, at + 1, check));
         }
         outcome
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(SnapshotId, usize, JoinHandle<Outcome>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,10 +11,10 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bincode::{Decode, Encode};
 use consensus_api::{SnapshotFile, SnapshotManifest, codec};
+use parking_lot::Mutex;
 
 use super::manifest;
 use crate::error::StorageError;
@@ -58,14 +58,14 @@ impl DamagedFiles {
         let Some(bytes) = files::read_if_exists(&path)? else { return Ok(damaged) };
         match codec::decode(&bytes) {
             Ok(files) => {
-                *damaged.lock() = files;
+                *damaged.files.lock() = files;
                 damaged.retain_files_of(live);
             }
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "the list of damaged files is unreadable: all count as damaged");
                 let files = files_in(live)?;
                 damaged.save_or_warn(&files);
-                *damaged.lock() = files;
+                *damaged.files.lock() = files;
             }
         }
         Ok(damaged)
@@ -88,7 +88,7 @@ impl DamagedFiles {
         if next.is_empty() {
             return Ok(());
         }
-        let mut files = self.lock();
+        let mut files = self.files.lock();
         files.retain(|file| !next.contains(file));
         next.append(&mut files);
         next.truncate(FILES_MAX);
@@ -99,7 +99,7 @@ impl DamagedFiles {
 
     /// Forgets the files that the tables in `live` no longer have, because their names and inodes may be reused.
     pub(crate) fn retain_files_of(&self, live: &Path) {
-        let mut files = self.lock();
+        let mut files = self.files.lock();
         let before = files.len();
         files.retain(|file| file.is_in(live));
         if files.len() != before {
@@ -109,7 +109,7 @@ impl DamagedFiles {
 
     /// Returns the first of these files in `path` that is recorded as damaged.
     pub(crate) fn find(&self, path: &Path, files: &[SnapshotFile]) -> Option<String> {
-        let damaged = self.lock();
+        let damaged = self.files.lock();
         let is_damaged = |file: &&SnapshotFile| {
             !damaged.is_empty() && DamagedFile::of(path, &file.name).is_some_and(|found| damaged.contains(&found))
         };
@@ -130,11 +130,6 @@ impl DamagedFiles {
         let mut bytes = Vec::new();
         encode(|| "the list of damaged files".into(), &files, &mut bytes)?;
         files::replace(&path, &bytes)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<DamagedFile>> {
-        // The list is consistent even after a panic, because it changes in one step.
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,10 +5,11 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::{SnapshotId, SnapshotManifest};
+use parking_lot::Mutex;
 
 use super::background_io::NextFileCheck;
 use super::damaged::DAMAGED;
@@ -39,8 +40,8 @@ pub(crate) struct SnapshotPin<'a> {
 
 impl Drop for SnapshotPin<'_> {
     fn drop(&mut self) {
-        let mut kept = self.retained.lock();
-        let mut pinned = self.retained.lock_pinned();
+        let mut kept = self.retained.kept.lock();
+        let mut pinned = self.retained.pinned.lock();
         if let Some(at) = pinned.iter().position(|id| *id == self.snapshot.id) {
             pinned.swap_remove(at);
         }
@@ -76,7 +77,7 @@ impl RetainedSnapshots {
             incoming,
             next_check: NextFileCheck::default(),
         };
-        retained.prune(&mut retained.lock());
+        retained.prune(&mut retained.kept.lock());
         Ok(retained)
     }
 
@@ -92,24 +93,24 @@ impl RetainedSnapshots {
 
     /// Returns all snapshots, newest first.
     pub(crate) fn list(&self) -> Vec<Arc<SnapshotManifest>> {
-        self.lock().clone()
+        self.kept.lock().clone()
     }
 
     pub(crate) fn find(&self, id: SnapshotId) -> Option<Arc<SnapshotManifest>> {
-        self.lock().iter().find(|manifest| manifest.id == id).cloned()
+        self.kept.lock().iter().find(|manifest| manifest.id == id).cloned()
     }
 
     /// Pins a snapshot, if it exists, until the pin is dropped.
     pub(crate) fn pin(&self, id: SnapshotId) -> Option<SnapshotPin<'_>> {
-        let kept = self.lock();
+        let kept = self.kept.lock();
         let snapshot = kept.iter().find(|manifest| manifest.id == id)?.clone();
-        self.lock_pinned().push(id);
+        self.pinned.lock().push(id);
         Some(SnapshotPin { retained: self, snapshot })
     }
 
     /// Adds a snapshot by renaming the directory `from`, which contains its synced files.
     pub(crate) fn keep(&self, from: &Path, snapshot: SnapshotManifest) -> Result<Arc<SnapshotManifest>, StorageError> {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         if let Some(present) = kept.iter().find(|present| present.id == snapshot.id) {
             files::discard(from);
             return Ok(present.clone());
@@ -127,7 +128,7 @@ impl RetainedSnapshots {
     }
 
     pub(crate) fn discard(&self, id: SnapshotId) {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         kept.retain(|manifest| manifest.id != id);
         files::discard(&self.path_of(id));
     }
@@ -144,7 +145,7 @@ impl RetainedSnapshots {
     }
 
     pub(crate) fn discard_unpinned(&self) {
-        self.keep_newest(&mut self.lock(), 0);
+        self.keep_newest(&mut self.kept.lock(), 0);
     }
 
     fn prune(&self, kept: &mut Vec<Arc<SnapshotManifest>>) {
@@ -152,7 +153,7 @@ impl RetainedSnapshots {
     }
 
     fn keep_newest(&self, kept: &mut Vec<Arc<SnapshotManifest>>, count: usize) {
-        let pinned = self.lock_pinned();
+        let pinned = self.pinned.lock();
         let mut newer = 0;
         kept.retain(|snapshot| {
             newer += 1;
@@ -162,15 +163,6 @@ impl RetainedSnapshots {
             }
             stays
         });
-    }
-
-    fn lock_pinned(&self) -> MutexGuard<'_, Vec<SnapshotId>> {
-        self.pinned.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<SnapshotManifest>>> {
-        // The list is consistent even after a panic, because it changes in one step.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,9 +9,10 @@
 //! packet.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -72,11 +73,6 @@ impl Forwarder {
         Forwarder { name, started, state: Mutex::new(state), queued_earlier: Notify::new() }
     }
 
-    /// Locks the state. The lock is never held across an await. The state is consistent even after a panic.
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Forwards a packet to `destination`.
     pub(crate) async fn forward(&self, packet: &[u8], destination: &Destination) {
         for _ in 0..self.enqueue(packet, destination) {
@@ -86,7 +82,7 @@ impl Forwarder {
 
     /// Queues or drops a packet and its copy. Returns how many of them are due now.
     fn enqueue(&self, packet: &[u8], destination: &Destination) -> usize {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { link, queue } = &mut *state;
         // Read under the lock, so that the link's time is monotonic.
         let now = self.started.elapsed();
@@ -133,7 +129,7 @@ impl Forwarder {
 
     /// Takes the packets that are due, up to a batch. Returns when the next one is due.
     fn take_due(&self, batch: &mut Vec<Packet>) -> Option<Duration> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let State { link, queue } = &mut *state;
         let now = self.started.elapsed();
         while batch.len() < BATCH
@@ -147,7 +143,7 @@ impl Forwarder {
     }
 
     pub(crate) fn change(&self, change: &Change) -> Result<(), RelayError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let faults = state.link.faults().with(change)?;
         tracing::info!(link = %self.name, %faults, "faults changed");
         state.link.set_faults(faults);
@@ -156,11 +152,11 @@ impl Forwarder {
 
     pub(crate) fn clear(&self) {
         tracing::info!(link = %self.name, "faults removed");
-        self.state().link.set_faults(Faults::default());
+        self.state.lock().link.set_faults(Faults::default());
     }
 
     pub(crate) fn report(&self) -> LinkReport {
-        let state = self.state();
+        let state = self.state.lock();
         LinkReport {
             link: self.name,
             faults: state.link.faults().clone(),

@@ -1,9 +1,10 @@
 //! State that is shared by all tasks of a transport.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
 use consensus_api::{ClusterId, NodeId, StoreId};
+use parking_lot::RwLock;
 use quinn::{ClientConfig, Endpoint};
 use tokio::sync::watch;
 
@@ -17,7 +18,6 @@ use crate::handshake_rejection::HandshakeRejection;
 use crate::hello::Hello;
 use crate::inbox::Inbox;
 use crate::link::Link;
-use crate::lock::{read, write};
 use crate::rejections::Rejections;
 
 /// What a peer reported in its last successful handshake. The founders of a cluster need this to agree on the first
@@ -55,12 +55,12 @@ pub(crate) type SharedContext = Arc<Context>;
 
 impl Context {
     pub(crate) fn hello(&self) -> Hello {
-        read(&self.peers).policy.hello().clone()
+        self.peers.read().policy.hello().clone()
     }
 
     /// Returns the scope of this node's frames, or `None` until it belongs to a cluster.
     pub(crate) fn scope(&self) -> Option<Scope> {
-        let peers = read(&self.peers);
+        let peers = self.peers.read();
         let Hello { engine, cluster, .. } = *peers.policy.hello();
         cluster.map(|cluster| Scope { engine, cluster })
     }
@@ -68,7 +68,7 @@ impl Context {
     /// Adds a dialed peer. Only at this point have both sides accepted each other's hello, so this is the only place
     /// that publishes to [`QuicTransport::founders`](crate::QuicTransport::founders).
     pub(crate) fn add_dialed_peer(&self, link: &Link) -> Result<(), HandshakeRejection> {
-        write(&self.peers).add_outgoing(self, link)?;
+        self.peers.write().add_outgoing(self, link)?;
         let Hello { node, store, cluster, address, .. } = link.hello.clone();
         let founder = Founder { store, address, cluster };
         self.founders.send_if_modified(|seen| seen.insert(node, founder.clone()) != Some(founder));

@@ -13,7 +13,6 @@ use tokio::time::{sleep, timeout};
 
 use super::context::Context;
 use crate::link::LinkError;
-use crate::lock::read;
 
 /// The time between the starts of two attempts: the recommended minimum of RFC 8305 §5.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
@@ -37,7 +36,7 @@ async fn connect_to_host(context: &Context, name: &str, address: &str) -> Result
 }
 
 async fn connect_to_ip(context: &Context, name: &str, address: SocketAddr) -> Result<Connection, LinkError> {
-    let config = read(&context.client).clone();
+    let config = context.client.read().clone();
     let connecting = context.endpoint.connect_with(config, address, name);
     let connecting = connecting.map_err(|error| LinkError::Dial { address, reason: error.to_string() })?;
     Ok(timeout(context.timing.handshake_timeout, connecting).await.map_err(|_| LinkError::TimedOut)??)

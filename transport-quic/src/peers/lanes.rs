@@ -13,11 +13,12 @@
 //! Messages to a disconnected peer are dropped. They would be outdated when it returns, and the engine sends new ones.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consensus_api::{Lane, NodeId};
+use parking_lot::Mutex;
 use quinn::{Connection, SendStream, WriteError};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -27,7 +28,6 @@ use super::context::SharedContext;
 use crate::config::TransportLimits;
 use crate::counters::Counters;
 use crate::frame::{self, HEADER_BYTES};
-use crate::lock::lock;
 
 /// The approximate size of a write. QUIC keeps the buffer until all of it is acknowledged.
 const WRITE_BYTES: usize = 256 << 10;
@@ -86,12 +86,12 @@ impl Lanes {
 
     /// Called when the peer is connected: messages are queued from now on.
     pub(crate) fn open(&self) {
-        self.queues().for_each(|queue| lock(&queue.state).open = true);
+        self.queues().for_each(|queue| queue.state.lock().open = true);
     }
 
     /// Called when the peer is disconnected: drops queued and later messages.
     pub(crate) fn close(&self) {
-        self.queues().for_each(|queue| *lock(&queue.state) = QueueState::default());
+        self.queues().for_each(|queue| *queue.state.lock() = QueueState::default());
     }
 
     fn queues(&self) -> impl Iterator<Item = &StreamQueue> {
@@ -118,7 +118,7 @@ impl StreamQueue {
     /// Returns false if the queue is full. An empty queue accepts any message.
     fn push(&self, payload: Bytes) -> bool {
         let bytes = HEADER_BYTES + payload.len();
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !state.open {
             // Dropped without being counted: the peer's status shows that it is disconnected.
             return true;
@@ -147,7 +147,7 @@ impl StreamQueue {
     }
 
     fn try_take(&self, batch: &mut Vec<Bytes>) -> bool {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut taken = 0;
         while taken < WRITE_BYTES {
             let Some(message) = state.messages.pop_front() else { break };

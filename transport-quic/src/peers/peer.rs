@@ -29,7 +29,6 @@ use crate::cert_name::CertificateName;
 use crate::handshake;
 use crate::handshake_rejection::HandshakeRejection;
 use crate::link::{CLOSE_DONE, Link, LinkError, close_rejected};
-use crate::lock::{read, write};
 
 /// A connection that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(1);
@@ -166,7 +165,7 @@ impl Dialer {
         let name = CertificateName::node(self.node, &self.context.cluster_name)
             .map_err(|error| LinkError::Address { address: self.address.clone(), reason: error.to_string() })?;
         let name = name.to_string();
-        let addresses = read(&self.context.peers).addresses_to_try(self.node, &self.address);
+        let addresses = self.context.peers.read().addresses_to_try(self.node, &self.address);
         let limit = self.context.timing.handshake_timeout;
         let connection = tokio::select! {
             connected = dial::connect(&self.context, &name, &addresses) => connected?,
@@ -203,7 +202,7 @@ impl Dialer {
             () = lanes::write_all(&self.context, &link.connection, &self.lanes) => false,
         };
         self.lanes.close();
-        write(&self.context.peers).remove_outgoing(link);
+        self.context.peers.write().remove_outgoing(link);
         let reason = link.connection.close_reason();
         link.connection.close(CLOSE_DONE, b"no longer used");
         if is_restarted { LinkError::PeerReconnected } else { reason.unwrap_or(ConnectionError::LocallyClosed).into() }

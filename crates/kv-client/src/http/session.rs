@@ -10,13 +10,14 @@
 //! Each write also acknowledges earlier replies, so that the cluster can discard them. A write that timed out or was
 //! cancelled counts as answered: a copy in flight may still be applied, but not after a later write of the session.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
 use kv_api::{Deleted, SessionId, SessionPage, Txn, TxnReply, Written};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::client::{APPEND, HttpClient, ReadOptions, TXN_PATH, WriteOptions, key_path, push_parameter};
@@ -53,7 +54,7 @@ pub(crate) struct Tag {
 
 impl Drop for Tag {
     fn drop(&mut self) {
-        lock(&self.numbers).answered(self.number);
+        self.numbers.lock().answered(self.number);
     }
 }
 
@@ -135,7 +136,7 @@ impl HttpSession {
     /// Returns when the last successful open or keep-alive request was sent. The session does not expire until at least
     /// one TTL after that time.
     pub fn confirmed(&self) -> Instant {
-        *lock(&self.confirmed)
+        *self.confirmed.lock()
     }
 
     /// Returns whether this process has sent a write of an ephemeral key in the session. Such keys are deleted when the
@@ -152,7 +153,7 @@ impl HttpSession {
         let sent = Instant::now();
         let path = keep_alive_path(self.id);
         let reply: SessionReply = self.client.json(Retry::Safe, Method::POST, path, None::<&()>, timeout, None).await?;
-        let mut confirmed = lock(&self.confirmed);
+        let mut confirmed = self.confirmed.lock();
         *confirmed = sent.max(*confirmed);
         Ok(Duration::from_millis(reply.ttl_ms))
     }
@@ -207,13 +208,8 @@ impl HttpSession {
     }
 
     fn tag(&self) -> Tag {
-        let mut numbers = lock(&self.numbers);
+        let mut numbers = self.numbers.lock();
         let (number, acked_below) = (numbers.allocate(), numbers.acked_below());
         Tag { session: self.id, number, acked_below, numbers: self.numbers.clone() }
     }
-}
-
-/// Ignores poisoning: the guarded values are valid at every moment.
-fn lock<T>(guarded: &Mutex<T>) -> MutexGuard<'_, T> {
-    guarded.lock().unwrap_or_else(PoisonError::into_inner)
 }

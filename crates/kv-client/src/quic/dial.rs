@@ -2,12 +2,13 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::ClusterId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
     ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout, RecvStream, SendStream,
@@ -151,7 +152,7 @@ impl Dialer {
     }
 
     fn endpoint(&self, target: SocketAddr) -> io::Result<Endpoint> {
-        let mut endpoints = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut endpoints = self.endpoints.lock();
         let slot = &mut endpoints[usize::from(target.is_ipv6())];
         if let Some(endpoint) = slot {
             return Ok(endpoint.clone());
@@ -163,7 +164,7 @@ impl Dialer {
 
     /// Waits until the nodes have been told that the connections are closed.
     pub(crate) async fn flush(&self) {
-        let endpoints = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let endpoints = self.endpoints.lock().clone();
         for endpoint in endpoints.into_iter().flatten() {
             // A node that misses the close drops the connection after its idle timeout.
             let _ = timeout(STEP_TIMEOUT, endpoint.wait_idle()).await;
