@@ -33,8 +33,11 @@ pub enum HttpError {
         /// Why the outcome is unknown.
         reason: String,
     },
-    /// The cluster responded with an error, and the request was not applied. A 504 for a write becomes
-    /// [`HttpError::Unknown`] instead.
+    /// The cluster responded with an error. If the request was a write of keys, it was not applied: a 504 for such a
+    /// write becomes [`HttpError::Unknown`] instead.
+    ///
+    /// An administrative request may have taken effect in part or in full. For example, a membership change has several
+    /// steps, and is retried after a 504 or a lost response. Read the state, or repeat the request if it is idempotent.
     #[error("{message} ({status})")]
     Api {
         /// The HTTP status code.
