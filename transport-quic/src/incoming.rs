@@ -31,7 +31,9 @@ use crate::rejections::{Rejection, RejectionCause};
 const CONNECTIONS_MAX: usize = 1024;
 /// The same limit for one IP address, so that its unfinished handshakes do not keep peers out.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 256;
-/// With this many connections, a sender must first validate its address (RFC 9000 §8.1.2).
+/// With this many connections, a sender must first validate its address (RFC 9000 §8.1.2), which costs one round trip.
+/// Established peers count too, but each has only one incoming connection, so they stay far below this number. Accepted
+/// clients do not count.
 const UNVALIDATED_MAX: usize = 128;
 /// The maximum number of chunks that are read from a stream at once.
 const CHUNKS: usize = 64;
