@@ -353,7 +353,7 @@ pub enum Rejection {
     #[error("no leader is known; check that a quorum of the nodes runs, then retry")]
     NoLeader,
     /// A leader is known, but no quorum has confirmed it in time.
-    #[error("no quorum answered within {waited_ms} ms; check that a quorum of the nodes runs")]
+    #[error("no quorum responded within {waited_ms} ms; check that a quorum of the nodes runs")]
     NoQuorum {
         /// How long the request waited, in milliseconds.
         waited_ms: u64,

@@ -142,7 +142,9 @@ impl<'de> serde::Deserialize<'de> for Data {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Data, D::Error> {
         let text = String::deserialize(deserializer)?;
         let bytes = STANDARD.decode(&text);
-        bytes.map(Data::from).map_err(|error| serde::de::Error::custom(format!("\"{text}\" is no base64: {error}")))
+        bytes
+            .map(Data::from)
+            .map_err(|error| serde::de::Error::custom(format!("\"{text}\" is not valid base64: {error}")))
     }
 }
 

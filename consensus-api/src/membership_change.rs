@@ -71,7 +71,7 @@ fn check_addresses_and_stores(present: &Membership, target: &Membership) -> Resu
         let before = present.members.get(node);
         if before.is_some_and(|before| before.store != member.store) && present.is_voter(*node) {
             let reason = format!(
-                "voter {node} has another store, which lacks its promises; remove the node first, then add it as a learner"
+                "voter {node} has a different store, which lacks its promises; remove the node first, then add it as a learner"
             );
             return Err(Rejection::InvalidMembership { reason });
         }

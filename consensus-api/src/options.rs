@@ -91,7 +91,7 @@ impl EngineOptions {
     /// # Panics
     /// If the value has a different type from the option, or is out of its bounds.
     pub fn set(&mut self, option: &EngineOption, value: OptionValue) {
-        assert!(option.allows(value), "{value:?} is no value of the option {}", option.name);
+        assert!(option.allows(value), "{value:?} is not a valid value of the option {}", option.name);
         self.0.insert(option.name, value);
     }
 

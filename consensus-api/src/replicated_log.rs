@@ -29,7 +29,7 @@ pub enum RequestError {
     #[error("not applied: {0}")]
     Rejected(#[from] Rejection),
     /// The request may have been applied, or may be later. Read the state before you retry.
-    #[error("no answer within {waited_ms} ms; the outcome is unknown, so read the state before you retry")]
+    #[error("no response within {waited_ms} ms; the outcome is unknown, so read the state before you retry")]
     Unknown {
         /// How long the request waited, in milliseconds.
         waited_ms: u64,

@@ -106,7 +106,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), StorageError> {
 /// Removes an unneeded file or directory. A failure costs only disk space, and the next start tries again.
 pub(crate) fn discard(path: &Path) {
     if let Err(error) = remove(path) {
-        tracing::warn!(%error, path = %path.display(), "cannot remove; the next start tries again");
+        tracing::warn!(%error, path = %path.display(), "cannot remove a path; the next start tries again");
     }
 }
 

@@ -66,12 +66,12 @@ struct TornManifest {
 pub(crate) fn cut_off(directory: &Path, record: Option<&Path>) -> Result<(), StorageError> {
     let Some(torn) = find_torn(directory, record)? else { return Ok(()) };
     let (path, bytes) = (torn.path, torn.bytes.len() - torn.complete);
-    tracing::warn!(path = %path.display(), bytes, "cut off the torn last record of a manifest");
+    tracing::warn!(path = %path.display(), bytes, "truncated the torn last record of a manifest");
     let cut = File::options().write(true).open(&path).and_then(|file| {
         file.set_len(torn.complete as u64)?;
         file.sync_all()
     });
-    cut.map_err(StorageError::io("cut off the torn end of", path))
+    cut.map_err(StorageError::io("truncate the torn end of", path))
 }
 
 /// A read-only view of a closed database's files as they would be after [`cut_off`].

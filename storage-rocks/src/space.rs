@@ -8,7 +8,6 @@ use crate::error::StorageError;
 use crate::file_sizes::FileSizes;
 use crate::files;
 use crate::record::key_after;
-use crate::reserve::Reserve;
 use crate::store::RocksStore;
 
 /// The disk space of a store, as [`RocksStore::check_space`] measures it.
@@ -39,7 +38,7 @@ impl RocksStore {
         let (tables, log) = (FileSizes::of(live.path()), FileSizes::of(&self.path.join(directory::LOG)));
         let room_bytes = disk.available_bytes.saturating_sub(margin_bytes / 2);
         if let Err(error) = live.set_background(tables.background_within(room_bytes)) {
-            tracing::warn!(%error, "compaction is not adapted to the room on the disk");
+            tracing::warn!(%error, "cannot adapt compaction to the free disk space");
         }
         Ok(DiskSpace {
             size_bytes: disk.size_bytes,

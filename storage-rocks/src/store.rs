@@ -224,7 +224,7 @@ fn check_log(path: &Path, log: &ReadOnlyLog, owner: StoreOwner) -> Result<(Optio
     }
     let torn = log.check()?;
     if torn > 0 {
-        tracing::warn!(path = %path.display(), batches = torn, "cut off torn batches at the end of the log");
+        tracing::warn!(path = %path.display(), batches = torn, "discarded torn batches at the end of the log");
     }
     let last_batch = preflight::last_mark(&log.db)?.number;
     if ident.is_none() && last_batch > 0 {

@@ -79,7 +79,7 @@ impl Generation {
     /// which creates no tables.
     fn existing_family(&self, table: Table) -> Option<&ColumnFamily> {
         let Some(name) = self.names.get(usize::from(table.0)) else {
-            unreachable!("{table:?} is none of {:?}", self.names)
+            unreachable!("{table:?} is not one of {:?}", self.names)
         };
         self.db.cf_handle(name)
     }

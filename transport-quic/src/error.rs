@@ -83,7 +83,7 @@ pub enum TransportError {
     },
     /// The node's certificate is not valid now, or was not signed by an authority in `ca.pem`.
     #[error(
-        "node.pem cannot be verified with ca.pem: {0}; copy ca.pem, node.pem and node.key of one 'kv-service cert'"
+        "node.pem cannot be verified with ca.pem: {0}; copy ca.pem, node.pem and node.key from the same run of 'kv-service cert'"
     )]
     Untrusted(rustls::Error),
     /// A replacement certificate has a different name than the certificate in use.

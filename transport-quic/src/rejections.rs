@@ -47,7 +47,7 @@ pub enum RejectionCause {
 
 fn tls_problem(alert: u8) -> &'static str {
     match alert {
-        42 | 46 | 48 | 51 => "a certificate is not of the expected authority, or for another name",
+        42 | 46 | 48 | 51 => "a certificate was not issued by the expected authority, or is for another name",
         43 => "a certificate is not for this purpose",
         45 => "a certificate has expired or is not valid yet",
         116 => "a certificate is missing",

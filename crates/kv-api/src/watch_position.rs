@@ -82,7 +82,7 @@ impl fmt::Display for WatchPosition {
 
 /// The error for text that is not a [`WatchPosition`]. It quotes at most 64 characters of the text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("\"{}\" is not a position of a watch; use the id of a watch event, such as 7@3f2a9c01", .0.escape_debug())]
+#[error("\"{}\" is not a watch position; use the id of a watch event, such as 7@3f2a9c01", .0.escape_debug())]
 pub struct WatchPositionError(String);
 
 impl FromStr for WatchPosition {

@@ -21,7 +21,7 @@ pub enum HttpError {
         tried: String,
     },
     /// A read got no response in time. It is safe to repeat.
-    #[error("no answer within {waited_ms} ms; retry, or use a longer timeout")]
+    #[error("no response within {waited_ms} ms; retry, or use a longer timeout")]
     Timeout {
         /// The request's timeout, in milliseconds.
         waited_ms: u64,
@@ -56,7 +56,7 @@ pub enum HttpError {
         first_revision: u64,
     },
     /// A download was interrupted. It is safe to repeat.
-    #[error("the download from {endpoint} broke off ({reason}); start it again")]
+    #[error("the download from {endpoint} was interrupted ({reason}); start it again")]
     Interrupted {
         /// The node that served the download.
         endpoint: String,
@@ -64,7 +64,7 @@ pub enum HttpError {
         reason: String,
     },
     /// The endpoint does not speak this protocol. If the request was a write, it was probably applied.
-    #[error("{endpoint} sent an invalid answer ({reason}); check that it is a node of the same version")]
+    #[error("{endpoint} sent an invalid response ({reason}); check that it is a node of the same version")]
     InvalidReply {
         /// The endpoint that sent the response.
         endpoint: String,

@@ -10,7 +10,7 @@ use crate::names::{LinkName, LinkPattern, MalformedLink};
 pub enum RelayError {
     #[error(transparent)]
     MalformedLink(#[from] MalformedLink),
-    #[error("'{found}' is not a share of packets; write a percentage between 0% and 100%, for example 5% or 0.1%")]
+    #[error("'{found}' is not a percentage; write a value between 0% and 100%, for example 5% or 0.1%")]
     MalformedShare { found: String },
     #[error("'{found}' is not a time; write milliseconds with at most three decimals, for example 0.25 or 20")]
     MalformedTime { found: String },
@@ -33,7 +33,7 @@ pub enum RelayError {
     )]
     NotOnLoopback { address: SocketAddr },
     #[error(
-        "no relay answers at {address}: {source}; start one, or give the control address that it prints with --control"
+        "no relay responds at {address}: {source}; start one, or give the control address that it prints with --control"
     )]
     NoRelay { address: SocketAddr, source: io::Error },
     #[error("the server at {address} is not a relay ({reason}); give the relay's control address with --control")]

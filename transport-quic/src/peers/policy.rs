@@ -11,7 +11,7 @@
 //! | is not listed, but belongs to the cluster             | unlisted, but rejected if it was removed          |
 //! | is not listed, and has no cluster                     | rejected                                          |
 //!
-//! [`peer_starts`](crate::peers::starts) then rejects a store that went back in time.
+//! [`starts`](super::starts) then rejects a store that went back in time.
 //!
 //! Why unlisted peers are accepted: a node with an outdated membership may need to catch up from a leader that has
 //! joined, moved or replaced its disk since. If it rejected that leader or responded to the old address, it would never

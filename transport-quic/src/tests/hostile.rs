@@ -125,7 +125,7 @@ fn text_of_the_peer_is_not_logged() {
     let rejection = error.rejection().expect("a rejection by TLS");
     assert!(!error.to_string().contains("forged") && !rejection.to_string().contains("forged"), "{rejection}");
     assert!(
-        rejection.to_string().contains("TLS alert 48: a certificate is not of the expected authority"),
+        rejection.to_string().contains("TLS alert 48: a certificate was not issued by the expected authority"),
         "{rejection}"
     );
     for code in [CLOSE_REJECTED, CLOSE_BAD_FRAME] {

@@ -41,19 +41,19 @@ pub struct BenchArgs {
     /// Closed loop: operations in flight per client [default: 1]
     #[arg(long, value_name = "OPERATIONS", conflicts_with = "rate", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     window: Option<u32>,
-    /// Open loop: operations per second in all; the latency of each counts from its intended start
+    /// Open loop: total operations per second; latency is measured from each operation's intended start
     #[arg(long, value_name = "PER_SECOND", allow_hyphen_values = true, value_parser = rate)]
     pub(super) rate: Option<f64>,
     /// Open loop: the distribution of the intended starts
     #[arg(long, value_enum, requires = "rate", default_value = "even")]
     pub(super) arrivals: Arrivals,
-    /// Open loop: the most operations in flight; further ones start late, which counts [default: 1024]
+    /// Open loop: the maximum number of operations in flight; others start late, and the delay counts as latency [default: 1024]
     #[arg(long, value_name = "OPERATIONS", requires = "rate", value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX)))]
     in_flight_max: Option<u32>,
     /// The number of connections [default: quic 1, http one per operation in flight]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
-    /// Spread http requests over all endpoints instead of asking the leader only
+    /// Spread http requests over all endpoints instead of sending them only to the leader
     #[arg(long)]
     pub(super) spread: bool,
     /// The number of different keys
@@ -71,22 +71,22 @@ pub struct BenchArgs {
     /// The percentage of gets; the other operations are puts [default: 0]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
     reads: Option<u8>,
-    /// The operations and keys of a YCSB workload instead
+    /// Use the operations and key distribution of a YCSB workload
     #[arg(long, value_enum, conflicts_with = "reads")]
     workload: Option<Ycsb>,
     /// How fresh a read must be
     #[arg(long, value_enum, default_value_t)]
     consistency: Freshness,
-    /// Seconds in which the load grows to its full strength: the rate rises, or clients start one after another
+    /// Seconds of ramp-up to the full load: the rate rises, or clients start one after another
     #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = seconds(0..=3600))]
     pub(super) ramp_up: Duration,
     /// Seconds at full load before the measurement begins
     #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = seconds(0..=3600))]
     pub(super) warmup: Duration,
-    /// Seconds of the measurement [default: 10]
+    /// The duration of the measurement, in seconds [default: 10]
     #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=86_400))]
     duration: Option<Duration>,
-    /// Measure this many operations instead of a time
+    /// Measure this many operations instead of a fixed duration
     #[arg(long, value_name = "OPERATIONS", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000))]
     count: Option<u64>,
     /// The seed of the order of keys and operations

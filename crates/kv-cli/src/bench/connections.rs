@@ -100,7 +100,7 @@ impl Connections {
         }
         let clients = try_join_all((0..count).map(|_| builder.clone().connect())).await.map_err(|error| match error {
             ClientError::Tls(error) if arguments.connection.tls_dir.is_none() => CliError::Failed(format!(
-                "{error}; a cluster with certificates of its own needs --tls-dir DIR, with ca.pem, client.pem and client.key"
+                "{error}; a cluster with its own certificates needs --tls-dir DIR, with ca.pem, client.pem and client.key"
             )),
             error => error.into(),
         })?;

@@ -130,7 +130,7 @@ impl Pacer {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Arrivals {
-    /// At equal distances
+    /// At equal intervals
     #[default]
     Even,
     /// At random, independently of each other

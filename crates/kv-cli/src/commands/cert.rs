@@ -67,7 +67,7 @@ pub enum CertCommand {
         #[command(flatten)]
         validity: Validity,
     },
-    /// Replace the certificates of nodes and clients by new ones with the same names
+    /// Replace the certificates of nodes and clients with new ones with the same names
     Renew {
         /// The directory of 'cert cluster', or that of one node or client
         #[arg(long, value_name = "DIR")]
@@ -138,7 +138,10 @@ pub fn run(command: CertCommand) -> Result<(), CliError> {
                 &client(ADMIN, dev_certs::INSECURE_CLUSTER)?,
                 CA_VALID_DAYS,
             )?;
-            format!("made a certificate in {} that proves nothing, because the key of its CA is public", dir.display())
+            format!(
+                "made a certificate in {} that authenticates nobody, because the key of its CA is public",
+                dir.display()
+            )
         }
     })
 }

@@ -22,7 +22,7 @@ pub enum ClientCommand {
     Get(GetArgs),
     /// Append to a key's value
     Append(WriteArgs),
-    /// Remove a key, or with --prefix all keys that begin so
+    /// Remove a key, or with --prefix all keys with that prefix
     #[command(name = "del", visible_aliases = ["delete", "rm"])]
     Delete(DeleteArgs),
     /// Set a key's value if it has the value that you expect

@@ -47,7 +47,7 @@ pub struct Connection {
     #[arg(long, global = true)]
     pub json: bool,
     // Longer than a node's own timeout, so that the node's more precise answer comes first.
-    /// How long to wait for an answer, in milliseconds
+    /// How long to wait for a response, in milliseconds
     #[arg(id = "timeout_ms", long = "timeout-ms", global = true, value_name = "MS", default_value = "10000", value_parser = millis(1..=3_600_000))]
     pub timeout: Duration,
 }

@@ -11,7 +11,7 @@ use crate::error::CliError;
 // Without a doc comment, which the parser would take for the description of each command that has these flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct CredentialArgs {
-    /// Act as this user, even with a token; the password is QUORATE_PASSWORD, or is asked for
+    /// Act as this user, even with a token; the password is QUORATE_PASSWORD, or is prompted for
     #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME")]
     user: Option<String>,
     /// Act as the user of this token; other users of this machine can see the flag, but not the variable

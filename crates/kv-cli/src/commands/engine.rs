@@ -32,7 +32,7 @@ enum EngineCommand {
     },
     /// List the options that --engine-option can set; needs no running cluster
     Options {
-        /// Only those that a node with this engine accepts
+        /// List only the options that a node with this engine accepts
         engine: Option<String>,
     },
 }

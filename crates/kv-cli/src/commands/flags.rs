@@ -12,9 +12,9 @@ pub(crate) enum Freshness {
     /// Sees every write that was acknowledged before the read began
     #[default]
     Linearizable,
-    /// The same, answered under the leader's lease: relies on bounded clock drift
+    /// The same, but served under the leader's lease: relies on bounded clock drift
     Lease,
-    /// What the answering node knows, possibly old
+    /// Reads the node's local state, which may be out of date
     Stale,
 }
 

@@ -101,9 +101,9 @@ pub struct GetArgs {
 
 #[derive(Args, Clone, Debug)]
 pub struct DeleteArgs {
-    /// The key; with --prefix, the beginning of the keys
+    /// The key; with --prefix, the prefix of the keys
     key: OsString,
-    /// Remove every key that begins so, and print how many there were
+    /// Remove every key with this prefix, and print how many there were
     #[arg(long, conflicts_with = "condition")]
     prefix: bool,
     #[command(flatten)]
@@ -119,7 +119,7 @@ pub struct CasArgs {
     /// The value that the key must have
     #[arg(allow_hyphen_values = true)]
     old: OsString,
-    /// The value that the key gets then
+    /// The new value
     #[arg(allow_hyphen_values = true)]
     new: OsString,
     #[command(flatten)]
@@ -136,7 +136,7 @@ pub struct ScanArgs {
     /// The key before which the list ends
     #[arg(long, value_name = "KEY")]
     end: Option<OsString>,
-    /// The most keys to list
+    /// The maximum number of keys to list
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     limit: u32,
     /// How fresh the list must be
@@ -150,7 +150,7 @@ pub struct ScanArgs {
 pub(crate) async fn put(arguments: PutArgs, context: &CommandContext) -> Result<(), CliError> {
     let PutArgs { write, ephemeral, ttl } = arguments;
     if ttl.is_some() && context.is_prompt() {
-        let message = "the keys of the prompt live as long as the prompt, so --ttl has no effect; leave it out";
+        let message = "ephemeral keys that are written at the prompt last until you leave it, so --ttl has no effect; leave it out";
         return Err(CliError::Usage(message.to_owned()));
     }
     let (key, value) = (key_of(write.key)?, value_of(write.value)?);

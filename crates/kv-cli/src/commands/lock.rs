@@ -56,7 +56,7 @@ pub async fn run(arguments: LockArgs) -> Result<ExitCode, CliError> {
     let outcome = hold(&arguments.command, &prefix, &session, &context).await.map_err(|ended| match ended {
         Ended::Failed(error) => error,
         Ended::Lost(reason) => CliError::Failed(format!(
-            "the lock '{}' is lost: {reason}; check how far the command came, and run it again",
+            "the lock '{}' is lost: {reason}; check how far the command got, and run it again",
             arguments.name.to_string_lossy()
         )),
     });
@@ -163,7 +163,7 @@ impl Queue {
 }
 
 fn place_lost() -> Ended {
-    Ended::Lost("its place in the queue was gone before its turn, so the command was not started".to_owned())
+    Ended::Lost("this client lost its place in the queue, so the command was not started".to_owned())
 }
 
 /// Returns `locks/NAME/`. With a slash in the name, two locks could share keys.

@@ -36,7 +36,7 @@ pub enum SessionCommand {
     Keep {
         /// The session's id
         session: SessionId,
-        /// Renew it once, and end
+        /// Renew the session once, and exit
         #[arg(long)]
         once: bool,
         /// The new time to live, in seconds; by default it stays as it is
@@ -58,7 +58,7 @@ pub enum SessionCommand {
     },
     /// List the open sessions of all clients
     List {
-        /// The most sessions to list
+        /// The maximum number of sessions to list
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=65_536))]
         limit: u32,
         #[command(flatten)]
@@ -68,7 +68,7 @@ pub enum SessionCommand {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Lifetime {
-    /// The time to live: a session that is not renewed expires after so many seconds
+    /// The time to live: a session that is not renewed expires after this many seconds
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds(1..=86_400))]
     pub(crate) ttl: Duration,
 }

@@ -93,7 +93,10 @@ fn from_lines(lines: &str) -> Result<Txn, String> {
             b"then" => txn.then.push(operation(rest).map_err(in_line)?),
             b"else" => txn.otherwise.push(operation(rest).map_err(in_line)?),
             other => {
-                return Err(in_line(format!("'{}' is not if, then or else; begin the line so", readable(other))));
+                return Err(in_line(format!(
+                    "'{}' is not if, then or else; begin the line with one of these words",
+                    readable(other)
+                )));
             }
         }
     }

@@ -44,13 +44,13 @@ enum UserCommand {
     },
     /// Give a user roles on the keys with a prefix
     Grant(RoleArgs),
-    /// Take back roles that were granted on a prefix
+    /// Revoke roles that were granted on a prefix
     Revoke(RoleArgs),
     /// Print a new token of a user; it replaces the one with the same label
     Token {
         /// The user
         name: String,
-        /// Tells the user's tokens apart
+        /// A label that distinguishes the user's tokens
         #[arg(long, default_value = "default")]
         label: String,
         /// Revoke the token instead
@@ -81,11 +81,11 @@ pub struct AuthArgs {
 
 #[derive(Debug, Subcommand)]
 enum AuthCommand {
-    /// Require a user with a fitting role for each request; run it as an admin
+    /// Require a user with a suitable role for each request; run it as an admin
     Enable,
-    /// Stop checking roles; the users stay
+    /// Stop checking roles; the users are kept
     Disable,
-    /// Show whether roles are checked, and your own
+    /// Show whether roles are checked, and list your own roles
     Status,
 }
 

@@ -28,7 +28,7 @@ pub struct WatchArgs {
     /// Begin with the changes of this revision, if the cluster still has them [default: the next change]
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     from_revision: Option<u64>,
-    /// End after this many changes
+    /// Exit after this many changes
     #[arg(long, value_name = "CHANGES", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     /// Print keys and values in hexadecimal

@@ -39,7 +39,7 @@ fn word(line: &str, chars: &mut Peekable<CharIndices<'_>>) -> Result<Vec<u8>, St
     let Some((at, quote)) = quote else { return Ok(word) };
     let column = column(line, at);
     Err(format!(
-        "the quote {quote} at column {column} has no end; close it, or write \\{quote} for the character itself"
+        "the quote {quote} at column {column} is not closed; close it, or write \\{quote} for the character itself"
     ))
 }
 

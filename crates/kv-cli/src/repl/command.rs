@@ -106,7 +106,7 @@ mod tests {
             ("put a b --if-absnt", "--if-absent"),
             ("members rmeove 2", "'remove'"),
             ("put a", "VALUE"),
-            ("put \"a", "has no end"),
+            ("put \"a", "is not closed"),
             ("members add 4 h:1 --store xyz", "inspect"),
             ("members replace 2 4 --address h:1", "--store"),
             ("members promote 4 --timeout 0", "timeout"),

@@ -142,7 +142,7 @@ fn banner(context: &CommandContext, status: Result<StatusReply, HttpError>) -> S
             role_name(status.role),
             status.leader_id.map_or_else(|| "no leader".to_owned(), |leader| format!("node {leader} is the leader")),
         ),
-        Err(error) => format!("no answer from {} yet: {error}", context.connection.endpoints.join(", ")),
+        Err(error) => format!("no response from {} yet: {error}", context.connection.endpoints.join(", ")),
     };
     format!("{cluster}\n'help' lists the commands, Tab completes them, Ctrl-D leaves")
 }

@@ -152,7 +152,7 @@ impl ClientBuilder {
             (Some(_), _) => Ok(client),
             (None, Some(failure)) => Err(failure),
             (None, None) => {
-                Err(ClientError::Unreachable { reason: format!("no answer within {:?}", self.request_timeout) })
+                Err(ClientError::Unreachable { reason: format!("no response within {:?}", self.request_timeout) })
             }
         }
     }

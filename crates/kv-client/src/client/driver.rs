@@ -311,7 +311,7 @@ impl Driver {
         self.draining.retain(|(link, last_received)| {
             let is_unresponsive = now.saturating_duration_since(*last_received) >= SILENCE_MAX;
             if is_unresponsive {
-                tracker.on_link_lost(link.id, "the node did not answer");
+                tracker.on_link_lost(link.id, "the node did not respond");
             }
             !is_unresponsive
         });
@@ -440,13 +440,13 @@ impl Driver {
     /// any other link is drained.
     fn drain(&mut self, link: Link) {
         if link.unhealthy == Some(Unhealthy::Unresponsive) {
-            self.tracker.on_link_lost(link.id, "the node did not answer");
+            self.tracker.on_link_lost(link.id, "the node did not respond");
             return;
         }
         self.draining.push((link, Instant::now()));
         if self.draining.len() > DRAINING_MAX {
             let (oldest, _) = self.draining.remove(0);
-            self.tracker.on_link_lost(oldest.id, "the node did not answer in time");
+            self.tracker.on_link_lost(oldest.id, "the node did not respond in time");
         }
     }
 }

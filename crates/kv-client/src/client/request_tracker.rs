@@ -183,7 +183,7 @@ impl<W: Waiter> RequestTracker<W> {
             && at <= now
         {
             self.deadlines.remove(&(at, id));
-            self.fail(id, "no answer within the request timeout");
+            self.fail(id, "no response within the request timeout");
         }
         while let Some((at, id)) = self.retries.first().copied()
             && at <= now
@@ -339,7 +339,7 @@ impl<W: Waiter> RequestTracker<W> {
             }
             // Do not report success: two clients could then believe that they hold the same lock.
             Answer::Reply(Reply::Written { .. } | Reply::Txn { .. }) if self.has_lost_its_keys(id) => {
-                let reason = "its session has ended since, and the ephemeral keys with it".to_owned();
+                let reason = "its session has since ended, and its ephemeral keys were deleted".to_owned();
                 self.complete(id, Err(ClientError::Unknown { reason }));
             }
             answer => self.complete(id, Ok(answer)),
@@ -493,7 +493,7 @@ impl<W: Waiter> RequestTracker<W> {
         let at = now + RETRY_BACKOFF.delay(pending.attempts, self.random.next_u64());
         if pending.deadline.is_some_and(|deadline| at + RETRY_TIME_MIN >= deadline) {
             // Another copy could still be in flight at the deadline, and its outcome would be unknown.
-            return self.fail(id, "no success within the request timeout");
+            return self.fail(id, "no attempt succeeded within the request timeout");
         }
         self.retries.insert((at, id));
     }

@@ -255,7 +255,7 @@ impl WatchTask {
             // The stream limit must be the cause: an unresponsive node would have lost its connection by now.
             Err(_) => {
                 let message =
-                    "this connection has the most watches that the node allows; drop some, or use another client";
+                    "this connection has reached the node's limit on watches; drop some, or use another client";
                 return StreamEnd::Failed(ClientError::TooManyWatches { message: message.to_owned() });
             }
         };

@@ -226,7 +226,7 @@ impl Endpoints {
                 // The request may have been sent, so treat it as lost.
                 Err(_) => {
                     (available, failures.timed_out) = (true, true);
-                    let reason = format!("no answer within {} ms", millis(until - asked));
+                    let reason = format!("no response within {} ms", millis(until - asked));
                     if let Some(error) = on_lost_answer(reason, call.retry, failures) {
                         return Some(Err(error));
                     }

@@ -53,7 +53,7 @@ impl SnapshotDownload {
         let interrupted = |reason| HttpError::Interrupted { endpoint: self.endpoint.clone(), reason };
         loop {
             let Ok(frame) = tokio::time::timeout(self.timeout, self.body.frame()).await else {
-                return Err(interrupted(format!("nothing came for {} ms", self.timeout.as_millis())));
+                return Err(interrupted(format!("no data arrived for {} ms", self.timeout.as_millis())));
             };
             match frame.transpose().map_err(|error| interrupted(root_cause(&error)))?.map(|frame| frame.into_data()) {
                 None => return Ok(None),

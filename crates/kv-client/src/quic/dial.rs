@@ -184,7 +184,7 @@ fn describe(error: &ConnectionError) -> String {
         0x12d => "a certificate has expired (TLS alert 45)".to_owned(),
         alert @ 0x100..0x200 => {
             let alert = alert - 0x100;
-            format!("the node and this client have no certificates of the same cluster (TLS alert {alert})")
+            format!("the node and this client do not have certificates from the same cluster (TLS alert {alert})")
         }
         _ => code.to_string(),
     }

@@ -47,12 +47,12 @@ pub(crate) enum MemberChange {
         /// From 0, which is the default, to 255
         priority: u8,
     },
-    /// Remove a node; a leader hands over
+    /// Remove a node; a leader transfers its leadership first
     Remove {
         /// The node's id
         id: u64,
     },
-    /// Replace a voter by another node once that has caught up, in one change
+    /// Replace a voter with another node in one change, once that node has caught up
     Replace {
         /// The node to remove
         old: u64,

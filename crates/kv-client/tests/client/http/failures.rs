@@ -75,7 +75,7 @@ async fn a_write_without_an_answer_in_time_has_an_unknown_outcome() {
     let node = Node::start([Action::Hang]).await;
     let options = WriteOptions { timeout: SHORT, ..WriteOptions::default() };
     let error = client_of(&[&node]).put(b"k", "v".into(), options).await.unwrap_err();
-    assert_eq!(error, HttpError::Unknown { reason: "no answer within 100 ms".into() });
+    assert_eq!(error, HttpError::Unknown { reason: "no response within 100 ms".into() });
 }
 
 #[tokio::test]
