@@ -37,10 +37,9 @@ use session::Session;
 use watcher::Watcher;
 pub use workload::{SessionWorkload, Workload};
 
-use crate::answers::Answer;
 use crate::checks::Violation;
 use crate::protocol::Protocol;
-use crate::world::World;
+use crate::world::{Answer, World};
 
 #[derive(Debug)]
 struct Client {

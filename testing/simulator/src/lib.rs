@@ -32,36 +32,21 @@ macro_rules! display_by_name {
     };
 }
 
-mod admin_ops;
-pub mod answers;
-mod applier;
-mod catch_up_time;
 pub mod checks;
 pub mod clients;
-mod clock;
 pub mod commands;
-mod connectivity;
-mod cpu;
 pub mod disk;
-mod effects;
-mod event_queue;
 pub mod fault_atlas;
-mod fault_injector;
-pub mod faults;
-mod health;
 pub mod model;
 mod network;
-mod node;
 pub mod operator;
 pub mod plan;
 pub mod profile;
 pub mod protocol;
 pub mod schedule;
 pub mod script;
-mod snapshots;
 pub mod trace;
 pub mod transcript;
-mod watches;
 pub mod world;
 
 pub use checks::Violation;

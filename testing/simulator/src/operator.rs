@@ -18,10 +18,9 @@ use consensus_api::random::SeededRandom;
 use consensus_api::{Membership, MonoTime, NodeId, RequestId};
 
 use crate::checks::Violation;
-use crate::faults::Survivors;
 use crate::protocol::Protocol;
 use crate::trace::Event;
-use crate::world::World;
+use crate::world::{Survivors, World};
 
 /// The maximum number of attempts before the operator abandons a goal.
 const TRIES_MAX: u32 = 25;

@@ -32,10 +32,9 @@ use goldenscript::{Context, Runner};
 use kv_machine::{Command as KvCommand, Expect};
 
 use crate::checks::Violation;
-use crate::faults::Survivors;
 use crate::protocol::Protocol;
 use crate::transcript;
-use crate::world::{World, WorldConfig};
+use crate::world::{Survivors, World, WorldConfig};
 
 pub use command::Command;
 

@@ -9,11 +9,10 @@ use consensus_api::{
     RequestId, Role, RoleChange, SendSnapshot, SharedEntry, StoreId, Write, WriteId,
 };
 
-use crate::answers::ReadPath;
 use crate::checks::SessionNews;
 use crate::disk::DiskError;
-use crate::fault_injector::ResidualFault;
 use crate::plan::FaultKind;
+use crate::world::{ReadPath, ResidualFault};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DropReason {

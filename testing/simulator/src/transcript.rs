@@ -13,11 +13,10 @@ use consensus_api::engine::decode_ballot;
 use consensus_api::{Entry, Membership, MonoTime, NodeId, Payload, ReadMode, Role, RoleChange, SharedEntry, Write};
 use kv_machine::{Batch, Command};
 
-use crate::answers::ReadPath;
 use crate::checks::SessionNews;
-use crate::fault_injector::ResidualFault;
 use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
+use crate::world::{ReadPath, ResidualFault};
 
 const ENTRIES_LISTED_MAX: usize = 5;
 

@@ -9,6 +9,22 @@
 //! A script or a schedule lets time pass, or executes single events. Crashes and cuts are in
 //! [`faults`](crate::World::crash).
 
+mod admin_ops;
+mod answers;
+mod applier;
+mod catch_up_time;
+mod clock;
+mod connectivity;
+mod cpu;
+mod effects;
+mod event_queue;
+mod fault_injector;
+mod faults;
+pub(crate) mod health;
+mod node;
+mod snapshots;
+mod watches;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,18 +38,20 @@ use consensus_api::{
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use replica::SnapshotSettings;
 
-use crate::answers::{Answer, PendingRead};
+use self::answers::PendingRead;
+pub use self::answers::{Answer, ReadPath};
+use self::clock::{Clock, PPM_MAX};
+pub use self::cpu::CpuCost;
+use self::event_queue::{EventQueue, QueueKey, Scope, Task};
+use self::fault_injector::ActiveFaults;
+pub use self::fault_injector::ResidualFault;
+pub use self::faults::{PacketFilter, Survivors};
+use self::node::{Node, Process, first_store};
 use crate::checks::{Checks, IdentifiedDisk, Identity, Violation};
-use crate::clock::{Clock, PPM_MAX};
-pub use crate::cpu::CpuCost;
 use crate::disk::Disk;
-use crate::event_queue::{EventQueue, QueueKey, Scope, Task};
 use crate::fault_atlas::FaultAtlas;
-use crate::fault_injector::ActiveFaults;
-pub use crate::fault_injector::ResidualFault;
 use crate::network::Network;
 pub use crate::network::{LinkFaults, Shape, SpanUs};
-use crate::node::{Node, Process, first_store};
 use crate::protocol::Protocol;
 use crate::trace::{Counts, Event, Trace};
 

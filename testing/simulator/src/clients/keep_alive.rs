@@ -9,9 +9,8 @@ use consensus_api::{MonoTime, Rejection, RequestId};
 use kv_machine::{Command, Reply, SessionId};
 
 use super::ClientError;
-use crate::answers::Answer;
 use crate::protocol::Protocol;
-use crate::world::World;
+use crate::world::{Answer, World};
 
 const TTL: Duration = Duration::from_secs(2);
 /// The keep-alive interval. It is longer than the tick interval, so that an idle cluster still ticks.

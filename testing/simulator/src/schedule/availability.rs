@@ -1,4 +1,4 @@
-//! Checks that a [healthy quorum](crate::health) serves during the faults, not only after the repair, and whatever the
+//! Checks that a [healthy quorum](crate::world::health) serves during the faults, not only after the repair, and whatever the
 //! other nodes do.
 //!
 //! ```text

@@ -3,8 +3,7 @@
 use consensus_api::{LeaseTiming, NodeId, ReadMode, Timing};
 
 use super::ScriptError;
-use crate::faults::PacketFilter;
-use crate::world::WorldConfig;
+use crate::world::{PacketFilter, WorldConfig};
 
 #[derive(Clone, Debug, goldenscript::Command)]
 pub enum Command {

@@ -3,9 +3,9 @@
 use consensus_api::{Limits, NodeId, RequestId};
 use simulator::WorldConfig;
 use simulator::disk::{Damage, DiskError, DiskFault, DiskRecord, WriteOutcome};
-use simulator::faults::Survivors;
 use simulator::plan::{Fault, Target};
 use simulator::trace::Event;
+use simulator::world::Survivors;
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, no_violation};
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use consensus_api::{LeaseTiming, MonoTime, ReadMode, Timing};
 use simulator::WorldConfig;
-use simulator::answers::Answer;
 use simulator::plan::{Fault, Target};
+use simulator::world::Answer;
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, election_timeouts};
 

@@ -154,7 +154,7 @@ fn a_replaced_leader_cannot_read_with_replies_of_removed_voters<P: MessageNames>
     sim.run(2);
     for read in [stale, by_lease] {
         let answers = sim.answers(read);
-        assert!(!answers.iter().any(|answer| matches!(answer, simulator::answers::Answer::Read { .. })), "{answers:?}");
+        assert!(!answers.iter().any(|answer| matches!(answer, simulator::world::Answer::Read { .. })), "{answers:?}");
     }
 }
 

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use consensus_api::{Limits, ReadMode};
 use linearizability::{Action, CheckResult, Model, Outcome};
-use simulator::answers::Answer;
 use simulator::clients::{Clients, SessionWorkload, Workload};
-use simulator::faults::Survivors;
+use simulator::world::{Answer, Survivors};
 
 use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO, no_violation};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use consensus_api::{Limits, NodeId};
 use kv_machine::{Reply, SessionTag};
 use simulator::WorldConfig;
-use simulator::faults::Survivors;
+use simulator::world::Survivors;
 
 use super::sim::sessions::{SESSION, numbered};
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, no_violation};

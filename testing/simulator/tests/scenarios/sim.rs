@@ -18,11 +18,9 @@ use engine_raft::Raft;
 use kv_machine::{Command, Expect, SessionId};
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
-use simulator::answers::Answer;
-use simulator::faults::{PacketFilter, Survivors};
 use simulator::plan::{Fault, PlannedFault};
 use simulator::trace::{Event, Packet};
-use simulator::world::{LinkFaults, SpanUs};
+use simulator::world::{Answer, LinkFaults, PacketFilter, SpanUs, Survivors};
 use simulator::{Protocol, Switching, Violation, World, WorldConfig};
 
 pub(crate) const ONE: NodeId = NodeId(1);

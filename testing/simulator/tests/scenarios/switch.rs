@@ -6,7 +6,7 @@ use consensus_api::{
     Engine, EngineError, EngineName, Era, LeaseTiming, Limits, MonoTime, NodeId, ReadMode, Recovered, Rejection,
     RequestId, Timing,
 };
-use simulator::answers::Answer;
+use simulator::world::Answer;
 use simulator::{Switching, WorldConfig};
 use testkit::node::{config, voters};
 

@@ -2,8 +2,8 @@
 
 use consensus_api::engine::decode_ballot;
 use consensus_api::{Ballot, LogIndex, NodeId, Rejection, RequestId, Role};
-use simulator::answers::Answer;
 use simulator::trace::{Counts, Event};
+use simulator::world::Answer;
 
 use super::{MessageNames, Sim, matching, no_violation};
 

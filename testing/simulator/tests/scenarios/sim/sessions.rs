@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{Data, NodeId, RequestId};
 use kv_machine::{Batch, Command, Expect, Reply, Request, SessionId, SessionTag};
-use simulator::answers::Answer;
+use simulator::world::Answer;
 
 use super::{MessageNames, Sim, encoded, no_violation};
 

@@ -22,10 +22,10 @@ use replica::{Installations, SnapshotPolicy, SnapshotSettings};
 use storage_memory::MemorySnapshots;
 
 use crate::checks::{Retention, Violation};
-use crate::event_queue::Task;
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
+use crate::world::event_queue::Task;
 
 /// The state that a crash loses.
 #[derive(Debug)]

@@ -19,13 +19,13 @@ use super::{ActiveFault, ArmedCrash};
 use crate::checks::Violation;
 use crate::disk::{Damage, DiskError, DiskFault, WriteOutcome};
 use crate::fault_atlas::Loss;
-use crate::faults::Survivors;
 use crate::network::Shape;
-use crate::node::{Node, Slowness};
 use crate::plan::{Burst, CrashPoint, Fault, PlannedFault};
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
+use crate::world::faults::Survivors;
+use crate::world::node::{Node, Slowness};
 
 impl<P: Protocol> World<P> {
     /// Starts a fault. Returns false if the fault has no effect.

@@ -9,12 +9,12 @@ use consensus_api::membership::VOID_REPLY;
 use consensus_api::record::records;
 use consensus_api::{Input, NodeId, Payload, Record, SharedEntry, SnapshotManifest, StateMachine};
 
-use crate::answers::Answer;
 use crate::checks::Violation;
-use crate::event_queue::Task;
 use crate::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::Event;
+use crate::world::answers::Answer;
+use crate::world::event_queue::Task;
 use crate::world::{World, disks};
 
 /// Digests are compared after batches that end at a multiple of this, since a digest hashes all tables.

@@ -5,11 +5,11 @@ use replica::{trim_target, would_remove_snapshot_in_transfer};
 
 use super::{SnapshotReason, SnapshotReport, TrimRequest, covered_indexes, stored};
 use crate::checks::{LogAfterInstall, LogTrim, Retention, Violation};
-use crate::event_queue::Task;
 use crate::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
+use crate::world::event_queue::Task;
 
 impl<P: Protocol> World<P> {
     /// Requests a snapshot at a node.

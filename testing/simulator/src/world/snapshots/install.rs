@@ -5,12 +5,12 @@ use std::sync::Arc;
 use consensus_api::{NodeId, SnapshotManifest, SnapshotStore, StateMachine};
 
 use super::SnapshotReport;
-use crate::applier::Job;
 use crate::checks::Violation;
 use crate::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
+use crate::world::applier::Job;
 
 impl<P: Protocol> World<P> {
     /// Installs the snapshot after the applier's earlier jobs.

@@ -10,10 +10,10 @@ use std::time::Duration;
 use consensus_api::NodeId;
 
 use super::{ActiveFault, ActiveFaults};
-use crate::event_queue::Task;
 use crate::plan::Fault;
 use crate::protocol::Protocol;
 use crate::world::World;
+use crate::world::event_queue::Task;
 
 impl ActiveFaults {
     /// The active faults of this node, or of all nodes.

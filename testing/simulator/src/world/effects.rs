@@ -19,13 +19,13 @@ use consensus_api::{
 use kv_machine::KvMachine;
 use replica::core::ActionHandler;
 
-use crate::answers::Answer;
 use crate::checks::Violation;
-use crate::event_queue::Task;
 use crate::network::{SendOutcome, SpanUs};
 use crate::plan::CrashPoint;
 use crate::protocol::{CarriedEntries, Protocol};
 use crate::trace::{DropReason, Event, Packet};
+use crate::world::answers::Answer;
+use crate::world::event_queue::Task;
 use crate::world::{World, disks};
 
 /// A message with a larger entry is not encoded, so that all nodes share the memory of its value.

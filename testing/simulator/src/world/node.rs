@@ -14,17 +14,17 @@ use kv_machine::{Item, KvError, KvMachine, read_applied, schema};
 use replica::core::Core;
 use storage_memory::{MemorySnapshots, MemoryTables};
 
-use crate::applier::Job;
 use crate::checks::Identity;
-use crate::clock::Clock;
-use crate::connectivity::Connectivity;
-use crate::cpu::Busy;
 use crate::disk::Disk;
-use crate::event_queue::Task;
-use crate::fault_injector::ArmedCrash;
 use crate::protocol::Protocol;
-use crate::snapshots::{SnapshotState, TrimRequest};
 use crate::world::WorldConfig;
+use crate::world::applier::Job;
+use crate::world::clock::Clock;
+use crate::world::connectivity::Connectivity;
+use crate::world::cpu::Busy;
+use crate::world::event_queue::Task;
+use crate::world::fault_injector::ArmedCrash;
+use crate::world::snapshots::{SnapshotState, TrimRequest};
 
 #[derive(Debug)]
 pub(crate) struct Node<P: Protocol> {

@@ -11,9 +11,9 @@ use consensus_api::record::records;
 use consensus_api::{MonoTime, NodeId, Write};
 
 use crate::checks::Violation;
-use crate::event_queue::Task;
 use crate::protocol::Protocol;
 use crate::world::World;
+use crate::world::event_queue::Task;
 
 /// The CPU time that a step needs for what it writes. By default, steps take no time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

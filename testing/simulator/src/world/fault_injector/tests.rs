@@ -13,10 +13,10 @@ use kv_machine::{Command, Expect};
 
 use super::*;
 use crate::disk::{Damage, DiskFault};
-use crate::faults::Survivors;
 use crate::network::Shape;
 use crate::plan::{Burst, FaultKind, FaultPlan};
 use crate::profile::Profile;
+use crate::world::faults::Survivors;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
 
 const ONE: NodeId = NodeId(1);

@@ -7,9 +7,9 @@ use consensus_api::{EngineName, Era, Input, LogIndex, LogStore, Membership, Node
 
 use crate::checks::{Identity, Violation, same_value};
 use crate::disk::Disk;
-use crate::node::Node;
 use crate::protocol::Protocol;
 use crate::trace::Event;
+use crate::world::node::Node;
 use crate::world::{World, member};
 
 impl<P: Protocol> World<P> {

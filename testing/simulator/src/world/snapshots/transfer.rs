@@ -8,12 +8,12 @@ use storage_memory::MemorySnapshots;
 
 use super::SnapshotReason;
 use crate::checks::Violation;
-use crate::event_queue::Task;
 use crate::network::SendOutcome;
 use crate::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::World;
+use crate::world::event_queue::Task;
 
 /// Returns a short description of a message. The first word is the message's name.
 pub(crate) fn describe(message: &TransferMessage) -> String {

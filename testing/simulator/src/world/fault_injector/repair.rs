@@ -14,10 +14,10 @@ use consensus_api::random::SeededRandom;
 use super::ActiveFaults;
 use crate::checks::Violation;
 use crate::disk::DiskFault;
-use crate::node::Slowness;
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
+use crate::world::node::Slowness;
 
 /// The fault that a node outside the repaired majority keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,11 +4,11 @@ use consensus_api::{LogIndex, LogStore, NodeId, Write};
 
 use crate::checks::Violation;
 use crate::disk::WriteOutcome;
-use crate::event_queue::{QueueKey, Task};
-use crate::node::Node;
 use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::World;
+use crate::world::event_queue::{QueueKey, Task};
+use crate::world::node::Node;
 
 /// The unsynced data that survives a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
