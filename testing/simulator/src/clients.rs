@@ -17,6 +17,7 @@
 mod exactly_once;
 mod keep_alive;
 mod operation;
+pub mod operator;
 mod receive;
 mod send;
 mod session;

@@ -18,8 +18,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use consensus_api::EngineName;
 
-use crate::plan::FaultPlan;
-use crate::profile::Profile;
+use crate::faults::Profile;
+use crate::faults::plan::FaultPlan;
 use crate::protocol::Protocol;
 use crate::transcript;
 

@@ -11,7 +11,7 @@ use consensus_api::{
 
 use crate::checks::SessionNews;
 use crate::disk::DiskError;
-use crate::plan::FaultKind;
+use crate::faults::plan::FaultKind;
 use crate::world::{ReadPath, ResidualFault};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

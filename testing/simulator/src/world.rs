@@ -49,7 +49,7 @@ pub use self::faults::{PacketFilter, Survivors};
 use self::node::{Node, Process, first_store};
 use crate::checks::{Checks, IdentifiedDisk, Identity, Violation};
 use crate::disk::Disk;
-use crate::fault_atlas::FaultAtlas;
+use crate::faults::atlas::FaultAtlas;
 use crate::network::Network;
 pub use crate::network::{LinkFaults, Shape, SpanUs};
 use crate::protocol::Protocol;

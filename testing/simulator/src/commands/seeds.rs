@@ -15,7 +15,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use linearizability::{Limits, Model, page, write_history};
 
 use super::totals::Totals;
-use crate::profile::Profile;
+use crate::faults::Profile;
 use crate::protocol::Switching;
 use crate::schedule::{Case, Failure, Report, replay, run_case};
 

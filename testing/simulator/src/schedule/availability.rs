@@ -17,8 +17,8 @@ use consensus_api::{Ballot, MonoTime, NodeId, ReadMode, RequestId, Role};
 
 use super::AvailabilityCounts;
 use super::run::{Run, RunError, ScheduledAction};
-use crate::plan::FaultKind;
-use crate::profile::Profile;
+use crate::faults::Profile;
+use crate::faults::plan::FaultKind;
 use crate::protocol::Protocol;
 
 /// A healthy quorum must serve a write within this many election timeouts and syncs, plus the time that it needs to catch

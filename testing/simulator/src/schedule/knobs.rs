@@ -10,10 +10,10 @@ use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
 
+use crate::clients::operator::OperatorWorkload;
 use crate::clients::{SessionWorkload, Workload};
-use crate::operator::OperatorWorkload;
-use crate::plan::Failover;
-use crate::profile::Profile;
+use crate::faults::Profile;
+use crate::faults::plan::Failover;
 use crate::schedule::Case;
 use crate::trace::Counts;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};

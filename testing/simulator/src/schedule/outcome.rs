@@ -6,7 +6,7 @@ use std::time::Duration;
 use consensus_api::EngineName;
 use linearizability::Operation;
 
-use crate::plan::FaultPlan;
+use crate::faults::plan::FaultPlan;
 use crate::schedule::{Case, Knobs};
 use crate::trace::Counts;
 

@@ -10,7 +10,7 @@ use consensus_api::record::records;
 use consensus_api::{Input, NodeId, Payload, Record, SharedEntry, SnapshotManifest, StateMachine};
 
 use crate::checks::Violation;
-use crate::plan::CrashPoint;
+use crate::faults::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::answers::Answer;

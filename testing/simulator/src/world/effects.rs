@@ -20,8 +20,8 @@ use kv_machine::KvMachine;
 use replica::core::ActionHandler;
 
 use crate::checks::Violation;
+use crate::faults::plan::CrashPoint;
 use crate::network::{SendOutcome, SpanUs};
-use crate::plan::CrashPoint;
 use crate::protocol::{CarriedEntries, Protocol};
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::answers::Answer;

@@ -23,8 +23,8 @@ pub use repair::ResidualFault;
 
 use crate::checks::Violation;
 use crate::disk::DiskError;
-use crate::fault_atlas::FaultAtlas;
-use crate::plan::{CrashPoint, Fault, PlannedFault, Target};
+use crate::faults::atlas::FaultAtlas;
+use crate::faults::plan::{CrashPoint, Fault, PlannedFault, Target};
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;

@@ -3,7 +3,7 @@
 use consensus_api::{Limits, NodeId, RequestId};
 use simulator::WorldConfig;
 use simulator::disk::{Damage, DiskError, DiskFault, DiskRecord, WriteOutcome};
-use simulator::plan::{Fault, Target};
+use simulator::faults::plan::{Fault, Target};
 use simulator::trace::Event;
 use simulator::world::Survivors;
 

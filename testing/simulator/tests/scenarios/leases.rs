@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{LeaseTiming, MonoTime, ReadMode, Timing};
 use simulator::WorldConfig;
-use simulator::plan::{Fault, Target};
+use simulator::faults::plan::{Fault, Target};
 use simulator::world::Answer;
 
 use super::sim::{MessageNames, ONE, Sim, THREE, TWO, election_timeouts};

@@ -4,7 +4,7 @@ use consensus_api::NodeId;
 use consensus_api::options::OptionValue;
 use engine_core::placement::SLOW_DISK_HANDOVER;
 use simulator::WorldConfig;
-use simulator::plan::{Fault, PlannedFault, Target};
+use simulator::faults::plan::{Fault, PlannedFault, Target};
 
 use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO, election_timeouts, no_violation};
 

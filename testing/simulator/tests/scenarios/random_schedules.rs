@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use consensus_api::ReadMode;
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
-use simulator::plan::{FaultKind, FaultPlan};
+use simulator::faults::plan::{FaultKind, FaultPlan};
 use simulator::schedule::{AvailabilityCounts, Knobs, replay};
 use simulator::trace::Counts;
 use simulator::{Case, Profile, Protocol, Report, Switching, run_case};

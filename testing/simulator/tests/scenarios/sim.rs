@@ -18,7 +18,7 @@ use engine_raft::Raft;
 use kv_machine::{Command, Expect, SessionId};
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
-use simulator::plan::{Fault, PlannedFault};
+use simulator::faults::plan::{Fault, PlannedFault};
 use simulator::trace::{Event, Packet};
 use simulator::world::{Answer, LinkFaults, PacketFilter, SpanUs, Survivors};
 use simulator::{Protocol, Switching, Violation, World, WorldConfig};

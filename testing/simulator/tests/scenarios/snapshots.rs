@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::{LogIndex, NodeId};
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
-use simulator::plan::{CrashPoint, Fault, FaultKind, Target};
+use simulator::faults::plan::{CrashPoint, Fault, FaultKind, Target};
 use simulator::trace::Event;
 use simulator::{Protocol, WorldConfig};
 

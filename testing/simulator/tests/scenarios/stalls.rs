@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_api::{Limits, NodeId, ReadMode};
 use engine_raft::Raft;
 use simulator::WorldConfig;
-use simulator::plan::{Fault, Target};
+use simulator::faults::plan::{Fault, Target};
 use simulator::trace::Event;
 use simulator::world::{LinkFaults, SpanUs};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use consensus_api::NodeId;
 
 use super::{ActiveFault, ActiveFaults};
-use crate::plan::Fault;
+use crate::faults::plan::Fault;
 use crate::protocol::Protocol;
 use crate::world::World;
 use crate::world::event_queue::Task;

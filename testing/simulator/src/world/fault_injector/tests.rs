@@ -13,9 +13,9 @@ use kv_machine::{Command, Expect};
 
 use super::*;
 use crate::disk::{Damage, DiskFault};
+use crate::faults::Profile;
+use crate::faults::plan::{Burst, FaultKind, FaultPlan};
 use crate::network::Shape;
-use crate::plan::{Burst, FaultKind, FaultPlan};
-use crate::profile::Profile;
 use crate::world::faults::Survivors;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
 

@@ -6,7 +6,7 @@ use consensus_api::{NodeId, SnapshotManifest, SnapshotStore, StateMachine};
 
 use super::SnapshotReport;
 use crate::checks::Violation;
-use crate::plan::CrashPoint;
+use crate::faults::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;

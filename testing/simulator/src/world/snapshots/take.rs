@@ -5,7 +5,7 @@ use replica::{trim_target, would_remove_snapshot_in_transfer};
 
 use super::{SnapshotReason, SnapshotReport, TrimRequest, covered_indexes, stored};
 use crate::checks::{LogAfterInstall, LogTrim, Retention, Violation};
-use crate::plan::CrashPoint;
+use crate::faults::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;

@@ -8,8 +8,8 @@ use storage_memory::MemorySnapshots;
 
 use super::SnapshotReason;
 use crate::checks::Violation;
+use crate::faults::plan::CrashPoint;
 use crate::network::SendOutcome;
-use crate::plan::CrashPoint;
 use crate::protocol::Protocol;
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::World;

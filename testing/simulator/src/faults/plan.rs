@@ -21,8 +21,8 @@ use clap::ValueEnum;
 use consensus_api::NodeId;
 
 use crate::disk::{Damage, DiskFault};
+use crate::faults::Profile;
 use crate::network::{LinkFaults, Shape};
-use crate::profile::Profile;
 use crate::trace::Counts;
 
 pub use failover::Failover;

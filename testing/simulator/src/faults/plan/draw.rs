@@ -10,8 +10,8 @@ use consensus_api::random::SeededRandom;
 use super::failover::links_with_rate;
 use super::{Burst, CrashPoint, FAULTS, Failover, Fault, FaultKind, FaultPlan, PlannedFault, RequiredFault, Target};
 use crate::disk::{Damage, DiskFault};
+use crate::faults::Profile;
 use crate::network::{LinkFaults, Shape, SpanUs};
-use crate::profile::Profile;
 
 /// A kind of fault, the share of runs that have it (in permille), and its maximum count in a run.
 type FaultOdds = (FaultKind, u64, u64);
