@@ -5,5 +5,7 @@
 pub mod atlas;
 pub mod plan;
 mod profile;
+mod residual;
 
 pub use profile::Profile;
+pub use residual::ResidualFault;

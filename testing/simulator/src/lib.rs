@@ -6,6 +6,18 @@
 //!                          └─────▶ checks after every event
 //! ```
 //!
+//! The top-level modules form layers, and none of them imports a module of an earlier line:
+//!
+//! ```text
+//!   commands                    the command line
+//!   schedule, script, model     random runs, golden scripts, model checking
+//!   clients                     the workload and the operator
+//!   world                       the nodes in virtual time, and the injection of faults
+//!   transcript, trace           the events of a run
+//!   checks, faults              the invariants; profiles and fault plans
+//!   protocol, network, disk     the engines' messages; the simulated devices
+//! ```
+//!
 //! The code under test is the code that ships: the order of effects is [`replica::core`], recovery is
 //! [`replica::recover`], and the state machine is `kv-machine`'s. Only threads, sockets and the disk are replaced.
 //!

@@ -1,6 +1,7 @@
 //! What the simulator needs from an engine beyond the [`Engine`] trait: descriptions of its messages and what they
 //! claim.
 
+pub(crate) mod describe;
 mod paxos;
 mod raft;
 mod switchable;
@@ -13,8 +14,6 @@ use engine_core::forwarding::{AdminRequest, Forwarded};
 use engine_core::probe::Probe;
 use engine_core::{EngineMessage, ProtocolEngine};
 pub use switchable::Switching;
-
-use crate::transcript;
 
 /// Whether all ballots of a round are one epoch, in even and in odd eras. It selects Raft's invariants or those of Paxos.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,7 +204,7 @@ fn list<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
 fn describe_forwarded(forwarded: &Forwarded) -> String {
     match forwarded {
         Forwarded::Propose { ballot, proposals } => {
-            let all = list(proposals, |proposal| format!("{} {}", proposal.id, transcript::command(&proposal.data.0)));
+            let all = list(proposals, |proposal| format!("{} {}", proposal.id, describe::command(&proposal.data.0)));
             format!("Propose {ballot} {all}")
         }
         Forwarded::Read { ballot, mode, ids } => {
@@ -213,7 +212,7 @@ fn describe_forwarded(forwarded: &Forwarded) -> String {
             format!("Read {ballot} {mode}{}", list(ids, RequestId::to_string))
         }
         Forwarded::Admin { ballot, id, request: AdminRequest::ChangeMembership(target) } => {
-            format!("ChangeMembership {ballot} {id} {}", transcript::members(target))
+            format!("ChangeMembership {ballot} {id} {}", describe::members(target))
         }
         Forwarded::Admin { ballot, id, request: AdminRequest::TransferLeadership(to) } => {
             let to = to.map_or("the most advanced".to_owned(), |node| node.to_string());

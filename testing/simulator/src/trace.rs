@@ -11,8 +11,8 @@ use consensus_api::{
 
 use crate::checks::SessionNews;
 use crate::disk::DiskError;
-use crate::faults::plan::FaultKind;
-use crate::world::{ReadPath, ResidualFault};
+use crate::faults::ResidualFault;
+use crate::faults::plan::{FaultKind, RequiredFault};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DropReason {
@@ -39,6 +39,19 @@ impl<M> Clone for Packet<M> {
     fn clone(&self) -> Packet<M> {
         Packet { from: self.from, to: self.to, lane: self.lane, stores: self.stores, message: self.message.clone() }
     }
+}
+
+/// How a node confirmed that it could serve a read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum ReadPath {
+    /// The leader heard from a quorum.
+    #[default]
+    Round,
+    Lease,
+    /// The read was an entry of the log.
+    Log,
+    /// A quorum responded, and no leader was involved.
+    Quorum,
 }
 
 /// An event of a run. [`transcript`](crate::transcript) describes it.
@@ -207,6 +220,11 @@ counts! {
 impl Counts {
     pub fn of(&self, kind: FaultKind) -> u64 {
         self.faults.get(&kind).copied().unwrap_or_default()
+    }
+
+    /// Returns how many faults of the required kinds have occurred.
+    pub fn of_required(&self, required: RequiredFault) -> u64 {
+        required.0.iter().map(|kind| self.of(*kind)).sum()
     }
 
     fn count<M>(&mut self, event: &Event<M>) {

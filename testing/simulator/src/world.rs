@@ -38,13 +38,12 @@ use consensus_api::{
 use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use replica::SnapshotSettings;
 
+pub use self::answers::Answer;
 use self::answers::PendingRead;
-pub use self::answers::{Answer, ReadPath};
 use self::clock::{Clock, PPM_MAX};
 pub use self::cpu::CpuCost;
 use self::event_queue::{EventQueue, QueueKey, Scope, Task};
 use self::fault_injector::ActiveFaults;
-pub use self::fault_injector::ResidualFault;
 pub use self::faults::{PacketFilter, Survivors};
 use self::node::{Node, Process, first_store};
 use crate::checks::{Checks, IdentifiedDisk, Identity, Violation};

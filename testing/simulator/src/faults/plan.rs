@@ -23,7 +23,6 @@ use consensus_api::NodeId;
 use crate::disk::{Damage, DiskFault};
 use crate::faults::Profile;
 use crate::network::{LinkFaults, Shape};
-use crate::trace::Counts;
 
 pub use failover::Failover;
 
@@ -259,12 +258,6 @@ pub struct RequiredFault(pub &'static [FaultKind]);
 impl fmt::Display for RequiredFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.iter().map(FaultKind::to_string).collect::<Vec<_>>().join(" or "))
-    }
-}
-
-impl RequiredFault {
-    pub fn count(self, counts: &Counts) -> u64 {
-        self.0.iter().map(|kind| counts.of(*kind)).sum()
     }
 }
 

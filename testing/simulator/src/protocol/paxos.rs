@@ -7,7 +7,7 @@ use engine_multipaxos::{Message, MultiPaxosProtocol};
 use super::{
     CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, PromisedSlots, granted, list,
 };
-use crate::transcript;
+use crate::protocol::describe;
 
 impl DescribedProtocol for MultiPaxosProtocol {
     const ROUND_IS_EPOCH: bool = false;
@@ -80,14 +80,14 @@ impl DescribedProtocol for MultiPaxosProtocol {
             Message::Promise(it) => {
                 let next = it.next.map_or_else(|| "last page".to_owned(), |next| format!("next={next}"));
                 let accepted = list(&it.accepted, |it| format!("{}@{}", slots(&[(it.first, it.last)]), it.ballot));
-                let (ballot, from, values) = (it.ballot, it.from, transcript::entries(&it.values));
+                let (ballot, from, values) = (it.ballot, it.from, describe::entries(&it.values));
                 format!(
                     "Promise {ballot} from={from} [{accepted}] values=[{values}] chosen={} {next}",
                     it.chosen_through
                 )
             }
             Message::Accept(it) => {
-                let entries = transcript::entries(&it.entries);
+                let entries = describe::entries(&it.entries);
                 format!("Accept {} [{entries}] chosen={}", it.ballot, it.chosen_through)
             }
             Message::Accepted(it) => {
@@ -110,7 +110,7 @@ impl DescribedProtocol for MultiPaxosProtocol {
             Message::LearnReport(it) => {
                 format!("LearnReport round={}{}", it.round, if it.follows_pages { " follows the pages" } else { "" })
             }
-            Message::Learned(it) => format!("Learned [{}]", transcript::entries(&it.entries)),
+            Message::Learned(it) => format!("Learned [{}]", describe::entries(&it.entries)),
             Message::ReadQuery(it) => format!("ReadQuery round={}", it.round),
             Message::ReadReport(it) => {
                 format!("ReadReport round={} accepted={} chosen={}", it.round, it.accepted_through, it.chosen_through)

@@ -6,7 +6,7 @@ use engine_raft::{Message, RaftProtocol};
 
 use super::paxos::slots;
 use super::{CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, granted, position};
-use crate::transcript;
+use crate::protocol::describe;
 
 impl DescribedProtocol for RaftProtocol {
     const ROUND_IS_EPOCH: bool = true;
@@ -67,7 +67,7 @@ impl DescribedProtocol for RaftProtocol {
             }
             Message::Vote(it) => format!("Vote {} {}", it.ballot, granted(it.granted)),
             Message::Append(it) => {
-                let entries = transcript::entries(&it.entries);
+                let entries = describe::entries(&it.entries);
                 format!("Append {} prev={} [{entries}] commit={}", it.ballot, position(it.prev), it.commit)
             }
             Message::AppendReply(it) => match &it.outcome {
@@ -90,7 +90,7 @@ impl DescribedProtocol for RaftProtocol {
             Message::Fetch(it) => {
                 it.first.map_or_else(|| "Fetch probe".to_owned(), |first| format!("Fetch from={first}"))
             }
-            Message::Fetched(it) => format!("Fetched term={} [{}]", it.term, transcript::entries(&it.entries)),
+            Message::Fetched(it) => format!("Fetched term={} [{}]", it.term, describe::entries(&it.entries)),
             Message::TimeoutNow(it) => format!("TimeoutNow {}", it.ballot),
         }
     }

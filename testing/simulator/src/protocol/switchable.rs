@@ -6,7 +6,7 @@ use engine_multipaxos::MultiPaxosProtocol;
 use engine_raft::RaftProtocol;
 
 use super::{CarriedEntries, DescribedProtocol, DurableClaims, Epochs};
-use crate::transcript;
+use crate::protocol::describe;
 
 /// Multi-Paxos in even eras and Raft in odd ones. Random schedules switch between them.
 pub type Switching = ProtocolEngine<Switchable<MultiPaxosProtocol, RaftProtocol>>;
@@ -51,7 +51,7 @@ impl<A: DescribedProtocol, B: DescribedProtocol> DescribedProtocol for Switchabl
             EraMessage::Fetch { request, wanted: Wanted::Snapshot } => format!("Fetch #{request} snapshot"),
             EraMessage::Fetch { request, wanted: Wanted::Probe } => format!("Fetch #{request} probe"),
             EraMessage::Fetched { request, entries } => {
-                format!("Fetched #{request} [{}]", transcript::entries(entries))
+                format!("Fetched #{request} [{}]", describe::entries(entries))
             }
         }
     }

@@ -244,7 +244,7 @@ impl<P: Protocol> Run<P> {
 
     fn missing_fault(&self) -> Option<RequiredFault> {
         let counts = self.world.counts();
-        self.plan.required_faults().into_iter().find(|required| required.count(&counts) == 0)
+        self.plan.required_faults().into_iter().find(|required| counts.of_required(*required) == 0)
     }
 
     /// Whether the run must still have a tick or an expired session.

@@ -6,7 +6,7 @@ use kv_machine::Item;
 
 use crate::checks::Violation;
 use crate::protocol::Protocol;
-use crate::trace::Event;
+use crate::trace::{Event, ReadPath};
 use crate::world::World;
 
 #[derive(Clone, Debug)]
@@ -15,19 +15,6 @@ pub(crate) struct PendingRead {
     key: Option<Vec<u8>>,
     pub(crate) mode: ReadMode,
     messages_received: u64,
-}
-
-/// How a node confirmed that it could serve a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum ReadPath {
-    /// The leader heard from a quorum.
-    #[default]
-    Round,
-    Lease,
-    /// The read was an entry of the log.
-    Log,
-    /// A quorum responded, and no leader was involved.
-    Quorum,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,7 +19,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consensus_api::NodeId;
 use consensus_api::random::SeededRandom;
-pub use repair::ResidualFault;
 
 use crate::checks::Violation;
 use crate::disk::DiskError;

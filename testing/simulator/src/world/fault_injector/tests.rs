@@ -13,8 +13,8 @@ use kv_machine::{Command, Expect};
 
 use super::*;
 use crate::disk::{Damage, DiskFault};
-use crate::faults::Profile;
 use crate::faults::plan::{Burst, FaultKind, FaultPlan};
+use crate::faults::{Profile, ResidualFault};
 use crate::network::Shape;
 use crate::world::faults::Survivors;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
@@ -349,7 +349,7 @@ fn required_faults<P: Protocol>() {
             let mut world = live_through::<P>(&plan);
             let counts = world.counts();
             for promise in plan.required_faults() {
-                assert!(promise.count(&counts) > 0, "seed {seed}: no {promise}; {plan}");
+                assert!(counts.of_required(promise) > 0, "seed {seed}: no {promise}; {plan}");
             }
             assert!(world.atlas().quorum_possible());
             // A required fault that could not occur waits for another chance.

@@ -1,0 +1,64 @@
+//! Formats the contents of the log as text, for the descriptions of messages and for transcripts.
+
+use std::collections::BTreeSet;
+
+use consensus_api::{Entry, Membership, NodeId, Payload, SharedEntry};
+use kv_machine::{Batch, Command};
+
+const ENTRIES_LISTED_MAX: usize = 5;
+
+/// Formats a command as its key.
+pub fn command(data: &[u8]) -> String {
+    match Batch::decode(data) {
+        Ok(batch) => batch.requests.iter().map(|request| key(&request.command)).collect::<Vec<_>>().join("+"),
+        Err(_) => data.escape_ascii().to_string(),
+    }
+}
+
+fn key(command: &Command) -> String {
+    match command {
+        Command::Put { key, .. }
+        | Command::PutEphemeral { key, .. }
+        | Command::Append { key, .. }
+        | Command::Delete { key, .. } => key.0.escape_ascii().to_string(),
+        Command::Txn(_) => "txn".into(),
+        Command::Mvcc(_) => "mvcc".into(),
+        Command::OpenSession { nonce, .. } => format!("open:{nonce:x}"),
+        Command::KeepAlive { session, .. } => format!("keep:{session}"),
+        Command::CloseSession { session } => format!("close:{session}"),
+    }
+}
+
+pub fn payload(payload: &Payload) -> String {
+    match payload {
+        Payload::Noop => "noop".into(),
+        Payload::Command { data, .. } => command(&data.0),
+        Payload::Membership { membership, .. } => format!("members {}", members(membership)),
+        Payload::Tick => "tick".into(),
+        Payload::StopSign { engine, .. } => format!("stop:{engine}"),
+    }
+}
+
+/// Formats a configuration. `v2 1,2,3>2,3,4+5` is version 2: joint consensus from voters 1,2,3 to 2,3,4, with learner
+/// 5.
+pub fn members(membership: &Membership) -> String {
+    let list = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0.to_string()).collect::<Vec<_>>().join(",");
+    let Membership { version, voters, outgoing, learners, .. } = membership;
+    let from = if outgoing.is_empty() { String::new() } else { format!("{}>", list(outgoing)) };
+    let with = if learners.is_empty() { String::new() } else { format!("+{}", list(learners)) };
+    format!("v{version} {from}{}{with}", list(voters))
+}
+
+pub(crate) fn entry(entry: &Entry) -> String {
+    format!("{}@{} {}", entry.index, entry.ballot, payload(&entry.payload))
+}
+
+/// Formats entries as `index@ballot value`.
+pub fn entries(entries: &[SharedEntry]) -> String {
+    match entries {
+        [first, .., last] if entries.len() > ENTRIES_LISTED_MAX => {
+            format!("{} … {} ({} entries)", entry(first), entry(last), entries.len())
+        }
+        _ => entries.iter().map(|each| entry(each)).collect::<Vec<_>>().join(", "),
+    }
+}
