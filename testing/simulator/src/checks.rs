@@ -12,12 +12,14 @@ mod copies;
 mod digests;
 mod durability;
 mod durable_before_send;
+mod fast_path;
 mod installation;
 mod leadership;
 mod log_matching;
 mod reads;
 mod requests;
 mod sessions;
+mod store;
 mod trimming;
 mod watches;
 
@@ -26,6 +28,7 @@ use consensus_api::{
     AppliedState, Ballot, EngineStatus, Entry, LogId, LogIndex, LogStore, Membership, NodeId, Rejection, RequestId,
     SharedEntry, SnapshotManifest, StoreId, Write, WriteId, WriteQuorum,
 };
+use kv_machine::mvcc;
 
 use crate::disk::Disk;
 use crate::protocol::{CarriedEntries, DurableClaims, Epochs};
@@ -45,9 +48,12 @@ use log_matching::LogMatching;
 use reads::Reads;
 use requests::Requests;
 use sessions::Sessions;
+use store::Store;
 use watches::Watches;
 
 pub use sessions::SessionNews;
+pub use store::StoreNews;
+pub(crate) use store::StoreState;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -132,6 +138,8 @@ pub(crate) struct Checks {
     pub(crate) requests: Requests,
     pub(crate) reads: Reads,
     sessions: Sessions,
+    /// The reference model, if the run has one.
+    store: Option<Store>,
     digests: Digests,
     pub(crate) copies: Copies,
     pub(crate) watches: Watches,
@@ -163,6 +171,7 @@ impl Checks {
             requests: Requests::default(),
             reads: Reads::default(),
             sessions: Sessions::default(),
+            store: None,
             digests: Digests::default(),
             copies: Copies::default(),
             watches: Watches::default(),
@@ -177,6 +186,11 @@ impl Checks {
     /// Sets whether a Multi-Paxos change that alters no quorum takes effect in the next slot.
     pub(crate) fn set_immediate_changes(&mut self, is_on: bool) {
         self.configurations.immediate_changes = is_on;
+    }
+
+    /// Compares the nodes' stores with a reference model. Call this before the first event.
+    pub(crate) fn enable_store_model(&mut self) {
+        self.store = Some(Store::default());
     }
 
     /// Stops reporting violations, so that only the clients' history can fail a run.
@@ -239,6 +253,9 @@ impl Checks {
         self.log_matching.wiped(node);
         self.accepted_slots.wiped(node);
         self.configurations.wiped(node);
+        if let Some(store) = &mut self.store {
+            store.wiped(node);
+        }
     }
 
     pub(crate) fn configurations(&self) -> &Configurations {
@@ -381,6 +398,47 @@ impl Checks {
             }
         }
         Ok(news)
+    }
+
+    /// Checks the replies to applied entries against the reference model. Returns what happened to the store.
+    pub(crate) fn executed(
+        &mut self,
+        node: NodeId,
+        entries: &[SharedEntry],
+        replies: &[Bytes],
+    ) -> Result<Vec<StoreNews>, Violation> {
+        let mut news = Vec::new();
+        for (entry, reply) in entries.iter().zip(replies) {
+            let Some(store) = &mut self.store else { break };
+            match store.replied(node, entry, reply) {
+                Ok(found) => news.extend(found),
+                Err(violation) => self.report(Err(violation))?,
+            }
+        }
+        Ok(news)
+    }
+
+    pub(crate) fn compare_store(&mut self, node: NodeId, index: LogIndex, state: &StoreState) -> Result<(), Violation> {
+        let found = self.store.as_mut().map_or(Ok(()), |store| store.compare(node, index, state));
+        self.report(found)
+    }
+
+    pub(crate) fn read_history(
+        &self,
+        node_at: (NodeId, LogIndex),
+        range: &mvcc::Range,
+        result: &Result<mvcc::Reply, mvcc::Rejection>,
+    ) -> Result<(), Violation> {
+        self.report(self.store.as_ref().map_or(Ok(()), |store| store.read_history(node_at, range, result)))
+    }
+
+    /// Returns whether the reference model has an etcd lease.
+    pub(crate) fn has_etcd_leases(&self) -> bool {
+        self.store.as_ref().is_some_and(Store::has_leases)
+    }
+
+    pub(crate) fn applied_on_fast_path(&self, node: NodeId, first: LogIndex, accesses: u64) -> Result<(), Violation> {
+        self.report(fast_path::applied(node, first, accesses))
     }
 
     pub(crate) fn installed(

@@ -16,10 +16,14 @@
 
 mod exactly_once;
 mod keep_alive;
+mod lease_expirer;
+mod mvcc_commands;
 mod operation;
 pub mod operator;
+mod propose;
 mod receive;
 mod send;
+mod service_client;
 mod session;
 mod watcher;
 mod workload;
@@ -28,12 +32,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::random::SeededRandom;
-use consensus_api::{MonoTime, NodeId, ReadMode, RequestId};
+use consensus_api::{MonoTime, NodeId, ReadMode, Rejection, RequestId};
 use exactly_once::DuplicateDetector;
 use keep_alive::KeepAlive;
-use kv_machine::{Item, KeyRange, Reply, SessionId};
+use kv_machine::{AUTH_CHANGED_REPLY, Item, KeyRange, Reply, SessionId};
+use lease_expirer::LeaseExpirer;
 use linearizability::Operation;
 use operation::ClientOp;
+use service_client::ServiceClient;
 use session::Session;
 use watcher::Watcher;
 pub use workload::{SessionWorkload, Workload};
@@ -94,6 +100,8 @@ pub struct Clients {
     clients: Vec<Client>,
     sessions: Vec<Session>,
     keep_alive: Option<KeepAlive>,
+    service_client: Option<ServiceClient>,
+    lease_expirer: Option<LeaseExpirer>,
     watchers: Vec<Watcher>,
     /// The client that waits for each request.
     requests: BTreeMap<RequestId, usize>,
@@ -123,6 +131,8 @@ impl Clients {
         let watchers = ranges.into_iter().zip(seed..).map(|(range, seed)| Watcher::new(range, seed)).collect();
         Clients {
             keep_alive: None,
+            service_client: None,
+            lease_expirer: None,
             watchers,
             workload,
             nodes,
@@ -142,6 +152,13 @@ impl Clients {
         self.keep_alive = self.workload.sessions.as_ref().map(|_| KeepAlive::default());
     }
 
+    /// Adds a client that sends multi-version commands, uses etcd leases and changes the users. From now on, leaders
+    /// expire those leases.
+    pub fn add_service_client(&mut self) {
+        self.service_client = Some(ServiceClient::new(self.random.next_u64()));
+        self.lease_expirer = Some(LeaseExpirer::default());
+    }
+
     /// Makes all clients sleep until their sessions have expired: for one and a half times a session's lifetime.
     pub fn sleep_until_sessions_expire(&mut self, now: MonoTime) {
         let Some(workload) = &self.workload.sessions else { return };
@@ -154,7 +171,15 @@ impl Clients {
         let clients = self.clients.iter().map(|client| client.wakes_at);
         let watchers = self.watchers.iter().map(|watcher| watcher.wakes_at);
         let keep_alive = self.keep_alive.iter().map(|client| client.wakes_at);
-        clients.chain(watchers).chain(keep_alive).min().unwrap_or(MonoTime::NEVER)
+        let service_client = self.service_client.iter().map(|client| client.wakes_at);
+        let lease_expirer = self.lease_expirer.iter().map(|expirer| expirer.wakes_at);
+        clients
+            .chain(watchers)
+            .chain(keep_alive)
+            .chain(service_client)
+            .chain(lease_expirer)
+            .min()
+            .unwrap_or(MonoTime::NEVER)
     }
 
     pub fn history(&self) -> &[Operation] {
@@ -170,11 +195,11 @@ impl Clients {
         }
     }
 
-    /// Stops all clients. Open operations stay unknown.
+    /// Stops all clients. Open operations stay unknown, and leaders continue to expire etcd leases.
     pub fn stop(&mut self) {
         self.operations_max = 0;
         self.requests.clear();
-        self.keep_alive = None;
+        (self.keep_alive, self.service_client) = (None, None);
         for client in &mut self.clients {
             client.wakes_at = MonoTime::NEVER;
             (client.op, client.request, client.opens) = (None, None, None);
@@ -214,6 +239,8 @@ impl Clients {
         for watcher in &mut self.watchers {
             watcher.wake(world)?;
         }
+        self.service_client.as_mut().map_or(Ok(()), |client| client.wake(world))?;
+        self.lease_expirer.as_mut().map_or(Ok(()), |expirer| expirer.wake(world))?;
         self.keep_alive.as_mut().map_or(Ok(()), |client| client.wake(world))
     }
 
@@ -232,6 +259,8 @@ impl Clients {
             }
             self.clients[at].request = None;
             match answer {
+                // The users have changed, so the entry had no effect. The client retries at the same node.
+                Answer::Done { reply, .. } if reply == AUTH_CHANGED_REPLY => self.rejected(at, &Rejection::Busy, now),
                 Answer::Done { reply, .. } => self.replied(at, &Reply::decode(&reply)?, now)?,
                 Answer::Read { found, .. } => self.read(at, found, now)?,
                 Answer::Rejected { reason, .. } => self.rejected(at, &reason, now),

@@ -2,6 +2,7 @@
 //! claim.
 
 pub(crate) mod describe;
+pub(crate) mod entry_data;
 mod paxos;
 mod raft;
 mod switchable;

@@ -43,8 +43,8 @@ pub struct Case {
 }
 
 impl Case {
+    /// Returns the case of a bare seed. All profiles except [`Profile::Service`] take turns.
     pub fn of_seed(seed: u64) -> Case {
-        // The profiles rotate with the seed.
         const TURNS: [Profile; 8] = [
             Profile::Swarm,
             Profile::Disk,

@@ -9,7 +9,7 @@ use consensus_api::{
     RequestId, Role, RoleChange, SendSnapshot, SharedEntry, StoreId, Write, WriteId,
 };
 
-use crate::checks::SessionNews;
+use crate::checks::{SessionNews, StoreNews};
 use crate::disk::DiskError;
 use crate::faults::ResidualFault;
 use crate::faults::plan::{FaultKind, RequiredFault};
@@ -134,6 +134,16 @@ pub enum Event<M> {
     TransferStarted(NodeId),
     TransferSent(NodeId, NodeId, String),
     TransferDropped(NodeId, NodeId, String, DropReason),
+    /// A node is the first to apply an entry, which has had this effect.
+    Store(NodeId, StoreNews),
+    /// A node has read a key through the multi-version API.
+    MvccRead(NodeId),
+    /// A node has served a read at this earlier revision.
+    HistoryRead(NodeId, u64),
+    /// A node has rejected a read at this revision as compacted.
+    HistoryCompacted(NodeId, u64),
+    /// A node applies this many entries on the fast path.
+    FastPath(NodeId, usize),
 }
 
 /// Defines [`Counts`] from field names and their descriptions.
@@ -215,6 +225,21 @@ counts! {
     transfers_failed: "leadership transfers failed",
     stop_signs: "StopSigns applied",
     stop_signs_void: "void StopSigns skipped",
+    mvcc_operations: "multi-version puts, deletes and ranges executed",
+    mvcc_transactions: "multi-version transactions executed",
+    mvcc_reads: "multi-version gets served",
+    historical_reads: "historical reads served",
+    historical_reads_compacted: "historical reads rejected as compacted",
+    compactions: "compactions executed",
+    leases_granted: "etcd leases granted",
+    leases_renewed: "etcd leases renewed",
+    leases_revoked: "etcd leases revoked",
+    leases_expired: "etcd leases expired",
+    keys_revoked: "keys deleted with a revoked lease",
+    keys_expired: "keys deleted with an expired lease",
+    user_changes: "changes of the users applied",
+    entries_outdated: "entries skipped for outdated users",
+    fast_path_entries: "entries applied on the fast path",
 }
 
 impl Counts {
@@ -301,7 +326,32 @@ impl Counts {
             Event::InstallFailed(..) => self.snapshots_rejected += 1,
             Event::NoSnapshotSpace(_) => self.snapshots_without_space += 1,
             Event::SnapshotRequested(..) => self.snapshots_requested += 1,
+            Event::Store(_, news) => self.count_store_news(*news),
+            Event::MvccRead(_) => self.mvcc_reads += 1,
+            Event::HistoryRead(..) => self.historical_reads += 1,
+            Event::HistoryCompacted(..) => self.historical_reads_compacted += 1,
+            Event::FastPath(_, entries) => self.fast_path_entries += *entries as u64,
             _ => {}
+        }
+    }
+
+    fn count_store_news(&mut self, news: StoreNews) {
+        match news {
+            StoreNews::MvccOperation => self.mvcc_operations += 1,
+            StoreNews::MvccTransaction => self.mvcc_transactions += 1,
+            StoreNews::Compacted => self.compactions += 1,
+            StoreNews::LeaseGranted(_) => self.leases_granted += 1,
+            StoreNews::LeaseRenewed(_) => self.leases_renewed += 1,
+            StoreNews::LeaseRevoked(_, keys) => {
+                self.leases_revoked += 1;
+                self.keys_revoked += keys;
+            }
+            StoreNews::LeaseExpired(_, keys) => {
+                self.leases_expired += 1;
+                self.keys_expired += keys;
+            }
+            StoreNews::UsersChanged(_) => self.user_changes += 1,
+            StoreNews::Outdated(_) => self.entries_outdated += 1,
         }
     }
 }

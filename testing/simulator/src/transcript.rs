@@ -10,7 +10,7 @@
 use consensus_api::engine::decode_ballot;
 use consensus_api::{MonoTime, NodeId, ReadMode, Role, RoleChange, Write};
 
-use crate::checks::SessionNews;
+use crate::checks::{SessionNews, StoreNews};
 use crate::faults::ResidualFault;
 use crate::protocol::Protocol;
 use crate::protocol::describe::entry;
@@ -77,6 +77,22 @@ fn session(node: NodeId, news: &SessionNews) -> String {
     }
 }
 
+fn store(news: StoreNews) -> String {
+    match news {
+        StoreNews::MvccOperation => "executes a multi-version operation".into(),
+        StoreNews::MvccTransaction => "executes a multi-version transaction".into(),
+        StoreNews::Compacted => "compacts the history".into(),
+        StoreNews::LeaseGranted(lease) => format!("grants etcd lease {}", lease.0),
+        StoreNews::LeaseRenewed(lease) => format!("renews etcd lease {}", lease.0),
+        StoreNews::LeaseRevoked(lease, keys) => format!("revokes etcd lease {} with {keys} keys", lease.0),
+        StoreNews::LeaseExpired(lease, keys) => format!("expires etcd lease {} with {keys} keys", lease.0),
+        StoreNews::UsersChanged(version) => format!("changes the users to version {version}"),
+        StoreNews::Outdated(version) => {
+            format!("skips an entry that was authorised under version {version} of the users")
+        }
+    }
+}
+
 fn at(node: Option<NodeId>) -> String {
     node.map(|node| format!(" at {node}")).unwrap_or_default()
 }
@@ -109,6 +125,8 @@ fn cause<P: Protocol>(event: &Event<P::Message>) -> Option<String> {
         Event::ChangeInterrupted(node) => format!("{node} crashed during a membership change"),
         Event::Transferred(leader) => format!("leadership was transferred to {leader}"),
         Event::StaleRead(node) => format!("{node} serves a stale read"),
+        Event::HistoryRead(node, revision) => format!("{node} serves a read at revision {revision}"),
+        Event::HistoryCompacted(node, revision) => format!("{node} rejects a read at revision {revision} as compacted"),
         Event::Watched(node, changes) => format!("{node} sends {changes} changes to a watch"),
         Event::WatchCompacted(node, first) => format!("{node} refuses a watch: its changes begin at revision {first}"),
         Event::Received(Packet { from, to, message, .. }) => {
@@ -183,6 +201,9 @@ fn effect<P: Protocol>(event: &Event<P::Message>) -> String {
         Event::MembershipApplied(node, entry, true) => format!("{node} skips {}, which is void", self::entry(entry)),
         Event::MembershipApplied(node, entry, false) => format!("{node} applies {}", self::entry(entry)),
         Event::Session(node, news) => session(*node, news),
+        Event::Store(node, news) => format!("{node} {}", store(*news)),
+        Event::MvccRead(node) => format!("{node} reads the key through the multi-version API"),
+        Event::FastPath(node, entries) => format!("{node} applies {entries} entries on the fast path"),
         Event::LogReadRequested(node, wanted) => format!("{node} reads {}…{} from its log", wanted.first, wanted.last),
         Event::SnapshotRequested(node, wanted) => {
             format!("{node} needs a snapshot through at least {} for {}", wanted.at_least, wanted.to)

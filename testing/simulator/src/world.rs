@@ -15,14 +15,17 @@ mod applier;
 mod catch_up_time;
 mod clock;
 mod connectivity;
+mod counted_tables;
 mod cpu;
 mod effects;
 mod event_queue;
+mod fast_path;
 mod fault_injector;
 mod faults;
 pub(crate) mod health;
 mod node;
 mod snapshots;
+mod store;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -39,6 +42,7 @@ use engine_multipaxos::options::{IMMEDIATE_CHANGES, RECONFIGURATION_WINDOW};
 use replica::SnapshotSettings;
 
 pub use self::answers::Answer;
+pub(crate) use self::answers::Api;
 use self::answers::PendingRead;
 use self::clock::{Clock, PPM_MAX};
 pub use self::cpu::CpuCost;
@@ -80,6 +84,11 @@ pub struct WorldConfig {
     pub history_bytes: u64,
     /// Whether state machines delay writing applied changes to their tables, each with its own limits.
     pub tables_lag: bool,
+    /// Whether nodes apply a few small entries without the applier, as the driver does.
+    pub fast_path: bool,
+    /// Whether replies and stores are compared with a reference model. The model covers only the commands of the
+    /// simulator's own clients.
+    pub checks_store: bool,
     /// The share of snapshot chunks that are corrupted in transit, in permille.
     pub corrupt_chunks_permille: u64,
     /// Removes the guards outside the engines: a store starts on an old copy of its files, and log output that nobody
@@ -109,6 +118,8 @@ impl Default for WorldConfig {
             snapshots: SnapshotSettings::on_demand(),
             history_bytes: 1_000,
             tables_lag: false,
+            fast_path: false,
+            checks_store: false,
             corrupt_chunks_permille: 0,
             unguarded: false,
             trace_max: 100_000,
@@ -205,6 +216,9 @@ impl<P: Protocol> World<P> {
         };
         world.checks.set_write_quorum(world.config.write_quorum);
         world.checks.set_immediate_changes(world.config.options.is_on(&IMMEDIATE_CHANGES));
+        if world.config.checks_store {
+            world.checks.enable_store_model();
+        }
         for id in ids {
             world.start(id)?;
         }
@@ -237,6 +251,7 @@ impl<P: Protocol> World<P> {
             let state = state.map_err(|error| Violation::engine(id, error))?;
             self.checks.membership_recovered((id, &node.disk), &state)?;
         }
+        self.compare_store(id)?;
         // The last process may have crashed between a snapshot and the trim.
         self.plan_trim(id)?;
         self.update_tick_interval(id);

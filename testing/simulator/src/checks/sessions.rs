@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 use consensus_api::{LogIndex, LogTime, NodeId, Payload, SharedEntry};
-use kv_machine::{Batch, Command, Replies, Reply, SessionId, SessionTag};
+use kv_machine::{Batch, Command, Replies, Reply, SessionId, SessionTag, batch_in};
 
 use super::{Violation, violated};
 
@@ -74,7 +74,7 @@ impl Sessions {
         self.now = self.now.max(entry.log_time);
         let mut news = Vec::new();
         let Payload::Command { data, .. } = &entry.payload else { return Ok(news) };
-        let (Ok(batch), Ok(replies)) = (Batch::decode(&data.0), Replies::decode(reply)) else { return Ok(news) };
+        let (Ok(batch), Ok(replies)) = (Batch::decode(batch_in(data)), Replies::decode(reply)) else { return Ok(news) };
         for (request, reply) in batch.requests.iter().zip(&replies.replies) {
             let found = match (&request.session, &request.command) {
                 (_, Command::OpenSession { .. }) => self.opened(reply),

@@ -6,6 +6,7 @@ mod logs;
 mod members;
 mod sessions;
 mod snapshots;
+mod store;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,14 +1,16 @@
 //! A client that keeps its session alive by sending keep-alives to every node, several times within the session's
 //! lifetime. The session must therefore never expire, however long a leader sleeps and however often leaders change.
-//! The only exception is an overloaded leader, which may reject every attempt.
+//! The only exception is that the cluster may refuse every attempt: because the leader is overloaded, or because the
+//! users keep changing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use consensus_api::{MonoTime, Rejection, RequestId};
-use kv_machine::{Command, Reply, SessionId};
+use kv_machine::{AUTH_CHANGED_REPLY, Command, Reply, SessionId};
 
 use super::ClientError;
+use super::propose::propose;
 use crate::protocol::Protocol;
 use crate::world::{Answer, World};
 
@@ -24,8 +26,8 @@ pub(super) struct KeepAlive {
     session: Option<SessionId>,
     /// When each open request was sent.
     requests: BTreeMap<RequestId, MonoTime>,
-    /// The send time of the last attempt that was rejected due to overload, unless a later attempt has succeeded.
-    overloaded_at: Option<MonoTime>,
+    /// The send time of the last attempt that the cluster has refused, unless a later attempt has succeeded.
+    refused_at: Option<MonoTime>,
     pub(super) wakes_at: MonoTime,
 }
 
@@ -40,9 +42,8 @@ impl KeepAlive {
             Some(session) => Command::KeepAlive { session, ttl_ms: None, acked_below: 0 },
             None => Command::open_session(u64::try_from(TTL.as_millis()).unwrap_or(u64::MAX)),
         };
-        let command = command.encode()?;
         for node in world.ids() {
-            self.requests.extend(world.propose(node, command.clone())?.map(|request| (request, now)));
+            self.requests.extend(propose(world, node, command.clone())?.map(|request| (request, now)));
         }
         Ok(())
     }
@@ -51,10 +52,14 @@ impl KeepAlive {
     pub(super) fn receive(&mut self, answer: &Answer, now: MonoTime) -> Result<bool, ClientError> {
         let Some(sent_at) = self.requests.remove(&answer.id()) else { return Ok(false) };
         let reply = match answer {
+            Answer::Done { reply, .. } if reply == AUTH_CHANGED_REPLY => {
+                self.refused_at = self.refused_at.max(Some(sent_at));
+                return Ok(true);
+            }
             Answer::Done { reply, .. } => Reply::decode(reply)?,
             Answer::Rejected { reason, .. } => {
                 if *reason == Rejection::Busy {
-                    self.overloaded_at = self.overloaded_at.max(Some(sent_at));
+                    self.refused_at = self.refused_at.max(Some(sent_at));
                 }
                 return Ok(true);
             }
@@ -67,7 +72,7 @@ impl KeepAlive {
                 self.session = Some(session)
             }
             (Reply::KeptAlive { .. }, Some(_)) => {}
-            (Reply::SessionExpired, Some(session)) if self.overloaded_at.is_none() => {
+            (Reply::SessionExpired, Some(session)) if self.refused_at.is_none() => {
                 return Err(ClientError::ExpiredTooEarly { session, ttl: TTL, interval: INTERVAL });
             }
             (Reply::SessionExpired, Some(_)) => {
@@ -77,7 +82,7 @@ impl KeepAlive {
             _ => return Ok(true),
         }
         // The session's lifetime counts from the time of the request, because the response may be late.
-        self.overloaded_at.take_if(|at| *at <= sent_at);
+        self.refused_at.take_if(|at| *at <= sent_at);
         self.wakes_at = self.wakes_at.max(sent_at + INTERVAL);
         Ok(true)
     }

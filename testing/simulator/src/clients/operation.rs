@@ -4,23 +4,38 @@ use std::collections::BTreeMap;
 
 use consensus_api::Data;
 use consensus_api::random::SeededRandom;
-use kv_machine::{Command, Expect, Item, Reply};
+use kv_machine::mvcc::{self, Compare, DeleteRange, Op, Put, Target, Txn};
+use kv_machine::{Command, Expect, Item, KeyRange, Relation, Reply};
 use linearizability::{Action, Outcome};
 
 use super::Workload;
+use crate::world::Api;
 
 #[derive(Clone, Debug)]
 pub(super) struct ClientOp {
     pub(super) action: Action,
     expect: Expect,
+    pub(super) api: Api,
 }
 
 impl ClientOp {
     pub(super) fn get(key: u64) -> ClientOp {
-        ClientOp { action: Action::Get { key: format!("k{key}"), value: None }, expect: Expect::Any }
+        ClientOp { action: Action::Get { key: format!("k{key}"), value: None }, expect: Expect::Any, api: Api::Native }
     }
 
     pub(super) fn draw(
+        workload: &Workload,
+        random: &mut SeededRandom,
+        seen: &BTreeMap<String, Option<Item>>,
+        written: &mut u64,
+    ) -> ClientOp {
+        let op = ClientOp::draw_native(workload, random, seen, written);
+        // The multi-version API has no append.
+        let may_use_mvcc = workload.mvcc_percent > 0 && !matches!(op.action, Action::Append { .. });
+        if may_use_mvcc && random.below(100) < workload.mvcc_percent { ClientOp { api: Api::Mvcc, ..op } } else { op }
+    }
+
+    fn draw_native(
         workload: &Workload,
         random: &mut SeededRandom,
         seen: &BTreeMap<String, Option<Item>>,
@@ -48,7 +63,7 @@ impl ClientOp {
             // Appended values stay short, since they add up.
             _ => (Action::Append { key, value }, Expect::Any),
         };
-        ClientOp { action, expect }
+        ClientOp { action, expect, api: Api::Native }
     }
 
     pub(super) fn written(&self) -> Option<&str> {
@@ -64,6 +79,13 @@ impl ClientOp {
         let (key, expect) = (data(self.action.key()), self.expect);
         match &self.action {
             Action::Get { .. } | Action::CasRefused { .. } => None,
+            Action::Put { value, .. } | Action::Cas { to: value, .. } if self.api == Api::Mvcc => {
+                Some(mvcc::Command::Op(mvcc_put(key, data(value), expect)).into())
+            }
+            Action::Delete { .. } if self.api == Api::Mvcc => {
+                let delete = DeleteRange { keys: KeyRange::key(key), returns_previous: false };
+                Some(mvcc::Command::Op(Op::DeleteRange(delete)).into())
+            }
             Action::Put { value, .. } | Action::Cas { to: value, .. } => {
                 Some(Command::Put { key, value: data(value), expect })
             }
@@ -74,6 +96,24 @@ impl ClientOp {
 
     /// Returns the outcome that a reply implies, or `None` if the reply does not fit the operation.
     pub(super) fn outcome(&self, reply: &Reply) -> Option<Outcome> {
+        match self.api {
+            Api::Native => self.native_outcome(reply),
+            Api::Mvcc => self.mvcc_outcome(reply),
+        }
+    }
+
+    fn mvcc_outcome(&self, reply: &Reply) -> Option<Outcome> {
+        let Reply::Mvcc(reply) = reply else { return None };
+        match (&self.action, &(**reply).as_ref().ok()?.outcome) {
+            (Action::Put { .. }, mvcc::Outcome::Put { .. })
+            | (Action::Delete { .. }, mvcc::Outcome::DeleteRange { .. })
+            | (Action::Cas { .. }, mvcc::Outcome::Txn { succeeded: true, .. }) => Some(Outcome::Ok),
+            (Action::Cas { .. }, mvcc::Outcome::Txn { succeeded: false, .. }) => Some(Outcome::Fail),
+            _ => None,
+        }
+    }
+
+    fn native_outcome(&self, reply: &Reply) -> Option<Outcome> {
         match (&self.action, reply, self.expect) {
             (Action::Delete { .. }, Reply::Deleted { .. }, _) => Some(Outcome::Ok),
             (Action::Delete { .. }, ..) => None,
@@ -88,6 +128,18 @@ impl ClientOp {
             _ => None,
         }
     }
+}
+
+/// Returns a multi-version put, within a transaction if the put has a condition.
+fn mvcc_put(key: Data, value: Data, expect: Expect) -> Op {
+    let put = Op::Put(Put { key: key.clone(), value: Some(value), ..Put::default() });
+    let target = match expect {
+        Expect::Any => return put,
+        Expect::Version(version) => Target::Version(version.cast_signed()),
+        Expect::ModRevision(revision) => Target::ModRevision(revision.cast_signed()),
+    };
+    let compare = Compare { keys: KeyRange::key(key), target, relation: Relation::Equal };
+    Op::Txn(Txn { compare: vec![compare], then: vec![put], otherwise: Vec::new() })
 }
 
 /// The condition for a compare-and-swap. A version repeats if the key is deleted and created again, so workloads with

@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use bytes::Bytes;
 use consensus_api::{MonoTime, NodeId, Rejection, RequestId};
-use kv_machine::{Batch, Command, Request, SessionTag};
+use kv_machine::{Command, Request};
 use linearizability::{Operation, Outcome};
 
 use super::operation::ClientOp;
+use super::propose::propose;
 use super::{ClientError, Clients, PendingOperation, nanoseconds};
 use crate::protocol::Protocol;
 use crate::world::World;
@@ -33,10 +33,14 @@ impl Clients {
         let request = match pending.op.command() {
             None => {
                 let mode = Some(self.clients[at].reads).filter(|mode| P::READS.contains(mode));
-                world.read_key(node, pending.op.action.key().into(), mode.unwrap_or_default())?
+                world.request_read(
+                    node,
+                    Some((pending.op.action.key().into(), pending.op.api)),
+                    mode.unwrap_or_default(),
+                )?
             }
             Some(command) => match self.clients[at].session {
-                None => world.propose(node, command.encode()?)?,
+                None => propose(world, node, command)?,
                 Some(session) if pending.request_number.is_none() && !self.sessions[session].is_open() => {
                     self.open(at, session, world)?
                 }
@@ -76,10 +80,8 @@ impl Clients {
         let id = self.sessions[session].id();
         self.clients[at].opens = Some(id);
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        Ok(world.propose(
-            self.clients[at].node,
-            Command::OpenSession { ttl_ms, client: IpAddr::V4(Ipv4Addr::LOCALHOST), nonce: id.0 as u64 }.encode()?,
-        )?)
+        let command = Command::OpenSession { ttl_ms, client: IpAddr::V4(Ipv4Addr::LOCALHOST), nonce: id.0 as u64 };
+        propose(world, self.clients[at].node, command)
     }
 
     /// Sends a request in a session. Some requests, including a session's first, go to two nodes at once.
@@ -95,13 +97,13 @@ impl Clients {
         if let Some(value) = pending.op.written() {
             self.duplicates.add(value);
         }
-        let data = encode_in_session(session.tag(request_number), command)?;
+        let request = Request { session: Some(session.tag(request_number)), command };
         let duplicates_permille = self.workload.sessions.as_ref().map_or(0, |sessions| sessions.duplicates_permille);
         if request_number.1 % 5 == 1 || self.random.below(1000) < duplicates_permille {
             let other = NodeId(1 + self.random.below(self.nodes));
-            pending.may_have_executed |= world.propose(other, data.clone())?.is_some();
+            pending.may_have_executed |= propose(world, other, request.clone())?.is_some();
         }
-        Ok(world.propose(node, data)?)
+        propose(world, node, request)
     }
 
     /// Starts a new operation. Returns `None` if the limit is reached.
@@ -119,8 +121,4 @@ impl Clients {
         self.history.push(Operation { client: at as u64, action, call, returned: None, outcome: Outcome::Unknown });
         PendingOperation { op, history_index, request_number: None, tries: 0, retries: 0, may_have_executed: false }
     }
-}
-
-fn encode_in_session(tag: SessionTag, command: Command) -> Result<Bytes, consensus_api::codec::CodecError> {
-    Batch { requests: vec![Request { session: Some(tag), command }] }.encode()
 }

@@ -18,6 +18,8 @@ pub struct Workload {
     pub reads: Vec<ReadMode>,
     /// The share of stale reads, in permille. They guarantee nothing and are not part of the history.
     pub stale_permille: u64,
+    /// The share of gets, puts, deletes and compare-and-swaps that use the multi-version API, in percent.
+    pub mvcc_percent: u64,
     pub sessions: Option<SessionWorkload>,
 }
 

@@ -25,6 +25,8 @@ pub enum Profile {
     Quorum,
     /// The leader is interrupted under hard conditions: a lagging member, large values on slow links, a long tail, the default α, no election quorum
     Failover,
+    /// Multi-version commands, etcd leases, user changes and the fast path, with the faults of `swarm`; runs only if selected by name
+    Service,
 }
 
 display_by_name!(Profile);

@@ -3,16 +3,25 @@
 use std::collections::BTreeSet;
 
 use consensus_api::{Entry, Membership, NodeId, Payload, SharedEntry};
-use kv_machine::{Batch, Command};
+use kv_machine::Command;
+use kv_machine::mvcc::{self, LeaseCommand, Op};
+
+use super::entry_data::{Content, EntryData};
 
 const ENTRIES_LISTED_MAX: usize = 5;
 
-/// Formats a command as its key.
+/// Formats a command as its key. The suffix `/u3` means that it was authorised under version 3 of the users.
 pub fn command(data: &[u8]) -> String {
-    match Batch::decode(data) {
-        Ok(batch) => batch.requests.iter().map(|request| key(&request.command)).collect::<Vec<_>>().join("+"),
-        Err(_) => data.escape_ascii().to_string(),
-    }
+    let Some(EntryData { users_version, content }) = EntryData::decode(data) else {
+        return data.escape_ascii().to_string();
+    };
+    let text = match content {
+        Content::Batch(batch) => {
+            batch.requests.iter().map(|request| key(&request.command)).collect::<Vec<_>>().join("+")
+        }
+        Content::UserChange(_) => "users".into(),
+    };
+    text + &users_version.map(|version| format!("/u{version}")).unwrap_or_default()
 }
 
 fn key(command: &Command) -> String {
@@ -22,10 +31,25 @@ fn key(command: &Command) -> String {
         | Command::Append { key, .. }
         | Command::Delete { key, .. } => key.0.escape_ascii().to_string(),
         Command::Txn(_) => "txn".into(),
-        Command::Mvcc(_) => "mvcc".into(),
+        Command::Mvcc(command) => mvcc_command(command),
         Command::OpenSession { nonce, .. } => format!("open:{nonce:x}"),
         Command::KeepAlive { session, .. } => format!("keep:{session}"),
         Command::CloseSession { session } => format!("close:{session}"),
+    }
+}
+
+fn mvcc_command(command: &mvcc::Command) -> String {
+    match command {
+        mvcc::Command::Op(Op::Put(put)) => format!("mvcc-put:{}", put.key.escape_ascii()),
+        mvcc::Command::Op(Op::DeleteRange(delete)) => format!("mvcc-delete:{}", delete.keys.start.escape_ascii()),
+        mvcc::Command::Op(Op::Range(range)) => format!("mvcc-range:{}", range.keys.start.escape_ascii()),
+        mvcc::Command::Op(Op::Txn(_)) => "mvcc-txn".into(),
+        mvcc::Command::Compact { revision } => format!("compact:{revision}"),
+        mvcc::Command::Lease(LeaseCommand::Grant { lease, .. }) => format!("grant:{}", lease.0),
+        mvcc::Command::Lease(LeaseCommand::Renew { lease }) => format!("renew:{}", lease.0),
+        mvcc::Command::Lease(LeaseCommand::Revoke { lease }) => format!("revoke:{}", lease.0),
+        mvcc::Command::Lease(LeaseCommand::Expire { leader, .. }) => format!("expire:{leader}"),
+        mvcc::Command::Publish { node, .. } => format!("publish:{node}"),
     }
 }
 

@@ -52,6 +52,8 @@ pub struct Knobs {
     /// The average interval between comparisons of digests and flushes of tables.
     pub maintenance_interval_ms: u64,
     pub unguarded: bool,
+    /// Whether the run has the service client, the fast path and the reference model of the store.
+    pub has_service_workload: bool,
 }
 
 const NODES_MAX: u64 = 7;
@@ -92,6 +94,7 @@ impl Knobs {
             snapshot_requests_permille: 0,
             maintenance_interval_ms: one_of(random, [100, 500]),
             unguarded: case.unguarded,
+            has_service_workload: case.profile == Profile::Service,
         };
         if case.profile != Profile::Swarm {
             // The profile's faults need at least three nodes.
@@ -119,6 +122,11 @@ impl Knobs {
         }
         if case.profile == Profile::Failover {
             knobs.draw_failover(random, case);
+        }
+        if knobs.has_service_workload {
+            knobs.workload.mvcc_percent = one_of(random, [20, 50, 100]);
+            // Historical reads need more history than watches do.
+            knobs.history_bytes = one_of(random, [0, 1_000, 5_000, 20_000, 1 << 20]);
         }
         knobs
     }
@@ -305,6 +313,8 @@ impl Knobs {
             snapshots: self.snapshots.clone(),
             history_bytes: self.history_bytes,
             tables_lag: true,
+            fast_path: self.has_service_workload,
+            checks_store: self.has_service_workload,
             corrupt_chunks_permille: self.corrupt_chunks_permille,
             unguarded: self.unguarded,
             trace_max,
@@ -358,6 +368,7 @@ fn workload(random: &mut SeededRandom, election_timeout_ms: u64) -> Workload {
         value_bytes_max: one_of(random, [1, 20, 300]),
         reads: vec![ReadMode::Index],
         stale_permille: one_of(random, [0, 0, 50]),
+        mvcc_percent: 0,
         sessions: sessions(random),
     }
 }

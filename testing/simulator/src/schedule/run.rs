@@ -6,6 +6,7 @@ use std::time::Duration;
 use consensus_api::random::SeededRandom;
 use consensus_api::{Data, LogIndex, MonoTime, NodeId, ReadMode, RequestId};
 use engine_core::detector::LATENCY_SAMPLES;
+use kv_machine::mvcc::LEASE_TTL_S_MIN;
 use kv_machine::{Command, Expect};
 use linearizability::{CheckResult, Model, Outcome};
 
@@ -96,6 +97,9 @@ impl<P: Protocol> Run<P> {
         let nodes = knobs.nodes + knobs.spare_nodes;
         let mut clients = Clients::new(knobs.workload.clone(), nodes, case.seed ^ 0xc11e_4715);
         clients.keep_session_alive();
+        if knobs.has_service_workload {
+            clients.add_service_client();
+        }
         Ok(Run {
             world,
             clients,
@@ -285,6 +289,7 @@ impl<P: Protocol> Run<P> {
         self.clients.stop();
         loop {
             self.wait("a membership change does not complete", |run| Ok(run.world.is_membership_stable()))?;
+            self.wait_for_lease_expiry()?;
             let nodes = self.world.intact_members();
             let outcome = self.check_members_converge(&nodes);
             // A delayed request may still remove a node, which then cannot serve. The remaining members must.
@@ -311,6 +316,15 @@ impl<P: Protocol> Run<P> {
             self.world.compare_digest(*node)?;
         }
         Ok(())
+    }
+
+    /// Checks that all etcd leases expire in an idle cluster, where only ticks advance the log time.
+    fn wait_for_lease_expiry(&mut self) -> Result<(), RunError> {
+        if self.world.checks.has_etcd_leases() {
+            // The service client requests no longer time to live than the minimum.
+            self.run_until(self.world.now() + Duration::from_secs(LEASE_TTL_S_MIN))?;
+        }
+        self.wait("an etcd lease does not expire", |run| Ok(!run.world.checks.has_etcd_leases()))
     }
 
     /// Checks that a healthy cluster has no elections, even if removed nodes still run. Elections that raise the

@@ -9,10 +9,18 @@ use crate::protocol::Protocol;
 use crate::trace::{Event, ReadPath};
 use crate::world::World;
 
+/// The family of commands and reads through which a client accesses a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Api {
+    Native,
+    /// The multi-version commands, which serve etcd's API.
+    Mvcc,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRead {
     /// The key to read, or `None` if the client asks only for the read index.
-    key: Option<Vec<u8>>,
+    key: Option<(Vec<u8>, Api)>,
     pub(crate) mode: ReadMode,
     messages_received: u64,
 }
@@ -50,13 +58,14 @@ impl<P: Protocol> World<P> {
 
     /// Reads a key at a node. Returns `None` if the node is down or paused. The first [`Answer`] to the request counts.
     pub fn read_key(&mut self, node: NodeId, key: Vec<u8>, mode: ReadMode) -> Result<Option<RequestId>, Violation> {
-        self.request_read(node, Some(key), mode)
+        self.request_read(node, Some((key, Api::Native)), mode)
     }
 
-    fn request_read(
+    /// Requests a read of a key, or only of the read index. Returns `None` if the node is down or paused.
+    pub(crate) fn request_read(
         &mut self,
         node: NodeId,
-        key: Option<Vec<u8>>,
+        key: Option<(Vec<u8>, Api)>,
         mode: ReadMode,
     ) -> Result<Option<RequestId>, Violation> {
         let Some(id) = self.next_request(node) else { return Ok(None) };
@@ -106,8 +115,14 @@ impl<P: Protocol> World<P> {
         let read_path = pending_reads.as_ref().map(|pending_reads| self.read_path(node, pending_reads));
         self.record(Event::ReadServed(id, applied, read_path.unwrap_or_default()));
         self.checks.read_served(id, applied)?;
-        if let Some(key) = pending_reads.and_then(|pending_reads| pending_reads.key) {
-            let found = self.peek(node, &key)?;
+        if let Some((key, api)) = pending_reads.and_then(|pending_reads| pending_reads.key) {
+            let found = match api {
+                Api::Native => self.peek(node, &key)?,
+                Api::Mvcc => {
+                    self.record(Event::MvccRead(node));
+                    self.peek_mvcc(node, key)?
+                }
+            };
             self.answer(Answer::Read { id, found });
         }
         Ok(())

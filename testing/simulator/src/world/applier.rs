@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::membership::VOID_REPLY;
 use consensus_api::record::records;
-use consensus_api::{Input, NodeId, Payload, Record, SharedEntry, SnapshotManifest, StateMachine};
+use consensus_api::{Input, LogIndex, NodeId, Payload, Record, SharedEntry, SnapshotManifest, StateMachine};
 
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
@@ -45,16 +45,20 @@ pub(crate) fn next_job(jobs: &mut VecDeque<Job>, current_epoch: u64) -> Option<J
 }
 
 impl<P: Protocol> World<P> {
-    pub(crate) fn committed(&mut self, id: NodeId, records: Vec<Record>) -> Result<(), Violation> {
-        let Some(node) = self.nodes.get(&id) else { return Ok(()) };
+    /// Passes committed entries to the applier, or applies them on the fast path. Returns true if the node has crashed.
+    pub(crate) fn committed(&mut self, id: NodeId, records: Vec<Record>) -> Result<bool, Violation> {
+        let Some(node) = self.nodes.get(&id) else { return Ok(false) };
         let entries: Vec<SharedEntry> = records.iter().cloned().flat_map(Record::into_entries).collect();
         self.checks.committed((id, &node.disk), &entries, &disks(&self.nodes))?;
         self.record(Event::Committed(id, entries.clone()));
-        let Some(process) = self.process_mut(id) else { return Ok(()) };
+        let Some(process) = self.process_mut(id) else { return Ok(false) };
         process.snapshots.policy.count(&records);
         let epoch = process.snapshots.installations.epoch();
+        if self.takes_fast_path(id, epoch, &entries) {
+            return self.apply_on_fast_path(id, &entries);
+        }
         self.enqueue_job(id, Job::Apply { epoch, entries });
-        Ok(())
+        Ok(false)
     }
 
     pub(crate) fn enqueue_job(&mut self, id: NodeId, job: Job) {
@@ -99,24 +103,37 @@ impl<P: Protocol> World<P> {
             return self.disk_failed(id, error);
         }
         let replies = self.apply_batches(id, &entries)?;
-        let Some(through) = entries.last().map(|entry| entry.index) else { return Ok(()) };
-        self.checks.applied(id, &entries)?;
-        self.check_members(id, &entries, &replies)?;
-        for news in self.checks.replied(id, &entries, &replies)? {
-            self.record(Event::Session(id, news));
-        }
-        if through.0.is_multiple_of(DIGEST_EVERY) {
-            self.compare_digest(id)?;
-        }
-        self.record(Event::Applied(id, through));
-        if self.reach(id, CrashPoint::AfterApply)? || self.answer_clients(id, &entries, replies)? {
-            return Ok(());
-        }
+        let Some(through) = self.finish_batch(id, &entries, replies)? else { return Ok(()) };
         let Some(process) = self.process_mut(id) else { return Ok(()) };
         process.snapshots.installations.applied(through);
         let boot = self.step_untraced(id, Input::Applied { through });
         self.update_tick_interval(id);
         boot.map_or(Ok(()), |boot| self.dispatch_soon(id, boot))
+    }
+
+    /// Checks applied entries and responds to their clients. Returns the last index, or `None` if the node has crashed.
+    pub(super) fn finish_batch(
+        &mut self,
+        id: NodeId,
+        entries: &[SharedEntry],
+        replies: Vec<Bytes>,
+    ) -> Result<Option<LogIndex>, Violation> {
+        let Some(through) = entries.last().map(|entry| entry.index) else { return Ok(None) };
+        self.checks.applied(id, entries)?;
+        self.check_members(id, entries, &replies)?;
+        for news in self.checks.replied(id, entries, &replies)? {
+            self.record(Event::Session(id, news));
+        }
+        for news in self.checks.executed(id, entries, &replies)? {
+            self.record(Event::Store(id, news));
+        }
+        self.compare_store(id)?;
+        if through.0.is_multiple_of(DIGEST_EVERY) {
+            self.compare_digest(id)?;
+        }
+        self.record(Event::Applied(id, through));
+        let has_crashed = self.reach(id, CrashPoint::AfterApply)? || self.answer_clients(id, entries, replies)?;
+        Ok((!has_crashed).then_some(through))
     }
 
     /// Passes the entries to the state machine, and returns its replies. As in the driver, a run of no-ops is a batch of its own.

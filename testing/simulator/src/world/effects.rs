@@ -82,17 +82,21 @@ impl<P: Protocol> World<P> {
 
     /// Executes a node's pending effects.
     pub(crate) fn dispatch(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(process) = self.process_mut(id) else { return Ok(()) };
-        let actions = process.core.take();
-        process.has_pending_effects = false;
-        match actions.dispatch(&mut NodeActionHandler { world: self, id }) {
-            Ok(()) => {
-                self.check_snapshot_policy(id);
-                self.check_status(id)
+        while let Some(process) = self.process_mut(id) {
+            let actions = process.core.take();
+            process.has_pending_effects = false;
+            match actions.dispatch(&mut NodeActionHandler { world: self, id }) {
+                Ok(()) => {}
+                Err(Stop::Down) => break,
+                Err(Stop::Violation(violation)) => return Err(violation),
             }
-            Err(Stop::Down) => Ok(()),
-            Err(Stop::Violation(violation)) => Err(violation),
+            self.check_snapshot_policy(id);
+            self.check_status(id)?;
+            if !self.report_fast_path(id) {
+                break;
+            }
         }
+        Ok(())
     }
 
     fn check_status(&mut self, id: NodeId) -> Result<(), Violation> {
@@ -363,7 +367,7 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
     }
 
     fn apply(&mut self, records: Vec<Record>) -> Result<(), Stop> {
-        Ok(self.world.committed(self.id, records)?)
+        if self.world.committed(self.id, records)? { Err(Stop::Down) } else { Ok(()) }
     }
 
     fn serve(&mut self, reads: Vec<RequestId>) -> Result<(), Stop> {

@@ -21,6 +21,7 @@ use crate::world::WorldConfig;
 use crate::world::applier::Job;
 use crate::world::clock::Clock;
 use crate::world::connectivity::Connectivity;
+use crate::world::counted_tables::CountedTables;
 use crate::world::cpu::Busy;
 use crate::world::event_queue::Task;
 use crate::world::fault_injector::ArmedCrash;
@@ -68,6 +69,10 @@ impl Slowness {
 pub(crate) struct Process<P: Protocol> {
     pub(crate) core: Core<P>,
     pub(crate) machine: KvMachine,
+    /// The node's tables, as `machine` accesses them.
+    pub(crate) tables: Arc<CountedTables>,
+    /// The last entry that the current dispatch has applied on the fast path. The engine does not know of it yet.
+    pub(crate) applied_on_fast_path: Option<LogIndex>,
     requests: u64,
     /// Writes that the engine has issued and the disk has not performed.
     pub(crate) writes: VecDeque<Write>,
@@ -207,7 +212,8 @@ impl<P: Protocol> Node<P> {
         self.boot += 1;
         config.boot = self.boot;
         let failed = |error: KvError| replica::ReplicaError::Machine(error.into());
-        let mut machine = KvMachine::open(self.tables.clone()).map_err(failed)?;
+        let tables = Arc::new(CountedTables::new(self.tables.clone()));
+        let mut machine = KvMachine::open(tables.clone()).map_err(failed)?;
         machine.limit_change_log(world.history_bytes);
         let (unwritten_bytes_max, recent_bytes_max) = if world.tables_lag { memory_of(config.seed) } else { (0, 0) };
         machine.limit_unwritten_changes(unwritten_bytes_max);
@@ -222,6 +228,8 @@ impl<P: Protocol> Node<P> {
         self.process = Some(Process {
             core,
             machine,
+            tables,
+            applied_on_fast_path: None,
             requests: 0,
             writes: VecDeque::new(),
             has_pending_effects: false,

@@ -7,9 +7,7 @@ use crate::checks::Violation;
 use crate::protocol::Protocol;
 use crate::trace::Event;
 use crate::world::World;
-
-/// Scan limits that admit all changes of a batch.
-const NO_LIMITS: ScanLimits = ScanLimits { items_max: usize::MAX, bytes_max: usize::MAX };
+use crate::world::store::NO_LIMITS;
 
 impl<P: Protocol> World<P> {
     /// Reads a page of changes from a position on. Returns the position at which the watch continues, or `None` if the

@@ -38,6 +38,7 @@ mod model;
 mod placement;
 mod random_schedules;
 mod reads_and_clients;
+mod service;
 mod sessions;
 mod sim;
 mod snapshots;

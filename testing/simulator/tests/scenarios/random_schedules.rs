@@ -12,16 +12,22 @@ use simulator::schedule::{AvailabilityCounts, Knobs, replay};
 use simulator::trace::Counts;
 use simulator::{Case, Profile, Protocol, Report, Switching, run_case};
 
-fn seeds() -> Range<u64> {
-    let Ok(text) = std::env::var("QUORATE_SEEDS") else { return 1..501 };
+/// Returns the seeds that `QUORATE_SEEDS` selects, or else the default.
+pub(crate) fn seeds_or(default: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var("QUORATE_SEEDS") else { return default };
     let (first, end) = text.split_once("..").expect("QUORATE_SEEDS is FIRST..END");
     first.parse().expect("a number")..end.parse().expect("a number")
+}
+
+/// Returns the profiles that a bare seed can select. The remaining profile has its own tests, in `service.rs`.
+fn rotating_profiles() -> impl Iterator<Item = &'static Profile> {
+    Profile::value_variants().iter().filter(|profile| **profile != Profile::Service)
 }
 
 /// Runs all seeds in two threads.
 fn run_all<P: Protocol>() -> Vec<Report> {
     let run = |seed| run_case::<P>(&Case::of_seed(seed));
-    let work = |half: u64| move || seeds().filter(|seed| seed / 8 % 2 == half).map(run).collect::<Vec<_>>();
+    let work = |half: u64| move || seeds_or(1..501).filter(|seed| seed / 8 % 2 == half).map(run).collect::<Vec<_>>();
     let halves = [thread::spawn(work(0)), thread::spawn(work(1))];
     let outcomes = halves.into_iter().flat_map(|half| half.join().expect("a run ends in a report or a failure"));
     let (reports, failures): (Vec<_>, Vec<_>) = outcomes.partition(Result::is_ok);
@@ -95,7 +101,7 @@ fn check_all_seeds<P: Protocol>() {
 /// The availability check says nothing about a time without a healthy quorum.
 fn check_availability_is_in_force(reports: &[Report]) {
     let mut all = AvailabilityCounts::default();
-    for profile in Profile::value_variants() {
+    for profile in rotating_profiles() {
         let mut counts = AvailabilityCounts::default();
         reports.iter().filter(|it| it.case.profile == *profile).for_each(|it| counts.add(&it.availability));
         println!("{profile}: {counts:?}");
@@ -120,7 +126,7 @@ fn multi_paxos_passes_all_seeds() {
 #[test]
 fn switches_of_the_engine_pass_all_seeds() {
     let reports = run_all::<Switching>();
-    for profile in Profile::value_variants() {
+    for profile in rotating_profiles() {
         let runs = reports.iter().filter(|report| report.case.profile == *profile);
         // Not every run: a switch is rejected while the members change, which in some runs is all the time.
         let (with, without): (Vec<_>, Vec<_>) = runs.partition(|report| report.counts.stop_signs > 0);

@@ -147,6 +147,7 @@ fn one_writer(sessions: Option<SessionWorkload>) -> Workload {
         value_bytes_max: 0,
         reads: vec![ReadMode::Index],
         stale_permille: 0,
+        mvcc_percent: 0,
         sessions,
     }
 }

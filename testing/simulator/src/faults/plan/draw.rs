@@ -138,7 +138,7 @@ const STALL_MIN: Duration = Duration::from_secs(5);
 fn optional_faults(profile: Profile) -> &'static [FaultOdds] {
     match profile {
         Profile::Calm | Profile::Failover => &[],
-        Profile::Swarm => &SWARM,
+        Profile::Swarm | Profile::Service => &SWARM,
         Profile::Disk => &DISK,
         Profile::Partition => &PARTITION,
         Profile::Clock => &CLOCK,
@@ -179,7 +179,7 @@ pub(super) fn required_faults(profile: Profile, nodes: u64) -> Vec<RequiredFault
         Profile::Clock => &[&[FaultKind::ClockDrift], &[FaultKind::Pause], &[FaultKind::SlowNode]],
         Profile::Lease => &[&[FaultKind::ClockDrift], &[FaultKind::Pause], &[FaultKind::Campaign], &[FaultKind::Crash]],
         Profile::Members => &[&[FaultKind::Crash], &[FaultKind::CrashAll]],
-        Profile::Quorum => &[&[FaultKind::Crash], &[FaultKind::Partition]],
+        Profile::Quorum | Profile::Service => &[&[FaultKind::Crash], &[FaultKind::Partition]],
         Profile::Failover => &[&[FaultKind::Pause, FaultKind::Crash, FaultKind::Campaign]],
         Profile::Stall if nodes == 1 => &[&[FaultKind::Pause, FaultKind::HungDisk]],
         Profile::Stall => &[&[

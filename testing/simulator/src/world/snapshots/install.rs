@@ -51,6 +51,7 @@ impl<P: Protocol> World<P> {
         process.epoch += 1;
         self.checks.installed(id, manifest, &state)?;
         self.record(Event::SnapshotInstalled(id, state.position.index));
+        self.compare_store(id)?;
         self.compare_digest(id)?;
         self.update_tick_interval(id);
         if self.reach(id, CrashPoint::AfterTablesReplaced)? {

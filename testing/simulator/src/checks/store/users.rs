@@ -1,0 +1,20 @@
+//! The users of the reference model.
+
+use std::sync::Arc;
+
+use kv_machine::{AuthChange, AuthState};
+
+/// Returns whether an entry that was authorised under this version must have no effect. An entry without a version is
+/// valid only while authentication is disabled.
+pub(super) fn is_void(users: &AuthState, version: Option<u32>) -> bool {
+    version.map_or(users.is_enabled, |version| version != users.version)
+}
+
+pub(super) fn change(users: &mut AuthState, change: AuthChange) {
+    users.version += 1;
+    match change {
+        AuthChange::SetEnabled(is_enabled) => users.is_enabled = is_enabled,
+        AuthChange::PutUser { name, user } => drop(users.users.insert(name, Arc::new(user))),
+        AuthChange::RemoveUser { name } => drop(users.users.remove(&name)),
+    }
+}
