@@ -5,7 +5,7 @@ ENGINE ?= raft
 NODES ?= 3
 CARGO ?= cargo
 
-# How many seeds `make sim` runs with each engine.
+# How many seeds `make sim` runs with each engine. It then runs a fifth as many seeds of the profile `service`.
 SEEDS ?= 5000
 
 # How long `make soak` runs, and the seed of its first cluster; by default a new one.
@@ -171,6 +171,7 @@ schemathesis: deps
 
 sim:
 	$(CARGO) run --release --package simulator -- --engine all --seeds 1..$$(( $(SEEDS) + 1 ))
+	$(CARGO) run --release --package simulator -- --engine all --profile service --seeds 1..$$(( ($(SEEDS) + 4) / 5 + 1 ))
 
 # testing/soak/README.md. Both engines, unless one is chosen on the command line.
 soak: ENGINE = both
