@@ -289,7 +289,9 @@ pub enum ClientError {
     /// A request of a session was executed more than once.
     #[error("sessions: write {mark} was executed more than once: {value:?}")]
     ExecutedTwice { mark: u64, value: String },
-    #[error("sessions: {session} has expired, although its client kept it alive every {interval:?} of its {ttl:?}")]
+    #[error(
+        "sessions: {session} has expired, although its client renewed it every {interval:?} and its time to live is {ttl:?}"
+    )]
     ExpiredTooEarly { session: SessionId, ttl: Duration, interval: Duration },
     #[error("a client cannot encode a request or decode a reply: {0}")]
     Wire(#[from] consensus_api::codec::CodecError),

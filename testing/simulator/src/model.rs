@@ -50,13 +50,13 @@ pub struct Scope {
     /// The number of voters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=4))]
     pub nodes: u8,
-    /// How many voters commit an entry [default: a majority]
+    /// The number of voters that must store an entry to commit it [default: a majority]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=4))]
     pub write_quorum: Option<u8>,
-    /// Elections that nodes 1 and 2 start, in total
+    /// The total number of elections that nodes 1 and 2 start
     #[arg(long, default_value_t = 2)]
     pub campaigns: u8,
-    /// Commands that leaders receive
+    /// The number of commands that leaders receive
     #[arg(long, default_value_t = 1)]
     pub commands: u8,
     /// Include one quorum read, at any node and at any time after an entry was applied
@@ -68,10 +68,10 @@ pub struct Scope {
     /// α of Multi-Paxos: the number of slots between a change of voters and its effect
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u64).range(1..=4096))]
     pub window: u64,
-    /// Power failures, at any node
+    /// The number of power failures, at any node
     #[arg(long, default_value_t = 1)]
     pub crashes: u8,
-    /// Nodes with slow disks, which can lose writes: first 3 (its vote decides), then 1, then 2
+    /// The number of nodes whose slow disks can lose writes: first node 3 (its vote decides), then 1, then 2
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
     pub slow_disks: u8,
     /// Include heartbeats and rejections of old messages
@@ -92,7 +92,7 @@ pub struct Scope {
     /// Insert this bug, to check that it is found
     #[arg(long, value_enum)]
     pub bug: Option<Bug>,
-    /// Stop at the first violation of this invariant, not of any.
+    /// Stop only at a violation of this invariant
     #[arg(skip)]
     pub seek: Option<Invariant>,
 }

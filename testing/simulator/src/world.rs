@@ -465,7 +465,7 @@ impl<P: Protocol> World<P> {
         if self.events_this_instant <= EVENTS_PER_INSTANT_MAX {
             return Ok(());
         }
-        Err(Violation::engine(node, "loops without time passing"))
+        Err(Violation::engine(node, "loops forever without advancing the time"))
     }
 }
 

@@ -50,7 +50,7 @@ impl ApplyOrder {
             if *self.hashes.entry(index).or_insert(hash_with_previous) != hash_with_previous {
                 return violated!(
                     "apply order",
-                    "node {node} has applied other entries up to {index} than the nodes before it"
+                    "node {node} has applied different entries up to {index} than the other nodes"
                 );
             }
             *applied_index = index;

@@ -288,7 +288,7 @@ impl Configurations {
         if may_lead {
             return Ok(());
         }
-        violated!("membership", "node {node} is elected but is no voter in {:?}", status.membership)
+        violated!("membership", "node {node} is elected but is not a voter in {:?}", status.membership)
     }
 
     /// Whether the node is a voter in its latest configuration, or in one that it would fall back to (thesis §4.2.2).

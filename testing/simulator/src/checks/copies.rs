@@ -52,7 +52,7 @@ impl Copies {
         match self.worst {
             Some((count, index, (from, to), at)) if count > COPIES_MAX => violated!(
                 "copies",
-                "node {from} has sent entry {index} to node {to} {count} times until {at}, and their link lost nothing"
+                "node {from} has sent entry {index} to node {to} {count} times by {at}, although their link lost nothing"
             ),
             _ => Ok(()),
         }

@@ -52,7 +52,7 @@ impl Installation {
         match different {
             Some(old_ballot) if new_last > through => violated!(
                 "installation",
-                "node {node} keeps its log up to {new_last}, but its entry at {through} has ballot {old_ballot} and the snapshot's {}",
+                "node {node} keeps its log up to {new_last}, but its entry at {through} has ballot {old_ballot}, while the snapshot has ballot {}",
                 base.ballot
             ),
             None if new_last < old_last => {

@@ -65,7 +65,10 @@ impl Sessions {
         let hash = hasher.finish();
         if *self.replies.entry(index).or_insert(hash) != hash {
             let reply = Replies::decode(reply);
-            return violated!("sessions", "node {node} at {index} replies differently than another node: {reply:?}");
+            return violated!(
+                "sessions",
+                "node {node} at {index} gives a different reply than another node: {reply:?}"
+            );
         }
         if index <= self.through {
             return Ok(Vec::new());
@@ -141,14 +144,16 @@ impl Sessions {
             return match reply {
                 Reply::SessionExpired => Ok(None),
                 reply => {
-                    Err(format!("answers request {number} of session {session}, which is not open, with {reply:?}"))
+                    Err(format!("replies to request {number} of session {session}, which is not open, with {reply:?}"))
                 }
             };
         };
         if state.has_ended(now) {
             return match reply {
                 Reply::SessionExpired => Ok(self.report_expired(session)),
-                reply => Err(format!("answers request {number} of session {session}, which has ended, with {reply:?}")),
+                reply => Err(format!(
+                    "replies to request {number} of session {session}, which has expired or was closed, with {reply:?}"
+                )),
             };
         }
         if *reply == Reply::SessionExpired {
@@ -160,14 +165,14 @@ impl Sessions {
             return match reply {
                 Reply::Forgotten => Ok(Some(SessionNews::Forgotten { session, number })),
                 reply => Err(format!(
-                    "answers request {number} of session {session}, which was acknowledged, with {reply:?}"
+                    "replies to request {number} of session {session}, which was acknowledged, with {reply:?}"
                 )),
             };
         }
         match (state.first_replies.get(&number), reply) {
             (Some(first), reply) if first == reply => Ok(Some(SessionNews::Answered { session, number })),
             (Some(first), reply) => Err(format!(
-                "answers request {number} of session {session} with {reply:?}, but its first reply was {first:?}"
+                "replies to request {number} of session {session} with {reply:?}, but its first reply was {first:?}"
             )),
             (None, Reply::Forgotten) => {
                 Err(format!("has forgotten request {number} of session {session}, which is not acknowledged"))

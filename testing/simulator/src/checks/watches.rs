@@ -58,7 +58,7 @@ impl Watches {
         if next < from || (next > from && next.revision > self.latest + 1) {
             return violated!(
                 "watches",
-                "a watch from {from:?} at node {node} continues at {next:?}, of {}",
+                "a watch from {from:?} at node {node} continues at {next:?}, but the latest revision is {}",
                 self.latest
             );
         }

@@ -28,7 +28,7 @@ pub struct Args {
     /// The operations that a key supports
     #[arg(long, value_enum, default_value = "kv")]
     model: Model,
-    /// Draw the history in this HTML file
+    /// Write a diagram of the history to this HTML file
     #[arg(long, value_name = "FILE.html")]
     page: Option<PathBuf>,
     /// Give up after this time

@@ -14,10 +14,10 @@ use crate::schedule::{Case, check_clients_only, run_case};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// The engine
+    /// The engine to run
     #[arg(long, value_enum)]
     engine: Engine,
-    /// The seeds, without the last one
+    /// The range of seeds to run; END is excluded
     #[arg(long, value_name = "FIRST..END", default_value = "1..1001", value_parser = seeds)]
     seeds: Range<u64>,
     /// Ignore the invariants, and check only that the clients' history is linearizable

@@ -12,7 +12,7 @@ use crate::model::{Checkable, Report, Scope, check};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// The engine
+    /// The engine to check
     #[arg(long, value_enum, default_value = "both")]
     engine: Engine,
     #[command(flatten)]
@@ -48,7 +48,7 @@ fn print_result(outcome: Result<Report, EngineError>) -> bool {
             report.is_good()
         }
         Err(error) => {
-            eprintln!("the engine does not start on an empty disk: {error}");
+            eprintln!("the engine cannot start on an empty disk: {error}");
             false
         }
     }

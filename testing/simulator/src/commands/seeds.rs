@@ -20,32 +20,32 @@ use crate::protocol::Switching;
 use crate::schedule::{Case, Failure, Report, replay, run_case};
 
 /// The maximum number of failures that are printed in full. Further failures are only counted.
-const FAILURES_TOLD_MAX: u64 = 5;
+const FAILURES_PRINTED_MAX: u64 = 5;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// The engine
+    /// The engine to run
     #[arg(long, value_enum, default_value = "both")]
     engine: Engine,
-    /// The seeds, without the last one
+    /// The range of seeds to run; END is excluded
     #[arg(long, value_name = "FIRST..END", default_value = "1..1001", value_parser = seeds)]
     seeds: Range<u64>,
     /// Run only this seed
     #[arg(long, value_name = "SEED", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// The kind of faults [default: depends on the seed]
+    /// The profile, which selects the faults and the workload [default: depends on the seed]
     #[arg(long, value_enum)]
     profile: Option<Profile>,
-    /// The number of nodes at the start [default: depends on the seed]
+    /// The initial number of nodes [default: depends on the seed]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: Option<u64>,
     /// Remove the guards outside the engines: stores start on old copies of their files, and log output blocks
     #[arg(long)]
     unguarded: bool,
-    /// Print every event of the run; needs --seed
+    /// Print every event of the run; requires --seed
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// The folder for the trace, the history and its page of each failed run
+    /// The folder for each failed run's trace, history and HTML page
     #[arg(long, value_name = "FOLDER", default_value = "simulator-failures")]
     failures: PathBuf,
     /// The number of parallel runs [default: one per core]
@@ -59,8 +59,9 @@ enum Engine {
     Paxos,
     /// Multi-Paxos and Raft in turn, switched at random
     Switch,
-    /// Raft and Multi-Paxos, each by itself
+    /// Raft and Multi-Paxos, in separate runs
     Both,
+    /// Raft, Multi-Paxos and switches between them, in separate runs
     All,
 }
 
@@ -150,7 +151,7 @@ fn run_all(args: &Args) -> ExitCode {
                 bar.inc(1);
                 if let Err(failure) = outcome {
                     bar.set_message(format!("{failures} failed"));
-                    if failures <= FAILURES_TOLD_MAX {
+                    if failures <= FAILURES_PRINTED_MAX {
                         bar.suspend(|| print_result(&failure, engine, &args.failures));
                     }
                 }

@@ -57,8 +57,8 @@ impl Totals {
             ("availability checks with a healthy quorum", availability.in_force),
             ("availability checks during a fault", availability.checks_during_faults),
             ("availability checks during a fault, with a healthy quorum", availability.in_force_during_faults),
-            ("availability checks with a healthy write quorum alone", availability.without_election_quorum),
-            ("times the faults were kept until a healthy quorum served", availability.frozen),
+            ("availability checks with only a healthy write quorum", availability.without_election_quorum),
+            ("times the faults were frozen until a healthy quorum served", availability.frozen),
         ];
         let all = run_counts.map(|(what, count)| (what.to_owned(), count)).into_iter().chain(self.counts.table());
         let mut text = String::new();
@@ -70,9 +70,9 @@ impl Totals {
         }
         let _ = write!(
             text,
-            "{:>12} ms until a repaired majority committed again, at most\n\
-             {} runs, {} failed, {} histories undecided, in {seconds:.1} s: {:.0} seeds a minute, {:.0} operations a second, \
-             {:.0} virtual seconds a second",
+            "{:>12} ms was the longest time until a repaired majority committed again\n\
+             {} runs, {} failed, {} histories undecided, in {seconds:.1} s: {:.0} seeds per minute, {:.0} operations per second, \
+             {:.0} virtual seconds per second",
             self.slowest_recovery.as_millis(),
             self.runs,
             self.failures,

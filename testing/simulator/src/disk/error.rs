@@ -30,7 +30,7 @@ pub enum DiskError {
     ReadFailed,
     #[error("the synced record of {0} is damaged; replace the node")]
     Corrupt(DiskRecord),
-    #[error("the synced record of {0} was replaced by one that belongs elsewhere; replace the node")]
+    #[error("the synced record of {0} was replaced by a record that belongs elsewhere; replace the node")]
     Misplaced(DiskRecord),
     #[error("the synced records {first} to {through} are missing; replace the node")]
     Lost {

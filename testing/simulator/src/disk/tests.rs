@@ -31,7 +31,7 @@ fn indexes(disk: &Disk) -> Vec<u64> {
 }
 
 #[test]
-fn records_after_a_missing_one_are_cut_off() {
+fn records_after_a_missing_record_are_truncated() {
     let disk = disk(2);
     let under_way = [put(3), put(4), put(5)];
     let groups: Vec<&[Write]> = under_way.iter().map(std::slice::from_ref).collect();
@@ -43,7 +43,7 @@ fn records_after_a_missing_one_are_cut_off() {
 }
 
 #[test]
-fn a_torn_record_is_cut_off() {
+fn a_torn_record_is_truncated() {
     let disk = disk(2);
     assert_eq!(disk.lose_power(&[&[put(3)]], &[WriteOutcome::Torn]), Ok(0));
     assert_eq!(indexes(&disk), [1, 2]);

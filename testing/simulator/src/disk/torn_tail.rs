@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_kept_up_to_a_torn_one() {
+    fn records_are_kept_up_to_a_torn_record() {
         let torn = FoundRecord { readable: false, ..found(42, 40) };
         assert_eq!(count_recoverable(40, &[found(41, 40), torn, found(43, 40)]), Ok(1));
     }

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn isolate_cuts_off_only_the_target() {
+    fn isolate_partitions_only_the_target() {
         for_all(Shape::Isolate, |target, nodes, receives| {
             for node in nodes {
                 let expected = if *node == target { 1 } else { nodes.len() - 1 };

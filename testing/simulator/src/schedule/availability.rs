@@ -107,7 +107,7 @@ impl<P: Protocol> Run<P> {
         let idle_for = now.since(idle.since);
         if idle_for >= idle.limit {
             return Err(RunError::NotLive(format!(
-                "nodes {:?} are healthy and a quorum, but have served no write for {idle_for:?}",
+                "nodes {:?} form a healthy quorum, but have served no write for {idle_for:?}",
                 idle.nodes
             )));
         }

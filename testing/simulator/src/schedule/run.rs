@@ -50,7 +50,7 @@ pub(super) enum RunError {
     NotLinearizable(String),
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("a probe cannot be encoded: {0}")]
+    #[error("cannot encode a probe: {0}")]
     Wire(#[from] consensus_api::codec::CodecError),
 }
 
@@ -175,7 +175,7 @@ impl<P: Protocol> Run<P> {
             }
         }
         Err(RunError::NotLive(format!(
-            "no write and read succeeded in {HEALTHY_PHASES_MAX} times {HEALTHY_PHASE:?} without faults"
+            "no write and read succeeded in {HEALTHY_PHASES_MAX} phases of {HEALTHY_PHASE:?} without faults"
         )))
     }
 

@@ -129,7 +129,7 @@ impl<P: Protocol> Node<P> {
     }
 
     pub(crate) fn wipe(&mut self) {
-        assert!(self.process.is_none(), "the disk of node {} is wiped under its process", self.id);
+        assert!(self.process.is_none(), "the disk of node {} is wiped while its process runs", self.id);
         let old = std::mem::take(&mut self.disk);
         self.replaced_disks.push((self.store, old));
         self.store.0 += STORE_ID_STEP;
@@ -144,7 +144,7 @@ impl<P: Protocol> Node<P> {
 
     /// Replaces the node's files with the earlier copy. If `is_noticed`, the store detects this and refuses to start.
     pub(crate) fn go_back(&mut self, is_noticed: bool) {
-        assert!(self.process.is_none(), "the files of node {} are replaced under its process", self.id);
+        assert!(self.process.is_none(), "the files of node {} are replaced while its process runs", self.id);
         let Some((disk, tables)) = self.copy.take() else { return };
         self.disk.go_back(&disk, is_noticed);
         if !is_noticed {
@@ -208,7 +208,7 @@ impl<P: Protocol> Node<P> {
         world: &WorldConfig,
         now: MonoTime,
     ) -> Result<(), replica::ReplicaError> {
-        assert!(self.process.is_none(), "node {} runs already", self.id);
+        assert!(self.process.is_none(), "node {} is already running", self.id);
         self.boot += 1;
         config.boot = self.boot;
         let failed = |error: KvError| replica::ReplicaError::Machine(error.into());
@@ -310,7 +310,7 @@ impl<P: Protocol> Process<P> {
             return Ok(vec![Bytes::new(); entries.len()]);
         }
         let replies = self.machine.apply(entries)?;
-        assert_eq!(entries.len(), replies.len(), "one reply for each entry");
+        assert_eq!(entries.len(), replies.len(), "the state machine must give one reply for each entry");
         Ok(replies)
     }
 

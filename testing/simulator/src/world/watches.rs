@@ -37,7 +37,7 @@ impl<P: Protocol> World<P> {
                 Ok(Some(first_revision.into()))
             }
             refusal => {
-                let details = format!("refuses a watch from {from:?} without reason: {refusal:?}");
+                let details = format!("rejects a watch from {from:?} without a valid reason: {refusal:?}");
                 Err(Violation::Engine { node: id, details })
             }
         }

@@ -24,7 +24,7 @@ fn simulator(history: &str, arguments: &[&str]) -> (i32, String, TempDir) {
 }
 
 #[test]
-fn exit_codes_and_messages() {
+fn each_outcome_has_its_exit_code_and_message() {
     let check = ["check", "history.jsonl"];
     let with = |more: &[&'static str]| [&check[..], more].concat();
     let malformed = format!("{GOOD}{{\"client\":1}}\n");

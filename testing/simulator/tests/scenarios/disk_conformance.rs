@@ -32,7 +32,7 @@ impl LogStoreFactory for Disks {
 }
 
 #[test]
-fn the_disk_conforms() {
+fn the_disk_passes_the_conformance_suite() {
     run_all(Disks::default);
 }
 

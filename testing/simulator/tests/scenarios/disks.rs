@@ -11,7 +11,7 @@ use super::sim::{MessageNames, ONE, Sim, THREE, TWO, no_violation};
 
 scenarios! {
     both {
-        recovery_cuts_off_only_unacknowledged_entries,
+        recovery_truncates_only_unacknowledged_entries,
         a_node_does_not_start_with_a_corrupt_record,
         a_node_does_not_start_with_a_misplaced_record,
         a_leader_that_reads_a_misplaced_record_stops,
@@ -23,7 +23,7 @@ scenarios! {
 
 /// Power fails while two records are being written. Recovery keeps them up to the first one that is not complete, and
 /// all acknowledged entries before them.
-fn recovery_cuts_off_only_unacknowledged_entries<P: MessageNames>() {
+fn recovery_truncates_only_unacknowledged_entries<P: MessageNames>() {
     let tails = [
         ([WriteOutcome::Torn, WriteOutcome::Complete], false),
         ([WriteOutcome::Missing, WriteOutcome::Complete], false),

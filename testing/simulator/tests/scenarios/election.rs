@@ -17,8 +17,8 @@ scenarios! {
         a_leader_without_a_quorum_steps_down,
         a_leader_that_can_only_send_is_replaced,
         a_leader_that_can_only_receive_is_replaced,
-        a_follower_that_can_only_send_deposes_nobody,
-        a_follower_that_can_only_receive_deposes_nobody,
+        a_follower_that_can_only_send_does_not_depose_the_leader,
+        a_follower_that_can_only_receive_does_not_depose_the_leader,
         a_returning_node_with_a_high_epoch_causes_at_most_two_elections,
         duelling_candidates_end_with_a_leader,
         a_node_that_is_far_behind_is_not_elected,
@@ -194,11 +194,11 @@ fn a_leader_that_can_only_receive_is_replaced<P: MessageNames>() {
     one_way::<P>([(ONE, TWO), (ONE, THREE)], false);
 }
 
-fn a_follower_that_can_only_send_deposes_nobody<P: MessageNames>() {
+fn a_follower_that_can_only_send_does_not_depose_the_leader<P: MessageNames>() {
     one_way::<P>([(ONE, THREE), (TWO, THREE)], true);
 }
 
-fn a_follower_that_can_only_receive_deposes_nobody<P: MessageNames>() {
+fn a_follower_that_can_only_receive_does_not_depose_the_leader<P: MessageNames>() {
     one_way::<P>([(THREE, ONE), (THREE, TWO)], true);
 }
 

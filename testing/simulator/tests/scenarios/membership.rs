@@ -16,7 +16,7 @@ scenarios! {
         a_new_leader_rejects_changes_until_it_has_committed_an_entry,
         interrupted_changes_of_two_leaders_never_allow_disjoint_majorities,
         a_new_leader_completes_an_unfinished_change,
-        a_node_removed_while_cut_off_does_not_disrupt_the_cluster,
+        a_node_removed_while_partitioned_does_not_disrupt_the_cluster,
         a_promoted_learner_votes_before_it_knows_of_its_promotion,
         a_replaced_leader_cannot_read_with_replies_of_removed_voters,
         a_cluster_grows_from_one_to_five_and_shrinks_to_three_despite_crashes,
@@ -94,7 +94,7 @@ fn a_new_leader_completes_an_unfinished_change<P: MessageNames>() {
 }
 
 /// Node 3 is removed while it is cut off. After its return it campaigns constantly.
-fn a_node_removed_while_cut_off_does_not_disrupt_the_cluster<P: MessageNames>() {
+fn a_node_removed_while_partitioned_does_not_disrupt_the_cluster<P: MessageNames>() {
     let mut sim = led_by_one::<P>(3, 0);
     sim.isolate(THREE);
     sim.change_members(&[ONE, TWO], &[]);

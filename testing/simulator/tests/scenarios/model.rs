@@ -29,7 +29,7 @@ fn raft_is_safe_with_two_campaigns_and_a_power_failure() {
 }
 
 #[test]
-fn multipaxos_is_safe_with_two_campaigns_and_a_power_failure() {
+fn multi_paxos_is_safe_with_two_campaigns_and_a_power_failure() {
     check_complete::<MultiPaxos>(Scope::default());
 }
 
@@ -46,7 +46,7 @@ fn raft_is_safe_with_its_optimisations() {
 }
 
 #[test]
-fn multipaxos_is_safe_with_two_commands_of_two_leaders() {
+fn multi_paxos_is_safe_with_two_commands_of_two_leaders() {
     // Each value may arrive in a promise or be fetched, which makes 4.1 million states.
     let large = Scope { max_states: 6_000_000, depth_first: true, ..Scope::default() };
     check_complete::<MultiPaxos>(Scope { commands: 2, crashes: 0, slow_disks: 0, ..large });
@@ -93,7 +93,7 @@ fn depth_first_and_breadth_first_reach_the_same_states() {
 }
 
 #[test]
-fn the_report_check_finds_that_a_search_reached_its_limit() {
+fn the_report_says_that_a_search_reached_its_limit() {
     let report = search::<Raft>(Scope { max_states: 5_000, ..Scope::default() });
     assert!(!report.is_complete && report.states >= 5_000 && report.violations().next().is_none(), "{report}");
 }
@@ -161,7 +161,7 @@ fn quorum_reads_of_raft_are_linearizable() {
 }
 
 #[test]
-fn quorum_reads_of_multipaxos_are_linearizable() {
+fn quorum_reads_of_multi_paxos_are_linearizable() {
     check_complete::<MultiPaxos>(Scope { crashes: 1, ..with_quorum_read() });
     check_complete::<MultiPaxos>(Scope { campaigns: 2, ..with_quorum_read() });
     check_complete::<MultiPaxos>(Scope { write_quorum: Some(1), ..with_quorum_read() });

@@ -77,7 +77,7 @@ fn check_all_seeds<P: Protocol>() {
         (counts.transfers_failed, runs / 10, "failed leader transfers"),
         (counts.ticks, 2 * runs, "ticks"),
         (counts.changes_watched, 100 * runs, "changes delivered to watches"),
-        (counts.watches_compacted, runs / 10, "watches refused as compacted"),
+        (counts.watches_compacted, runs / 10, "watches rejected as compacted"),
         (total(|report| report.operations.done), 200 * runs, "completed operations"),
         (total(|report| report.operations.unknown), 5 * runs, "unknown operations"),
     ];

@@ -16,7 +16,7 @@ scenarios! {
         a_duplicate_proposal_after_a_leader_change_and_a_snapshot_is_applied_once,
         a_snapshot_older_than_the_applied_index_is_ignored,
         a_transfer_tolerates_lost_duplicated_and_reordered_chunks,
-        of_two_concurrent_snapshots_the_newer_state_remains,
+        the_newer_of_two_concurrent_snapshots_remains,
         a_crash_of_the_receiver_leaves_the_old_state_or_the_new_one,
         a_crash_of_the_sender_leads_to_another_transfer,
         a_crash_before_the_installation_keeps_the_vote_and_the_old_state,
@@ -126,7 +126,7 @@ fn a_transfer_tolerates_lost_duplicated_and_reordered_chunks<P: MessageNames>() 
 }
 
 /// Nodes 1 and 2 offer their snapshots at the same time. That of node 2 is newer.
-fn of_two_concurrent_snapshots_the_newer_state_remains<P: MessageNames>() {
+fn the_newer_of_two_concurrent_snapshots_remains<P: MessageNames>() {
     let mut sim = behind::<P>();
     sim.append(ONE, "k", "y");
     sim.run(1);

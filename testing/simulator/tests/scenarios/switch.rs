@@ -110,7 +110,7 @@ fn a_single_engine_refuses_a_log_that_has_switched() {
 }
 
 #[test]
-fn a_switch_that_is_asked_for_twice_happens_once() {
+fn a_switch_that_is_requested_twice_happens_once() {
     for era in BOTH {
         let mut sim = led_in(era, WorldConfig::default());
         let (first, concurrent) = (sim.switch(ONE), sim.switch(TWO));
@@ -214,7 +214,7 @@ fn a_lease_ends_with_its_era() {
 }
 
 #[test]
-fn raft_serves_clients_that_ask_for_quorum_reads() {
+fn raft_serves_clients_that_request_quorum_reads() {
     let mut sim = led_in(RAFT, WorldConfig::default());
     let read = sim.read_by(THREE, "k", ReadMode::Quorum);
     sim.run(1);

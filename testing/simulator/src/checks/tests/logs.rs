@@ -37,7 +37,7 @@ fn committing_a_value_that_was_not_chosen_is_detected() {
 }
 
 #[test]
-fn in_raft_an_entry_of_an_earlier_term_is_chosen_only_by_one_of_the_leaders_term() {
+fn in_raft_an_entry_of_an_earlier_term_is_chosen_only_with_an_entry_of_the_leaders_term() {
     let mut scene = Scene::new(RAFT);
     let old = entry(1, 2, 1);
     scene.write(ONE, put_in(2, vec![old.clone()])).expect("no violation");

@@ -107,7 +107,7 @@ fn a_session_expires_exactly_after_its_ttl() {
     let expired = SessionNews::Expired(SESSION);
     assert_eq!(applied.applies(13_001, append(1, 1), Reply::SessionExpired), Ok(vec![expired]));
     assert_eq!(applied.applies(13_001, keep_alive(1), Reply::SessionExpired), Ok(vec![]));
-    applied.finds(13_001, append(1, 1), written(1), "which has ended");
+    applied.finds(13_001, append(1, 1), written(1), "which has expired or was closed");
     applied.finds(13_001, keep_alive(1), kept_alive(), "which is not open");
     applied.finds(13_001, opening(), opened(), "a second time");
 }
@@ -135,7 +135,7 @@ fn a_rejected_close_keeps_the_session_open() {
     applied.applies(10_000, close(), Reply::SessionFull { limit: SessionLimit::Entry }).unwrap();
     assert_eq!(applied.applies(10_000, append(1, 1), written(1)), Ok(vec![]));
     applied.applies(10_000, close(), Reply::SessionClosed { existed: true, revision: 1 }).unwrap();
-    applied.finds(10_000, append(2, 1), written(2), "which has ended");
+    applied.finds(10_000, append(2, 1), written(2), "which has expired or was closed");
 }
 
 #[test]

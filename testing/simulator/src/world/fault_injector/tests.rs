@@ -209,7 +209,7 @@ fn answered<P: Protocol>() {
     assert!(!world.is_up(ONE));
     assert_eq!(world.take_answers().len(), 1, "it crashes after the first answer");
 }
-for_both!(a_crashed_node_sends_no_more_answers, answered);
+for_both!(a_crashed_node_sends_no_more_responses, answered);
 
 fn trimmed<P: Protocol>() {
     let mut world = cluster::<P>(3);
@@ -232,7 +232,7 @@ fn trimmed<P: Protocol>() {
     world.remove_fault(&damage).expect("no violation");
     assert_eq!((world.is_up(three), world.counts().of(FaultKind::CorruptRecord)), (false, 1));
 }
-for_both!(if_a_damaged_record_is_trimmed_another_one_is_damaged, trimmed);
+for_both!(if_a_damaged_record_is_trimmed_another_record_is_damaged, trimmed);
 
 fn overlapping<P: Protocol>() {
     let mut world = cluster::<P>(3);
@@ -251,7 +251,7 @@ fn overlapping<P: Protocol>() {
     world.remove_fault(&slow(4, 30)).expect("no violation");
     assert_eq!(world.nodes[&ONE].slowness.work, 1);
 }
-for_both!(overlapping_faults_end_with_the_last_one, overlapping);
+for_both!(overlapping_faults_last_until_the_last_fault_ends, overlapping);
 
 fn stuffed<P: Protocol>() {
     let mut world = cluster::<P>(3);
@@ -283,7 +283,7 @@ fn went_back<P: Protocol>() {
         assert_eq!((world.is_up(three), world.counts().of(FaultKind::OldCopy)), (unguarded, 1));
     }
 }
-for_both!(a_store_that_went_back_in_time_must_not_start, went_back);
+for_both!(a_store_does_not_start_on_an_old_copy, went_back);
 
 fn hung<P: Protocol>() {
     let mut world = cluster::<P>(1);
@@ -296,7 +296,7 @@ fn hung<P: Protocol>() {
     pass(&mut world, 10);
     assert!(world.acknowledged_at(id).is_some(), "the disk has not performed the write");
 }
-for_both!(a_hung_disk_performs_its_writes_when_it_answers_again, hung);
+for_both!(a_hung_disk_performs_its_writes_when_it_responds_again, hung);
 
 fn unread<P: Protocol>() {
     for unguarded in [false, true] {

@@ -131,10 +131,7 @@ impl<P: Protocol> World<P> {
         }
         let over_the_wire = codec::encode(&*packet.message).and_then(|bytes| codec::decode::<TransferMessage>(&bytes));
         let Ok(message) = over_the_wire else {
-            return Err(Violation::Engine {
-                node: from,
-                details: format!("sent {words}, which the codec does not take"),
-            });
+            return Err(Violation::Engine { node: from, details: format!("sent {words}, which the codec rejects") });
         };
         self.record(Event::TransferReceived(from, to, words));
         let is_chunk = matches!(message, TransferMessage::Chunk { .. });
