@@ -106,6 +106,10 @@ impl<P: Protocol> Run<P> {
         idle.limit = idle.limit.max(self.patience() + idle.catch_up_time);
         let idle_for = now.since(idle.since);
         if idle_for >= idle.limit {
+            // The time limit does not include a snapshot transfer, so it starts again.
+            if idle.nodes.iter().any(|node| self.world.needs_snapshot_of_later_era(*node)) {
+                return Ok(());
+            }
             return Err(RunError::NotLive(format!(
                 "nodes {:?} form a healthy quorum, but have served no write for {idle_for:?}",
                 idle.nodes

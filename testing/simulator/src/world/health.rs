@@ -31,6 +31,14 @@ impl<P: Protocol> World<P> {
         self.status(id).is_some_and(|own| Some(own.last_index) < trimmed)
     }
 
+    /// Whether this node needs a snapshot to leave its era. Across eras it fetches all entries after its commit index,
+    /// even those that its log holds, and a node of a later era has trimmed some of them.
+    pub(crate) fn needs_snapshot_of_later_era(&self, id: NodeId) -> bool {
+        let Some(own) = self.status(id) else { return false };
+        let mut others = self.ids().into_iter().filter_map(|other| self.status(other));
+        others.any(|other| other.ballot.era() > own.ballot.era() && other.base_index > own.commit_index)
+    }
+
     fn are_linked(&self, one: NodeId, other: NodeId) -> bool {
         let works = |from, to| {
             let is_faulty = self.network.is_cut(from, to) || self.network.is_clogged(from, to);
