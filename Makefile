@@ -46,15 +46,15 @@ FIND_SKIPPED_TESTS = mkdir -p target && \
 UNLESS_SKIPPED = $(if $(NEXTEST),--run-ignored all -E "all() $$(awk '{ printf " - test(=%s)", $$1 }' target/skipped-tests)",\
 	-- --include-ignored --exact $$(awk '{ print "--skip", $$1 }' target/skipped-tests))
 
-# The crates that do without RocksDB: the protocols, the driver, the state machine and the simulator.
+# What `make check` tests: the protocols, the driver, the state machine, the service core and the simulator. None needs RocksDB.
 PURE = consensus-api engine-core engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine \
-	testkit linearizability simulator
+	kv-core testkit linearizability simulator
 
 .PHONY: help cluster test check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
 
 help:
 	@echo "make cluster [ENGINE=raft|paxos] [NODES=3]   build and run a local cluster in the foreground"
-	@echo "make check     test the engines, the simulator and the state machine; needs no RocksDB"
+	@echo "make check     test the engines, the simulator, the state machine and the service core; needs no RocksDB"
 	@echo "make test      build and run every test"
 	@echo "make test-upgrade [PREVIOUS=git-ref]   roll this build into a cluster of an earlier one, and back"
 	@echo "make test-old-format  check that data and peers of the earlier format are refused, and its backups restored"
