@@ -137,11 +137,15 @@ impl RaftProtocol {
     /// Starts the election timer and, at a candidate, the vote requests once this node's ballot is durable. If the
     /// requests waited in the driver for a hung disk, they could depose another leader long after it was elected.
     fn check_ballot_write(&mut self) {
-        if self.persisted >= self.ballot_write
-            && self.detector.record_durable_ballot(self.now, self.extra_timeout())
-            && let RoleState::Candidate { resend_at, .. } = &mut self.role
-        {
+        if self.persisted < self.ballot_write || !self.detector.record_durable_ballot(self.now, self.extra_timeout()) {
+            return;
+        }
+        if let RoleState::Candidate { resend_at, .. } = &mut self.role {
             *resend_at = self.now;
+        } else if self.ballot.node == NodeId::NONE {
+            // This node has voted for no candidate, and may have the only log that can win. If it gave the other disks
+            // as much time as its own write took, one slow write would stop the cluster for twice as long.
+            self.detector.rearm(self.now);
         }
     }
 

@@ -19,6 +19,18 @@ fn a_candidate_with_an_outdated_log_gets_no_vote() {
 }
 
 #[test]
+fn a_slow_write_extends_the_election_timeout_only_after_a_granted_vote() {
+    for (last, role) in [(log_id(1, 1, 9), Role::Candidate), (log_id(2, 1, 9), Role::Follower)] {
+        let mut node = Node::with_disk(1, disk(&[1, 1], ballot(1, 0), 0));
+        node.receive(2, request_vote(2, 2, last));
+        node.tick(1500);
+        node.sync();
+        node.tick(200);
+        assert_eq!(node.role(), role, "after a request for a log that ends at {last:?}");
+    }
+}
+
+#[test]
 fn a_rejected_pre_vote_raises_the_candidates_term() {
     let mut long = Node::with_disk(1, disk(&[1, 1, 1], ballot(3, 0), 0));
     let mut short = Node::with_disk(2, disk(&[1], ballot(5, 0), 0));
