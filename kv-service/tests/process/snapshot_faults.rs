@@ -270,7 +270,11 @@ async fn a_power_failure_while_taking_a_snapshot_loses_no_write() {
     let writers = Writers::start(&cluster);
     writers.progress(200).await;
     let mut taken = 0;
-    for start in 0..STARTS {
+    for start in 0..2 * STARTS {
+        // On a busy machine, more of the counted syncs belong to the log, so the snapshots need more starts.
+        if start >= STARTS && taken > STARTS {
+            break;
+        }
         if !cluster.running().is_empty() {
             cluster.kill(1);
         }
@@ -286,6 +290,6 @@ async fn a_power_failure_while_taking_a_snapshot_loses_no_write() {
     cluster.start_all().await;
     writers.progress(30).await;
     check(&cluster, &writers.finish().await).await;
-    println!("{taken} snapshots in {STARTS} starts");
+    println!("{taken} snapshots");
     assert!(taken > STARTS, "only {taken} snapshots were taken: no power failure was during one");
 }
