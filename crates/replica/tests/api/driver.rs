@@ -326,7 +326,7 @@ async fn a_failed_flush_at_shutdown_is_reported() {
     replica.propose(Bytes::from("a"), TEST_TIMEOUT).await.unwrap();
     replica.shutdown().await;
     let outcome = replica.stopped().await;
-    assert!(matches!(&outcome, Err(reason) if reason.to_string().contains("no room")), "{outcome:?}");
+    assert!(matches!(&outcome, Err(reason) if reason.to_string().contains("no free space")), "{outcome:?}");
 }
 
 #[tokio::test]

@@ -299,7 +299,7 @@ impl StateMachine for Counter {
 
     fn flush(&mut self) -> Result<(), Failure> {
         if self.flush_fails {
-            return Err(Failure("no room"));
+            return Err(Failure("no free space"));
         }
         self.flushed.store(true, Ordering::SeqCst);
         Ok(())

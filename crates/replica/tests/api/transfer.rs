@@ -226,7 +226,7 @@ fn a_store_error_ends_the_transfer_and_the_next_offer_starts_anew() {
     let mut receiver = Receiver::new(0);
     let id = manifest(100, 100).id;
     receiver.store.set_full(true);
-    let refused = TransferMessage::Rejected { id, why: RejectReason::StoreFailed("no room".into()) };
+    let refused = TransferMessage::Rejected { id, why: RejectReason::StoreFailed("no free space".into()) };
     assert_eq!(receiver.on_message(AT_START, 1, offer(100)), [refused]);
     receiver.store.set_full(false);
     assert_eq!(receiver.on_message(AT_START, 1, offer(100)), [TransferMessage::Have { id, offset: 0 }]);

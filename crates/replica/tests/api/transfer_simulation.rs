@@ -88,7 +88,7 @@ impl SnapshotStore for UncheckedStore {
 
     fn receive(&self, manifest: &SnapshotManifest) -> Result<u64, Failure> {
         if self.full.load(Ordering::SeqCst) {
-            return Err(Failure("no room"));
+            return Err(Failure("no free space"));
         }
         let mut incoming = self.incoming.lock().unwrap();
         if incoming.as_ref().is_none_or(|(present, _)| present.id != manifest.id) {
