@@ -93,9 +93,14 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// The error type. [`is_fatal`](Self::is_fatal) tells whether the replica can continue.
     type Error: std::error::Error + Send + Sync + 'static;
 
-    /// Takes a durable snapshot of the tables while other threads may write. Keeps the two newest snapshots and removes
-    /// the rest.
+    /// Takes a durable snapshot of the tables while other threads may write. Keeps the two newest snapshots and those
+    /// [in transfer](Self::set_in_transfer), and removes the rest.
     fn take(&self) -> Result<Arc<SnapshotManifest>, Self::Error>;
+
+    /// Names the snapshots that are being sent, in place of those named before. Newer snapshots do not evict them: if
+    /// snapshots were replaced faster than a peer receives them, the peer would never get a complete snapshot. The list
+    /// need not survive a restart.
+    fn set_in_transfer(&self, ids: &[SnapshotId]);
 
     /// Returns the stored snapshots, newest first.
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, Self::Error>;

@@ -233,6 +233,10 @@ impl SnapshotStore for RocksSnapshots {
         taken.inspect_err(|_| files::discard(&taking))
     }
 
+    fn set_in_transfer(&self, ids: &[SnapshotId]) {
+        self.retained.set_in_transfer(ids);
+    }
+
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, StorageError> {
         Ok(self.retained.list())
     }

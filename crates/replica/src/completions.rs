@@ -39,8 +39,6 @@ pub(crate) enum Completion {
 pub(crate) enum SnapshotOutcome {
     /// The snapshot covers everything up to here.
     Taken(LogIndex),
-    /// Not taken yet: it would remove a snapshot that is being sent. No caller waits for it.
-    Postponed,
     Failed(PartError),
 }
 

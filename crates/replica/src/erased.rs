@@ -137,6 +137,10 @@ impl<N: SnapshotStore> SnapshotStore for Erased<Arc<N>> {
         self.0.take().map_err(erase)
     }
 
+    fn set_in_transfer(&self, ids: &[SnapshotId]) {
+        self.0.set_in_transfer(ids);
+    }
+
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, PartError> {
         self.0.list().map_err(erase)
     }

@@ -102,10 +102,7 @@ pub use handle::Replica;
 pub use histogram::Histogram;
 pub use holes::Holes;
 pub use recovery::recover;
-pub use snapshots::{
-    Installations, NoSnapshots, NoSnapshotsError, SnapshotPolicy, SnapshotSettings, trim_target,
-    would_remove_snapshot_in_transfer,
-};
+pub use snapshots::{Installations, NoSnapshots, NoSnapshotsError, SnapshotPolicy, SnapshotSettings, trim_target};
 pub use watchdog::ITERATIONS;
 
 /// The settings that [`start`] takes.

@@ -32,7 +32,7 @@ use consensus_api::{
 use parking_lot::Mutex;
 
 pub use crate::snapshots::installations::Installations;
-pub use crate::snapshots::policy::{SnapshotPolicy, SnapshotSettings, trim_target, would_remove_snapshot_in_transfer};
+pub use crate::snapshots::policy::{SnapshotPolicy, SnapshotSettings, trim_target};
 pub(crate) use snapshot_worker::SnapshotWorker;
 pub(crate) use transfer_worker::TransferWorker;
 
@@ -40,11 +40,11 @@ use crate::applier::{ApplierJob, Installed};
 use crate::completions::{Completions, SnapshotOutcome, SnapshotReply};
 use crate::erased::{DynLog, DynSnapshots};
 use crate::error::PartError;
-use crate::transfer::{RetentionHold, TransferManager};
+use crate::transfer::TransferManager;
 use crate::transfer_task::TransferTask;
 
-/// The log and snapshots that transfers need retained, shared with the snapshots thread.
-pub(crate) type SharedHold = Arc<Mutex<RetentionHold>>;
+/// The latest [`TransferManager::log_needed_from`], shared with the snapshots thread.
+pub(crate) type LogNeededFrom = Arc<Mutex<Option<LogIndex>>>;
 
 /// The maximum number of tasks queued for the transfers thread. Further messages are dropped; the peers resend them.
 const TASKS_MAX: usize = 64;
@@ -69,7 +69,7 @@ pub(crate) fn build(
 ) -> (SnapshotHandle, SnapshotWorker, TransferWorker) {
     let SnapshotDeps { store, log, transport, jobs, completions, applied: shared, installed } = deps;
     let applied = LogIndex(shared.load(Ordering::Acquire));
-    let hold = SharedHold::default();
+    let log_needed_from = LogNeededFrom::default();
     let (requests, request_receiver) = threads::channel();
     let (tasks, task_receiver) = threads::sync_channel(TASKS_MAX);
     let snapshot_worker = SnapshotWorker {
@@ -77,7 +77,7 @@ pub(crate) fn build(
         store: store.clone(),
         log,
         jobs: jobs.clone(),
-        hold: hold.clone(),
+        log_needed_from: log_needed_from.clone(),
         tail_entries: settings.tail_entries,
         completions,
     };
@@ -90,7 +90,7 @@ pub(crate) fn build(
         transport,
         jobs,
         requests: requests.clone(),
-        hold,
+        log_needed_from,
         applied: shared,
     };
     (
@@ -122,7 +122,6 @@ impl SnapshotHandle {
                 self.policy.taken(index);
                 Ok(index)
             }
-            SnapshotOutcome::Postponed => return self.policy.postponed(now),
             SnapshotOutcome::Failed(reason) => {
                 self.policy.failed(now);
                 Err(reason)
@@ -164,6 +163,8 @@ impl SnapshotStore for NoSnapshots {
     fn take(&self) -> Result<Arc<SnapshotManifest>, NoSnapshotsError> {
         Err(NoSnapshotsError)
     }
+
+    fn set_in_transfer(&self, _: &[SnapshotId]) {}
 
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, NoSnapshotsError> {
         Ok(Vec::new())

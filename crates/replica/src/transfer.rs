@@ -23,7 +23,7 @@ mod sender;
 
 use std::time::Duration;
 
-pub use manager::{RetentionHold, TransferActions, TransferManager};
+pub use manager::{TransferActions, TransferManager};
 pub use message::{RejectReason, TransferMessage};
 pub use rate::Rate;
 pub use receiver::SnapshotReceiver;

@@ -79,6 +79,7 @@ struct StoredSnapshot {
 struct State {
     // Newest first.
     kept: Vec<StoredSnapshot>,
+    in_transfer: Vec<SnapshotId>,
     incoming: Option<StoredSnapshot>,
     installed: Option<LogId>,
     full: bool,
@@ -89,7 +90,12 @@ impl State {
     fn keep(&mut self, snapshot: StoredSnapshot) {
         self.kept.retain(|other| other.manifest.id != snapshot.manifest.id);
         self.kept.insert(0, snapshot);
-        self.kept.truncate(KEPT_MAX);
+        self.prune();
+    }
+
+    fn prune(&mut self) {
+        let older = self.kept.split_off(KEPT_MAX.min(self.kept.len()));
+        self.kept.extend(older.into_iter().filter(|snapshot| self.in_transfer.contains(&snapshot.manifest.id)));
     }
 
     fn check_space(&mut self) -> Result<(), MemorySnapshotError> {
@@ -157,6 +163,12 @@ impl SnapshotStore for MemorySnapshots {
         let manifest = snapshot.manifest.clone();
         self.state.lock().keep(snapshot);
         Ok(manifest)
+    }
+
+    fn set_in_transfer(&self, ids: &[SnapshotId]) {
+        let mut state = self.state.lock();
+        state.in_transfer = ids.to_vec();
+        state.prune();
     }
 
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, MemorySnapshotError> {

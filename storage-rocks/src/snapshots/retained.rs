@@ -1,5 +1,5 @@
 //! The stored snapshots, each in a directory named by its id. The newest two are kept; older snapshots are kept while
-//! they are [pinned](RetainedSnapshots::pin).
+//! they are [pinned](RetainedSnapshots::pin) or [in transfer](RetainedSnapshots::set_in_transfer).
 
 use std::fs::{self, File};
 use std::io;
@@ -26,8 +26,9 @@ pub(crate) struct RetainedSnapshots {
     path: PathBuf,
     // Sorted newest first.
     kept: Mutex<Vec<Arc<SnapshotManifest>>>,
-    // One id per pin. Lock order: `kept`, then `pinned`.
+    // One id per pin. Lock order: `kept`, `in_transfer`, `pinned`.
     pinned: Mutex<Vec<SnapshotId>>,
+    in_transfer: Mutex<Vec<SnapshotId>>,
     pub(crate) incoming: Mutex<Incoming>,
     next_check: NextFileCheck,
 }
@@ -74,6 +75,7 @@ impl RetainedSnapshots {
             path,
             kept: Mutex::new(kept),
             pinned: Mutex::default(),
+            in_transfer: Mutex::default(),
             incoming,
             next_check: NextFileCheck::default(),
         };
@@ -106,6 +108,13 @@ impl RetainedSnapshots {
         let snapshot = kept.iter().find(|manifest| manifest.id == id)?.clone();
         self.pinned.lock().push(id);
         Some(SnapshotPin { retained: self, snapshot })
+    }
+
+    /// Keeps these snapshots when newer snapshots are taken, until the next call.
+    pub(crate) fn set_in_transfer(&self, ids: &[SnapshotId]) {
+        let mut kept = self.kept.lock();
+        *self.in_transfer.lock() = ids.to_vec();
+        self.prune(&mut kept);
     }
 
     /// Adds a snapshot by renaming the directory `from`, which contains its synced files.
@@ -144,20 +153,21 @@ impl RetainedSnapshots {
         }
     }
 
+    /// Frees disk space. Snapshots in transfer are deleted too, so that a slow peer cannot keep this node's disk full.
     pub(crate) fn discard_unpinned(&self) {
-        self.keep_newest(&mut self.kept.lock(), 0);
+        self.keep_newest(&mut self.kept.lock(), 0, &[]);
     }
 
     fn prune(&self, kept: &mut Vec<Arc<SnapshotManifest>>) {
-        self.keep_newest(kept, KEPT_MAX);
+        self.keep_newest(kept, KEPT_MAX, &self.in_transfer.lock());
     }
 
-    fn keep_newest(&self, kept: &mut Vec<Arc<SnapshotManifest>>, count: usize) {
+    fn keep_newest(&self, kept: &mut Vec<Arc<SnapshotManifest>>, count: usize, in_transfer: &[SnapshotId]) {
         let pinned = self.pinned.lock();
         let mut newer = 0;
         kept.retain(|snapshot| {
             newer += 1;
-            let stays = newer <= count || pinned.contains(&snapshot.id);
+            let stays = newer <= count || pinned.contains(&snapshot.id) || in_transfer.contains(&snapshot.id);
             if !stays {
                 files::discard(&self.path_of(snapshot.id));
             }

@@ -70,9 +70,10 @@ pub struct OpenStore<D: SnapshotDisk> {
 }
 
 pub fn run_all<D: SnapshotDisk>(mut blank: impl FnMut() -> D) {
-    let tests: [fn(&mut dyn FnMut() -> D); 20] = [
+    let tests: [fn(&mut dyn FnMut() -> D); 21] = [
         a_snapshot_taken_during_writes_is_consistent,
         the_two_newest_snapshots_are_kept,
+        a_snapshot_in_transfer_is_kept_until_the_transfer_ends,
         a_snapshot_can_be_read_in_pieces_of_any_size,
         an_installed_snapshot_can_be_sent_to_another_node,
         views_keep_the_old_tables,
@@ -284,6 +285,21 @@ pub fn the_two_newest_snapshots_are_kept<D: SnapshotDisk>(blank: &mut dyn FnMut(
     assert_eq!(open.list(), taken);
     assert_eq!(disk.orphans(), [""; 0]);
     assert_eq!(open.batch(), 4);
+}
+
+pub fn a_snapshot_in_transfer_is_kept_until_the_transfer_ends<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
+    let (source, sent, target) = pair(blank, 10);
+    source.store.set_in_transfer(&[sent.id]);
+    let [_, older, newest] = [11, 12, 13].map(|number| {
+        source.write([number]);
+        source.take()
+    });
+    assert_eq!(source.list(), [newest.clone(), older.clone(), sent.clone()]);
+    let target = OwnedStore::on(target);
+    target.install_from(&source, &sent);
+    assert_eq!(target.batch(), 10);
+    source.store.set_in_transfer(&[]);
+    assert_eq!(source.list(), [newest, older]);
 }
 
 pub fn a_snapshot_can_be_read_in_pieces_of_any_size<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {

@@ -1,12 +1,11 @@
 //! Decides when to take a snapshot, and how far to trim the log behind it. The driver and the simulator share this
 //! code.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{LogIndex, MonoTime, Record, SnapshotManifest};
+use consensus_api::{LogIndex, MonoTime, Record};
 
-use crate::transfer::{RetentionHold, TransferSettings};
+use crate::transfer::TransferSettings;
 
 /// The first pause after a failure. It doubles each time, up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_secs(1);
@@ -52,17 +51,10 @@ pub fn trim_target(
     older: Option<LogIndex>,
     tail_entries: u64,
     persisted: LogIndex,
-    hold: &RetentionHold,
+    needed_from: Option<LogIndex>,
 ) -> LogIndex {
     let behind = LogIndex(newest.0.saturating_sub(tail_entries)).max(older.unwrap_or_default()).min(newest);
-    behind.min(persisted).min(hold.log_from.unwrap_or(behind))
-}
-
-/// Returns whether taking another snapshot would remove a snapshot that is being sent. `kept` is ordered newest first.
-/// If snapshots were replaced faster than a peer receives them, the peer would never get a complete snapshot. So the
-/// next snapshot waits until the transfer completes or fails.
-pub fn would_remove_snapshot_in_transfer(kept: &[Arc<SnapshotManifest>], hold: &RetentionHold) -> bool {
-    kept.iter().skip(1).any(|manifest| hold.sending.contains(&manifest.id))
+    behind.min(persisted).min(needed_from.unwrap_or(behind))
 }
 
 /// Decides when a snapshot is due, by counting the entries and bytes since the last snapshot.
@@ -126,13 +118,6 @@ impl SnapshotPolicy {
         self.through = self.through.max(index);
         self.bytes -= self.in_progress.take().unwrap_or(self.bytes);
         self.failures = 0;
-    }
-
-    /// Records that the snapshot was postponed because it would remove a snapshot that is being sent. The next attempt
-    /// waits 1 s.
-    pub fn postponed(&mut self, now: MonoTime) {
-        self.in_progress = None;
-        self.not_before = now + PAUSE;
     }
 
     /// Records that the snapshot failed. The pause before the next attempt doubles, from 1 s up to 60 s.
@@ -205,28 +190,15 @@ mod tests {
     }
 
     #[test]
-    fn a_postponed_snapshot_is_due_again_after_a_constant_pause() {
-        let mut policy = policy(1, u64::MAX);
-        let mut now = NOW;
-        for _ in 0..10 {
-            assert!(policy.is_due(now, LogIndex(12)));
-            policy.postponed(now);
-            now = now + PAUSE;
-        }
-    }
-
-    #[test]
     fn the_trim_target_respects_the_tail_the_older_snapshot_the_tables_and_transfers() {
-        let free = RetentionHold::default();
-        let target = |newest, older, tail, persisted, hold: &RetentionHold| {
-            trim_target(LogIndex(newest), older, tail, LogIndex(persisted), hold).0
+        let target = |newest, older, tail, persisted, needed_from| {
+            trim_target(LogIndex(newest), older, tail, LogIndex(persisted), needed_from).0
         };
-        assert_eq!(target(100, None, 30, 200, &free), 70);
-        assert_eq!(target(100, Some(LogIndex(90)), 30, 200, &free), 90, "no entries of the older snapshot");
-        assert_eq!(target(100, Some(LogIndex(20)), 30, 200, &free), 70);
-        assert_eq!(target(100, None, 30, 60, &free), 60, "the tables need the entries from there");
-        let hold = RetentionHold { log_from: Some(LogIndex(50)), sending: Vec::new() };
-        assert_eq!(target(100, None, 30, 200, &hold), 50, "a peer needs the entries from there");
-        assert_eq!(target(20, None, 30, 200, &free), 0);
+        assert_eq!(target(100, None, 30, 200, None), 70);
+        assert_eq!(target(100, Some(LogIndex(90)), 30, 200, None), 90, "no entries of the older snapshot");
+        assert_eq!(target(100, Some(LogIndex(20)), 30, 200, None), 70);
+        assert_eq!(target(100, None, 30, 60, None), 60, "the tables need the entries from there");
+        assert_eq!(target(100, None, 30, 200, Some(LogIndex(50))), 50, "a peer needs the entries from there");
+        assert_eq!(target(20, None, 30, 200, None), 0);
     }
 }

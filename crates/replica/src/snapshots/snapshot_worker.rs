@@ -5,19 +5,18 @@ use std::sync::mpsc::{Receiver, Sender};
 
 use consensus_api::{LogId, LogIndex};
 
-use super::{SharedHold, trim_target, would_remove_snapshot_in_transfer};
+use super::{LogNeededFrom, trim_target};
 use crate::applier::ApplierJob;
 use crate::completions::{Completion, Completions, SnapshotOutcome, SnapshotReply};
 use crate::erased::{DynLog, DynSnapshots};
 use crate::error::FatalError;
-use crate::transfer::RetentionHold;
 
 pub(crate) struct SnapshotWorker {
     pub(crate) requests: Receiver<Option<SnapshotReply>>,
     pub(crate) store: Arc<DynSnapshots>,
     pub(crate) log: Arc<DynLog>,
     pub(crate) jobs: Sender<ApplierJob>,
-    pub(crate) hold: SharedHold,
+    pub(crate) log_needed_from: LogNeededFrom,
     pub(crate) tail_entries: u64,
     pub(crate) completions: Completions,
 }
@@ -31,7 +30,7 @@ impl SnapshotWorker {
             // All callers that are waiting share one snapshot. Later callers get the next snapshot, because this
             // snapshot may miss writes that they have seen.
             let replies: Vec<SnapshotReply> = [first].into_iter().chain(self.requests.try_iter()).flatten().collect();
-            let outcome = self.take(!replies.is_empty())?;
+            let outcome = self.take()?;
             let is_taken = matches!(outcome, SnapshotOutcome::Taken(_));
             self.completions.send(Completion::SnapshotFinished { outcome, replies });
             if is_taken {
@@ -42,12 +41,7 @@ impl SnapshotWorker {
     }
 
     /// Takes a snapshot. The error is fatal for the replica.
-    fn take(&self, is_requested: bool) -> Result<SnapshotOutcome, FatalError> {
-        let kept = self.store.list().unwrap_or_default();
-        if !is_requested && would_remove_snapshot_in_transfer(&kept, &self.retention_hold()) {
-            tracing::debug!("snapshot postponed: it would remove one that is being sent");
-            return Ok(SnapshotOutcome::Postponed);
-        }
+    fn take(&self) -> Result<SnapshotOutcome, FatalError> {
         // The tables may lag, and the callers' writes must be in the snapshot. If the applier has exited, the replica
         // is about to stop.
         let _written = self.ask_applier(ApplierJob::WriteTables);
@@ -65,10 +59,6 @@ impl SnapshotWorker {
         }
     }
 
-    fn retention_hold(&self) -> RetentionHold {
-        self.hold.lock().clone()
-    }
-
     /// Asks the driver to trim the log as far as is safe.
     fn trim(&self) -> Result<(), FatalError> {
         let kept = match self.store.list() {
@@ -81,7 +71,7 @@ impl SnapshotWorker {
         let mut kept = kept.iter().map(|manifest| manifest.position.index);
         let (newest, older) = (kept.next(), kept.next());
         let (Some(newest), Some(persisted)) = (newest, self.persisted()) else { return Ok(()) };
-        let target = trim_target(newest, older, self.tail_entries, persisted, &self.retention_hold());
+        let target = trim_target(newest, older, self.tail_entries, persisted, *self.log_needed_from.lock());
         if target <= self.log.base().index {
             return Ok(());
         }

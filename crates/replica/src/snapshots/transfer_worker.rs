@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use consensus_api::{Lane, LogIndex, Transport, codec};
 
-use super::SharedHold;
+use super::LogNeededFrom;
 use crate::applier::{ApplierJob, Installed};
 use crate::clock;
 use crate::completions::SnapshotReply;
@@ -28,7 +28,7 @@ pub(crate) struct TransferWorker {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) jobs: Sender<ApplierJob>,
     pub(crate) requests: Sender<Option<SnapshotReply>>,
-    pub(crate) hold: SharedHold,
+    pub(crate) log_needed_from: LogNeededFrom,
     pub(crate) applied: Arc<AtomicU64>,
 }
 
@@ -55,20 +55,18 @@ impl TransferWorker {
             // The caller handles these.
             TransferTask::Wake | TransferTask::Finish => {}
         }
-        // Publish before the first read: snapshots that are now being sent must not be removed, nor the log trimmed
-        // past them.
+        // Publish before the first read, so that the log is not trimmed past a snapshot that is now being sent.
         self.publish();
     }
 
     fn publish(&self) {
-        *self.hold.lock() = self.manager.retention_hold(clock::now());
+        *self.log_needed_from.lock() = self.manager.log_needed_from(clock::now());
     }
 
     fn execute_actions(&mut self) {
         self.manager.applied(LogIndex(self.applied.load(Ordering::Acquire)));
         for (id, outcome) in self.installed.try_iter() {
-            // The sender of the snapshot receives the error as text.
-            self.manager.installed(id, outcome.map_err(|error| error.to_string()));
+            self.manager.installed(id, outcome);
         }
         let actions = self.manager.poll(clock::now());
         for (to, message) in actions.messages {

@@ -8,6 +8,7 @@
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 use std::sync::Arc;
 
 use consensus_api::{
@@ -40,15 +41,6 @@ impl TransferActions {
     }
 }
 
-/// The log entries and snapshots that this node must retain for its peers.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RetentionHold {
-    /// Do not trim the log past this index.
-    pub log_from: Option<LogIndex>,
-    /// Snapshots that are being sent.
-    pub sending: Vec<SnapshotId>,
-}
-
 /// The time after a transfer to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cooldown {
@@ -75,6 +67,7 @@ pub struct TransferManager<N: ?Sized> {
 impl<N: SnapshotStore + ?Sized> TransferManager<N> {
     /// Creates an idle manager for tables that have applied everything up to `applied`.
     pub fn new(store: Arc<N>, settings: TransferSettings, applied: LogIndex) -> TransferManager<N> {
+        store.set_in_transfer(&[]);
         TransferManager {
             receiving: SnapshotReceiver::new(store.clone(), settings.sender_timeout, applied),
             store,
@@ -116,6 +109,7 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
         tracing::info!(to = request.to.0, index, bytes, "sending a snapshot");
         let sender = SnapshotSender::new(request.to, manifest.clone(), self.settings.clone(), now);
         self.sending.insert(request.to, sender);
+        self.update_store();
     }
 
     /// Passes a peer's message to the receiver, or to the transfer to that peer. The next `poll` returns any response.
@@ -140,10 +134,11 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
             stays(peer)
         });
         self.cooldowns.retain(|peer, _| stays(peer));
+        self.update_store();
     }
 
     /// Reports the outcome of the installation that [`TransferActions::install`] requested.
-    pub fn installed(&mut self, id: SnapshotId, outcome: Result<LogIndex, String>) {
+    pub fn installed(&mut self, id: SnapshotId, outcome: Result<LogIndex, impl Display>) {
         self.receiving.installed(id, outcome, &mut self.actions);
     }
 
@@ -171,15 +166,20 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
         due.into_iter().chain(ends).min().unwrap_or(MonoTime::NEVER)
     }
 
-    /// Returns the log entries and snapshots that this node must retain for its peers.
-    pub fn retention_hold(&self, now: MonoTime) -> RetentionHold {
+    /// Returns the index past which the log must not be trimmed, because a receiver of a snapshot continues from there.
+    pub fn log_needed_from(&self, now: MonoTime) -> Option<LogIndex> {
         let sent = self.sending.values().map(|sending| sending.manifest().position.index);
         let arrived = self.cooldowns.values().filter_map(|cooldown| cooldown.log_from);
-        let arrived = arrived.filter(|(_, until)| now < *until).map(|(index, _)| index);
-        RetentionHold {
-            log_from: sent.chain(arrived).min(),
-            sending: self.sending.values().map(|sending| sending.manifest().id).collect(),
-        }
+        sent.chain(arrived.filter(|(_, until)| now < *until).map(|(index, _)| index)).min()
+    }
+
+    /// Returns the snapshots that are being sent, one for each receiver.
+    pub fn in_transfer(&self) -> Vec<SnapshotId> {
+        self.sending.values().map(|sending| sending.manifest().id).collect()
+    }
+
+    fn update_store(&self) {
+        self.store.set_in_transfer(&self.in_transfer());
     }
 
     /// Sends the next message of one transfer. Returns whether there was one.
@@ -196,6 +196,7 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
     fn finish(&mut self, now: MonoTime, peer: NodeId) {
         let Some(outcome) = self.sending.get(&peer).and_then(SnapshotSender::outcome).cloned() else { return };
         let Some(sending) = self.sending.remove(&peer) else { return };
+        self.update_store();
         let index = sending.manifest().position.index;
         let mut cooldown = Cooldown { until: now + self.settings.cooldown, log_from: None };
         match outcome {

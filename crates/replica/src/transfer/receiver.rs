@@ -6,6 +6,7 @@
 //!               Chunk: store.append ─┘  └── Have{offset}
 //! ```
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,7 +99,7 @@ impl<N: SnapshotStore + ?Sized> SnapshotReceiver<N> {
     }
 
     fn start(&mut self, now: MonoTime, from: NodeId, manifest: SnapshotManifest, actions: &mut TransferActions) {
-        let stored = self.store.receive(&manifest).map_err(|error| error.to_string());
+        let stored = self.store.receive(&manifest);
         let (index, bytes) = (manifest.position.index.0, manifest.bytes());
         tracing::info!(index, bytes, from_byte = ?stored, "receiving a snapshot");
         let manifest = Arc::new(manifest);
@@ -131,7 +132,7 @@ impl<N: SnapshotStore + ?Sized> SnapshotReceiver<N> {
         let rest = incoming.manifest.bytes().saturating_sub(incoming.offset);
         match bytes.filter(|bytes| !bytes.is_empty() && bytes.len() as u64 <= rest) {
             Some(bytes) if offset == incoming.offset => {
-                let stored = self.store.append(id, offset, &bytes).map_err(|error| error.to_string());
+                let stored = self.store.append(id, offset, &bytes);
                 match &stored {
                     Ok(through) => {
                         tracing::trace!(through, of = incoming.manifest.bytes(), "snapshot part received");
@@ -147,13 +148,14 @@ impl<N: SnapshotStore + ?Sized> SnapshotReceiver<N> {
     }
 
     /// Handles the store's result: the offset before which everything is stored, or an error.
-    fn on_stored(&mut self, outcome: Result<u64, String>, actions: &mut TransferActions) {
+    fn on_stored(&mut self, outcome: Result<u64, N::Error>, actions: &mut TransferActions) {
         let Some(incoming) = &mut self.incoming else { return };
         let (to, id, bytes) = (incoming.from, incoming.manifest.id, incoming.manifest.bytes());
-        let outcome = outcome.and_then(|offset| {
-            let is_too_long = offset > bytes;
-            if is_too_long { Err(format!("{offset} of {bytes} bytes are stored")) } else { Ok(offset) }
-        });
+        let outcome = match outcome {
+            Ok(offset) if offset <= bytes => Ok(offset),
+            Ok(offset) => Err(RejectReason::StoreFailed(format!("{offset} of {bytes} bytes are stored"))),
+            Err(error) => Err(RejectReason::StoreFailed(error.to_string())),
+        };
         match outcome {
             Ok(offset) => {
                 (incoming.offset, incoming.is_installing) = (offset, offset == bytes);
@@ -165,13 +167,18 @@ impl<N: SnapshotStore + ?Sized> SnapshotReceiver<N> {
             }
             Err(why) => {
                 self.incoming = None;
-                actions.send(to, TransferMessage::Rejected { id, why: RejectReason::StoreFailed(why) });
+                actions.send(to, TransferMessage::Rejected { id, why });
             }
         }
     }
 
     /// Reports the outcome of an installation to the sender: the applied index, or the reason for the failure.
-    pub fn installed(&mut self, id: SnapshotId, outcome: Result<LogIndex, String>, actions: &mut TransferActions) {
+    pub fn installed(
+        &mut self,
+        id: SnapshotId,
+        outcome: Result<LogIndex, impl Display>,
+        actions: &mut TransferActions,
+    ) {
         let is_it = |incoming: &mut Incoming| incoming.manifest.id == id && incoming.is_installing;
         let Some(incoming) = self.incoming.take_if(is_it) else { return };
         let message = match outcome {
@@ -182,7 +189,7 @@ impl<N: SnapshotStore + ?Sized> SnapshotReceiver<N> {
                 }
                 TransferMessage::Installed { id, index }
             }
-            Err(why) => TransferMessage::Rejected { id, why: RejectReason::InstallFailed(why) },
+            Err(why) => TransferMessage::Rejected { id, why: RejectReason::InstallFailed(why.to_string()) },
         };
         actions.send(incoming.from, message);
     }

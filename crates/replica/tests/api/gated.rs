@@ -68,6 +68,10 @@ impl SnapshotStore for GatedSnapshots {
         self.inner.take()
     }
 
+    fn set_in_transfer(&self, ids: &[SnapshotId]) {
+        self.inner.set_in_transfer(ids);
+    }
+
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, MemorySnapshotError> {
         self.inner.list()
     }

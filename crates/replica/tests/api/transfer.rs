@@ -121,11 +121,11 @@ fn after_a_transfer_the_log_from_there_is_kept_for_a_while() {
     sim.run_until(at(60_000), |sim| sim.applied(NodeId(2)) == LogIndex(100));
     let arrived = sim.now;
     sim.run_until(arrived + Duration::from_secs(1), |_| false);
-    let held = sim.retention_hold(NodeId(1));
-    assert_eq!((held.log_from, held.sending.len()), (Some(LogIndex(100)), 0));
+    assert_eq!(sim.log_needed_from(NodeId(1)), Some(LogIndex(100)));
+    assert_eq!(sim.node(NodeId(1)).manager.in_transfer(), []);
     sim.stop_requesting();
     sim.run_until(arrived + Duration::from_secs(40), |_| false);
-    assert_eq!(sim.retention_hold(NodeId(1)).log_from, None, "but not forever");
+    assert_eq!(sim.log_needed_from(NodeId(1)), None, "but not forever");
 }
 
 #[test]
@@ -255,11 +255,11 @@ fn a_peer_that_has_left_gets_no_snapshot_and_holds_no_log() {
     for peer in [2, 3] {
         manager.send_snapshot(AT_START, SendSnapshot { to: NodeId(peer), at_least: LogIndex(100) });
     }
-    assert_eq!(manager.retention_hold(AT_START).sending.len(), 2);
+    assert_eq!(manager.in_transfer().len(), 2);
     let stays = (NodeId(2), Member { address: "127.0.0.1:2".into(), store: StoreId(2), priority: 0 });
     manager.retain_peers(&Membership::of_voters([stays]));
     let actions = manager.poll(AT_START);
     assert!(!actions.messages.is_empty() && actions.messages.iter().all(|(to, _)| *to == NodeId(2)));
     manager.retain_peers(&Membership::default());
-    assert_eq!((manager.retention_hold(AT_START).sending.len(), manager.retention_hold(AT_START).log_from), (0, None));
+    assert_eq!((manager.in_transfer().len(), manager.log_needed_from(AT_START)), (0, None));
 }

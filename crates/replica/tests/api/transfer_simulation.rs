@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::random::SeededRandom;
 use consensus_api::*;
-use replica::transfer::{RetentionHold, TransferManager, TransferMessage, TransferSettings};
+use replica::transfer::{TransferManager, TransferMessage, TransferSettings};
 
 /// Small chunks, so that a short snapshot has many; 20,000 bytes per second.
 pub fn settings() -> TransferSettings {
@@ -71,6 +71,8 @@ impl SnapshotStore for UncheckedStore {
     fn take(&self) -> Result<Arc<SnapshotManifest>, Failure> {
         Err(Failure("the test takes them"))
     }
+
+    fn set_in_transfer(&self, _: &[SnapshotId]) {}
 
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, Failure> {
         Ok(self.kept.lock().unwrap().iter().map(|(manifest, _)| manifest.clone()).collect())
@@ -196,8 +198,8 @@ impl Simulation {
         self.nodes[&id].applied
     }
 
-    pub fn retention_hold(&self, id: NodeId) -> RetentionHold {
-        self.nodes[&id].manager.retention_hold(self.now)
+    pub fn log_needed_from(&self, id: NodeId) -> Option<LogIndex> {
+        self.nodes[&id].manager.log_needed_from(self.now)
     }
 
     pub fn keep(&mut self, id: NodeId, index: u64, bytes: u64) {

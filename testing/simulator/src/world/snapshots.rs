@@ -33,18 +33,10 @@ pub(crate) struct SnapshotState {
     pub(crate) policy: SnapshotPolicy,
     pub(crate) installations: Installations,
     pub(crate) manager: TransferManager<MemorySnapshots>,
-    /// The reason for a snapshot that has been requested but not started.
-    requested: Option<SnapshotReason>,
+    /// Whether a snapshot has been requested but not started.
+    is_requested: bool,
     is_scheduled: bool,
     reports: VecDeque<SnapshotReport>,
-}
-
-/// Why a snapshot is taken. The last applicable reason counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum SnapshotReason {
-    Due,
-    /// Requested by an operator. Running transfers do not delay it.
-    Requested,
 }
 
 /// A request to trim the log, with its limits. A trim after an installation has no limits.
@@ -57,8 +49,6 @@ pub(crate) struct TrimRequest {
 #[derive(Clone, Debug)]
 pub(crate) enum SnapshotReport {
     Taken(LogIndex),
-    /// Taking the snapshot would remove a snapshot that is being sent.
-    Postponed,
     Failed,
     /// Tables and snapshots allow this trim.
     TrimAllowed(TrimRequest),
@@ -73,7 +63,7 @@ impl SnapshotState {
             policy: SnapshotPolicy::new(settings, covered.unwrap_or_default(), applied),
             installations: Installations::new(applied),
             manager: TransferManager::new(store.clone(), settings.transfer.clone(), applied),
-            requested: None,
+            is_requested: false,
             is_scheduled: false,
             reports: VecDeque::new(),
         }
@@ -111,7 +101,6 @@ impl<P: Protocol> World<P> {
         let snapshots = &mut process.snapshots;
         match snapshots.reports.pop_front() {
             Some(SnapshotReport::Taken(index)) => snapshots.policy.taken(index),
-            Some(SnapshotReport::Postponed) => snapshots.policy.postponed(local),
             Some(SnapshotReport::Failed) => snapshots.policy.failed(local),
             Some(SnapshotReport::TrimAllowed(trim)) if snapshots.installations.may_trim(trim.base) => {
                 self.queue_trim(id, trim);

@@ -24,6 +24,7 @@ scenarios! {
         a_snapshot_is_received_once_there_is_space,
         a_corrupt_snapshot_is_rejected_and_another_one_fetched,
         a_corrupted_chunk_is_sent_again,
+        a_slow_transfer_outlasts_newer_snapshots,
     }
     raft { entries_above_a_snapshot_with_another_last_entry_are_removed, matching_entries_above_a_snapshot_are_kept }
     multi_paxos { accepted_slots_above_a_snapshot_are_kept }
@@ -255,6 +256,26 @@ fn a_corrupted_chunk_is_sent_again<P: MessageNames>() {
     assert!(sim.counts().chunks_corrupted > 0);
     assert_eq!((sim.counts().snapshots_rejected, sim.installed(THREE)), (0, 1));
     ends_with(&mut sim, &"x".repeat(20));
+}
+
+/// An operator requests snapshots much faster than node 3 receives one.
+fn a_slow_transfer_outlasts_newer_snapshots<P: MessageNames>() {
+    let mut config = WorldConfig::default();
+    (config.snapshots.transfer.chunk_bytes, config.snapshots.transfer.bytes_per_second) = (16, 100);
+    let mut sim = behind_snapshots::<P>(config, 20);
+    sim.world.restore_links();
+    let (mut appends, mut kept_max) = (20, 0);
+    while sim.installed(THREE) == 0 {
+        assert!(appends < 500, "node 3 never gets a whole snapshot");
+        sim.append(ONE, "k", "x");
+        appends += 1;
+        sim.take_snapshot(ONE);
+        sim.take_snapshot(TWO);
+        kept_max = kept_max.max(sim.world.kept_snapshots(ONE).len());
+    }
+    assert_eq!(kept_max, 3, "the newest two snapshots, and the snapshot in transfer");
+    ends_with(&mut sim, &"x".repeat(appends));
+    assert_eq!((sim.installed(THREE), sim.world.kept_snapshots(ONE).len()), (1, 2));
 }
 
 /// Node 1 has ten entries that no other node has, and installs a snapshot that ends among them. Unless `is_durable`, it

@@ -1,9 +1,9 @@
 //! Takes snapshots and trims the log, in place of the driver's threads.
 
 use consensus_api::{AppliedState, Input, LogId, LogIndex, LogStore, NodeId, SharedEntry, SnapshotStore, StateMachine};
-use replica::{trim_target, would_remove_snapshot_in_transfer};
+use replica::trim_target;
 
-use super::{SnapshotReason, SnapshotReport, TrimRequest, covered_indexes, stored};
+use super::{SnapshotReport, TrimRequest, covered_indexes};
 use crate::checks::{LogAfterInstall, LogTrim, Retention, Violation};
 use crate::faults::plan::CrashPoint;
 use crate::protocol::Protocol;
@@ -14,12 +14,8 @@ use crate::world::event_queue::Task;
 impl<P: Protocol> World<P> {
     /// Requests a snapshot at a node.
     pub fn request_snapshot(&mut self, id: NodeId) {
-        self.request_snapshot_for(id, SnapshotReason::Requested);
-    }
-
-    pub(super) fn request_snapshot_for(&mut self, id: NodeId, reason: SnapshotReason) {
         if let Some(process) = self.process_mut(id) {
-            process.snapshots.requested = process.snapshots.requested.max(Some(reason));
+            process.snapshots.is_requested = true;
             self.schedule_snapshot(id);
         }
     }
@@ -29,7 +25,7 @@ impl<P: Protocol> World<P> {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let local = node.local(self.now);
         if node.process.as_mut().is_some_and(|process| process.snapshots.policy.is_due(local, process.core.applied())) {
-            self.request_snapshot_for(id, SnapshotReason::Due);
+            self.request_snapshot(id);
         }
     }
 
@@ -38,7 +34,7 @@ impl<P: Protocol> World<P> {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let boot = node.boot;
         let Some(process) = node.process.as_mut() else { return };
-        if process.snapshots.requested.is_some() && !std::mem::replace(&mut process.snapshots.is_scheduled, true) {
+        if process.snapshots.is_requested && !std::mem::replace(&mut process.snapshots.is_scheduled, true) {
             self.queue.schedule(due, Task::TakeSnapshot { node: id, boot });
         }
     }
@@ -47,19 +43,9 @@ impl<P: Protocol> World<P> {
     pub(crate) fn take_snapshot(&mut self, id: NodeId) -> Result<(), Violation> {
         let before = self.disk_full_errors(id);
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
-        let local = node.local(self.now);
         let Some(process) = node.process.as_mut() else { return Ok(()) };
         process.snapshots.is_scheduled = false;
-        let is_requested = process.snapshots.requested.take() == Some(SnapshotReason::Requested);
-        if !is_requested
-            && would_remove_snapshot_in_transfer(
-                &stored(&node.snapshots),
-                &process.snapshots.manager.retention_hold(local),
-            )
-        {
-            self.send_report(id, SnapshotReport::Postponed);
-            return Ok(());
-        }
+        process.snapshots.is_requested = false;
         if let Err(error) = process.machine.write_tables() {
             return Err(Violation::engine(id, error));
         }
@@ -95,12 +81,12 @@ impl<P: Protocol> World<P> {
         let Some(process) = &node.process else { return Ok(()) };
         let mut covered = covered_indexes(&node.snapshots).into_iter();
         let (Some(newest), older) = (covered.next(), covered.next()) else { return Ok(()) };
-        let hold = process.snapshots.manager.retention_hold(node.local(self.now));
-        let target = trim_target(newest, older, tail_entries, node.persisted(), &hold);
+        let log_from = process.snapshots.manager.log_needed_from(node.local(self.now));
+        let target = trim_target(newest, older, tail_entries, node.persisted(), log_from);
         if target <= node.disk.base().index {
             return Ok(());
         }
-        let retention = Some(Retention { newest, older, tail_entries, log_from: hold.log_from });
+        let retention = Some(Retention { newest, older, tail_entries, log_from });
         match node.disk.read(target..=target, 0) {
             Ok(entries) => {
                 if let Some(entry) = entries.first() {

@@ -6,7 +6,6 @@ use consensus_api::{Data, Lane, LogIndex, MonoTime, NodeId, SendSnapshot, codec}
 use replica::transfer::{RejectReason, TransferManager, TransferMessage};
 use storage_memory::MemorySnapshots;
 
-use super::SnapshotReason;
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
 use crate::network::SendOutcome;
@@ -58,21 +57,21 @@ impl<P: Protocol> World<P> {
         let applied = process.applied_by_tables();
         let manager = &mut process.snapshots.manager;
         manager.applied(applied);
-        let sending = manager.retention_hold(local).sending.len();
+        let sending = manager.in_transfer().len();
         tell(manager, local);
-        let begun = manager.retention_hold(local).sending.len() > sending;
-        let work_delay = manager.poll(local);
+        let begun = manager.in_transfer().len() > sending;
+        let actions = manager.poll(local);
         self.check_snapshot_space(id, disk_full_errors)?;
         if begun {
             self.record(Event::TransferStarted(id));
         }
-        if let Some(manifest) = work_delay.install {
+        if let Some(manifest) = actions.install {
             self.enqueue_install(id, manifest);
         }
-        if work_delay.take {
-            self.request_snapshot_for(id, SnapshotReason::Due);
+        if actions.take {
+            self.request_snapshot(id);
         }
-        for (to, message) in work_delay.messages {
+        for (to, message) in actions.messages {
             let is_chunk = matches!(message, TransferMessage::Chunk { .. });
             self.send_transfer(id, to, message);
             if is_chunk && self.reach(id, CrashPoint::AfterChunkSent)? {
