@@ -318,7 +318,8 @@ impl<P: Protocol> World<P> {
         // The damaged record may have been trimmed since.
         let is_damaged = self.nodes.get(&id).is_some_and(|node| node.disk.is_damaged());
         if !is_damaged && !self.damage(number, id, damage) {
-            return Ok(());
+            // The log is empty. The node must run again, so that the next attempt finds a record.
+            return self.restart(id);
         }
         self.restart(id)?;
         if self.process(id).is_some() {
