@@ -298,6 +298,26 @@ impl MultiPaxosProtocol {
         is_outdated
     }
 
+    /// Returns whether this node is not a voter, and the message would make it follow a leader that may lag behind it.
+    ///
+    /// The reason is that of [`Self::inform_as_non_voter`]: a leader that was paused while this node's disk was replaced
+    /// would count this node's replies for the old disk, which may have promised a later ballot.
+    pub(crate) fn declines_leader(&mut self, from: NodeId, message: &Message) -> bool {
+        let (ballot, chosen_through) = match message {
+            Message::Accept(accept) => (accept.ballot, Some(accept.chosen_through)),
+            Message::Heartbeat(heartbeat) => (heartbeat.ballot, Some(heartbeat.chosen_through)),
+            Message::AcceptQuery(query) => (query.ballot, None),
+            Message::TimeoutNow(request) => (request.ballot, None),
+            _ => return false,
+        };
+        let is_followed = matches!(self.role, RoleState::Follower { leader } if leader == Some(from));
+        if is_followed || ballot < self.ballot || self.is_voter() {
+            return false;
+        }
+        // A message without a commit index is dropped. The next heartbeat has one.
+        chosen_through.is_none_or(|chosen_through| self.inform_as_non_voter(from, chosen_through.next()))
+    }
+
     /// Gives up this node's ballot if another node rejects it.
     pub(crate) fn on_nack(&mut self, nack: Nack) {
         self.round_seen = self.round_seen.max(nack.promised.round);

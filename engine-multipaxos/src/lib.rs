@@ -321,6 +321,9 @@ impl Protocol for MultiPaxosProtocol {
 
 impl MultiPaxosProtocol {
     fn on_message(&mut self, from: NodeId, message: Message) {
+        if self.declines_leader(from, &message) {
+            return;
+        }
         match message {
             Message::PreVote(request) => self.on_pre_vote(from, request),
             Message::PreVoteReply(reply) => self.on_pre_vote_reply(from, reply),

@@ -38,6 +38,24 @@ fn a_node_with_another_disk_gives_a_lagging_candidate_the_chosen_values_and_no_p
     assert_eq!(node.ballot(), ballot(9, 1), "a candidate that knows as much may know a newer configuration");
 }
 
+/// Node 2 was paused before it learnt that its change was chosen, and still counts node 3's old disk.
+#[test]
+fn a_node_with_another_disk_follows_no_leader_that_lags_behind_it() {
+    let log = vec![config_at(1, 1, 2, 1, members(&[1, 2], &[]))];
+    let (mut settings, leader) = (config(3), ballot(1, 2));
+    settings.store = Some(StoreId(99));
+    let mut node = Node::on(settings, members(&[1, 2, 3], &[]), Disk::of(log.clone(), leader, 1));
+    node.sent();
+    for message in [heartbeat(leader, 0, 1), accept(leader, vec![entry(2, 1, 2)], 0)] {
+        node.receive(2, message);
+        node.sync();
+        assert_eq!(node.sent_to(2), [learned(log.clone())]);
+    }
+    node.receive(2, heartbeat(leader, 1, 2));
+    node.sync();
+    assert!(node.sent_to(2).iter().any(|message| matches!(message, Message::HeartbeatReply(_))));
+}
+
 #[test]
 fn a_candidate_that_gets_a_page_instead_of_a_promise_requests_the_rest() {
     let mut node = node_of(1, members(&[1, 2, 3], &[]), Disk::default());
