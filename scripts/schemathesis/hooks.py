@@ -24,7 +24,7 @@ RULES = [
     "a new member needs an address and a store",
     "has the same address as another node",
     "the write quorum of this cluster is",
-    "this cluster was founded with",
+    "this cluster was bootstrapped with",
     # The options depend on the engine.
     "engine option",
     # The schema gives only the outline of an address.

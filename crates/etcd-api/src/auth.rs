@@ -25,7 +25,7 @@ impl AuthService {
 
 fn error_of(error: LoginError) -> Error {
     match error {
-        // Clients go on without a token after this error.
+        // After this error, clients continue without a token.
         LoginError::Disabled => Error::AuthNotEnabled,
         LoginError::Auth(AuthError::WrongCredentials) => Error::AuthFailed,
         LoginError::Auth(error) => error.into(),

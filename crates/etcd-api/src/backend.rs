@@ -1,4 +1,4 @@
-//! The service, with the errors and the revisions of etcd's API.
+//! Wraps the key-value service, and converts its errors and revisions to those of etcd's API.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::error::{AdminError, Error};
 pub(crate) struct NodeState {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
-    /// Grows with each election, across switches of the engine too.
+    /// The ballot's round. It grows with each election, including across engine switches.
     pub(crate) term: u64,
     pub(crate) leader: Option<u64>,
 }
@@ -34,7 +34,7 @@ impl Store {
     pub(crate) fn node(&self) -> NodeState {
         let (identity, engine) = (&self.service.settings().identity, self.service.status().replica().engine);
         NodeState {
-            // The cast keeps half of a hash.
+            // The cluster id is a 128-bit hash, and the cast keeps its lower half.
             cluster_id: identity.cluster_id.0 as u64,
             member_id: identity.node.0,
             term: engine.ballot.round,
@@ -57,7 +57,7 @@ impl Store {
         Ok(self.service.read().shared_barrier().await?)
     }
 
-    /// Executes an operation without writes, all of it on one state.
+    /// Executes a read-only operation on one consistent state.
     pub(crate) async fn read(&self, op: &Op) -> Result<Reply, Error> {
         Ok(self.service.read().execute(op).await?)
     }
@@ -79,12 +79,13 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Checks the client's permissions. Call it after each wait, before keys are sent.
+    /// Checks the client's permissions. Call this again after any wait, before sending keys to the client.
     pub(crate) async fn authorize(&self, need: Need<'_>) -> Result<(), Error> {
         Ok(self.store.service.auth().authorize(&self.principal, need).await?)
     }
 
-    /// Executes the command at most once. After [`Error::Unknown`] it may have been applied, or may still be.
+    /// Executes the command at most once. After [`Error::Unknown`], the command may have been applied or may be applied
+    /// later.
     pub(crate) async fn write(&self, command: Command) -> Result<Reply, Error> {
         Ok(self.store.writer.execute(&self.principal, command).await?)
     }

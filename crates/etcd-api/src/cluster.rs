@@ -34,12 +34,12 @@ impl Cluster for ClusterService {
         if request.get_ref().linearizable {
             self.store.read_barrier().await?;
         }
-        // This call needs no user: Patroni asks before it logs in.
+        // This call needs no user, because Patroni lists the members before it logs in.
         let members = members::list(&self.store.service);
         Ok(Response::new(MemberListResponse { header: header(&self.store, 0), members }))
     }
 
-    /// Adds a member, always as a learner. The flags of its node decide whether it requests a vote.
+    /// Adds a member, always as a learner. The node's own flags decide whether it then requests promotion to voter.
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>> {
         let (client, request) = split(request);
         let address = peer_address(&request.peer_ur_ls)?;
@@ -70,7 +70,7 @@ impl Cluster for ClusterService {
     }
 }
 
-/// Returns the `host:port` of the only URL. The node checks its form.
+/// Returns the `host:port` of the only URL. The membership change validates the address itself.
 fn peer_address(urls: &[String]) -> Result<String, AdminError> {
     if urls.len() > 1 {
         let text = "several peerURLs are not supported; give one, with the address that the node advertises";

@@ -1,4 +1,5 @@
-//! Errors and their gRPC status. Clients recognize etcd's errors by the exact text, so those texts cannot name a remedy.
+//! Errors and their gRPC status codes. Clients recognize etcd's errors by their exact text, so those messages cannot
+//! suggest a remedy.
 
 mod admin;
 
@@ -27,13 +28,14 @@ pub(crate) enum Error {
     NoLeader,
     #[error("etcdserver: server stopped")]
     Stopping,
-    /// Nothing changed, and another node or a later attempt may succeed.
+    /// The request was not applied, and another node or a later attempt may succeed. A lock or a membership change may
+    /// have completed some of its steps.
     #[error("{0}")]
     Unavailable(String),
     /// A write may have been applied. The code is not `Unavailable`, because clients would then send the write again.
     #[error("the outcome is unknown: {0}; read the state before you retry")]
     Unknown(String),
-    /// The name of the call or option, and what to use instead.
+    /// The call or option is not supported. The message names it and its replacement.
     #[error("{0}")]
     Unimplemented(String),
     #[error("etcdserver: user name is empty")]

@@ -1,4 +1,4 @@
-//! The Lease service. A renewal is a write, so any node takes it, and no later leader can miss it.
+//! The Lease service. A renewal is a write to the log, so any node accepts it, and no later leader can miss it.
 
 use std::sync::Arc;
 
@@ -40,12 +40,12 @@ impl LeaseService {
 
 /// Grants a lease. Chooses a positive id if `id` is zero.
 pub(crate) async fn grant(client: &Client, id: i64, ttl_s: u64) -> Result<(LeaseId, Reply), Error> {
-    // At the maximum number of leases, one random id in 2⁴⁵ is taken, and that grant fails.
+    // Even at the maximum number of leases, a random id collides with probability 2⁻⁴⁵. That grant then fails.
     let lease = LeaseId(if id == 0 { rand::random_range(1..=i64::MAX) } else { id });
     Ok((lease, client.write(Command::Lease(LeaseCommand::Grant { lease, ttl_s })).await?))
 }
 
-/// Responds to the requests in order. The stream ends after the last response; the router ends it when the node stops.
+/// Responds to the requests in order. The stream ends after the last response, or when the server stops.
 fn keep_alive<F: Future<Output = Result<Reply, Error>> + Send + 'static>(
     store: Arc<Store>,
     requests: Messages<LeaseKeepAliveRequest>,
@@ -69,7 +69,8 @@ fn response_to_renewal(
 ) -> Result<LeaseKeepAliveResponse, Status> {
     let (revision, ttl) = match outcome {
         Ok(reply) => (reply.revision, ttl_of(&reply)),
-        // A denial counts as a lost lease: an error would end the stream, and so the renewals of the client's other leases.
+        // Report a denial as an expired lease. An error would end the stream, and with it the renewals of the client's
+        // other leases.
         Err(Error::Rejected(Rejection::LeaseNotFound) | Error::PermissionDenied) => (store.revision(), 0),
         // A second renewal does no harm, and clients reconnect after this code.
         Err(Error::Unknown(_)) => return Err(Status::unavailable("etcdserver: request timed out")),

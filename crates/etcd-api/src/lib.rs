@@ -1,10 +1,12 @@
-//! etcd's v3 API on the key-value store. `docs/etcd.md` lists the calls and the differences.
+//! Implements etcd's v3 API on the key-value service. `docs/etcd.md` lists the calls and the differences from etcd.
 //!
 //! ```text
 //!   port ─▶ server ─┬─ JSON ─▶ gateway ─┐
 //!                   └─ gRPC ────────────┴▶ services ─┬▶ Store     the node: reads, events        ─▶ kv-core
 //!                                                    └▶ Client    the sender: permissions, writes ─▶ kv-core
 //! ```
+
+#![warn(missing_docs)]
 
 mod auth;
 mod backend;
@@ -31,5 +33,5 @@ pub use port::EtcdPort;
 
 /// The version of etcd that the API follows and reports.
 pub const ETCD_VERSION: &str = "3.5.1";
-/// The maximum size of a request, which is etcd's default.
+/// The maximum size of a request in bytes. It equals etcd's default of 1.5 MiB.
 pub const REQUEST_BYTES_MAX: usize = 1536 << 10;

@@ -28,11 +28,11 @@ pub(crate) struct MaintenanceService {
     store: Arc<Store>,
 }
 
-/// A backup file on its way to a client.
+/// A backup file that is being sent to a client.
 struct Backup {
     /// The approximate size of the file.
     bytes: u64,
-    /// Ends with an error if the file is incomplete.
+    /// The file's contents. The stream ends with an error if the file is incomplete.
     chunks: BoxStream<'static, std::io::Result<Bytes>>,
 }
 
@@ -80,7 +80,7 @@ impl Maintenance for MaintenanceService {
         let replica = status.replica();
         let no_leader = node.leader.is_none().then(|| Error::NoLeader.to_string());
         let no_space = status.check_space().is_err().then(|| format!("memberID:{} alarm:NOSPACE ", node.member_id));
-        // Never zero, as in etcd: clients divide by it.
+        // As in etcd, the size is never zero, because clients divide by it.
         let db_size = signed(status.usage().items_bytes.max(1));
         Ok(Response::new(StatusResponse {
             header: self.header(),
@@ -105,7 +105,7 @@ impl Maintenance for MaintenanceService {
                 client.authorize(Need::User).await.map(|()| check_space().is_err() && kind != AlarmType::Corrupt)?
             }
             AlarmAction::Deactivate => {
-                // An alarm clears with its cause, so there is nothing to do but to check.
+                // An alarm clears by itself when its cause is gone, so only check that it is gone.
                 let disarm = async { check_space().map_err(|error| AdminError::Failed(error.to_string())) };
                 client.administer("disarm", disarm).await.map(|()| false)?
             }
@@ -131,7 +131,7 @@ impl Maintenance for MaintenanceService {
         let current = self.store.revision();
         let revision = if request.revision > 0 { request.revision.unsigned_abs() } else { current };
         let reader = self.store.service.read();
-        // The cast keeps half of a hash.
+        // The cast keeps the lower half of the hash.
         let hash = client.administer("HashKV", async { Ok(reader.hash_at(revision).await?) }).await? as u32;
         let compacted = reader.compacted();
         let header = header(&self.store, current.max(revision));
@@ -156,8 +156,8 @@ impl Maintenance for MaintenanceService {
     }
 }
 
-/// Streams the backup, and its trailer if the backup was complete. `remaining_bytes` is zero only in the last message:
-/// some clients stop there.
+/// Streams the backup, followed by its trailer if the backup is complete. `remaining_bytes` is zero only in the last
+/// message, because some clients stop reading at zero.
 fn messages(backup: Backup) -> BoxStream<'static, Result<SnapshotResponse>> {
     let messages = stream::unfold(Some((backup, Trailer::default())), |state| async move {
         let (mut backup, mut trailer) = state?;

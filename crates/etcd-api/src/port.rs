@@ -39,28 +39,29 @@ use unsent::Unsent;
 
 /// The maximum number of calls on one connection. A client queues further calls.
 const STREAMS_MAX: u32 = 4096;
-/// The maximum number of unread request bytes per connection. One request has its own limit, so it cannot block the
-/// others.
+/// The maximum number of unread request bytes per connection. Each request has a smaller window, so that it cannot
+/// block the other requests.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-/// A stream of responses waits while this much of it is not sent.
+/// A response stream waits while this many of its bytes are unsent.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
-/// A silent HTTP/2 client gets a ping after this time, and has as long to respond.
+/// A silent HTTP/2 client is pinged after this time, and must respond within the same time.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a closing connection stays open without a call. An idle client may never acknowledge the GOAWAY frame.
 const LINGER: Duration = Duration::from_millis(250);
 
-/// The bound port of etcd's API. Connections wait in its queue until it is served.
+/// The bound port of etcd's API. New connections wait in the kernel's backlog until [`EtcdPort::spawn`] is called.
 pub struct EtcdPort {
     listener: Listener,
     threads: Arc<EtcdThreads>,
 }
 
 impl EtcdPort {
-    /// Starts the port's threads, and binds it. It shares the certificates, the names and the limits of `http`.
+    /// Starts the port's threads, and binds the port. The port shares the certificates, the host names and the
+    /// connection limits of `http`. If `requires_tls` is set, it rejects unencrypted connections.
     ///
     /// # Errors
-    /// If the address cannot be bound, or the threads cannot be started.
+    /// The operating system's error if the address cannot be bound or the threads cannot be started.
     pub async fn bind(address: SocketAddr, requires_tls: bool, http: &Listener) -> io::Result<EtcdPort> {
         let threads = Arc::new(EtcdThreads::start(std::thread::available_parallelism().unwrap_or(NonZeroUsize::MIN))?);
         let socket = threads.first().spawn(tokio::net::TcpListener::bind(address)).await??;
@@ -72,7 +73,8 @@ impl EtcdPort {
         self.listener.local_addr()
     }
 
-    /// Serves until `stop` completes. Then ends all streams, and lets other calls finish.
+    /// Spawns a task that serves the port until `stop` completes. The task then ends all streams, and waits up to five
+    /// seconds for the other calls to finish.
     pub fn spawn(self, service: Arc<Service>, stop: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         tracing::info!(address = %self.local_addr(), "etcd's API is on");
         let EtcdPort { listener, threads } = self;
@@ -101,7 +103,7 @@ struct ConnectionState {
     context: Arc<Context>,
     caller: Caller,
     counted: Arc<Connection>,
-    /// `None` until the first request.
+    /// The sender of the last request, or `None` until the first request.
     last_sender: Mutex<Option<KnownSender>>,
     unsent: Unsent,
 }
@@ -191,9 +193,10 @@ impl ConnectionState {
         Ok(response.map(|body| CountedBody::new(tracked(body), busy)))
     }
 
-    /// Rejects the requests of web pages, and those beyond the limits.
+    /// Rejects requests from foreign web pages and requests beyond the limits. Counts any other request as in progress.
     fn begin(&self, request: &mut Request<Incoming>) -> Result<Option<Busy>, Status> {
-        // gRPC clients name any host. A browser adds `Origin` to every POST.
+        // gRPC clients may send any host name, so skip the check for them. A browser cannot pass as a gRPC client,
+        // because it adds `Origin` to every POST.
         if !server::is_grpc(request) || request.headers().contains_key(ORIGIN) {
             self.context.names.check(request).map_err(|error| Status::permission_denied(error.to_string()))?;
         }
@@ -208,10 +211,12 @@ impl ConnectionState {
         last.get_or_insert_with(identify).sender.clone()
     }
 
-    /// Identifies the sender of the requests with this token. It may verify a signature, so the connection caches the result.
+    /// Identifies the sender of the requests with this token. It may verify a signature, so the connection caches the
+    /// result.
     fn identify(&self, token: Option<&HeaderValue>) -> Arc<Client> {
         let (store, caller) = (self.context.store.clone(), self.caller.clone());
-        // An invalid header counts as a wrong token. If it were ignored, the client would act as its certificate.
+        // An invalid header counts as a wrong token. If it were ignored, the request would run with the permissions of
+        // the client's certificate.
         let principal = match token.map(|token| token.to_str().unwrap_or_default()) {
             Some(token) => {
                 store.service.auth().principal_with_token(caller, token.strip_prefix("Bearer ").unwrap_or(token))
@@ -229,7 +234,7 @@ fn token_in(headers: &HeaderMap) -> Option<&HeaderValue> {
     NAMES.iter().find_map(|name| headers.get(name))
 }
 
-/// Compares tokens without stopping at the first difference: behind a proxy, several users share a connection.
+/// Compares tokens in constant time, because several users may share a connection through a proxy.
 fn is_same_token(known: Option<&[u8]>, sent: Option<&[u8]>) -> bool {
     let (Some(known), Some(sent)) = (known, sent) else { return known == sent };
     known.len() == sent.len() && known.iter().zip(sent).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0

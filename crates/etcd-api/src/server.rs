@@ -57,7 +57,7 @@ const STREAMED_BYTES_MAX: usize = 16 << 10;
 
 type Call = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-/// A generated server, without its type.
+/// A type-erased server that tonic has generated.
 struct Route {
     service: &'static str,
     call: Box<dyn Fn(Request<Body>) -> Call + Send + Sync>,
@@ -106,7 +106,7 @@ impl Server {
         }
     }
 
-    /// Serves a request. If a call fails at its start, the extensions of the response have its [`Status`].
+    /// Serves a request. If a call fails before its first response, the response's extensions contain its [`Status`].
     pub(crate) fn call(&self, request: Request<Body>, sender: Arc<Client>) -> BoxFuture<'_, Response<Body>> {
         if !is_grpc(&request) {
             return Box::pin(self.call_json(request, sender));
@@ -123,12 +123,12 @@ impl Server {
         }
     }
 
-    /// Ends each stream with [`Error::Stopping`] once it has nothing to send. Other calls go on.
+    /// Ends each stream with [`Error::Stopping`] once it has nothing to send. Unary calls continue.
     pub(crate) fn stop(&self) {
         self.is_stopping.send_replace(true);
     }
 
-    /// See [`direct`].
+    /// Serves Put and Range on the fast path; see [`direct`].
     async fn call_direct(
         &self,
         method: Method,
@@ -200,7 +200,7 @@ impl Server {
     }
 }
 
-/// With this metadata a call fails instead of waiting for a leader.
+/// With this metadata, a call fails instead of waiting for a leader.
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 /// Names the compression of messages.
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");

@@ -1,4 +1,4 @@
-//! A socket on which `h2` sends many messages with one system call.
+//! Provides a socket wrapper that makes `h2` send many messages with one system call.
 
 use std::io;
 use std::pin::Pin;
@@ -6,11 +6,11 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The size below which `h2` collects messages in its buffer if the socket has no vectored writes.
+/// The message size in bytes below which `h2` collects messages in its buffer if the socket has no vectored writes.
 pub const COALESCED_BYTES_MAX: u64 = 1024;
 
-/// A socket wrapper that disables vectored writes. With them, `h2` writes each message of 256 B or more by itself, to
-/// avoid a copy.
+/// A socket wrapper that disables vectored writes. With vectored writes, `h2` writes each message of 256 bytes or more
+/// separately, to avoid a copy.
 pub struct CoalescingSocket<S>(pub S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for CoalescingSocket<S> {

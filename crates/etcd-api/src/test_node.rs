@@ -21,7 +21,7 @@ pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct TestNode {
     pub(crate) log: Arc<FakeLog>,
     pub(crate) store: Arc<Store>,
-    /// It has the certificate of a user that does not exist.
+    /// A client whose certificate belongs to no user.
     pub(crate) client: Arc<Client>,
 }
 

@@ -1,7 +1,8 @@
-//! Administration: members, leadership, engines, backups and disk space.
+//! Serves administrative requests for members, leadership, engines, backups and disk space.
 //!
-//! The caller checks the admin role with [`Auth::authorize_audited`] first, because only a front end can describe its request
-//! for the audit log. A call that may wait for long checks the role again before it acts.
+//! The caller checks the admin role with [`Auth::authorize_audited`] first, because only a front end can describe its
+//! request for the audit log. Membership changes and engine switches can wait a long time, so they check the role again
+//! before they act.
 
 mod backup;
 mod member_request;
@@ -25,12 +26,13 @@ pub use members::{NO_STORE, drop_member, member_id};
 /// Serves the administrative requests of all front ends.
 ///
 /// # Errors
-/// Each call fails with the error of the log if the log rejects it, or does not know its outcome.
+/// In addition to the errors that it names, a method that uses the replicated log fails with the log's error if the log
+/// rejects the request or cannot confirm its outcome.
 pub struct Admin {
     backend: Arc<Backend>,
     auth: Arc<Auth>,
     space: Arc<SpaceMonitor>,
-    /// `None` if the store has no snapshots that can be downloaded.
+    /// The store's snapshots, or `None` if they cannot be downloaded.
     backups: Option<Arc<dyn Backups>>,
     downloads: Downloads,
 }
@@ -45,7 +47,12 @@ impl Admin {
         Admin { backend, auth, space, backups, downloads: Downloads::default() }
     }
 
-    /// Transfers leadership to a voter, or with `None` to the most advanced voter. Returns once that voter leads.
+    /// Transfers leadership to the voter `to`, or to the most up-to-date other voter if `to` is `None`. Returns once
+    /// that voter is the leader.
+    ///
+    /// # Errors
+    /// [`Error::Log`] if `to` is not a voter or the transfer fails; [`Error::Unknown`] if the outcome is not known
+    /// within `timeout`.
     pub async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), Error> {
         self.backend.log.transfer_leadership(to, timeout).await.map_err(Error::of_write)
     }
@@ -53,18 +60,25 @@ impl Admin {
     /// Starts an election at this node.
     ///
     /// # Errors
-    /// [`Error::NoQuorum`] if the node cannot win. Its election would depose a leader that may still have a write quorum.
+    /// [`Error::NoQuorum`] if this node is connected to too few voters to win. Its campaign would depose a leader that
+    /// may still have a write quorum.
     pub async fn campaign(&self) -> Result<(), Error> {
         self.backend.check_quorum(&self.backend.log.status().engine)?;
         self.backend.log.campaign().await.map_err(Error::of_write)
     }
 
     /// Returns the applied index, and a hash of the whole replicated state at that index.
+    ///
+    /// # Errors
+    /// [`Error::Stopping`] if the replica has stopped.
     pub async fn digest(&self) -> Result<(LogIndex, [u8; 32]), Error> {
         self.backend.log.digest().await.map_err(Error::of_read)
     }
 
-    /// Frees unused disk space of this node, and keeps the history. Returns once the files are compacted.
+    /// Frees this node's unused disk space without discarding history. Returns once the files are compacted.
+    ///
+    /// # Errors
+    /// The code is `Internal` if a snapshot or a compaction fails.
     pub async fn defragment(&self) -> Result<(), Error> {
         self.space.defragment().await
     }

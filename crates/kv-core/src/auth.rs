@@ -1,13 +1,14 @@
-//! Decides who may do what, for every interface. `docs/security.md` has the rules.
+//! Authenticates and authorizes the requests of all front ends. `docs/security.md` describes the rules.
 //!
 //! ```text
 //!   certificate, credentials ─▶ Principal ─┐
 //!   users, as this node has applied them ──┴▶ Permissions ─▶ allowed
-//!                                                 └ denied ─▶ hash the password, catch up with the leader, decide again
+//!                                                 └ denied ─▶ hash the password, catch up, decide again
 //! ```
 //!
-//! A front end makes a [`Principal`] for each connection or request. Writes, gets, scans and watchers check it themselves.
-//! The caller of a multi-version read uses [`Auth::authorize`], and an administrative request [`Auth::authorize_audited`].
+//! A front end creates a [`Principal`] for each connection or request. Writes, gets, scans and watchers check its
+//! permissions themselves. Before a multi-version read the front end must call [`Auth::authorize`], and before an
+//! administrative request [`Auth::authorize_audited`].
 
 mod audit;
 mod caller;
@@ -36,7 +37,7 @@ pub use login::LoginError;
 pub use permissions::{Need, Permissions};
 pub use principal::Principal;
 
-/// How long a decision waits for the current users.
+/// The time limit for catching up with the leader's version of the users.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of times that an entry is proposed while the users keep changing.
 pub(crate) const ATTEMPTS_MAX: usize = 8;
@@ -47,9 +48,10 @@ pub struct Auth {
     certificates: Certificates,
     passwords: Passwords,
     barrier: Arc<SharedBarrier>,
-    /// A node that starts without users may apply outdated users while it catches up.
+    /// Whether the node started without users. Such a node may apply outdated versions of the users while it catches
+    /// up.
     started_without_users: bool,
-    /// Whether the node has had the current users at some time since its start.
+    /// Whether the node has caught up with the leader at least once since it started.
     has_caught_up: AtomicBool,
 }
 
@@ -77,7 +79,7 @@ impl Auth {
 
     /// Returns the principal's permissions according to the users that this node has applied. Never waits.
     pub fn permissions(&self, principal: &Principal) -> Permissions {
-        // The order matters: the state must not be older than the flag.
+        // Load the flag before the state, so that the state is at least as new as the flag.
         let has_caught_up = self.has_caught_up.load(Ordering::Acquire);
         let state = self.users();
         let may_be_behind = !has_caught_up && self.is_in_use(&state);
@@ -90,23 +92,26 @@ impl Auth {
         Permissions::new(principal, state, enforcement)
     }
 
-    /// Checks that the principal may do this. Before administration, the node catches up if it reaches a quorum.
+    /// Checks that the principal has the permission for `need`. For an administrative request, the node first catches
+    /// up with the leader if it can reach a quorum.
     ///
     /// # Errors
-    /// [`AuthError`]: a denial, or why the node cannot decide now.
+    /// An [`AuthError`] if the request is denied, or if the node cannot decide now.
     pub async fn authorize(&self, principal: &Principal, need: Need<'_>) -> Result<(), AuthError> {
         if matches!(need, Need::Admin(_)) && !principal.is_built_in_admin() && self.is_in_use(&self.users()) {
-            // Without a quorum the stored users count, so that an admin can still save a backup.
+            // Without a quorum, the locally stored users apply, so that an admin can still save a backup.
             self.catch_up().await;
         }
         self.permissions_for(principal, &|permissions| permissions.check(need)).await?.check(need)
     }
 
-    /// Returns the local permissions if they pass `check`; otherwise catches up with the leader first. So a new user or
-    /// role takes effect at once on every node.
+    /// Returns the local permissions if they pass `check`; otherwise verifies the password and catches up with the
+    /// leader first. A new user or role therefore takes effect immediately on every node. The returned permissions may
+    /// still fail `check`.
     ///
     /// # Errors
-    /// [`AuthError::Busy`], [`AuthError::Unconfirmed`].
+    /// [`AuthError::Busy`] if too many passwords are waiting to be hashed; [`AuthError::Unconfirmed`] if the local
+    /// users deny the request and the node cannot catch up.
     pub async fn permissions_for(
         &self,
         principal: &Principal,
@@ -140,10 +145,10 @@ impl Auth {
         AuditLine::new(principal, &self.users(), action)
     }
 
-    /// Like [`Auth::authorize`], but records the decision in the line.
+    /// Works like [`Auth::authorize`], and records the decision in the audit line.
     ///
     /// # Errors
-    /// As [`Auth::authorize`].
+    /// The errors of [`Auth::authorize`].
     pub async fn authorize_audited(
         &self,
         principal: &Principal,
@@ -158,8 +163,8 @@ impl Auth {
         decision
     }
 
-    /// Waits until this node has applied all acknowledged changes, and returns whether it has. The read barrier is shared,
-    /// because clients without credentials can cause it.
+    /// Waits up to two seconds until this node has applied all acknowledged changes, and returns whether it succeeded.
+    /// Callers share one read barrier, because clients without credentials can trigger this call.
     pub async fn catch_up(&self) -> bool {
         if self.backend.leader().is_none() {
             return false;

@@ -1,4 +1,5 @@
-//! What every part of the service works on: the replicated log, the state machine's reader, the peers and the settings.
+//! The dependencies that all parts of the service share: the replicated log, the state machine's reader, the peers and
+//! the settings.
 
 mod quorum;
 mod shared_barrier;
@@ -24,16 +25,18 @@ use crate::memory::MemoryBudget;
 
 pub(crate) use shared_barrier::SharedBarrier;
 
-/// Describes a node that is not a member.
+/// The message for a node that is not a member.
 pub(crate) const NOT_A_MEMBER: &str = "this node is not a member of the cluster: it was removed, or has not yet received the \
                                        change that adds it; stop it, or add it with 'kv-service members' or POST /v1/members";
 
 /// A node's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
+    /// The id of the node's cluster.
     pub cluster_id: ClusterId,
     /// The engine that the cluster was bootstrapped with. The log's status names the current engine.
     pub first_engine: EngineName,
+    /// The node's id, which is unique within the cluster.
     pub node: NodeId,
     /// The id of the data directory. A member with the same node id and another store id is a different node.
     pub store: StoreId,
@@ -46,29 +49,32 @@ impl Identity {
     }
 }
 
-/// What is fixed while a node runs.
+/// The settings that stay fixed while a node runs.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The ids of the cluster, the node and its data directory.
     pub identity: Identity,
-    /// The founders of the cluster, for nodes that join it.
+    /// The members and options that the cluster was bootstrapped with. Joining nodes receive them.
     pub initial: InitialCluster,
-    /// The engines of this program.
+    /// The engines that this binary includes.
     pub engines: EngineCatalog,
     /// The options with which the engine runs at this node.
     pub engine_options: EngineOptions,
     /// The limits that are checked before a command is proposed.
     pub limits: KvLimits,
-    /// The maximum total size of all keys and values.
+    /// The maximum total size of all keys and values in bytes, or `None` for no quota.
     pub quota_bytes: Option<u64>,
+    /// The node's memory limits.
     pub memory: MemoryBudget,
     /// How reads are made linearizable, unless a request asks for a lease.
     pub reads: ReadMode,
-    /// The longest time that a request may take.
+    /// The maximum time that a request waits for the log or for a read barrier.
     pub request_timeout: Duration,
+    /// The engine's election timeout. Watches derive the interval of their partition check from it.
     pub election_timeout: Duration,
 }
 
-/// What a node knows about the other nodes from its connections.
+/// Reports what a node knows about the other nodes from its connections.
 #[async_trait]
 pub trait Peers: Send + Sync {
     /// Returns the highest feature level that a peer's build supports, or `None` if the peer is not connected.
@@ -77,14 +83,15 @@ pub trait Peers: Send + Sync {
     /// Returns whether the cluster uses the feature, even if this node has not applied its first entry yet.
     fn is_required(&self, feature: Feature) -> bool;
 
-    /// Returns the HTTP address of this node or of a connected peer: `host:port`, after `https://` if it requires HTTPS.
+    /// Returns the HTTP address of this node or of a connected peer, as `host:port`. The address has the prefix
+    /// `https://` if the node requires HTTPS.
     fn http_address_of(&self, node: NodeId) -> Option<String>;
 
-    /// Returns whether this node has no connections, because a peer says that it was removed from the cluster. The node
-    /// itself may not have received that change.
+    /// Returns whether this node has no connections because a peer reports that it was removed from the cluster. The
+    /// node itself may not have received that membership change.
     fn is_removed(&self) -> bool;
 
-    /// Asks a peer for the members and their progress. Returns `None` if it does not respond in time.
+    /// Asks a peer for the members and their progress. Returns `None` if the peer does not respond within `timeout`.
     async fn members_at(&self, node: NodeId, timeout: Duration) -> Option<MembersReply>;
 }
 
@@ -93,7 +100,7 @@ pub(crate) struct Backend {
     pub(crate) kv: KvReader,
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) settings: Settings,
-    /// The reason why the node must stop, once there is one.
+    /// The reason why the node must stop, or `None` while the node is healthy.
     pub(crate) failure: watch::Sender<Option<String>>,
 }
 
@@ -120,8 +127,8 @@ impl Backend {
         self.log.read_barrier(mode, timeout).await.map(drop).map_err(|error| self.read_error(error))
     }
 
-    /// Proposes an entry that is encoded for one version of the users. Returns the state machine's reply, or `None` if the
-    /// users have changed and nothing was applied.
+    /// Proposes an entry that is encoded for one version of the users. Returns the state machine's reply, or `None` if
+    /// the users have changed and nothing was applied.
     pub(crate) async fn propose(
         &self,
         entry: Result<Bytes, CodecError>,
@@ -138,7 +145,7 @@ impl Backend {
     /// Converts an error of the state machine, and stops the node if its tables are damaged.
     pub(crate) fn machine_error(&self, error: KvError) -> Error {
         if matches!(error, KvError::BeingReplaced) {
-            // Clients try another node after this code.
+            // This error code makes clients try another node.
             return Error::refused(ErrorCode::Stopping, error);
         }
         tracing::error!(%error, "tables cannot be read");
@@ -172,7 +179,7 @@ impl Backend {
         })
     }
 
-    /// Checks that the cluster uses multi-version commands already, or can begin to.
+    /// Checks that the cluster already uses multi-version commands, or that all members support them.
     pub(crate) fn check_mvcc(&self) -> Result<(), NotReady> {
         if self.uses(Feature::Mvcc) { Ok(()) } else { self.check_members(Feature::Mvcc) }
     }

@@ -1,4 +1,4 @@
-//! The certificates of a running node, which all its listeners and dialers share.
+//! Holds the certificates of a running node, which all its listeners and outgoing connections share.
 //!
 //! ```text
 //!   --tls-dir ──▶ reload ──▶ Certificates ─┬─▶ QUIC: peers and clients
@@ -42,7 +42,7 @@ impl Certificates {
     /// Prepares the certificates for all listeners.
     ///
     /// # Errors
-    /// If the key does not belong to the certificate.
+    /// A [`TransportError`] if the key does not belong to the certificate.
     pub fn new(node: NodeTls) -> Result<Certificates, TransportError> {
         Ok(Certificates(watch::Sender::new(Loaded::new(node)?)))
     }
@@ -56,20 +56,21 @@ impl Certificates {
         self.0.borrow().clone()
     }
 
-    /// See [`NodeTls::expires_unix_s`].
+    /// Returns when the node's certificate or its CA expires, whichever is earlier, in seconds since the Unix epoch.
     pub fn expires_unix_s(&self) -> u64 {
         self.current().node.expires_unix_s()
     }
 
-    /// Reloads the certificates when the files change, and warns before they expire. Runs until it is dropped.
+    /// Reloads the certificates when the files in `directory` change, and warns before the certificates expire. Runs
+    /// until the future is dropped.
     pub async fn watch(self, directory: PathBuf) {
         tokio::join!(reload::watch(&self, directory), expiry::warn(&self));
     }
 
-    /// Passes each version to the transport. Runs until it is dropped.
+    /// Passes the current certificates and every reloaded version to the transport. Runs until the future is dropped.
     pub async fn update_transport(self, transport: Arc<QuicTransport>) {
         let mut versions = self.0.subscribe();
-        // They may have changed since the transport was bound.
+        // The certificates may have changed since the transport was bound.
         versions.mark_changed();
         while versions.changed().await.is_ok() {
             if let Err(error) = transport.set_tls(&self.current().node) {

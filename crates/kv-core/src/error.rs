@@ -1,4 +1,4 @@
-//! The one error type of the service. Every front end translates it, and none adds a rule of its own.
+//! The service's error type. Each front end translates it to its own protocol.
 
 mod auth;
 
@@ -13,34 +13,42 @@ pub use auth::AuthError;
 /// The error of a store.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a request failed. After [`Error::Unknown`] a write may have been applied, or may still be. After every other error it
-/// was not applied, except that a membership change may have completed some of its steps.
+/// The reason why a request failed. After [`Error::Unknown`], a write may have been applied or may be applied later.
+/// After any other error the write was not applied, except that a membership change may have completed some of its
+/// steps.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request is invalid or too large.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// A multi-version command or read is invalid, or does not fit the state.
+    /// A multi-version command or read is invalid, or conflicts with the current state.
     #[error(transparent)]
     Mvcc(#[from] mvcc::Rejection),
+    /// The request was denied, or a change of the users was rejected.
     #[error(transparent)]
     Auth(#[from] AuthError),
+    /// The write would exceed the quota, the index limit or the free disk space.
     #[error(transparent)]
     NoSpace(#[from] NoSpace),
+    /// The request needs a feature that some member may not support.
     #[error(transparent)]
     NotReady(#[from] NotReady),
-    /// The node has reached a limit, which the text names.
+    /// The node has reached a limit. The message names the limit.
     #[error("{0}")]
     Busy(&'static str),
     /// The replicated log rejected the request.
     #[error(transparent)]
     Log(Rejection),
-    /// Too few voters run. The text names the voters to start.
+    /// Too few voters are running. The message names the voters to start.
     #[error("{0}")]
     NoQuorum(String),
+    /// This node was removed from the cluster.
     #[error("node {node} was removed from the cluster; send the request to a member")]
-    Removed { node: NodeId },
-    /// The request timed out before it could have an effect.
+    Removed {
+        /// This node's id.
+        node: NodeId,
+    },
+    /// The request timed out before it had any effect, or the node is temporarily unable to serve it.
     #[error("{0}")]
     Unavailable(String),
     /// The node is stopping.
@@ -48,50 +56,76 @@ pub enum Error {
     Stopping(String),
     /// Some changes after the position of a watch are no longer available.
     #[error("changes before revision {first_revision} are no longer available; read the keys, then watch from there")]
-    Compacted { first_revision: u64 },
+    Compacted {
+        /// The oldest revision whose changes are still available.
+        first_revision: u64,
+    },
+    /// The position of a watch comes from another cluster, for example from before a restore.
     #[error("the position {position} belongs to another cluster; read the keys, then watch from there")]
-    OtherCluster { position: WatchPosition },
-    /// A watch ends, because a read barrier has failed for this reason.
+    OtherCluster {
+        /// The position that the client has sent.
+        position: WatchPosition,
+    },
+    /// A watch was ended because a read barrier failed. The inner error is the barrier's error.
     #[error(
         "this node is partitioned from the leader and may miss changes; watch at another node from your last position"
     )]
     Partitioned(#[source] Box<Error>),
-    /// Any other error. The code classifies it, and is never [`ErrorCode::UnknownOutcome`].
+    /// The request was rejected for another reason. The code is never [`ErrorCode::UnknownOutcome`].
     #[error("{message}")]
-    Refused { code: ErrorCode, message: String },
+    Refused {
+        /// The code that clients receive.
+        code: ErrorCode,
+        /// The message for the client.
+        message: String,
+    },
+    /// The write may or may not have been applied.
     #[error(transparent)]
     Unknown(#[from] Unknown),
 }
 
-/// Why the outcome of a write is unknown.
+/// The reason why the outcome of a write is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unknown {
     /// The log did not reply in time, or the replica stopped.
     #[error(transparent)]
     Log(RequestError),
+    /// The write was applied, but its reply cannot be decoded or does not match the request.
     #[error(
         "the write was applied, but its reply cannot be read ({0}); run the same build on every node, and read the state"
     )]
     InvalidReply(String),
-    /// The node cannot repeat a write whose first attempt got no reply.
+    /// The node gave up on a write that it had proposed, or may have proposed, without getting a reply.
     #[error("the outcome is unknown: {0}; read the state before you retry")]
     Abandoned(&'static str),
 }
 
-/// Why a write that adds data was not proposed.
+/// The reason why a write that adds data was not proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSpace {
+    /// The keys and values have reached the quota.
     #[error(
         "keys and values have reached the quota of {mb} MiB; delete keys, or restart the nodes with a larger --quota-mb"
     )]
-    Quota { mb: u64 },
+    Quota {
+        /// The quota in MiB.
+        mb: u64,
+    },
+    /// The in-memory index of the keys has reached its limit.
     #[error(
         "the index of all keys has reached its limit of {mb} MiB; delete keys, or restart the nodes with a larger \
          --index-memory-mb"
     )]
-    Index { mb: u64 },
+    Index {
+        /// The limit in MiB.
+        mb: u64,
+    },
+    /// This node's disk has less free space than the store requires.
     #[error("this node's disk is full, with {mb} MiB left for deletions; delete keys, or free space on the disk")]
-    Disk { mb: u64 },
+    Disk {
+        /// The remaining free space in MiB.
+        mb: u64,
+    },
 }
 
 impl Error {
@@ -121,7 +155,7 @@ impl Error {
     /// Creates an [`Error::Refused`].
     ///
     /// # Panics
-    /// If the code says that the outcome is unknown.
+    /// Panics if `code` is [`ErrorCode::UnknownOutcome`].
     pub fn refused(code: ErrorCode, message: impl ToString) -> Error {
         assert_ne!(code, ErrorCode::UnknownOutcome, "a refused request was not applied");
         Error::Refused { code, message: message.to_string() }
@@ -153,7 +187,8 @@ impl Error {
         }
     }
 
-    /// Converts the error of a write. A write that was in flight when the replica stopped may be applied by the others.
+    /// Converts the error of a write. If the replica stopped while the write was in flight, the other nodes may still
+    /// apply the write.
     pub(crate) fn of_write(error: RequestError) -> Error {
         match error {
             RequestError::Rejected(_) | RequestError::SnapshotFailed { .. } => Error::of_read(error),

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use consensus_api::NodeId;
 
-/// Nodes that start together connect within this time, so a member that is absent for a shorter time is not reported.
+/// Nodes that start together connect within this time, so a missing member is reported only after it has elapsed.
 pub(crate) const START_GRACE: Duration = Duration::from_secs(2);
 
-/// What a feature level adds. The value is that level.
+/// A feature that older builds lack. The discriminant is the feature level that introduced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
+    /// Users, roles and authentication.
     Users = 1,
-    /// The commands behind etcd's API.
+    /// The multi-version commands that implement etcd's API.
     Mvcc = 2,
 }
 
@@ -23,7 +24,7 @@ impl Feature {
         1 << (self as u8 - 1)
     }
 
-    /// Returns the name that messages use.
+    /// Returns the feature's name for error messages.
     pub fn name(self) -> &'static str {
         match self {
             Feature::Users => "users",
@@ -32,11 +33,23 @@ impl Feature {
     }
 }
 
-/// Why the cluster cannot begin to use a feature.
+/// The reason why the cluster cannot start to use a feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReady {
+    /// A member runs a build without the feature.
     #[error("node {node} runs an older build, which has no {}; upgrade every node first", .feature.name())]
-    OlderMember { node: NodeId, feature: Feature },
+    OlderMember {
+        /// The member's id.
+        node: NodeId,
+        /// The feature that the request needs.
+        feature: Feature,
+    },
+    /// A member is not connected, so its feature level is unknown.
     #[error("node {node} is not connected, and may run a build without {}; start it or remove it first", .feature.name())]
-    AbsentMember { node: NodeId, feature: Feature },
+    AbsentMember {
+        /// The member's id.
+        node: NodeId,
+        /// The feature that the request needs.
+        feature: Feature,
+    },
 }

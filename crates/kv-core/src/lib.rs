@@ -1,4 +1,4 @@
-//! The key-value service of one node, independent of any client protocol and of any engine or store.
+//! Implements the key-value service of one node, independent of any client protocol, engine or store.
 //!
 //! ```text
 //!   HTTP │ QUIC │ etcd's API         decode, call the service, encode
@@ -12,8 +12,11 @@
 //!   ReplicatedLog · KvReader · Peers
 //! ```
 //!
-//! A front end cannot reach the log or the state machine, so every rule about limits and permissions stands here, once. All
-//! calls fail with the same [`Error`], and all front ends take their buffers from the same [`memory`].
+//! A front end cannot reach the log or the state machine, so each rule about limits and permissions is implemented
+//! once, in this crate. Requests fail with the same [`Error`], and all front ends reserve their buffers from the same
+//! [`memory`] pools.
+
+#![warn(missing_docs)]
 
 pub mod admin;
 pub mod auth;

@@ -1,4 +1,4 @@
-//! The TCP ports of a node: the accept loop, TLS, and the limits on connections that HTTP and etcd's API share.
+//! Serves a node's TCP ports: the accept loop, TLS, and the connection limits that HTTP and etcd's API share.
 
 mod connections;
 mod tls;
@@ -23,18 +23,19 @@ pub use connections::{Busy, Connection, CountedBody};
 pub use tls::Stream;
 pub use web_pages::{HostNames, single_header};
 
-/// The maximum number of connections, if the limit of open files allows them. Further connections evict idle
+/// The maximum number of connections, if the file descriptor limit allows that many. Further connections evict idle
 /// connections.
 const CONNECTIONS_MAX: usize = 4096;
 /// The time limit for the first byte of a connection and its TLS handshake.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// The time limit for a request's head, and for an idle connection. Clients usually close idle connections earlier. If
-/// the node closed first, it could race with a write that was just sent, whose outcome would be unknown.
+/// The time limit for a request's head, and for an idle connection. It is long, so that the client usually closes an
+/// idle connection first. If the node closed first, the close could race with a new write, whose outcome would then be
+/// unknown to the client.
 pub const IDLE_MAX: Duration = Duration::from_secs(120);
 /// A client that reads nothing of its response for this long is disconnected.
 pub const STALL_MAX: Duration = Duration::from_secs(30);
-/// The maximum size of a request's head: three percent-encoded keys of maximum length, and headers. A longer head gets
-/// 431, and a longer path 414.
+/// The maximum size of a request's head in bytes. Three percent-encoded keys of maximum length and the headers fit into
+/// it. A longer head gets status 431, and a longer path 414.
 pub const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long requests in progress may take once the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -43,14 +44,17 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
 /// A connection after its TLS handshake.
 pub struct Accepted {
+    /// The connection's byte stream, which is already decrypted if the client uses TLS.
     pub stream: Box<dyn Stream>,
+    /// The client's address and certificate.
     pub caller: Caller,
+    /// The connection's entry in the connection limits. Register each request with [`Connection::begin_request`].
     pub counted: Arc<Connection>,
-    /// Changes when the server stops.
+    /// A receiver that is notified when the server stops. The server waits up to five seconds for it to be dropped.
     pub stopped: watch::Receiver<()>,
 }
 
-/// Serves a connection until it ends.
+/// A function that serves an accepted connection until the connection closes.
 pub type Handler = Arc<dyn Fn(Accepted) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// The limits that all TCP ports of a node share.
@@ -63,14 +67,15 @@ struct Limits {
 
 /// The settings of a node's first port.
 pub struct ListenerConfig {
+    /// The address to bind. Port 0 selects a free port.
     pub address: SocketAddr,
-    /// How many files are left for connections. At most 4,096 are used.
+    /// The number of file descriptors available for connections. It is clamped to between 1 and 4,096.
     pub files_max: usize,
     /// The maximum number of connections from one IP address. `None` means half of all connections.
     pub per_address_max: Option<usize>,
 }
 
-/// A bound port. Connections wait in its queue until it is served.
+/// A bound TCP port. New connections wait in the kernel's backlog until [`Listener::serve`] is called.
 #[derive(Debug)]
 pub struct Listener {
     listener: TcpListener,
@@ -81,13 +86,13 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Binds a port on the current runtime. It serves no TLS until [`Listener::with_tls`].
+    /// Binds a port on the current runtime. The port serves only plain HTTP until [`Listener::with_tls`] is called.
     ///
     /// # Errors
-    /// If the address cannot be bound.
+    /// The operating system's error if the address cannot be bound.
     pub async fn bind(config: ListenerConfig) -> io::Result<Listener> {
         let connections_max = config.files_max.clamp(1, CONNECTIONS_MAX);
-        // One slot is for the connection that evicts another.
+        // Keep one slot free for a new connection, which then evicts an idle connection.
         let connections = Connections::new(connections_max - 1, config.per_address_max.unwrap_or(connections_max / 2));
         let limits = Limits { slots: Arc::new(Semaphore::new(connections_max)), connections };
         let listener = TcpListener::bind(config.address).await?;
@@ -100,7 +105,7 @@ impl Listener {
         })
     }
 
-    /// Serves TLS as well. If `is_required` is set, serves only TLS.
+    /// Enables TLS on the port. If `is_required` is set, plain HTTP is rejected.
     pub fn with_tls(self, certificates: Certificates, is_required: bool) -> Listener {
         warn_if_exposed(self.address, is_required);
         Listener { tls: TlsPolicy { certificates: Some(certificates), is_required, offers_http2: false }, ..self }
@@ -112,11 +117,11 @@ impl Listener {
         Listener { names: HostNames::new(names), ..self }
     }
 
-    /// Creates a listener on a further port, whose TLS offers HTTP/2. It shares certificates, names and limits with this
-    /// listener.
+    /// Creates a listener for another port, which also offers HTTP/2 during the TLS handshake. The new listener shares
+    /// this listener's certificates, host names and limits.
     ///
     /// # Errors
-    /// If the socket has no address.
+    /// The operating system's error if the socket's local address cannot be read.
     pub fn with_http2_port(&self, listener: TcpListener, requires_tls: bool) -> io::Result<Listener> {
         let address = listener.local_addr()?;
         warn_if_exposed(address, requires_tls);
@@ -124,7 +129,7 @@ impl Listener {
         Ok(Listener { listener, address, names: self.names.clone(), limits: self.limits.clone(), tls })
     }
 
-    /// Returns the host names that requests may name.
+    /// Returns the host names that the listener accepts in requests.
     pub fn names(&self) -> &HostNames {
         &self.names
     }
@@ -134,11 +139,12 @@ impl Listener {
         self.address
     }
 
-    /// Serves until `stop` completes. Then accepts no connections, waits up to five seconds for requests in progress,
-    /// and returns. The port stays bound and can be served again.
+    /// Serves connections until `stop` completes. Then stops accepting, waits up to five seconds for requests in
+    /// progress, and returns. The port stays bound and can be served again.
     pub async fn serve(&self, handler: Handler, stop: impl Future<Output = ()>) {
         let Limits { slots, connections } = &self.limits;
-        // A client that finds the listener's queue full waits for a second. If this fails, the queue stays shorter.
+        // Enlarge the backlog, because a client that finds it full retries only after a second. A failure just leaves
+        // the backlog shorter.
         let _ = rustix::net::listen(&self.listener, CONNECTIONS_MAX as i32);
         let stopping = watch::Sender::new(());
         let mut stop = pin!(stop);
@@ -154,7 +160,7 @@ impl Listener {
             }
         }
         stopping.send_replace(());
-        // Each connection has a receiver.
+        // Each connection holds a receiver, so `closed` completes when all connections are closed.
         if tokio::time::timeout(STOP_GRACE, stopping.closed()).await.is_err() {
             tracing::warn!("connections closed with requests in progress");
         }
@@ -167,7 +173,7 @@ fn warn_if_exposed(address: SocketAddr, requires_tls: bool) {
     }
 }
 
-/// Serves a connection, and returns its slot once its socket is closed.
+/// Serves a connection until it closes or is evicted, and then releases its slot.
 async fn until_evicted(serving: impl Future<Output = ()>, counted: Arc<Connection>, _slot: OwnedSemaphorePermit) {
     tokio::select! {
         () = serving => {}
@@ -175,8 +181,8 @@ async fn until_evicted(serving: impl Future<Output = ()>, counted: Arc<Connectio
     }
 }
 
-/// Accepts the next connection, and waits until the limit allows it. In the other order, a quiet port would keep the last
-/// slot from a busy one.
+/// Accepts the next connection, and then waits for a free slot. If it took the slot first, an idle port could hold the
+/// last slot while a busy port needs it.
 async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> (TcpStream, SocketAddr, OwnedSemaphorePermit) {
     loop {
         match listener.accept().await {

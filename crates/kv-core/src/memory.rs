@@ -1,13 +1,14 @@
-//! How a node divides `--memory-mb`. `docs/operations.md` has the same table.
+//! Divides `--memory-mb` into shares. `docs/operations.md` has the same table.
 //!
-//! The caches keep to their shares themselves. Each other use has a [`MemoryPool`], which all front ends share. The index of
-//! the keys is not part of the total, because it grows with the data and has its own limit.
+//! The caches enforce their own shares. The shares for requests, responses and watches each have a [`MemoryPool`],
+//! which all front ends use. The key index is not part of the total, because it grows with the data and has its own
+//! limit.
 
 mod pool;
 
 pub use pool::{MemoryPool, Reservation};
 
-/// A use of the node's memory.
+/// A part of the node's memory that is set aside for one purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
     /// The write buffers and the block cache of the store.
@@ -18,11 +19,12 @@ pub enum Share {
     RecentChanges,
     /// Large requests, from their arrival until their response.
     Requests,
-    /// Multi-version writes that wait for the log. They have their own share, because even the smallest must reserve memory.
+    /// Multi-version writes that wait for the log. They have their own share, because even small writes reserve memory
+    /// here.
     Writes,
     /// Lease renewals. They have their own share, so that leases do not expire behind a backlog of writes.
     Renewals,
-    /// The results of scans and transactions, which are reserved in advance at their largest possible size.
+    /// The results of scans and transactions over HTTP and QUIC, which are reserved in advance at their maximum size.
     Results,
     /// Large responses that wait for their clients.
     Responses,
@@ -32,8 +34,8 @@ pub enum Share {
     Other,
 }
 
-/// Each share with its name in the metrics, its MiB of the first GiB, and its MiB of each further GiB. Most further memory
-/// goes to the caches, because only they can use any amount.
+/// For each share: its name in the metrics, the MiB that it gets from the first GiB, and the MiB that it gets from each
+/// further GiB. The caches get most of the further memory, because only they benefit from any amount.
 const SHARES: [(Share, &str, usize, usize); 10] = [
     (Share::Store, "store", 32, 384),
     (Share::EntryCache, "entry_cache", 8, 64),
@@ -55,25 +57,25 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// The default of `--memory-mb`.
+    /// The default of `--memory-mb`, in MiB.
     pub const MB_DEFAULT: u64 = 1024;
-    /// The smallest `--memory-mb`.
+    /// The minimum of `--memory-mb`, in MiB.
     pub const MB_MIN: u64 = 256;
-    /// The default of `--index-memory-mb`.
+    /// The default of `--index-memory-mb`, in MiB.
     pub const INDEX_MB_DEFAULT: u64 = 4096;
 
-    /// Creates a budget from `--memory-mb` and `--index-memory-mb`. Each must be at most a tebibyte.
+    /// Creates a budget from `--memory-mb` and `--index-memory-mb`. Both values are in MiB, and must not exceed 1 TiB.
     pub fn from_mb(mb: u64, index_mb: u64) -> MemoryBudget {
         MemoryBudget { mb: mb as usize, index_mb }
     }
 
-    /// Returns the size of a share.
+    /// Returns the size of a share in bytes.
     pub fn bytes(self, share: Share) -> usize {
         let (_, _, first, further) = SHARES[share as usize];
         (first * self.mb.min(1024) + further * self.mb.saturating_sub(1024)) << 10
     }
 
-    /// Returns the size of the index beyond which no key can be created.
+    /// Returns the size of the key index, in bytes, beyond which new keys are rejected.
     pub fn index_bytes_max(self) -> u64 {
         self.index_mb << 20
     }
@@ -85,12 +87,15 @@ impl Default for MemoryBudget {
     }
 }
 
-/// The pools of a node. Each field has the size of the [`Share`] with its name.
+/// The memory pools of a node. Each pool's capacity is the [`Share`] of the same name.
 #[derive(Clone, Debug)]
 pub struct Memory {
     budget: MemoryBudget,
+    /// The pool for large requests.
     pub requests: MemoryPool,
+    /// The pool for the results of scans and transactions.
     pub results: MemoryPool,
+    /// The pool for large responses that wait for their clients.
     pub responses: MemoryPool,
     pub(crate) writes: MemoryPool,
     pub(crate) renewals: MemoryPool,
@@ -102,7 +107,7 @@ pub struct Memory {
 pub(crate) struct ShareUsage {
     pub(crate) name: &'static str,
     pub(crate) limit_bytes: usize,
-    /// `None` if the share has no pool.
+    /// The bytes that are currently reserved, or `None` if the share has no pool.
     pub(crate) reserved_bytes: Option<usize>,
 }
 

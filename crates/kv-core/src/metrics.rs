@@ -1,6 +1,7 @@
-//! The node's metrics for Prometheus, and its recent history. `docs/metrics.md` explains each metric.
+//! Collects the node's Prometheus metrics and its recent history. `docs/metrics.md` explains each metric.
 //!
-//! Counters begin at the start of the process. They are read one after another, so they may differ by a few requests.
+//! Counters start at zero when the process starts. They are not read atomically, so they may disagree by a few
+//! requests.
 
 mod events;
 mod families;
@@ -29,25 +30,29 @@ pub use history::Recent;
 pub use reading::{CountsSource, Metrics, Reading};
 pub use requests::{Interface, Operation, Outcome, Series, Timer};
 
-/// The statistics of the parts below the service.
+/// The statistics of the store, the transport and the replica, together with the node's space usage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// The statistics of the log and the tables.
     pub store: StoreCounts,
     /// The statistics of the connections to peers.
     pub transport: TransportCounts,
+    /// The connection status of each peer.
     pub peers: BTreeMap<NodeId, PeerStatus>,
+    /// The replica's counters, queue lengths and durations.
     pub replica: ReplicaCounts,
-    /// Log lines that were dropped because standard error was not read.
+    /// The number of log lines that were dropped because standard error was not read.
     pub dropped_log_lines: u64,
-    /// The service fills in this field and the following ones.
+    /// The size of the data and of the key index. The service sets this field; a [`CountsSource`] need not.
     pub usage: Usage,
+    /// The space limits and the latest disk measurement. The service sets this field.
     pub space: Space,
+    /// When the node's certificate or its CA expires, in seconds since the Unix epoch. The service sets this field.
     pub certificate_expires_unix_s: u64,
 }
 
 impl Counts {
-    /// Counters without labels: name without the `_total` suffix, help text, value.
+    /// Returns each counter that has no labels: its name without the `_total` suffix, its help text and its value.
     fn scalar_metrics(&self) -> [(&'static str, &'static str, u64); 14] {
         let Counts { store: StoreCounts { log, table_writes, .. }, transport, replica, dropped_log_lines, .. } = self;
         let wire = &transport.wire;
@@ -74,7 +79,7 @@ impl Counts {
     }
 }
 
-/// Values that may also shrink: name, help text, value.
+/// Returns each gauge that has no labels: its name, its help text and its value.
 fn gauges(counts: &Counts) -> [(&'static str, &'static str, u64); 10] {
     [
         ("process_resident_memory_bytes", "Resident memory of the process", process::resident_bytes().unwrap_or(0)),
@@ -106,7 +111,7 @@ fn gauges(counts: &Counts) -> [(&'static str, &'static str, u64); 10] {
     ]
 }
 
-/// Name, help text, and the value for a lane.
+/// A metric's name, its help text, and a function that reads its value for a lane.
 type LaneMetric = (&'static str, &'static str, fn(&LaneCounts) -> u64);
 
 /// Counters with one value per lane.

@@ -5,9 +5,9 @@
 //!                                 └─ no ─▶ a queue ─▶ a thread that may wait for the disk
 //! ```
 //!
-//! A read is linearizable if it follows a barrier. Permissions are checked after the barrier, so that a revocation which was
-//! acknowledged before the read applies to it. A read that has waited in a queue is checked again, so that it returns no value
-//! which was written after a revocation.
+//! A read is linearizable if it follows a barrier. Permissions are checked after the barrier, so that every revocation
+//! acknowledged before the read applies to it. A read that has waited in a queue is checked again, so that it never
+//! returns a value written after a revocation.
 
 mod queue;
 
@@ -29,24 +29,27 @@ use queue::ReadQueue;
 
 /// The maximum number of items in a page of a scan, or of the list of sessions.
 pub const PAGE_ITEMS_MAX: u64 = 1000;
-/// The maximum number of reads of single keys that go to a thread together. Each may return a megabyte.
+/// The maximum number of single-key reads that are sent to a thread as one batch. Each read may return 1 MiB.
 const KEY_BATCH_MAX: usize = 32;
 
 /// Serves the reads of all front ends.
 ///
 /// # Errors
-/// Besides the errors that a method names, a read fails with [`Error::Busy`] if too many reads wait, with
-/// [`Error::Stopping`] if the node stops, with its code if the node installs a snapshot, and with an internal error if the tables are damaged.
+/// In addition to the errors that it names, a method that reads the tables fails with [`Error::Busy`] if too many reads
+/// are queued, with the code `Stopping` if the node is stopping or installing a snapshot, and with the code `Internal`
+/// if the tables are damaged.
 pub struct Reader {
     backend: Arc<Backend>,
     auth: Arc<Auth>,
     keys: ReadQueue,
-    /// Pages, which have a small limit. They do not queue behind multi-version ranges, which may visit every key.
+    /// The queue for scans, whose pages are small. Multi-version ranges may visit every key, so they have a separate
+    /// queue.
     scans: ReadQueue,
     ranges: ReadQueue,
     barrier: Arc<SharedBarrier>,
     events: ReadQueue,
-    /// Short reads that only wait for the state machine. Lease renewals need them, so they do not queue behind ranges.
+    /// The queue for short reads that wait only for the state machine's lock. Lease renewals need these reads, so they
+    /// must not wait behind ranges.
     state: ReadQueue,
     live_event_reads: AtomicU64,
 }
@@ -56,15 +59,15 @@ pub struct Reader {
 pub enum Lookup {
     /// The item of the key, if the key exists.
     Found(Option<Item>),
-    /// The read has to wait. Pass it to [`Reader::finish_gets`].
+    /// The read would have to wait. Pass it to [`Reader::finish_gets`].
     Pending(PendingGet),
 }
 
-/// A permitted read of a key whose value is not in memory.
+/// An authorized read of a key whose value is not immediately available in memory.
 #[derive(Debug)]
 pub struct PendingGet {
     key: Data,
-    /// An upper bound for the size of the value.
+    /// An upper bound on the size of the value, in bytes.
     pub value_bytes: usize,
 }
 
@@ -76,19 +79,20 @@ impl Reader {
         Reader { backend, auth, barrier, keys, scans, ranges, events, state, live_event_reads: AtomicU64::new(0) }
     }
 
-    /// Waits until a read has the given consistency.
+    /// Waits until a following read has the given consistency. Returns immediately for a stale read.
     ///
     /// # Errors
-    /// If no quorum confirms the leader in time.
+    /// [`Error::Log`], [`Error::NoQuorum`] or [`Error::Unavailable`] if no quorum confirms the leader within `timeout`;
+    /// [`Error::Removed`] if this node is no longer a member.
     pub async fn barrier(&self, consistency: Consistency, timeout: Duration) -> Result<(), Error> {
         self.backend.barrier(consistency, timeout).await
     }
 
-    /// Like a linearizable [`Reader::barrier`], for callers without a timeout of their own. All of them share one barrier at
-    /// a time.
+    /// Works like a linearizable [`Reader::barrier`] with the node's request timeout. Concurrent callers share one
+    /// barrier, so a call may take up to twice that timeout.
     ///
     /// # Errors
-    /// As [`Reader::barrier`], within two request timeouts.
+    /// The errors of [`Reader::barrier`]; [`Error::Busy`] if 65,536 reads are already waiting.
     pub async fn shared_barrier(&self) -> Result<(), Error> {
         self.barrier.pass().await
     }
@@ -98,10 +102,11 @@ impl Reader {
         self.backend.kv.revision()
     }
 
-    /// Returns the item of a key.
+    /// Returns the item of a key, or `None` if the key does not exist. Call [`Reader::barrier`] first for a
+    /// linearizable read.
     ///
     /// # Errors
-    /// [`Error::Auth`].
+    /// [`Error::Auth`] if the principal may not read the key.
     pub async fn get(&self, principal: &Principal, key: Data) -> Result<Option<Item>, Error> {
         let permissions =
             self.auth.permissions_for(principal, &|permissions| permissions.check(Need::Get(&key))).await?;
@@ -111,10 +116,10 @@ impl Reader {
         }
     }
 
-    /// Like [`Reader::get`], but never waits.
+    /// Works like [`Reader::get`], but returns [`Lookup::Pending`] instead of waiting.
     ///
     /// # Errors
-    /// [`Error::Auth`].
+    /// [`Error::Auth`] if the permissions do not allow reading the key.
     pub fn try_get(&self, permissions: &Permissions, key: Data) -> Result<Lookup, Error> {
         permissions.check(Need::Get(&key))?;
         Ok(match self.backend.kv.get_recent(&key) {
@@ -123,7 +128,11 @@ impl Reader {
         })
     }
 
-    /// Reads these keys together, and returns a result for each.
+    /// Completes pending reads as one batch, and returns their results in the same order.
+    ///
+    /// # Errors
+    /// The whole call fails with [`Error::Busy`] or [`Error::Stopping`]. A single read fails with [`Error::Auth`] if
+    /// its permission was revoked while it waited.
     pub async fn finish_gets(
         &self,
         principal: &Principal,
@@ -139,25 +148,27 @@ impl Reader {
         Ok(found.into_iter().map(check).collect())
     }
 
-    /// Limits the bounds of a range to the longest key, plus the byte that makes the next key.
+    /// Checks the length of a range's bounds. A bound may be one byte longer than the longest key, because appending a
+    /// zero byte to a key gives the next key.
     ///
     /// # Errors
-    /// [`CommandError::TooLarge`].
+    /// [`CommandError::TooLarge`] if a bound is longer.
     pub fn check_range(&self, range: &KeyRange) -> Result<(), CommandError> {
         let longest = range.start.len().max(range.end.as_ref().map_or(0, |end| end.len()));
         Quantity::KeyBytes
             .check(longest, self.backend.settings.limits.key_bytes_max.min(KvLimits::APPLIED.key_bytes_max) + 1)
     }
 
-    /// Returns the maximum size of the items in a page of a scan.
+    /// Returns the maximum total size of the items in a page of a scan, in bytes.
     pub fn page_bytes_max(&self) -> usize {
         ScanLimits::default().bytes_max
     }
 
-    /// Returns the first items of a range: at least one if there is any, and at most `limit` and [`PAGE_ITEMS_MAX`].
+    /// Returns the first items of a range: at most `limit` and at most [`PAGE_ITEMS_MAX`], but at least one item unless
+    /// the range is empty.
     ///
     /// # Errors
-    /// [`Error::Command`], [`Error::Auth`].
+    /// [`Error::Command`] if a bound is too long; [`Error::Auth`] if the principal may not read the range.
     pub async fn scan(&self, principal: &Principal, range: KeyRange, limit: u64) -> Result<ScanPage, Error> {
         self.check_range(&range)?;
         self.auth.authorize(principal, Need::Range(&range)).await?;
@@ -167,19 +178,20 @@ impl Reader {
         page.map_err(|error| self.backend.machine_error(error))
     }
 
-    /// Returns a page of the open sessions that follow `after`. The caller checks that the client is an admin.
+    /// Returns up to `limit` open sessions that follow `after`. `limit` is clamped to between 1 and [`PAGE_ITEMS_MAX`].
+    /// The caller must check that the client is an admin.
     pub async fn sessions(&self, after: Option<SessionId>, limit: u64) -> Result<SessionPage, Error> {
         self.scans.run(move |kv| kv.open_sessions(after, page_items(limit))).await
     }
 }
 
-/// Multi-version reads. Locks and elections are built from several of them, so the caller checks the permissions before it
-/// sends a result.
+/// These multi-version reads check no permissions, because locks and elections combine several of them. The caller must
+/// check the permissions before it sends a result.
 impl Reader {
-    /// Executes an operation without writes, all of it on one state.
+    /// Executes a read-only operation on one consistent state. The operation must not contain a write.
     ///
     /// # Errors
-    /// [`Error::Mvcc`].
+    /// [`Error::Mvcc`] if the operation is invalid, its revision is unavailable, or its result is too large.
     pub async fn execute(&self, op: &Op) -> Result<Reply, Error> {
         if let Some(reply) = self.backend.kv.read_recent(op) {
             return Ok(reply);
@@ -193,13 +205,13 @@ impl Reader {
     /// Returns a page of events.
     ///
     /// # Errors
-    /// [`Error::Mvcc`] if the first revision is compacted, or a revision is too large.
+    /// [`Error::Mvcc`] if the first revision is compacted, or the events of one revision exceed the size limit.
     pub async fn events(&self, query: EventQuery) -> Result<EventPage, Error> {
         self.run(&self.events, move |kv| kv.events(&query)).await
     }
 
-    /// Like [`Reader::events`], but also returns compacted events while the node still has them. A node may apply changes
-    /// together with their compaction, which must not cancel a watch that has caught up.
+    /// Works like [`Reader::events`], but also returns compacted events while the node still has them. A node may apply
+    /// changes and their compaction together, and that must not cancel a watch that is up to date.
     pub(crate) async fn live_events(&self, query: EventQuery) -> Result<EventPage, Error> {
         self.live_event_reads.fetch_add(1, Ordering::Relaxed);
         match self.backend.kv.events_recent(&query) {
@@ -233,11 +245,13 @@ impl Reader {
         self.backend.kv.client_urls()
     }
 
-    /// Looks up a lease. After a change of leader, the remaining time is the full time to live.
+    /// Looks up a lease, with its keys if `with_keys` is set. Returns `None` if the lease does not exist. After a
+    /// leader change, the remaining time is the full time to live.
     pub async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error> {
         let engine = self.backend.log.status().engine;
         let (expiry, mut lease) = self.state(move |kv| (kv.lease_expiry(), kv.lease(id, with_keys))).await?;
-        // The new leader's first `Expire` is still to come. In Raft, a follower's ballot names its vote, not its leader.
+        // The new leader's first `Expire` command will restart all leases, but has not been applied yet. Compare the
+        // leader's id separately, because a Raft follower's ballot names its vote, not its leader.
         if let (Some(expiry), Some(lease)) = (expiry, &mut lease)
             && (expiry.leader.round < engine.ballot.round || engine.leader.is_some_and(|id| id != expiry.leader.node))
         {
@@ -251,7 +265,7 @@ impl Reader {
         self.state(|kv| kv.leases()).await
     }
 
-    /// Makes a short read that may wait for the state machine, but not for the disk.
+    /// Runs a short read that may wait for the state machine's lock, but not for the disk.
     pub(crate) async fn state<R: Send + 'static>(
         &self,
         read: impl FnOnce(&KvReader) -> R + Send + 'static,

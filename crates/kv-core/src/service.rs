@@ -19,21 +19,25 @@ use crate::tasks::{lease_expiry, membership_monitor, publish};
 use crate::watch::{RevisionSignal, Watches};
 use crate::write::{MvccWriter, Writer};
 
-/// What a service is made of.
+/// The dependencies from which a [`Service`] is built.
 pub struct Parts {
     /// The log whose state machine is a [`KvMachine`](kv_machine::KvMachine).
     pub log: Arc<dyn ReplicatedLog>,
-    /// The reader of that state machine.
+    /// The reader of the log's state machine.
     pub kv: KvReader,
-    /// The signal to which that state machine announces its revisions.
+    /// The signal through which the state machine announces its revisions.
     pub revisions: RevisionSignal,
+    /// The node's connections to the other nodes.
     pub peers: Arc<dyn Peers>,
-    /// `None` for a store in memory.
+    /// The store's disk, or `None` for a store in memory.
     pub disk: Option<Arc<dyn Disk>>,
-    /// `None` if the store has no snapshots that can be downloaded.
+    /// The store's snapshots, or `None` if they cannot be downloaded.
     pub backups: Option<Arc<dyn Backups>>,
+    /// The node's certificates. Login tokens are signed and verified with them.
     pub certificates: Certificates,
+    /// The source of the statistics for the metrics.
     pub counts: CountsSource,
+    /// The settings that stay fixed while the node runs.
     pub settings: Settings,
 }
 
@@ -70,8 +74,9 @@ impl Service {
         Service { backend, space, writer, auth, reader, watches, admin, status, metrics: Arc::new(metrics), memory }
     }
 
-    /// Does the node's own work until it is dropped: it monitors the space, expires leases, records the history, and keeps
-    /// `etcd_url` published. With `wants_vote`, a learner that has never voted requests its promotion.
+    /// Runs the node's background tasks until the future is dropped: it monitors disk space, expires leases, records
+    /// the metrics history, and keeps `etcd_url` published. With `wants_vote`, a learner that has never voted also
+    /// requests its promotion to voter.
     pub async fn run(&self, wants_vote: bool, etcd_url: Option<String>) {
         tokio::join!(
             self.space.run(),
@@ -87,7 +92,8 @@ impl Service {
         &self.writer
     }
 
-    /// Starts the batching of multi-version writes on the current runtime. It ends when the result is dropped.
+    /// Starts the tasks that batch multi-version writes on the current runtime. They stop when the returned writer is
+    /// dropped.
     pub fn start_mvcc_writer(&self) -> MvccWriter {
         MvccWriter::start(self.writer.clone(), &self.memory)
     }
@@ -132,8 +138,8 @@ impl Service {
         &self.backend.settings
     }
 
-    /// Returns the reason why the node must stop, which is `None` until there is one. The service sets it if the tables are
-    /// damaged.
+    /// Returns the channel that holds the reason why the node must stop, or `None` while the node is healthy. The
+    /// service sets a reason if the tables are damaged.
     pub fn failure(&self) -> &watch::Sender<Option<String>> {
         &self.backend.failure
     }

@@ -1,13 +1,14 @@
-//! Monitors the quota, the size of the index and the free disk space: warns early, and rejects growth while deletions fit.
+//! Monitors the quota, the size of the key index and the free disk space. It warns early, and rejects writes that add
+//! data while there is still space for deletions.
 //!
 //! ```text
 //!   80 % used ──▶ warning
-//!   a limit is reached ─▶ writes that would exceed it get `no_space`; all else goes on
+//!   a limit is reached ─▶ writes that would exceed it get `no_space`; other requests continue
 //!   disk nearly full ──▶ reclaim: trim the log, compact ──▶ puts are accepted again
 //! ```
 //!
-//! The node that receives a write decides, before it proposes it. So nodes with different quotas and disks apply the same
-//! entries, and writes in flight may exceed the quota.
+//! The node that receives a write checks the limits before it proposes the write. Nodes with different quotas and disks
+//! therefore apply the same entries, and writes in flight may exceed the quota.
 
 mod defragment;
 mod disk;
@@ -28,21 +29,22 @@ pub use disk::{Disk, DiskSpace};
 const WARNING_PERCENT: u64 = 80;
 /// A warning is repeated this often while its cause lasts.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
-/// The disk is measured again before writes at this rate could fill it, within the two limits below.
+/// The assumed maximum write rate. The disk is measured again before writes at this rate could fill it, at an interval
+/// between [`CHECK_INTERVAL_MIN`] and [`CHECK_INTERVAL_MAX`].
 const BYTES_PER_MS_MAX: u64 = 1 << 20;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// How much of its limits the state uses.
+/// The space that the replicated state uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// The bytes that count towards the quota.
     pub items_bytes: u64,
-    /// The approximate memory of the index of all keys.
+    /// The approximate memory use of the key index, in bytes.
     pub index_bytes: u64,
 }
 
-/// What a write that stores something may add to the state.
+/// What a put, an append or a lease grant may add to the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Growth {
     pub(crate) adds_bytes: bool,
@@ -53,15 +55,16 @@ impl Growth {
     pub(crate) const NEW_KEY: Growth = Growth { adds_bytes: true, adds_key: true };
 }
 
-/// What a node may use, and the latest measurement of its disk.
+/// A node's space limits, and the latest measurement of its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Space {
-    /// The maximum total size of all keys and values.
+    /// The maximum total size of all keys and values in bytes, or `None` for no quota.
     pub quota_bytes: Option<u64>,
-    /// The size of the index beyond which no key is created.
+    /// The size of the key index in bytes beyond which new keys are rejected, or `None` for no limit.
     pub index_bytes_max: Option<u64>,
-    /// The latest measurement. It is all zero for a store in memory.
+    /// The latest measurement of the disk. All its fields are zero for a store in memory.
     pub disk: DiskSpace,
+    /// Whether the disk has too little free space to accept puts.
     pub is_disk_full: bool,
 }
 
@@ -69,13 +72,13 @@ impl Space {
     /// Checks that a new key can be stored.
     ///
     /// # Errors
-    /// The limit that is reached.
+    /// [`NoSpace`] names the limit that is reached.
     pub fn check(&self, usage: Usage) -> Result<(), NoSpace> {
         self.check_growth(usage, Growth::NEW_KEY)
     }
 
-    /// Checks that a write can be stored. A full disk rejects even a smaller value, because the log and the history keep it
-    /// beside the old one.
+    /// Checks that a write can be stored. A full disk rejects even a value that is smaller than the old value, because
+    /// the log and the history keep both.
     pub(crate) fn check_growth(&self, usage: Usage, growth: Growth) -> Result<(), NoSpace> {
         if let Some(bytes) = self.quota_bytes.filter(|bytes| growth.adds_bytes && usage.items_bytes >= *bytes) {
             return Err(NoSpace::Quota { mb: bytes >> 20 });
@@ -86,15 +89,15 @@ impl Space {
         if self.is_disk_full { Err(NoSpace::Disk { mb: self.disk.available_bytes >> 20 }) } else { Ok(()) }
     }
 
-    /// Records a measurement. A full disk needs more than the minimum free space to accept writes again, or the next
-    /// write would fill it.
+    /// Records a measurement. A full disk accepts writes again only when it has somewhat more than the required free
+    /// space. Otherwise the next write would fill it again.
     fn record(&mut self, disk: DiskSpace) {
         let extra_bytes = if self.is_disk_full { disk.margin_bytes / 4 } else { 0 };
         self.is_disk_full = disk.available_bytes < disk.required_bytes + extra_bytes;
         self.disk = disk;
     }
 
-    /// Returns how much may be written until the disk counts as full.
+    /// Returns the number of bytes that can be written before the disk counts as full.
     fn free_bytes(&self) -> u64 {
         self.disk.available_bytes.saturating_sub(self.disk.required_bytes)
     }
@@ -135,7 +138,7 @@ impl SpaceMonitor {
         Usage { items_bytes: self.backend.kv.items_bytes(), index_bytes: self.backend.kv.index_bytes() as u64 }
     }
 
-    /// Measures, warns and reclaims until it is dropped.
+    /// Measures the disk, logs warnings and reclaims space until the future is dropped.
     pub(crate) async fn run(&self) {
         let reclaiming = async {
             if let Some(disk) = &self.disk {

@@ -14,7 +14,7 @@ use crate::feature::Feature;
 use crate::space::{SpaceMonitor, Usage};
 use readiness::Probes;
 
-/// The state of this node. Only [`Status::check_ready`] waits or asks another node.
+/// Reports the state of this node. Only [`Status::check_ready`] waits or contacts another node.
 pub struct Status {
     backend: Arc<Backend>,
     space: Arc<SpaceMonitor>,
@@ -42,12 +42,13 @@ impl Status {
         self.backend.leader()
     }
 
-    /// Returns the members in this status, and their progress. A node that knows that it was removed is not among them.
+    /// Returns the members in `engine` and their progress. If this node knows that it was removed, the list omits it.
     pub fn members(&self, engine: &EngineStatus) -> Vec<MemberReply> {
         self.backend.members(engine)
     }
 
-    /// See [`Peers::http_address_of`](crate::Peers::http_address_of).
+    /// Returns the HTTP address of this node or of a connected peer; see
+    /// [`Peers::http_address_of`](crate::Peers::http_address_of).
     pub fn http_address_of(&self, node: NodeId) -> Option<String> {
         self.backend.peers.http_address_of(node)
     }
@@ -62,7 +63,7 @@ impl Status {
         self.backend.uses(feature)
     }
 
-    /// Returns how much of its limits the state uses.
+    /// Returns the space that the replicated state uses.
     pub fn usage(&self) -> Usage {
         self.space.usage()
     }
@@ -70,12 +71,12 @@ impl Status {
     /// Checks that this node accepts new keys.
     ///
     /// # Errors
-    /// The limit that is reached.
+    /// [`NoSpace`] names the limit that is reached.
     pub fn check_space(&self) -> Result<(), NoSpace> {
         self.space.space().check(self.usage())
     }
 
-    /// Returns when the node's certificate or its authority expires, in seconds since 1970.
+    /// Returns when the node's certificate or its CA expires, in seconds since the Unix epoch.
     pub fn certificate_expires_unix_s(&self) -> u64 {
         self.certificates.expires_unix_s()
     }

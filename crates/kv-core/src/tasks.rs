@@ -1,4 +1,4 @@
-//! The work that a node does for its cluster without a request. Each task runs until it is dropped.
+//! The background tasks that a node runs for its cluster. Each task runs until its future is dropped.
 
 pub(crate) mod lease_expiry;
 pub(crate) mod membership_monitor;

@@ -1,4 +1,5 @@
-//! A service for tests. Its log applies commands at once to a state machine in memory, and fails as a test says.
+//! Provides a service for tests. Its log applies each command immediately to a state machine in memory, and fails when
+//! the test tells it to.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -30,47 +31,54 @@ use crate::metrics::Counts;
 use crate::service::{Parts, Service};
 use crate::watch::RevisionSignal;
 
-/// The outcome of a request to the log.
+/// An injected outcome for a request to the log.
 pub enum Outcome {
+    /// The request fails with this error, and is not applied.
     Error(RequestError),
-    /// The request is applied, but its outcome is reported as unknown.
+    /// A proposal is applied, but its outcome is reported as unknown. Other requests succeed.
     AppliedUnknown,
 }
 
-/// The log of node 1, and its peers.
+/// A fake replicated log for node 1, which also implements [`Peers`]. Tests control and inspect it through its fields.
 pub struct FakeLog {
+    /// The state machine to which entries are applied.
     pub machine: Mutex<KvMachine>,
+    /// The reader of the state machine.
     pub kv: KvReader,
     revisions: RevisionSignal,
-    /// The timestamp of the next entries.
+    /// The log time of the next entries, in milliseconds.
     pub log_time_ms: AtomicU64,
+    /// The status that the log reports.
     pub status: Mutex<ReplicaStatus>,
-    /// The outcomes of the next requests. Further ones succeed.
+    /// The outcomes of the next requests, in order. Requests succeed once this queue is empty.
     pub outcomes: Mutex<VecDeque<Outcome>>,
-    /// The error of all further writes and read barriers.
+    /// An error with which all writes and read barriers fail while it is set.
     pub lasting_failure: Mutex<Option<RequestError>>,
     /// The error of the next membership change or switch.
     pub change_failure: Mutex<Option<RequestError>>,
-    /// Replaces the reply to the next command.
+    /// A reply that replaces the state machine's reply to the next command.
     pub reply: Mutex<Option<Bytes>>,
+    /// The number of read barriers requested so far.
     pub barriers: AtomicUsize,
     /// How long a read barrier takes.
     pub barrier_delay: Mutex<Duration>,
+    /// The mode of each read barrier so far.
     pub modes: Mutex<Vec<ReadMode>>,
     /// The requested memberships, with their timeouts.
     pub changes: Mutex<Vec<(Arc<Membership>, Duration)>>,
-    /// The timeouts of writes and reads.
+    /// The timeout of each proposal and read barrier so far.
     pub timeouts: Mutex<Vec<Duration>>,
     /// The number of requests in each batch.
     pub batches: Mutex<Vec<usize>>,
-    /// The feature level of each connected peer, and the set of features that they require.
+    /// The feature level of each connected peer, and the [bits](Feature::bit) of the features that the cluster uses.
     pub levels: Mutex<(BTreeMap<NodeId, u8>, u8)>,
     /// The HTTP address of each connected peer.
     pub http_addresses: Mutex<BTreeMap<NodeId, String>>,
+    /// Whether the peers report that this node was removed.
     pub is_removed: AtomicBool,
     /// Committed entries that the node applies only before its next write or read barrier.
     pub unapplied: Mutex<Vec<Bytes>>,
-    /// While a test holds this lock, nothing is applied.
+    /// A lock that blocks proposals while a test holds it.
     pub gate: tokio::sync::Mutex<()>,
 }
 
@@ -133,12 +141,12 @@ impl Service {
 }
 
 impl FakeLog {
-    /// Creates the log of the only member.
+    /// Creates the log of a cluster whose only member is node 1.
     pub fn alone() -> Arc<FakeLog> {
         FakeLog::new(Membership::of_voters([founder()]))
     }
 
-    /// Creates the log of the leader of these members. It knows the HTTP address of node 2 only.
+    /// Creates the log of node 1 as the leader of these members. It knows the HTTP address of node 2 only.
     pub fn new(members: Membership) -> Arc<FakeLog> {
         let (members, revisions) = (Arc::new(members), RevisionSignal::default());
         let mut machine = KvMachine::open(Arc::new(MemoryTables::new())).unwrap();
@@ -168,12 +176,12 @@ impl FakeLog {
         })
     }
 
-    /// Starts a service over this log.
+    /// Creates a service over this log. No background task is started.
     pub fn service(self: &Arc<Self>) -> Arc<Service> {
         self.service_with(|_| {})
     }
 
-    /// Like [`FakeLog::service`], but lets the test change the parts first.
+    /// Works like [`FakeLog::service`], but lets the test change the parts first.
     pub fn service_with(self: &Arc<Self>, change: impl FnOnce(&mut Parts)) -> Arc<Service> {
         let mut parts = Parts {
             log: self.clone(),
@@ -257,7 +265,7 @@ impl Peers for FakeLog {
     }
 }
 
-/// A client of plain HTTP without credentials.
+/// Returns a local client that uses plain HTTP and has no credentials.
 pub fn anonymous() -> Arc<Principal> {
     Arc::new(Principal::new(Caller { address: [127, 0, 0, 1].into(), certificate: None, is_encrypted: false }, None))
 }

@@ -1,18 +1,18 @@
-//! Watches: the changes of a range, in order.
+//! Serves watches, which deliver the changes of a key range in order.
 //!
 //! ```text
 //!   state machine ─ new events, read once ─▶ feed ─ wakes the watches of their keys ─▶ Subscription ─▶ client
 //!        └───────── older events, for a watch that lags ─────────────────────────────────────┘
 //! ```
 //!
-//! - **Events are not queued for watches.** A watch is a position. It reads one page when it has unsent events and its client
-//!   has taken the earlier page. If it is too slow, its position is compacted.
-//! - **A watch without events costs nothing.** It waits in the feed's index of ranges.
-//! - **A partitioned node ends its watches** (`contact`). Otherwise the clients would wait there for changes that the node
-//!   does not get.
+//! - **Events are not queued per watch.** A watch is only a position. It reads the next page when it has unsent events
+//!   and its client has taken the previous page. If the client is too slow, the watch fails as compacted.
+//! - **An idle watch uses no CPU.** It is parked in the feed's range index until a key in its range changes.
+//! - **A partitioned node ends its watches.** Otherwise their clients would wait for changes that the node never
+//!   receives.
 //!
-//! A [`Subscription`] serves many watches in pages of whole revisions, as etcd's API needs them. A [`Watcher`] is one watch on
-//! its own subscription, whose pages may end within a revision.
+//! A [`Subscription`] serves many watches in pages of whole revisions, as etcd's API requires. A [`Watcher`] is a
+//! single watch with its own subscription, and its pages may end within a revision.
 
 mod contact;
 mod feed;
@@ -48,11 +48,11 @@ pub use source::RevisionSignal;
 pub use subscription::Subscription;
 pub use watcher::{WATCHERS_MAX, Watcher};
 
-/// How long a watch waits for memory before its client is sent to another node. It is longer than the front ends wait for a
-/// client that reads nothing (30 s), so that such clients are disconnected first.
+/// How long a watch waits for memory before its client is told to use another node. This is longer than the front ends
+/// wait for a client that reads nothing (up to 30 s), so that such clients are disconnected first.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// What the watches of a node share.
+/// Starts watches, and holds the state that all watches of a node share.
 pub struct Watches {
     source: Arc<Source>,
     auth: Arc<Auth>,
@@ -93,8 +93,8 @@ impl Watches {
         }
     }
 
-    /// Subscribes to the events after the current revision. The first subscription starts the feed on the current runtime,
-    /// which must not be the engine's thread.
+    /// Subscribes to the events after the current revision. The first subscription starts the feed on the current
+    /// runtime, which must not be the engine's thread.
     pub fn subscribe(&self) -> Subscription {
         let mut current = self.feed.lock();
         let feed =
@@ -109,33 +109,35 @@ impl Watches {
         self.feed.lock().strong_count() > 0
     }
 
-    /// Waits until the node has applied this revision. Cancel-safe.
+    /// Waits until the node has applied this revision. This method is cancel-safe.
     ///
     /// # Errors
-    /// [`Error::Stopping`]; [`Error::Partitioned`] if the node would wait in vain.
+    /// [`Error::Stopping`] if the node is stopping; [`Error::Partitioned`] if it has lost contact with the leader.
     pub async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
         self.source.wait_for_revision(revision).await
     }
 
-    /// Reserves memory for a page that exceeds [`PAGE_BYTES_MAX`], without waiting.
+    /// Reserves memory for a page that exceeds [`PAGE_BYTES_MAX`], without waiting. Returns `None` if the memory is not
+    /// free.
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         self.memory.try_reserve(self.charge(bytes)).ok()
     }
 
-    /// Like [`Watches::try_reserve`], but waits for slow clients to read or to be disconnected.
+    /// Works like [`Watches::try_reserve`], but waits until slow clients have read their pages or are disconnected.
     ///
     /// # Errors
-    /// [`Error::Busy`] after 40 s.
+    /// [`Error::Busy`] if the memory is not free after 40 s.
     pub async fn reserve(&self, bytes: usize) -> Result<Reservation, Error> {
         self.memory.reserve(self.charge(bytes), MEMORY_TIMEOUT).await
     }
 
-    /// No page counts as more than a quarter of the memory, so that a single slow client leaves memory for the others.
+    /// Returns the bytes to reserve for a page. The charge is capped at a quarter of the pool, so that one slow client
+    /// cannot block the others.
     fn charge(&self, bytes: usize) -> usize {
         bytes.min(self.memory.capacity_bytes() / 4)
     }
 
-    /// Adds a watch to the node's metrics.
+    /// Counts a watch in the node's metrics until the returned guard is dropped.
     pub fn count_watch(&self) -> CountedWatch {
         self.count.fetch_add(1, Ordering::Relaxed);
         CountedWatch(self.count.clone())
@@ -145,7 +147,7 @@ impl Watches {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Ends all watches with [`Error::Stopping`], also those that start later.
+    /// Ends all current and future watches with [`Error::Stopping`].
     pub fn stop(&self) {
         self.source.signal.stop();
     }

@@ -5,9 +5,9 @@
 //!   multi-version command ─▶ permissions ─▶ admission ─▶ batcher ─▶ a session of the node ─▶ the log
 //! ```
 //!
-//! An entry names the version of the users that has allowed it. If the users have changed before the entry is applied, the
-//! state machine skips it, and the permissions are checked again. So the users at the entry's place in the log decide, however
-//! far this node lags.
+//! An entry records the version of the users that authorized it. If the users change before the entry is applied, the
+//! state machine skips the entry, and the writer checks the permissions again. So the users at the entry's position in
+//! the log decide, no matter how far this node lags.
 
 mod admission;
 mod batcher;
@@ -59,17 +59,18 @@ impl Writer {
     /// Admits one request, and proposes it as an entry of its own.
     ///
     /// # Errors
-    /// As [`Writer::admit`] and [`Writer::submit`]; [`Error::Auth`] if the request is denied.
+    /// The errors of [`Writer::admit`] and [`Writer::submit`]; [`Error::Auth`] if the request is denied.
     pub async fn execute(&self, principal: &Principal, request: Request, timeout: Duration) -> Result<Reply, Error> {
         let admitted = self.admit(principal, request).await?;
         Ok(self.submit(principal, vec![admitted], timeout).await?.remove(0)?)
     }
 
-    /// Proposes the allowed requests as one entry, and returns a reply or a denial for each request. A [`Batcher`] says how
-    /// many requests fit.
+    /// Proposes the authorized requests as one entry, and returns a reply or a denial for each request, in order. Use a
+    /// [`Batcher`] to decide how many requests fit into an entry.
     ///
     /// # Errors
-    /// An error of the log, which holds for all requests.
+    /// The error of the log, or [`Error::Auth`] if the permissions cannot be determined. The error applies to all
+    /// requests. After [`Error::Unknown`], the requests may have been applied.
     pub async fn submit(
         &self,
         principal: &Principal,
@@ -111,7 +112,7 @@ impl Writer {
         Err(AuthError::Changing.into())
     }
 
-    /// Proposes a part of the batch. Returns `None` if the users have changed.
+    /// Proposes only the authorized requests of the batch. Returns `None` if the users have changed.
     async fn propose_allowed(
         &self,
         permissions: &Permissions,
@@ -129,7 +130,7 @@ impl Writer {
         Ok(Some(denials.into_iter().filter_map(|denial| denial.or_else(|| replies.next().map(Ok))).collect()))
     }
 
-    /// Proposes a batch that `users` allow. Returns `None` if the users have changed and nothing was applied.
+    /// Proposes a batch that `users` have authorized. Returns `None` if the users have changed and nothing was applied.
     async fn propose(&self, users: &AuthState, batch: &Batch, timeout: Duration) -> Result<Option<Vec<Reply>>, Error> {
         let Some(reply) = self.backend.propose(users.encode_batch(batch), timeout).await? else { return Ok(None) };
         let replies = Replies::decode(&reply).map_err(|error| Unknown::InvalidReply(error.to_string()))?.replies;
@@ -155,12 +156,13 @@ impl Writer {
         Err(AuthError::Changing.into())
     }
 
-    /// Proposes a multi-version command of the node itself. It must be harmless if it is executed twice.
+    /// Proposes a multi-version command of the node itself. The command must be safe to execute twice.
     pub(crate) async fn propose_own_mvcc(&self, command: kv_api::mvcc::Command) -> Result<kv_api::mvcc::Reply, Error> {
         node_session::outcome_in(self.propose_own(command.into(), self.backend.settings.request_timeout).await?)
     }
 
-    /// Logs that a client cannot open a session: its user may not see the response, and another client may be the cause.
+    /// Logs that a client cannot open a session. The operator may never see the response, and another client may have
+    /// used up the sessions.
     fn log_rejected_sessions(&self, client: IpAddr, outcomes: &[Outcome]) {
         use SessionLimit::{Sessions, SessionsOfClient};
         for outcome in outcomes {
@@ -179,14 +181,15 @@ impl Writer {
 fn denial_of(permissions: &Permissions, request: &Request) -> Option<Outcome> {
     let is_close = matches!(request.command, Command::CloseSession { .. });
     Some(match permissions.check(Need::Write(request)).err()? {
-        // This reply makes a client whose session is older than its user open a new session.
+        // This reply makes the client open a new session, which it needs if it opened its session before its user
+        // existed.
         AuthError::ForeignSession if !is_close => Ok(Reply::SessionExpired),
         denial => Err(denial),
     })
 }
 
-/// Gives each new session its address and owner, whatever the client has sent. Returns an audit line for each request that
-/// ends a session of another user, with its position.
+/// Sets the address and the owner of each new session, overriding what the client has sent. Returns an audit line for
+/// each request that closes another user's session, with the request's position in the batch.
 fn prepare_sessions(principal: &Principal, permissions: &Permissions, batch: &mut Batch) -> Vec<(usize, AuditLine)> {
     let mut audited = Vec::new();
     for (at, request) in batch.requests.iter_mut().enumerate() {

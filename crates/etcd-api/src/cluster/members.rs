@@ -1,7 +1,7 @@
 //! The members as etcd's API lists and changes them.
 //!
-//! A member is bound to its store, which MemberAdd cannot know. So it adds an unstarted learner, and the node brings its
-//! store when it joins.
+//! A member is bound to its store id, which MemberAdd does not carry. So MemberAdd adds an unstarted learner, and the
+//! node supplies its store id when it joins.
 
 use consensus_api::membership_change::new_voters;
 use consensus_api::{AppliedMembership, Member, Membership, NodeId};
@@ -30,8 +30,8 @@ pub(super) enum MemberChange {
     },
 }
 
-/// Returns the members that this node knows, in order of id. Clients recognize an unstarted member by its empty name. Peers
-/// speak QUIC with TLS, but tools accept only etcd's schemes.
+/// Returns the members that this node knows, in order of id. Clients recognize an unstarted member by its empty name.
+/// Peers use QUIC, but their URLs say `https`, because tools accept only etcd's schemes.
 pub(super) fn list(service: &Service) -> Vec<etcd_proto::Member> {
     let (membership, mut client_urls) = (service.status().replica().engine.membership, service.read().client_urls());
     let message = |(node, member): (&NodeId, &Member)| etcd_proto::Member {
@@ -79,8 +79,8 @@ fn describe(change: &MemberChange) -> String {
     }
 }
 
-/// Returns the membership after the change. It rejects what etcd has an error for; the service checks
-/// safety.
+/// Returns the membership after the change. This makes only the checks that have an etcd error message; the service
+/// checks that the change is safe.
 fn target(change: MemberChange, current: &Membership, applied: &AppliedMembership) -> Result<Membership, AdminError> {
     let member = |id| current.members.get(&NodeId(id)).ok_or(AdminError::MemberNotFound);
     let mut target = current.clone();

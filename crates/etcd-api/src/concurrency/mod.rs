@@ -1,11 +1,11 @@
-//! Locks and elections. Both are queues of keys, laid out as by etcd's package `client/v3/concurrency`, so clients of that
-//! package and of these services exclude each other.
+//! Locks and elections. Both are queues of keys with the same layout as in etcd's package `client/v3/concurrency`, so
+//! clients of that package and clients of these services exclude each other.
 //!
 //! ```text
-//!   name/<lease in hexadecimal>    one key for each waiter; the one with the lowest create revision holds the lock, or leads
+//!   name/<lease in hexadecimal>    one key per waiter; the lowest create revision holds the lock or is the leader
 //! ```
 //!
-//! The errors of these services have the code `Unknown`, as in etcd.
+//! Errors that are specific to locks and elections have the code `Unknown`, as in etcd.
 
 mod election;
 mod lock;

@@ -1,5 +1,5 @@
-//! Follows an election: each value of the leader until its key is deleted, then the leader of that moment. So, as in etcd,
-//! an observer that lags may skip leaders.
+//! Observes an election. An observer sends each value of the leader until the leader's key is deleted, and then looks
+//! up the current leader. So, as in etcd, an observer that lags may skip leaders.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ impl Observer {
         self.next_revision = page.next_revision;
         for event in page.events {
             let Change { revision, key, item } = event.change;
-            // The first key of an empty queue leads.
+            // If the queue was empty, the first key that is put becomes the leader.
             if self.leader.as_ref().is_none_or(|(leader, _)| *leader == key) {
                 let Some(item) = item else { return self.read_leader().await };
                 self.set_leader(revision, ScanItem { key, item });

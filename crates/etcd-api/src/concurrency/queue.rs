@@ -17,14 +17,14 @@ use crate::{Client, Error, Need, Store, lease};
 
 /// The maximum number of waiting calls in one service of a node.
 pub(super) const WAITERS_MAX: usize = 4096;
-/// After changes of other keys, a call pauses this long for each call that waits. So together they look at the store at
-/// most 10,000 times per second, however many writes there are.
+/// After a change of unrelated keys, each waiting call pauses this long times the number of waiting calls. Together,
+/// the calls then check the store at most 10,000 times per second, regardless of the write rate.
 const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(500);
-/// A call without a lease gets one with this time to live, as in etcd.
+/// A call without a lease is granted a new lease with this time to live, as in etcd.
 const TTL_S_DEFAULT: u64 = 60;
 
-/// What the calls of a service share.
+/// The state that the calls of the Lock service or of the Election service share.
 #[derive(Clone)]
 pub(super) struct Queues {
     pub(super) store: Arc<Store>,
@@ -48,14 +48,14 @@ impl Queues {
         self.slots.clone().try_acquire_owned().map_err(|_| Error::Busy)
     }
 
-    /// See [`PAUSE_PER_WAITER`].
+    /// Pauses between two checks of the store; see [`PAUSE_PER_WAITER`].
     pub(super) async fn pause(&self) {
         // The cast is exact: the value is at most a small constant.
         tokio::time::sleep(PAUSE_PER_WAITER * (WAITERS_MAX - self.slots.available_permits()) as u32).await;
     }
 
-    /// Puts the lease's key, and waits until it is first in the queue. An existing key keeps its place. If the call
-    /// fails or is dropped, the key is removed; see [`Waiter::removal`].
+    /// Puts the key for this lease, and waits until the key is first in the queue. An existing key keeps its position.
+    /// If the call fails or is dropped after the put has succeeded, the key is removed; see [`Waiter::removal`].
     pub(super) async fn acquire(
         &self,
         client: Arc<Client>,
@@ -92,13 +92,13 @@ impl Queues {
             };
             let Some(before) = only_item(replies.remove(0)) else { return Ok(revision) };
             self.wait_for_deletion([own, (&before.key, before.item.create_revision)], revision).await?;
-            // This node may lag, and the lease may have expired long ago.
+            // Catch up before the next check. This node may lag, and the caller's lease may have expired long ago.
             self.store.read_barrier().await?;
         }
     }
 
-    /// Waits until a key no longer has the create revision that it had at `revision`. It reads no events, so a compaction
-    /// does not affect it.
+    /// Waits until a key no longer has the create revision that it had at `revision`. It reads no events, so a
+    /// compaction does not affect it.
     async fn wait_for_deletion(&self, keys: [(&Data, u64); 2], mut revision: u64) -> Result<(), Error> {
         loop {
             self.store.wait_for_revision(revision + 1).await?;
@@ -123,7 +123,7 @@ struct Waiter {
     create_revision: u64,
     /// The revision of this call's put.
     mod_revision: u64,
-    /// `None` once the call has succeeded, and the key stays.
+    /// The call's slot. It is `None` once the call has succeeded, in which case the key is not removed.
     slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -146,9 +146,9 @@ impl Waiter {
         Ok(Waiter { client, queue, key, create_revision, mod_revision: revision, slot: Some(slot) })
     }
 
-    /// Returns an operation that deletes the key, unless another call with the same lease may have got the lock through
-    /// it. A client that retries at another node makes such calls. A later call has written the key again; an earlier
-    /// call matters if the key is first.
+    /// Returns an operation that deletes the key, unless another call with the same lease may hold the lock through
+    /// that key. A client that retries at another node makes such calls. The key is kept if a later call has written it
+    /// again, or if an earlier call created it and it is first in the queue.
     fn removal(&self) -> Op {
         let mut op = delete(self.key.clone());
         if self.create_revision != self.mod_revision {
@@ -174,9 +174,9 @@ impl Drop for Waiter {
     }
 }
 
-/// Retries a [`Waiter::removal`] until the cluster responds. A waiter fails when its node is partitioned, and so does
-/// the first attempt. The lease may outlast the partition, and the key would then hold the lock for a client that was
-/// told otherwise.
+/// Retries a [`Waiter::removal`] until the cluster responds. If a waiter fails because its node is partitioned, the
+/// first removal fails too. The lease may outlast the partition, and the key would then hold the lock for a client
+/// whose call has failed.
 async fn remove(client: &Client, removal: Op) -> Result<Reply, Error> {
     loop {
         match client.write(Command::Op(removal.clone())).await {

@@ -172,7 +172,7 @@ async fn a_waiter_whose_lease_ends_never_gets_the_lock() {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_fails_and_leaves_when_the_node_stops() {
     let node = Node::new();
-    // Each gets a lease of its own.
+    // Each call is granted its own lease.
     let [_holder, waiter] = [node.lock(0).await, node.lock(0).await];
     node.test.store.service.watch().stop();
     until_idle().await;

@@ -5,8 +5,8 @@ use tonic::{Code, Status};
 
 use super::Error;
 
-/// The error of an administrative call. Nothing changed, except after [`Error::Unknown`]. Clients recognize etcd's
-/// texts.
+/// The error of an administrative call. After [`Error::Unknown`] the call may have been applied, and after other errors
+/// a membership change may have completed some of its steps. Clients recognize etcd's errors by their exact text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AdminError {
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! The KV service. A request without writes is read at this node; any other goes through the log.
+//! The KV service. A request without writes is served from this node's state. Any other request goes through the log.
 
 mod requests;
 mod responses;
@@ -22,7 +22,7 @@ pub(crate) struct KvService {
     store: Arc<Store>,
 }
 
-/// Ranges at older revisions, with what they have read.
+/// Ranges that read older revisions, each with its result.
 type OldRanges = Vec<(Range, Outcome)>;
 
 impl KvService {
@@ -53,7 +53,7 @@ impl KvService {
         Ok(response)
     }
 
-    /// Checks an operation, and waits until this node may read for it.
+    /// Validates and authorizes an operation, and waits for a read barrier unless the operation is serializable.
     async fn prepare_read(&self, client: &Client, op: &Op, is_serializable: bool) -> Result<(), Error> {
         op.check(&KvLimits::APPLIED)?;
         client.authorize(Need::Op(op)).await?;
@@ -69,8 +69,8 @@ impl KvService {
         Ok(reply)
     }
 
-    /// Executes a transaction with writes. History never changes, so its ranges at older revisions can be read beforehand;
-    /// see [`Range::revision`].
+    /// Executes a transaction with writes. History never changes, so its ranges at older revisions can be read
+    /// beforehand; see [`Range::revision`].
     async fn write_txn(&self, client: &Client, mut txn: Op) -> Result<Reply, Error> {
         if old_ranges_in(&mut txn).is_empty() {
             return client.write(Command::Op(txn)).await;
@@ -82,8 +82,8 @@ impl KvService {
         Ok(reply)
     }
 
-    /// Reads the ranges at older revisions. A range that cannot be read gets a revision that fails the transaction in
-    /// the same way, but only if its branch is taken.
+    /// Reads the ranges at older revisions. If a range's revision is compacted or in the future, it is replaced by a
+    /// revision that the state machine rejects with the same error, but only if the range's branch is taken.
     async fn read_old_ranges(&self, txn: &mut Op) -> Result<OldRanges, Error> {
         let (mut old, mut bytes) = (OldRanges::new(), 0);
         let ranges = old_ranges_in(txn);

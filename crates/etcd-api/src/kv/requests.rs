@@ -1,4 +1,4 @@
-//! Requests of the KV service as operations of the store. prost limits how deep transactions nest.
+//! Converts requests of the KV service to operations of the store. prost limits the nesting depth of transactions.
 
 use std::ops::RangeInclusive;
 
@@ -32,7 +32,7 @@ pub(super) fn range(request: proto::RangeRequest) -> Result<Op, Error> {
     }))
 }
 
-/// Converts revision bounds to a range. Zero means no bound, and no key is below a negative bound.
+/// Converts revision bounds to a range. Zero means no bound, and a negative maximum matches no key.
 fn revisions(min: i64, max: i64) -> RangeInclusive<u64> {
     min.try_into().unwrap_or(0)..=if max == 0 { u64::MAX } else { max.try_into().unwrap_or(0) }
 }
@@ -76,7 +76,7 @@ pub(super) fn is_serializable(request: &proto::TxnRequest) -> bool {
 }
 
 fn op(op: proto::RequestOp) -> Result<Op, Error> {
-    // etcd has this error for an empty operation.
+    // etcd returns "key not found" for an empty operation.
     match op.request.ok_or(Rejection::KeyNotFound)? {
         Request::RequestRange(request) => range(request),
         Request::RequestPut(request) => put(request),
@@ -87,7 +87,7 @@ fn op(op: proto::RequestOp) -> Result<Op, Error> {
 
 fn compare(compare: proto::Compare) -> Result<Compare, Error> {
     use proto::compare::{Relation as Wanted, Target as Field};
-    // An operand of another target counts as zero or empty.
+    // If the operand does not match the target, it counts as zero or empty.
     let target = match (enum_value("target", compare.target)?, compare.operand) {
         (Field::Version, Some(Operand::Version(version))) => Target::Version(version),
         (Field::Version, _) => Target::Version(0),

@@ -1,4 +1,4 @@
-//! Replies of the store as responses of the KV service.
+//! Converts replies of the store to responses of the KV service.
 
 use etcd_proto::response_op::Response;
 use etcd_proto::{DeleteRangeResponse, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse};

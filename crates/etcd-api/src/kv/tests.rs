@@ -22,7 +22,7 @@ fn get_at(revision: i64) -> RequestOp {
     get(RangeRequest { revision, ..Default::default() })
 }
 
-/// The values that the transaction has read.
+/// Runs a transaction, and returns the values that it has read.
 async fn run(node: &TestNode, success: &[RequestOp], failure: &[RequestOp]) -> Result<Vec<bytes::Bytes>, Status> {
     let txn = TxnRequest { compare: Vec::new(), success: success.to_vec(), failure: failure.to_vec() };
     let responses = KvService::new(node.store.clone()).txn(node.request(txn)).await?.into_inner().responses;

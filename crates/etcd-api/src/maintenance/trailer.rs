@@ -1,5 +1,5 @@
-//! The end of a backup that was saved through etcd's API. `etcdctl snapshot save` accepts only whole blocks, followed by
-//! their SHA-256.
+//! The trailer of a backup that is saved through etcd's API. `etcdctl snapshot save` accepts only whole blocks,
+//! followed by their SHA-256.
 //!
 //! ```text
 //!   backup · zeros · "trailer\0" · length of the backup, u64 little endian · SHA-256
@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 const BLOCK_BYTES: u64 = 512;
 const MAGIC: [u8; 8] = *b"trailer\0";
-/// The magic bytes and the length.
+/// The size of the magic bytes and the length field.
 const FIELDS_BYTES: u64 = 16;
 const CHECKSUM_BYTES: u64 = 32;
 const CHUNK_BYTES: usize = 1 << 16;
@@ -24,7 +24,7 @@ pub(super) struct Trailer {
 }
 
 impl Trailer {
-    /// Takes the next bytes of the backup.
+    /// Adds the next bytes of the backup to the checksum.
     pub(super) fn update(&mut self, chunk: &[u8]) {
         self.hash.update(chunk);
         self.backup_bytes += chunk.len() as u64;
@@ -46,10 +46,12 @@ impl Trailer {
     }
 }
 
-/// Returns the length of the backup in a file of `file_bytes`, or `None` if it has no trailer. Rewinds the file.
+/// Verifies the trailer of a file that was saved through etcd's API, and returns the length of the backup before the
+/// trailer in bytes. Returns `None` if the file has no trailer. `file_bytes` is the size of the file. The file must be
+/// positioned at its start, and is again on success.
 ///
 /// # Errors
-/// If the file cannot be read, or does not match its trailer.
+/// The I/O error if the file cannot be read; [`io::ErrorKind::InvalidData`] if it does not match its checksum.
 pub fn bytes_before_trailer(file: &mut (impl Read + Seek), file_bytes: u64) -> io::Result<Option<u64>> {
     if file_bytes < BLOCK_BYTES || file_bytes % BLOCK_BYTES != CHECKSUM_BYTES {
         return Ok(None);

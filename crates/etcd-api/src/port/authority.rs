@@ -1,9 +1,10 @@
 //! Accepts the invalid `:authority` of etcd's Go client 3.4.
 //!
-//! For Status, HashKV and Defragment, that client opens a connection with the whole URL as the authority. h2 resets such a
-//! stream as malformed, and has no option against it. So `://` becomes `x--` before h2 reads it. Both have the
-//! same length as text and in HPACK's Huffman code, so frames and the dynamic table keep their sizes. Later requests refer
-//! to that table. gRPC calls do not depend on the authority. `findings/etcdctl-authority-h2.sh` shows the reset.
+//! For Status, HashKV and Defragment, that client opens a connection with the whole URL as the authority. h2 resets
+//! such a stream as malformed, and has no option to accept it. So this module replaces `://` with `x--` before h2 reads
+//! it. Both strings have the same length as text and in HPACK's Huffman code, so the frames and the dynamic table keep
+//! their sizes. Later requests refer to the repaired entry in that table. gRPC calls do not depend on the authority.
+//! `findings/etcdctl-authority-h2.sh` reproduces the reset.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// How much of a connection is inspected.
+/// The number of bytes at the start of a connection that are inspected.
 const START_BYTES_MAX: usize = 256;
 const HEADERS_FRAME: u8 = 1;
 const END_HEADERS_FLAG: u8 = 4;
@@ -21,7 +22,8 @@ const SCHEMES: [(u64, u32); 2] = [(0x013a_535d_c618, 41), (0x274a_6b45_c618, 46)
 /// The XOR of the codes of `://` and `x--`.
 const CHANGED_BITS: u64 = 0x5_c618 ^ 0x7_9596;
 
-/// A connection whose first authority is repaired, unless two reads split its first eight bytes.
+/// A connection whose first authority is repaired. The repair is skipped if the authority's first eight bytes are split
+/// across two reads.
 pub(super) struct AuthorityRepair<S> {
     stream: S,
     /// The first bytes that were read.
@@ -34,7 +36,7 @@ impl<S> AuthorityRepair<S> {
     }
 }
 
-/// Repairs `read`, which follows `start`, and appends to `start`.
+/// Repairs the authority in `read`, the bytes that follow `start`, and appends those bytes to `start`.
 fn repair(start: &mut Vec<u8>, read: &mut [u8]) {
     let before = start.len();
     start.extend(read.iter().take(START_BYTES_MAX - before));
@@ -48,7 +50,7 @@ fn repair(start: &mut Vec<u8>, read: &mut [u8]) {
     }
 }
 
-/// Where the authority of the first request begins, if its headers are encoded exactly as by grpc-go.
+/// Returns the offset of the first request's authority, if the headers are encoded exactly as grpc-go encodes them.
 fn authority_offset(start: &[u8]) -> Option<usize> {
     let mut frames = start.strip_prefix(PREFACE)?;
     loop {
@@ -58,7 +60,7 @@ fn authority_offset(start: &[u8]) -> Option<usize> {
             frames = payload.get(length..)?;
             continue;
         }
-        // POST, the scheme, and the path as a literal. A length of 0x80 and more marks the Huffman code.
+        // Expect POST, the scheme, and the path as a literal. The high bit of a length marks Huffman coding.
         let &[0x83, 0x86 | 0x87, 0x44 | 0x45, path_length @ 0x80..=0xfe, ..] = payload else { return None };
         let path_end = 4 + usize::from(path_length & 0x7f);
         let [0x41, 0x88..=0xfe, authority @ ..] = payload.get(path_end..)? else { return None };

@@ -1,8 +1,8 @@
-//! The threads of etcd's API. A connection stays on one of them, with all its calls.
+//! The threads of etcd's API. A connection and all its calls stay on one thread.
 //!
 //! Each thread runs its tasks in the order in which they became ready. So all calls of a batch produce their responses
-//! before their connection writes, and one system call sends them. tokio's multi-threaded scheduler runs the connection
-//! right after the first call that wakes it, and wakes another thread for the other calls.
+//! before their connection writes, and one system call sends them all. tokio's multi-threaded scheduler would run the
+//! connection right after the first call that wakes it, and would wake another thread for the other calls.
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,8 +15,9 @@ use tokio::task::JoinSet;
 
 /// The maximum number of threads. Each runtime uses four file descriptors.
 const THREADS_MAX: usize = 5;
-/// How many tasks run before the thread looks at sockets and timers, and resumes the tasks that have yielded. With tokio's
-/// default of 61, the feed of the watches reads on while most of them still wait, and each response has few events.
+/// The number of tasks that run before the thread polls sockets and timers and resumes tasks that have yielded. With
+/// tokio's default of 61, the watch feed reads new events while most watches still wait for their turn, so each
+/// response carries only a few events.
 const TASKS_PER_POLL_MAX: u32 = 4096;
 
 /// The threads of etcd's API. Dropping this value cancels all their tasks, without waiting for them.
@@ -38,15 +39,16 @@ impl EtcdThreads {
         Ok(EtcdThreads { threads, connections: AtomicUsize::new(0) })
     }
 
-    /// Returns the first runtime, which does the shared work: it polls all sockets, makes the TLS handshakes, and
-    /// proposes.
+    /// Returns the first runtime, which does the shared work: it polls all sockets, performs the TLS handshakes, and
+    /// proposes writes.
     pub(super) fn first(&self) -> &Handle {
         &self.threads[0].runtime
     }
 
-    /// Runs a connection on the next thread in turn, until it ends or the result is dropped.
+    /// Runs a connection on the next thread, round-robin, until the connection closes or the returned future is
+    /// dropped.
     pub(super) fn run(&self, connection: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        // On the first thread, a large response would delay all connections.
+        // Avoid the first thread, where a large response would delay all connections.
         let threads = if self.threads.len() > 1 { &self.threads[1..] } else { &self.threads };
         let next = self.connections.fetch_add(1, Ordering::Relaxed) % threads.len();
         let mut task = JoinSet::new();
@@ -65,7 +67,7 @@ impl Thread {
         let (stop, stopped) = oneshot::channel();
         let handle = runtime.handle().clone();
         thread::Builder::new().name("etcd".into()).spawn(move || {
-            // Nothing is sent: the sender is dropped.
+            // Nothing is ever sent on this channel. The thread stops when the sender is dropped.
             let _ = runtime.block_on(stopped);
             runtime.shutdown_background();
         })?;

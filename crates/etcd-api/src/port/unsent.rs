@@ -1,5 +1,5 @@
-//! Detects HTTP/2 clients that do not accept their responses. TCP does not notice them, because they go on reading
-//! other frames.
+//! Detects HTTP/2 clients that do not accept their responses. TCP's timeout does not catch such clients, because they
+//! keep reading other frames.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use kv_core::listener::STALL_MAX;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// Smaller parts of responses may wait forever: they take none of the memory that clients share.
+/// Response chunks up to this size have no deadline, because they reserve none of the memory that clients share.
 const LARGE_BYTES: usize = 16 << 10;
 /// The deadline of a part is [`STALL_MAX`] plus the time that it takes to send at this rate.
 const BYTES_PER_SECOND_MIN: usize = 256 << 10;

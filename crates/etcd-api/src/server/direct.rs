@@ -1,6 +1,7 @@
-//! Put and Range without tonic's generated server, which treats each message as a stream with its own buffers.
+//! The fast path for Put and Range. It bypasses tonic's generated server, which treats each message as a stream with
+//! its own buffers.
 //!
-//! Only a body with exactly one valid message takes this path, so tonic produces all encoding errors.
+//! Only a body with exactly one valid message takes this path, so all decoding errors still come from tonic.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -42,7 +43,7 @@ pub(super) fn success(message: Bytes) -> Response<Body> {
     response
 }
 
-/// One message, and then the status OK.
+/// A response body with one message, followed by the status OK.
 struct Success {
     message: Option<Bytes>,
     has_ended: bool,

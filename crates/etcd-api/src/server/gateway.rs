@@ -35,7 +35,7 @@ impl Server {
             let outcome = self.transcode(method, Request::from_parts(head, body), sender).await;
             return outcome.unwrap_or_else(|status| failure(status, format));
         }
-        // An unread body would end the connection. Its content does not matter.
+        // Drain the body, because an unread body would close the connection. Its content does not matter.
         let _ = self.memory.read(body, 0, &sender).await;
         match (path, verb) {
             ("/version", "GET" | "HEAD") => version(),

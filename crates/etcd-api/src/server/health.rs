@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{Error, Store};
 
-/// All checks within this time share one read barrier, because they need no credentials.
+/// All checks within this time share one read barrier, because anyone can send a check without credentials.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 type Probe = Shared<BoxFuture<'static, Result<(), Error>>>;

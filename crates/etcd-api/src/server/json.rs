@@ -1,4 +1,4 @@
-//! The JSON form of messages and errors, as etcd's gateway has it.
+//! The JSON form of messages and errors, matching etcd's gateway.
 
 use std::fmt::Display;
 use std::sync::LazyLock;
@@ -47,8 +47,8 @@ pub(super) fn to_grpc(descriptor: &MessageDescriptor, mut request: Value) -> Res
     Ok(bytes.into())
 }
 
-/// Removes unknown fields. etcd ignores them, but rejects unknown names of enum values. prost-reflect has one option
-/// for both, with which a misspelt `NOT_EQUAL` would mean `EQUAL`. serde_json limits the depth.
+/// Removes unknown fields. etcd ignores unknown fields, but rejects unknown enum values. prost-reflect has a single
+/// option for both, which would make a misspelt `NOT_EQUAL` mean `EQUAL`. serde_json limits the recursion depth.
 fn remove_unknown_fields(descriptor: &MessageDescriptor, value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| remove_unknown_fields(descriptor, item)),

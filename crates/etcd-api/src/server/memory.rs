@@ -1,4 +1,5 @@
-//! Counts large requests and responses towards the node's memory. The limit on calls bounds the memory of small messages.
+//! Counts large requests and responses towards the node's memory pools. Small messages are bounded only by the limit on
+//! concurrent calls.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::{Client, Error, Need};
 
 /// A request, or a part of a response, needs no reservation up to this size.
 const FREE_BYTES: usize = 16 << 10;
-/// The time limit for a body with one message.
+/// The time limit for receiving a body that has a single message.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
@@ -26,8 +27,8 @@ impl Memory {
         Memory { requests: node.requests.clone(), responses: node.responses.clone() }
     }
 
-    /// Reads a request's whole body. Keep the reservation until the request has its response. Only users can reserve
-    /// memory, or an anonymous client could take all of it.
+    /// Reads a request's whole body. Keep the reservation until the request has its response. Only authenticated
+    /// clients can reserve memory, or an anonymous client could take all of it.
     pub(super) async fn read(
         &self,
         mut body: Body,
@@ -36,7 +37,8 @@ impl Memory {
     ) -> Result<(Bytes, Reservation), Error> {
         let reading = async {
             let outcome = self.collect(&mut body, bytes_max, sender).await;
-            // A client that cannot send the rest would report a broken connection instead of the error.
+            // Drain the body after an error. A client that cannot finish sending would report a broken connection
+            // instead of the error.
             while outcome.is_err() && matches!(body.frame().await, Some(Ok(_))) {}
             outcome
         };

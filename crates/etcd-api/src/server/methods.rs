@@ -7,7 +7,7 @@ use crate::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Read,
-    /// It may change something.
+    /// A unary call that may change the state.
     Write,
     ServerStream,
     Bidirectional,
@@ -26,7 +26,7 @@ pub(super) struct Method {
     pub(super) kind: Kind,
 }
 
-/// Service, method, JSON path and kind. The most frequent calls come first.
+/// The service, name, JSON path and kind of each supported method. The most frequent methods come first.
 const METHODS: &[(&str, &str, &str, Kind)] = &[
     ("etcdserverpb.KV", "Range", "kv/range", Read),
     ("etcdserverpb.KV", "Put", "kv/put", Write),
@@ -65,7 +65,7 @@ const METHODS: &[(&str, &str, &str, Kind)] = &[
     ("etcdserverpb.Maintenance", "MoveLeader", "maintenance/transfer-leadership", Write),
 ];
 
-/// etcd's other methods: name, JSON path, and the command of `kv-service` that replaces it.
+/// The unsupported methods of etcd, each with its name, its JSON path, and the `kv-service` command that replaces it.
 const UNSUPPORTED: &[(&str, &str, &str)] = &[
     ("AuthEnable", "auth/enable", "auth enable"),
     ("AuthDisable", "auth/disable", "auth disable"),
@@ -103,7 +103,7 @@ fn without_version(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
-/// Returns the name of the method that only etcd has at this JSON path.
+/// Returns the name of the unsupported etcd method at this JSON path.
 pub(super) fn unsupported_at(path: &str) -> Option<&'static str> {
     let wanted = without_version(path)?;
     UNSUPPORTED.iter().find(|(_, path, _)| *path == wanted).map(|(name, ..)| *name)

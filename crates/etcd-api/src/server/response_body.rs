@@ -18,11 +18,12 @@ use super::methods::Kind;
 use crate::{Error, Store};
 
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A stream that needs a leader ends after this many checks in a row without one, so it outlasts an election.
+/// A stream that requires a leader ends after this many consecutive checks without a leader, so that it survives an
+/// election.
 const LEADER_CHECKS: u32 = 3;
 
 pub(super) struct ResponseBody {
-    /// Each of its frames has whole messages.
+    /// The inner body. Each of its frames contains whole messages.
     pub(super) body: Body,
     pub(super) kind: Kind,
     pub(super) memory: Memory,
@@ -59,7 +60,7 @@ impl http_body::Body for ResponseBody {
     }
 }
 
-/// Completes when the server stops, or when the store, if one is given, has lost its leader.
+/// Completes when the server stops. If `store` is given, also completes when that node has lost its leader.
 pub(super) fn end_of_stream(
     mut is_stopping: watch::Receiver<bool>,
     store: Option<Arc<Store>>,

@@ -49,13 +49,13 @@ fn small_memory() -> Memory {
     Memory { requests: pool.clone(), responses: pool }
 }
 
-/// A body that arrives byte by byte, and never ends.
+/// Returns a body that arrives byte by byte, and never ends.
 fn open_body(text: &'static str) -> Body {
     let frames = text.as_bytes().chunks(1).map(|byte| Ok::<_, Status>(Frame::data(Bytes::from(byte))));
     Body::new(StreamBody::new(stream::iter(frames).chain(stream::pending())))
 }
 
-/// The next chunk, which must be one line.
+/// Reads the next chunk, which must be exactly one line.
 async fn line(body: &mut Body) -> Value {
     let chunk = body.frame().await.unwrap().unwrap().into_data().unwrap();
     assert_eq!(chunk.iter().position(|byte| *byte == b'\n'), Some(chunk.len() - 1));

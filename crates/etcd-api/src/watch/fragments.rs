@@ -5,13 +5,13 @@ use prost::Message;
 
 use crate::REQUEST_BYTES_MAX;
 
-/// Leaves space for the other fields of a response.
+/// The maximum size of a fragment's events. It leaves space for the other fields of a response.
 const FRAGMENT_BYTES_MAX: usize = REQUEST_BYTES_MAX - 128;
 /// The maximum size of the tag and the length of an event.
 const EVENT_PREFIX_BYTES: usize = 5;
 
-/// Splits a response into parts that have at most the size of a request, or a single event. Send them without other
-/// responses in between: Go's client joins the fragments of only one watch at a time.
+/// Splits a response into fragments that are no larger than a request, unless they hold a single event. Send the
+/// fragments without other responses in between, because Go's client reassembles only one watch at a time.
 pub(super) fn fragments(mut response: WatchResponse) -> Vec<WatchResponse> {
     let (mut parts, mut bytes) = (Vec::new(), 0);
     for event in std::mem::take(&mut response.events) {

@@ -6,7 +6,8 @@ use tokio::sync::Semaphore;
 
 pub(super) const NODE_WATCHES_MAX: usize = 65_536;
 pub(super) const STREAM_WATCHES_MAX: usize = 32_768;
-/// A stream counts from its first watch on, so that clients without permissions cannot use up the limit.
+/// The maximum number of streams per node. A stream counts only from its first watch on, so that clients without
+/// permissions cannot use up the limit.
 pub(super) const STREAMS_MAX: usize = 4096;
 
 pub(super) struct Limits {

@@ -1,7 +1,8 @@
 //! The Watch service: many watches on one stream, each a cursor in the feed of [`kv_core::watch`].
 //!
-//! - **A header never has a revision whose events are still to come**, because clients resume after it.
-//! - **A compaction only affects watches that start before it.** Others read on while the node has their events.
+//! - **A header's revision never runs ahead of the events sent so far**, because clients resume after that revision.
+//! - **A compaction only cancels new watches that start before it.** Existing watches continue as long as the node
+//!   still has their events.
 
 mod fragments;
 mod limits;

@@ -1,4 +1,4 @@
-//! One stream: its requests, and the turns of its watches.
+//! Serves one watch stream: handles its requests, and lets its watches take turns to send events.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use super::{Requests, Responses};
 use crate::convert::{header, signed};
 use crate::{Client, Error, Need, Store};
 
-/// How often a quiet watch with `progress_notify` sends its revision.
+/// The interval at which an idle watch with `progress_notify` sends its revision.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// An unauthenticated client gets its rejections, as in etcd, but keeps its stream only this long.
+/// As in etcd, an unauthenticated client gets a rejection for each watch. Its stream is closed after this time.
 pub(super) const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The id in a response that belongs to no single watch.
 const NO_WATCH: i64 = -1;
-/// After this many turns the stream looks for requests again.
+/// After this many turns, the stream checks for new requests again.
 const BATCH_TURNS_MAX: usize = 128;
 
 type Page = kv_core::watch::Page<etcd_proto::Event>;
@@ -46,7 +46,7 @@ pub(super) struct WatchStream {
     client: Arc<Client>,
     limits: Arc<Limits>,
     feed: Subscription,
-    /// The client has asked for etcd's error if the node has no leader.
+    /// Whether the client has asked for etcd's "no leader" error if the node has no leader.
     requires_leader: bool,
     watchers: HashMap<i64, Watcher>,
     next_id: i64,
@@ -82,8 +82,8 @@ impl WatchStream {
 
     /// Serves the requests until the responses are dropped or end with an error.
     ///
-    /// It needs its own task: the connection of a slow client stops polling at any point, also while the store holds a
-    /// lock for it.
+    /// The stream needs its own task, because the connection of a slow client can stop polling at any point, even while
+    /// the stream holds a lock or a permit that other watches need.
     pub(super) fn spawn(mut self, requests: Requests) -> Responses {
         let (sender, mut receiver) = mpsc::channel(1);
         let task = tokio::spawn(async move {
@@ -106,7 +106,7 @@ impl WatchStream {
     }
 
     async fn run(&mut self, requests: Requests, sender: &mpsc::Sender<Batch>) -> Result<(), Status> {
-        // The watches outlive the requests.
+        // Keep serving the watches after the client has closed its side of the stream.
         let mut requests = requests.chain(stream::pending());
         let mut timer = tokio::time::interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -165,7 +165,8 @@ impl WatchStream {
         let slot = self.reserve_watch()?;
         let id = self.choose_id(request.watch_id)?;
         self.store.initialize().await?;
-        // Catch up also if the client comes from a node further ahead: an older header would make it resume too early.
+        // Also catch up if the client comes from a node that is further ahead. A header with an older revision would
+        // make the client resume too early.
         if request.start_revision == 0 || request.start_revision > signed(self.store.revision() + 1) {
             self.store.read_barrier().await?;
         }
@@ -223,7 +224,7 @@ impl WatchStream {
         Ok(WatchResponse { canceled: true, cancel_reason, ..self.response(NO_WATCH, self.store.revision()) })
     }
 
-    /// Ends a watch with this response. An unknown id gets none, as in etcd.
+    /// Cancels a watch, and sends this response. As in etcd, an unknown watch id gets no response.
     fn cancel(&mut self, response: WatchResponse) {
         if let Some(watcher) = self.watchers.remove(&response.watch_id) {
             self.feed.remove(response.watch_id, &watcher.cursor.keys);
@@ -341,8 +342,8 @@ fn denial_reason(error: &Error) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code())
 }
 
-/// Chooses the error that ends the stream. Clients resume after `Unavailable`, and log in again if they must. Go's
-/// client gives up if the text is etcd's "no leader".
+/// Chooses the error that ends the stream. After `Unavailable`, clients resume their watches, and log in again if
+/// necessary. Go's client gives up if the message is etcd's "no leader".
 fn final_error(error: Error, requires_leader: bool) -> Error {
     match error {
         Error::NoLeader if requires_leader => error,

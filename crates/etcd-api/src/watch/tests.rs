@@ -1,4 +1,4 @@
-//! The clock is paused, so a timeout means that all tasks are idle.
+//! Tests the Watch service. The clock is paused, so a timeout means that all tasks are idle.
 #![allow(clippy::unwrap_used)]
 
 mod random;
@@ -92,7 +92,7 @@ impl Stream {
         responses
     }
 
-    /// The id, the revision and the number of events of each response.
+    /// Returns the watch id, the revision and the number of events of each response.
     async fn summary(&mut self) -> Vec<(i64, i64, usize)> {
         self.drain()
             .await

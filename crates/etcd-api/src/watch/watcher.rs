@@ -17,7 +17,7 @@ pub(super) struct Watcher {
     pub(super) cursor: Cursor,
     pub(super) allows_fragments: bool,
     pub(super) wants_progress: bool,
-    /// The watch has sent no events since the progress timer's last tick.
+    /// Whether the watch has sent no events since the progress timer's last tick.
     pub(super) is_quiet: bool,
     pub(super) is_progress_due: bool,
     skips_puts: bool,

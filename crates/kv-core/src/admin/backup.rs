@@ -16,40 +16,50 @@ use crate::error::{BoxError, Error};
 
 /// The maximum number of concurrent snapshot downloads. Each download prevents the deletion of a snapshot.
 const DOWNLOADS_MAX: usize = 2;
-/// How many chunks may wait for the connection. A chunk has up to a megabyte.
+/// The maximum number of chunks that are queued for the connection. A chunk is at most 1 MiB.
 const CHUNKS_MAX: usize = 4;
-/// If a client reads nothing for this long, the download ends, and the node may delete the snapshot.
+/// If a client reads nothing for this long, its download is aborted, so that the node can delete the snapshot.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
-/// Snapshots that can be downloaded.
+/// Gives access to the snapshots of a store, for downloads.
 pub trait Backups: Send + Sync {
     /// Returns the available snapshots, newest first.
+    ///
+    /// # Errors
+    /// The store's error if it cannot list its snapshots.
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, BoxError>;
 
-    /// Writes a snapshot to `out` as one file.
+    /// Writes a snapshot to `out` as one file. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The store's error if the snapshot is missing or unreadable, or the error of `out`.
     fn export(&self, id: SnapshotId, out: &mut dyn Write) -> Result<(), BoxError>;
 }
 
 impl Admin {
-    /// Checks that the store has snapshots that can be downloaded. The other calls for snapshots fail like this one.
+    /// Checks that the store's snapshots can be downloaded. The other snapshot methods fail with the same error if they
+    /// cannot.
     ///
     /// # Errors
-    /// The code is [`ErrorCode::Unsupported`].
+    /// The code is [`ErrorCode::Unsupported`] for a store in memory.
     pub fn check_backups(&self) -> Result<(), Error> {
         self.backups().map(drop)
     }
 
-    /// Takes a snapshot of what this node has applied.
+    /// Takes a snapshot of the state that this node has applied, and returns its manifest.
+    ///
+    /// # Errors
+    /// The code is [`ErrorCode::Internal`] if the store cannot write the snapshot.
     pub async fn take_snapshot(&self) -> Result<Arc<SnapshotManifest>, Error> {
         // A snapshot changes nothing, so report its failure like a failed read.
         let index = self.backend.log.snapshot().await.map_err(Error::of_read)?;
         self.find(|snapshot| snapshot.position.index >= index)
     }
 
-    /// Returns the snapshot with this id, or with `None` the newest one.
+    /// Returns the manifest of the snapshot with this id, or of the newest snapshot if `id` is `None`.
     ///
     /// # Errors
-    /// The code is [`ErrorCode::NotFound`] if the node does not have it.
+    /// The code is [`ErrorCode::NotFound`] if the node does not have the snapshot.
     pub fn snapshot(&self, id: Option<SnapshotId>) -> Result<Arc<SnapshotManifest>, Error> {
         self.find(|snapshot| id.is_none_or(|id| snapshot.id == id))
     }
@@ -74,7 +84,7 @@ impl Admin {
     }
 }
 
-/// Limits the downloads of a node.
+/// Limits the number of concurrent downloads on a node.
 pub(super) struct Downloads(Arc<Semaphore>);
 
 impl Default for Downloads {
@@ -110,8 +120,8 @@ impl Downloads {
     }
 }
 
-/// Returns the next chunk of the file. An empty chunk marks the end. If the channel closes without one, the sending
-/// thread has failed, which must be an error and not the end.
+/// Returns the next chunk of the file. An empty chunk marks the end of the file. If the channel closes before that
+/// marker, the sending thread has failed, and the stream must end with an error.
 async fn next_chunk(mut body: Receiver) -> Option<(io::Result<Bytes>, Option<Receiver>)> {
     match body.recv().await {
         Some(Ok(chunk)) if chunk.is_empty() => None,

@@ -1,4 +1,4 @@
-//! The membership that a `POST /v1/members` asks for.
+//! Computes the membership that a `POST /v1/members` request asks for.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ impl Admin {
     /// Adds a member, promotes a learner, or changes a member's address or priority.
     ///
     /// # Errors
-    /// As [`Admin::change_members`]. The code is [`ErrorCode::BadInput`] if the node does not fit the cluster, and
-    /// [`ErrorCode::IdInUse`] if its id belongs to another store.
+    /// The errors of [`Admin::change_members`]. The code is [`ErrorCode::BadInput`] if the request is invalid or the
+    /// node's settings differ from the cluster's, and [`ErrorCode::IdInUse`] if the node id belongs to another store.
     pub async fn put_member(
         &self,
         principal: &Principal,
@@ -31,13 +31,13 @@ impl Admin {
     }
 }
 
-/// Rejects a new node that expects another engine, write quorum or agreed option than the cluster has.
+/// Rejects a new node whose engine, write quorum or agreed engine options differ from the cluster's.
 fn check_settings(settings: &Settings, request: &MemberRequest) -> Result<(), Error> {
     let (engine, write_quorum) = (settings.identity.first_engine, settings.initial.write_quorum);
     if let Some(other) = request.engine.as_deref().filter(|other| *other != engine.as_str()) {
         return Err(Error::bad_input(format!(
-            "this cluster was founded with {engine}, but the node has {}; start the node with --engine {engine} and an empty \
-             data directory",
+            "this cluster was bootstrapped with {engine}, but the node has {}; start the node with --engine {engine} \
+             and an empty data directory",
             other.escape_debug()
         )));
     }
@@ -98,8 +98,8 @@ impl MemberChange {
         };
         joined.insert(node);
         left.remove(&node);
-        // If the member to replace is missing, either this request was applied before, or there never was such a
-        // member.
+        // The member to replace is missing. That is acceptable only for a retry of a request that was already applied,
+        // in which case nothing else changes.
         if let Some(replaced) = self.replaces
             && !drop_member(&mut target, replaced)
             && !target.same_members(current)
@@ -109,7 +109,8 @@ impl MemberChange {
         Ok(target)
     }
 
-    /// Returns the member with its address and store. A node that has had a store must keep that store.
+    /// Returns the member's new address, store and priority. A node id that is bound to a store cannot change its
+    /// store.
     fn member(&self, current: &Membership, applied: &AppliedMembership) -> Result<Member, Error> {
         let node = self.node;
         let known = current.members.get(&node);

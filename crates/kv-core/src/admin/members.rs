@@ -1,4 +1,4 @@
-//! Changes the membership for an admin, on every interface.
+//! Changes the membership on behalf of an admin, for all front ends.
 //!
 //! A change first waits until the current membership is stable, and completes when the new membership is in force at
 //! this node.
@@ -15,18 +15,19 @@ use super::Admin;
 use crate::auth::{Need, Principal};
 use crate::error::Error;
 
-/// The store of an unstarted member: a learner that was added before its node has joined. No store has this id, so no
-/// node can connect as that member.
+/// The store id of an unstarted member, which is a learner that was added before its node joined. No real store has
+/// this id, so no node can connect as that member.
 pub const NO_STORE: StoreId = StoreId(0);
-/// How often the node's status is checked. It is usually a moment behind the applied entries.
+/// The interval at which the node's status is polled. The status usually lags slightly behind the applied entries.
 const STATUS_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Admin {
-    /// Changes the membership to the result of `wanted`, which receives the current membership and the nodes that have ever
-    /// voted.
+    /// Changes the membership to the result of `wanted`, which receives the current membership and the record of all
+    /// nodes that have ever voted. Does nothing if the result has the same members.
     ///
     /// # Errors
-    /// The error of `wanted`; [`Error::Log`] if the change is unsafe or the membership is not at `expect_version`.
+    /// The error of `wanted`; [`Error::Auth`] if the principal is not an admin; [`Error::Log`] if the change is unsafe,
+    /// the membership is not at `expect_version`, or another change is still in progress at the deadline.
     pub async fn change_members<E: From<Error>>(
         &self,
         principal: &Principal,
@@ -51,7 +52,7 @@ impl Admin {
     /// Removes a member.
     ///
     /// # Errors
-    /// As [`Admin::change_members`]. The code is [`ErrorCode::NotFound`] if the node is not a member.
+    /// The errors of [`Admin::change_members`]. The code is [`ErrorCode::NotFound`] if the node is not a member.
     pub async fn remove_member(&self, principal: &Principal, node: NodeId, deadline: Instant) -> Result<(), Error> {
         self.change_members(principal, None, deadline, |current, _| {
             let mut target = current.clone();
@@ -60,8 +61,8 @@ impl Admin {
         .await
     }
 
-    /// Waits until no membership change is in progress, and returns the membership. An uncommitted membership could still
-    /// be overwritten by a new leader.
+    /// Waits until no membership change is in progress, and returns the membership. An uncommitted membership could
+    /// still be overwritten by a new leader.
     async fn stable_membership(&self, deadline: Instant) -> Result<(Arc<Membership>, AppliedMembership), Error> {
         let (backend, settings) = (&self.backend, &self.backend.settings);
         // Without the barrier, a node that lags would base the change on an old membership.
@@ -83,7 +84,7 @@ impl Admin {
         }
     }
 
-    /// Waits until the node's status includes `index`.
+    /// Waits until the node's status shows `index` as applied, or until the deadline.
     async fn wait_until_applied(&self, index: LogIndex, deadline: Instant) {
         while self.backend.log.status().applied_index < index && Instant::now() < deadline {
             tokio::time::sleep(STATUS_INTERVAL).await;
@@ -121,7 +122,7 @@ pub fn drop_member(membership: &mut Membership, node: NodeId) -> bool {
 /// Converts a number from a client to a node id.
 ///
 /// # Errors
-/// If the number is zero.
+/// The code is [`ErrorCode::BadInput`] if the number is zero.
 pub fn member_id(id: u64) -> Result<NodeId, Error> {
     if id == 0 { Err(Error::bad_input("invalid node id; use a whole number from 1 on")) } else { Ok(NodeId(id)) }
 }

@@ -5,8 +5,8 @@
 //!                             └ not with force                  └ not in a dry run
 //! ```
 //!
-//! The check protects availability, not safety: the new engine begins with an election, and a cluster that lacks a
-//! member tolerates fewer failures during it.
+//! The wait for all members protects availability, not safety: the new engine starts with an election, during which a
+//! cluster with a missing member tolerates fewer failures.
 
 use std::time::Duration;
 
@@ -19,17 +19,17 @@ use super::members::time_until;
 use crate::auth::{Need, Principal};
 use crate::error::Error;
 
-/// How often the members' progress is read.
+/// The interval at which the members' progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long the leader may take to report that progress.
+/// The time limit for the leader to report the members' progress.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Admin {
-    /// Switches the engine, unless it runs already.
+    /// Switches the cluster to the requested engine, unless that engine is already running.
     ///
     /// # Errors
-    /// The code is [`ErrorCode::BadInput`] for an unknown engine, [`ErrorCode::Unsupported`] if one of the two engines cannot
-    /// switch, and [`ErrorCode::MemberNotReady`] if a member is absent or lags.
+    /// The code is [`ErrorCode::BadInput`] for an unknown engine, [`ErrorCode::Unsupported`] if either engine does not
+    /// support a switch, and [`ErrorCode::MemberNotReady`] if a member is unreachable or lags.
     pub async fn switch_engine(
         &self,
         principal: &Principal,
@@ -40,7 +40,7 @@ impl Admin {
         let in_era = |era| backend.settings.engines.in_era(backend.settings.identity.first_engine, era);
         let (to, deadline) = (self.switch_target(&engine)?, Instant::now() + timeout);
 
-        // The entry also makes sure that this node knows the current era.
+        // This barrier appends an empty entry. Once that entry is applied, this node also knows the current era.
         let index =
             backend.log.read_barrier(ReadMode::Log, timeout).await.map_err(|error| backend.read_error(error))?;
         self.auth.authorize(principal, Need::CLUSTER_ADMIN).await?;
@@ -80,7 +80,7 @@ impl Admin {
         }
     }
 
-    /// Waits until every member has the log through `index`, at most until the deadline.
+    /// Waits until every member has the log up to `index`, or until the deadline. Returns each member's readiness.
     async fn readiness(&self, index: LogIndex, deadline: Instant) -> Vec<MemberReadiness> {
         let backend = &self.backend;
         let of_member = |member: &MemberReply| MemberReadiness {
@@ -99,12 +99,12 @@ impl Admin {
         }
     }
 
-    /// Asks the leader for the members and their progress, which only the leader knows. Returns `None` if this node leads,
-    /// or if the leader does not respond.
+    /// Asks the leader for the members and their progress, which only the leader knows. Returns `None` if this node
+    /// leads, or if the leader does not respond.
     async fn ask_leader(&self) -> Option<Vec<MemberReply>> {
         let leader = self.backend.leader().filter(|leader| *leader != self.backend.node())?;
         let reply = self.backend.peers.members_at(leader, LEADER_TIMEOUT).await?;
-        // A loopback address of another machine may lead to another cluster here.
+        // If the leader advertises a loopback address, the request may have reached another cluster on this machine.
         (reply.cluster_id == self.backend.settings.identity.cluster_id.to_string()).then_some(reply.members)
     }
 }

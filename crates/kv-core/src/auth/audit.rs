@@ -11,8 +11,8 @@ use super::principal::Principal;
 
 /// The maximum length of an action, in characters. Longer texts are truncated.
 const ACTION_CHARS_MAX: usize = 1500;
-/// The maximum number of lines per second for denied requests. Any host can send such requests, to displace other
-/// lines.
+/// The maximum number of lines per second for denied requests. Without a limit, any host could flood the log with them
+/// and displace other lines.
 const DENIALS_PER_SECOND_MAX: u32 = 20;
 
 static DENIALS: Mutex<DenialLimit> = Mutex::new(DenialLimit::UNUSED);
@@ -20,14 +20,14 @@ static DENIALS: Mutex<DenialLimit> = Mutex::new(DenialLimit::UNUSED);
 struct DenialLimit {
     second_began: Option<Instant>,
     logged: u32,
-    /// The lines that were left out since the last line.
+    /// The number of lines that were omitted since the last logged line.
     omitted: u64,
 }
 
 impl DenialLimit {
     const UNUSED: DenialLimit = DenialLimit { second_began: None, logged: 0, omitted: 0 };
 
-    /// Returns `None` to omit a line, otherwise how many were omitted before it.
+    /// Returns `None` if this line must be omitted. Otherwise returns the number of lines omitted before it.
     fn pass(&mut self, is_denial: bool, now: Instant) -> Option<u64> {
         if self.second_began.is_none_or(|began| now >= began + Duration::from_secs(1)) {
             (self.second_began, self.logged) = (Some(now), 0);
@@ -41,8 +41,8 @@ impl DenialLimit {
     }
 }
 
-/// A pending audit line. It is logged on drop, so a client cannot avoid it by disconnecting. The outcome is then
-/// unknown.
+/// A pending audit line. The line is logged on drop, so a client cannot avoid the audit by disconnecting. If no outcome
+/// was set by then, the outcome is logged as unknown.
 #[derive(Debug)]
 pub struct AuditLine {
     who: String,
@@ -57,14 +57,14 @@ impl AuditLine {
         AuditLine { who: principal.describe(state), from: principal.address(), action, outcome: None, is_let_in: false }
     }
 
-    /// Records that the principal has passed the check. Updates its name, because this node may have learned of its
-    /// user.
+    /// Records that the principal has passed the check. Also updates the logged name, because this node may have
+    /// learned about the user during the check.
     pub(crate) fn let_in(&mut self, principal: &Principal, state: &AuthState) {
         self.is_let_in = true;
         self.who = principal.describe(state);
     }
 
-    /// Appends to the action.
+    /// Appends a detail to the description of the action. The detail must not contain a secret.
     pub fn add_detail(&mut self, detail: &str) {
         self.action = format!("{}: {detail}", self.action);
     }

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use transport_quic::CertificateName;
 
-/// The other end of a connection. The HTTP server puts it in the extensions of each request.
+/// The client of a connection. The HTTP server puts this value in the extensions of each request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// The sender's address. It is never an IPv4 address that is mapped to IPv6.
+    /// The client's address. An IPv4-mapped IPv6 address is converted to IPv4.
     pub address: IpAddr,
-    /// The name in its certificate, if TLS has verified one and it belongs to this cluster.
+    /// The name in the client's certificate, if TLS has verified a certificate of this cluster.
     pub certificate: Option<CertificateName>,
     /// Whether the connection uses TLS. Plain HTTP is served only on loopback or with `--insecure`.
     pub is_encrypted: bool,

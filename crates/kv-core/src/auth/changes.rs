@@ -21,10 +21,11 @@ const GRANTS_MAX: usize = 32;
 const TOKENS_MAX: usize = 16;
 
 impl Auth {
-    /// Changes the users if the principal may.
+    /// Applies a change to the users, if the principal has the admin role for it. `timeout` does not include the time
+    /// for hashing a new password.
     ///
     /// # Errors
-    /// [`Error::Auth`] if it is denied or rejected, or an error of the log.
+    /// [`Error::Auth`] if the change is denied or invalid, or the error of the log.
     pub async fn change(
         &self,
         principal: &Principal,
@@ -38,7 +39,7 @@ impl Auth {
         let check = |permissions: &Permissions| permissions.check(need);
         check(&self.permissions_for(principal, &check).await?)?;
         let secrets = self.new_secrets(principal, request).await?;
-        // Start the timeout after hashing, which could use it all up on a busy machine.
+        // Start the timeout after hashing, which can take longer than the whole timeout on a busy machine.
         let deadline = Instant::now() + timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         for _ in 0..ATTEMPTS_MAX {
@@ -48,7 +49,8 @@ impl Auth {
             check(&permissions)?;
             let state = permissions.state;
             let change = change_for(request, &state, &secrets)?;
-            // Above all, disabling what was never enabled must not raise the feature level.
+            // Skip a change that has no effect. In particular, disabling authentication that was never enabled must not
+            // raise the cluster's feature level.
             if change == AuthChange::SetEnabled(state.is_enabled) {
                 return Ok(AuthChangeReply { version: state.version, token: None });
             }
@@ -65,7 +67,7 @@ impl Auth {
     }
 }
 
-/// What a request sets. Only hashes enter the log.
+/// The password hash or the token that a request creates. Only hashes are written to the log.
 #[derive(Default)]
 struct NewSecrets {
     password: Option<PasswordHash>,
@@ -86,8 +88,9 @@ impl Auth {
     }
 }
 
-/// Prevents a lockout. Only a proven admin may enable authentication, and an admin may give up its access only if some
-/// admin can still log in. The admin certificate does not count: it may not exist, and plain HTTP cannot present it.
+/// Prevents a lockout. Only an authenticated admin may enable authentication, and an admin may give up its own access
+/// only if another admin can still log in. The admin certificate does not count as such an admin: it may not exist, and
+/// a client cannot present it over plain HTTP.
 fn check_lock_out(principal: &Principal, state: &Arc<AuthState>, change: AuthChange) -> Result<(), AuthError> {
     let is_admin = |state: &Arc<AuthState>| {
         let permissions = Permissions::new(principal, state.clone(), Enforcement::Roles);
@@ -177,7 +180,7 @@ fn grants_of(roles: &[UserRole], prefix: &Data) -> Result<Vec<Grant>, AuthError>
     Ok(distinct.map(|role| Grant { role, prefix: prefix.clone() }).collect())
 }
 
-/// Accepts the name of every client certificate.
+/// Validates a user name or a token label. Every name that a client certificate can have is valid.
 fn check_name(what: &'static str, name: &str) -> Result<(), AuthError> {
     let has_valid_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     require(has_valid_bytes && (1..=56).contains(&name.len()), what, "1 to 56 of a-z, 0-9 and -")

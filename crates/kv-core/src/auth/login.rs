@@ -4,9 +4,9 @@
 //!   user . fingerprint of the stored password hash : signature . certificate of the signing node
 //! ```
 //!
-//! Every node can verify a token, and none stores it. Each new password has a new salt, and so another fingerprint. The salt
-//! is not in the token, so a token does not help to guess the password. The signature is needed because a backup has the
-//! stored hashes; it has no key of a node.
+//! Every node can verify a token, and no node stores tokens. A new password gets a new salt and therefore a new
+//! fingerprint, which invalidates earlier tokens. The token does not contain the salt, so it does not help to guess the
+//! password. The signature prevents forgery from a backup, which contains the password hashes but no node's key.
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use kv_api::{Credentials, Secret};
@@ -20,27 +20,31 @@ use crate::error::AuthError;
 /// The maximum number of certificates in a token, which bounds the work for a forged token.
 const CHAIN_MAX: usize = 4;
 
-/// Why a client gets no login token.
+/// The reason why a login failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LoginError {
+    /// Authentication is disabled, so the client needs no token.
     #[error("authentication is disabled; send requests without a token")]
     Disabled,
+    /// The credentials are wrong, or the node cannot check them now.
     #[error(transparent)]
     Auth(#[from] AuthError),
+    /// The node cannot sign with its private key.
     #[error("this node cannot sign a token ({0}); ask another node")]
     Signing(#[from] TransportError),
 }
 
 impl Auth {
-    /// Creates a principal from a user's token or a login token. It may verify a signature, so cache the result.
+    /// Creates a principal from a user's token or a login token. This may verify a signature, so cache the result.
     pub fn principal_with_token(&self, caller: Caller, token: &str) -> Principal {
         Principal::with_any_token(caller, token, &self.certificates.current().node)
     }
 
-    /// Exchanges a password for a login token. Without a quorum the stored users apply, but no rejection is final.
+    /// Exchanges a password for a login token. Without a quorum, the node checks the locally stored users, and reports
+    /// a mismatch as [`AuthError::Unconfirmed`].
     ///
     /// # Errors
-    /// [`LoginError`].
+    /// A [`LoginError`] if authentication is disabled, the password is not accepted, or signing fails.
     pub async fn log_in(&self, caller: Caller, user: &str, password: String) -> Result<Secret, LoginError> {
         let is_current = !self.is_in_use(&self.users()) || self.catch_up().await;
         let state = self.users();

@@ -4,8 +4,9 @@
 //!   request ─▶ queue of its address ─▶ cache ─ miss ─▶ queue of the node ─▶ PBKDF2 ─ right ─▶ cache
 //! ```
 //!
-//! A miss blocks its address for one hash, even if the client disconnects; otherwise the cache would test guesses at any
-//! rate. Each address has one place in the node's queue, so a client that guesses delays another address by one hash.
+//! A cache miss blocks the client's address for the duration of one hash, even if the client disconnects. Otherwise an
+//! attacker could test guesses against the cache at any rate. Each address has at most one hash in the node's queue, so
+//! a guessing client delays other addresses by at most one hash.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -30,9 +31,9 @@ use crate::error::AuthError;
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 /// Stands in for a missing user or password, so that the check takes as long as for a wrong password.
 const NO_PASSWORD: PasswordHash = PasswordHash { iterations: ITERATIONS, salt: [0; 16], hash: [0; 32] };
-/// Addresses share this many queues.
+/// The number of address queues. Addresses are hashed to queues, so several addresses may share a queue.
 const QUEUES: usize = 64;
-/// The longest wait in the queue of an address. The limits on connections bound its length.
+/// The maximum wait in an address queue. The connection limits bound the length of the queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Passwords {
@@ -78,7 +79,7 @@ impl Passwords {
             .is_some_and(|tag| hmac::verify(&self.key, password.0.as_bytes(), tag.as_ref()).is_ok())
     }
 
-    /// Hashes the password, and remembers it if it is right.
+    /// Hashes the password and compares it with the stored hash. Caches the password if it matches.
     async fn compare(
         &self,
         turn: OwnedMutexGuard<()>,
@@ -116,13 +117,13 @@ impl Passwords {
     }
 
     async fn wait_for_turn(&self, from: IpAddr) -> Result<OwnedMutexGuard<()>, AuthError> {
-        // The cast may truncate a hash.
+        // Truncation is harmless here, because the value is a hash.
         let queue = self.address_queues[self.queue_of.hash_one(from) as usize % QUEUES].clone();
         tokio::time::timeout(QUEUE_TIMEOUT, queue.lock_owned()).await.map_err(|_| AuthError::Busy)
     }
 
-    /// Runs `work` after the queued work of other addresses. It keeps the turn until it is done, even if the caller
-    /// gives up.
+    /// Runs `work` after the queued work of other addresses. The address queue stays locked until `work` is done, even
+    /// if the caller is cancelled.
     async fn run<R: Send + 'static>(
         &self,
         turn: OwnedMutexGuard<()>,

@@ -9,27 +9,30 @@ use kv_machine::{AuthState, Command, Expect, Grant, KeyRange, Operation, Request
 use super::principal::{Principal, Subject};
 use crate::error::AuthError;
 
-/// A denial quotes at most this much of a key.
+/// The maximum number of key bytes that a denial quotes.
 const QUOTED_BYTES_MAX: usize = 128;
 
-/// What a client wants to do.
+/// The action that a client needs permission for.
 #[derive(Clone, Copy, Debug)]
 pub enum Need<'a> {
-    /// Something that every user may do, and that shows no keys.
+    /// An action that every user may perform, because it reveals no keys.
     User,
+    /// A read of this key.
     Get(&'a [u8]),
-    /// A scan or a watch.
+    /// A scan or a watch of this range.
     Range(&'a KeyRange),
+    /// A write over HTTP or QUIC.
     Write(&'a Request),
-    /// Both branches of a transaction count.
+    /// A multi-version operation. Both branches of a transaction are checked.
     Op(&'a Op),
-    /// A write through etcd's API. The keys of its leases are checked separately.
+    /// A write through etcd's API. The keys attached to its leases are checked separately.
     Mvcc(&'a mvcc::Command),
     /// Administration of the keys with this prefix.
     Admin(&'a [u8]),
 }
 
 impl Need<'_> {
+    /// Administration of the whole cluster, which needs the admin role on the empty prefix.
     pub const CLUSTER_ADMIN: Need<'static> = Need::Admin(b"");
 }
 
@@ -38,7 +41,7 @@ pub(super) enum Enforcement {
     Off,
     /// Authentication is enabled, or may have been while this node was down.
     Roles,
-    /// The node is still receiving the users. Only built-in admins are certain.
+    /// The node is still receiving the users, so only built-in admins can be authorized.
     UsersUnknown,
 }
 
@@ -59,9 +62,14 @@ impl Permissions {
         Permissions { state, subject, is_trusted: principal.is_trusted(), enforcement }
     }
 
+    /// Checks that the principal has the permission for `need`. Never waits.
+    ///
+    /// # Errors
+    /// An [`AuthError`] that names the missing credentials or role, or [`AuthError::UsersUnknown`] if the node has not
+    /// received the users yet.
     pub fn check(&self, need: Need<'_>) -> Result<(), AuthError> {
         let enforcement = match need {
-            // An operator needs the status of a node that has not caught up.
+            // An operator must be able to read the status of a node that has not caught up.
             Need::User if self.state.is_enabled => Enforcement::Roles,
             Need::User => Enforcement::Off,
             _ => self.enforcement,
@@ -85,8 +93,8 @@ impl Permissions {
         }
     }
 
-    /// Returns the lower half of a new session's id. For a user, it begins with the user's id: each reader of an
-    /// ephemeral key sees its session, so knowing a session must not be enough to use it.
+    /// Returns the lower 64 bits of a new session's id. Their upper 32 bits are the owner's user id. Every reader of an
+    /// ephemeral key sees its session id, so knowing the id must not be enough to use the session.
     pub(crate) fn session_nonce(&self) -> u64 {
         self.owner_id().map_or_else(rand::random, |id| u64::from(id) << 32 | u64::from(rand::random::<u32>()))
     }
@@ -97,7 +105,7 @@ impl Permissions {
 
     fn owner_id(&self) -> Option<u32> {
         match &self.subject {
-            // The ids of users begin at 1.
+            // User ids start at 1, so 0 is free for built-in admins.
             Ok(Subject::BuiltInAdmin) if self.state.version > 0 => Some(0),
             Ok(Subject::User(user)) => Some(user.id),
             _ => None,
@@ -106,7 +114,7 @@ impl Permissions {
 }
 
 fn owner_of(session: SessionId) -> u32 {
-    // The cast drops the upper half of the id.
+    // The cast drops the upper 64 bits of the session id.
     (session.0 >> 32) as u32
 }
 
@@ -123,7 +131,7 @@ fn check_user(user: &User, need: Need<'_>) -> Result<(), AuthError> {
         Need::Mvcc(mvcc::Command::Lease(
             LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. } | LeaseCommand::Revoke { .. },
         )) => Ok(()),
-        // A compaction takes history away from all users. The other commands are those of nodes.
+        // A compaction removes history for all users. Only nodes send the remaining commands.
         Need::Mvcc(_) => check_key(user, Admin, b""),
         Need::Admin(prefix) => check_key(user, Admin, prefix),
         Need::Write(Request { session, command }) => {

@@ -1,4 +1,4 @@
-//! The credentials of a client, and the user that they prove it to be.
+//! A client's credentials, and the user that they authenticate.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,10 +13,11 @@ use super::login;
 use crate::auth::Caller;
 use crate::error::AuthError;
 
-/// The client certificate with this name is an admin. No user can have the name.
+/// A client certificate with this name has the admin role. No user can have this name.
 pub(super) const ADMIN: &str = "admin";
 
-/// A client and its credentials. They are checked anew for each decision, so a revocation reaches open connections.
+/// A client and its credentials. The credentials are checked again for each decision, so a revocation also applies to
+/// open connections.
 #[derive(Debug)]
 pub struct Principal {
     caller: Caller,
@@ -27,7 +28,7 @@ pub struct Principal {
     fingerprint: Option<Vec<u8>>,
 }
 
-/// A proven identity.
+/// An authenticated identity.
 #[derive(Clone, Debug)]
 pub(super) enum Subject {
     /// The client has a node's certificate or the [`ADMIN`] certificate.
@@ -36,23 +37,29 @@ pub(super) enum Subject {
 }
 
 impl Principal {
+    /// Creates a principal without verifying its credentials. If there are credentials, they take precedence over the
+    /// client's certificate.
     pub fn new(caller: Caller, credentials: Option<Credentials>) -> Principal {
         Principal { caller, credentials, matched: Mutex::default(), fingerprint: None }
     }
 
-    /// Creates a principal from a user's token or a login token. `tls` verifies the signature of a login token now.
+    /// Creates a principal from a user's token or a login token. The signature of a login token is verified here, with
+    /// `tls`.
     pub(super) fn with_any_token(caller: Caller, token: &str, tls: &NodeTls) -> Principal {
         Principal { fingerprint: login::verify(tls, token), ..Principal::new(caller, Some(Credentials::token(token))) }
     }
 
+    /// Returns what the connection has established about the client.
     pub fn caller(&self) -> &Caller {
         &self.caller
     }
 
+    /// Returns the client's IP address.
     pub fn address(&self) -> IpAddr {
         self.caller.address
     }
 
+    /// Returns the password or token that the client has sent, if any.
     pub fn credentials(&self) -> Option<&Credentials> {
         self.credentials.as_ref()
     }
@@ -65,8 +72,8 @@ impl Principal {
         self.credentials.is_none() && self.caller.certificate.is_none()
     }
 
-    /// Returns whether the client may do everything while authentication is disabled. A node speaks plain HTTP only on
-    /// loopback or with `--insecure`.
+    /// Returns whether the client may do everything while authentication is disabled. Plain HTTP is trusted, because a
+    /// node serves it only on loopback or with `--insecure`.
     pub(super) fn is_trusted(&self) -> bool {
         !self.caller.is_encrypted || self.caller.certificate.is_some()
     }
@@ -87,7 +94,7 @@ impl Principal {
         *self.matched.lock() = Some(stored);
     }
 
-    /// Returns the proven identity. A password counts only after it has matched the user's current hash.
+    /// Returns the authenticated identity. A password counts only after it has matched the user's current hash.
     pub(super) fn subject(&self, state: &AuthState) -> Result<Subject, AuthError> {
         let proven = match (&self.credentials, self.certificate()) {
             _ if self.is_built_in_admin() => return Ok(Subject::BuiltInAdmin),
@@ -111,8 +118,8 @@ impl Principal {
         proven.cloned().map(Subject::User).ok_or(AuthError::WrongCredentials)
     }
 
-    /// Describes the claimed identity for the audit log. An unknown user name is left out: it may be a mistyped
-    /// password.
+    /// Describes the claimed identity for the audit log. An unknown user name is omitted, because it may be a password
+    /// that was typed in the wrong field.
     pub fn describe(&self, state: &AuthState) -> String {
         let (kind, name) = match (&self.credentials, self.certificate()) {
             (Some(Credentials::Password { user, .. }), _) => ("password", user.as_str()),

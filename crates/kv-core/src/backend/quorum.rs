@@ -1,4 +1,5 @@
-//! The members as one node sees them, and why there is no leader: the node was removed, or too few voters run.
+//! Lists the members as this node sees them, and explains a missing leader: either this node was removed, or too few
+//! voters are running.
 
 use consensus_api::{EngineStatus, Member, NodeId, RequestError};
 use kv_api::protocol::{ErrorCode, MemberReply, missing_quorum, quorums_of};
@@ -17,7 +18,7 @@ impl Backend {
         self.explain(Error::of_write(error))
     }
 
-    /// Replaces the lack of a leader or a quorum with its cause, if this node sees it.
+    /// Replaces a generic "no leader" or "no quorum" error with its cause, if this node can tell the cause.
     fn explain(&self, error: Error) -> Error {
         if !matches!(error.code(), ErrorCode::NoLeader | ErrorCode::NoQuorum) {
             return error;
@@ -36,8 +37,8 @@ impl Backend {
         cause.map_or(Ok(()), |cause| Err(Error::NoQuorum(cause)))
     }
 
-    /// Returns the members and their progress, as this node knows them. A node that was removed is not among them, even if
-    /// it has not received that change.
+    /// Returns the members and their progress, as this node knows them. If a peer reports that this node was removed,
+    /// the list omits this node, even before it has received that change.
     pub(crate) fn members(&self, status: &EngineStatus) -> Vec<MemberReply> {
         let EngineStatus { membership, progress, commit_index, last_index, leader, .. } = status;
         let member = |(node, member): (&NodeId, &Member)| {

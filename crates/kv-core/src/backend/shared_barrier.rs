@@ -1,6 +1,7 @@
 //! Shares one read barrier among all waiting reads, so that the engine's thread gets one request instead of hundreds.
 //!
-//! A read never joins a barrier that has begun, because that barrier may miss a write which was acknowledged since.
+//! A read never joins a barrier that has already started, because that barrier could miss a write that was acknowledged
+//! after its start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,8 @@ impl SharedBarrier {
         Arc::new(SharedBarrier { backend, timeout, waiting: Mutex::default() })
     }
 
-    /// Waits until this node has applied every write that was acknowledged before the call. Returns within two timeouts.
+    /// Waits until this node has applied every write that was acknowledged before the call. Returns within two
+    /// timeouts.
     pub(crate) async fn pass(self: &Arc<Self>) -> Result<(), Error> {
         let (waiter, outcome) = oneshot::channel();
         if self.join(waiter)? {
@@ -38,7 +40,7 @@ impl SharedBarrier {
         outcome.await.unwrap_or_else(|_| Err(Error::stopping()))
     }
 
-    /// Adds a read. Returns whether the caller must start the task.
+    /// Queues a read for the next barrier. Returns whether the caller must start the task that runs barriers.
     fn join(&self, waiter: Waiter) -> Result<bool, Error> {
         let mut state = self.waiting.lock();
         let is_first = state.is_none();
@@ -78,7 +80,8 @@ impl Task {
 }
 
 impl Drop for Task {
-    /// The runtime of one front end may stop before the others. Their reads must then fail, and later ones start a new task.
+    /// Fails the waiting reads if the task is cancelled, so that the next read starts a new task. This happens when one
+    /// front end's runtime stops before the others.
     fn drop(&mut self) {
         if !self.has_ended {
             self.shared.waiting.lock().take();

@@ -8,7 +8,7 @@ use super::Certificates;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Logs the warning once a day. Never returns.
+/// Logs a warning once a day while a certificate is about to expire. Never returns.
 pub(super) async fn warn(certificates: &Certificates) {
     let mut checked = None;
     loop {

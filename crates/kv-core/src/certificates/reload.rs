@@ -1,7 +1,8 @@
 //! Reloads the certificates when their files change.
 //!
-//! The contents are polled. That works however the files are replaced: in place, by a rename, or by a symbolic link as in
-//! Kubernetes. Three files cannot change at once, so new contents count only if two polls agree and the files fit together.
+//! Polling the contents works however the files are replaced: in place, by a rename, or through a symbolic link as in
+//! Kubernetes. The three files cannot change atomically, so new contents are used only if two consecutive polls agree
+//! and the files match each other.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,13 +14,13 @@ use super::{Certificates, Loaded};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Runs until it is dropped.
+/// Polls the files in `directory` and loads new certificates. Runs until the future is dropped.
 pub(super) async fn watch(certificates: &Certificates, directory: PathBuf) {
     let (mut last_read, mut is_logged) = (None, false);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let path = directory.clone();
-        // An error means that the runtime stops.
+        // An error means that the runtime is shutting down.
         let Ok(read) = spawn_blocking(move || NodePem::read(&path)).await else { return };
         if read.as_ref().ok() != last_read.as_ref() {
             (last_read, is_logged) = (read.ok(), false);
@@ -54,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    /// A certificate of a new authority.
+    /// Returns a certificate that a newly generated CA has signed.
     fn signed(name: &str) -> NodeTls {
         Authority::generate("test", 9).unwrap().node_tls(Path::new(""), &name.parse().unwrap(), 90).unwrap()
     }

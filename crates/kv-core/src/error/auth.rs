@@ -5,53 +5,88 @@ use kv_api::protocol::ErrorCode;
 
 use crate::feature;
 
-/// Why a request is denied, or a change of the users rejected. Nothing changed.
+/// The reason why a request was denied or a change of the users was rejected. The request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
+    /// The request needs a user, but has neither credentials nor a client certificate.
     #[error("this request needs a user; add --user or --token (HTTP: Authorization), or use a client certificate")]
     Anonymous,
+    /// Authentication is disabled, and the client uses TLS without a client certificate.
     #[error("until 'kv-service auth enable', HTTPS needs a client certificate; add --tls-dir with one")]
     CertificateNeeded,
     /// The credentials are wrong. An unknown user gets the same error, so that names cannot be guessed.
     #[error("the user, password or token is wrong; correct it, or ask an admin for a new one")]
     WrongCredentials,
+    /// The client certificate is valid, but no user has its name.
     #[error("the certificate of '{name}' belongs to no user; ask an admin for 'kv-service user add {name}'")]
-    UnknownCertificate { name: String },
+    UnknownCertificate {
+        /// The client name in the certificate.
+        name: String,
+    },
+    /// The user lacks this role. The prefix holds at most the first 128 bytes of the key.
     #[error("permission denied: this needs the role {0}; ask an admin for 'kv-service user grant'")]
     MissingRole(Grant),
+    /// None of the user's read grants covers the whole range.
     #[error("permission denied: the range is not within one prefix that the user may read; name such a prefix")]
     RangeNotReadable,
+    /// None of the user's write grants covers the whole range, or the user may not write the keys of a lease.
     #[error("permission denied: the range is not within one prefix that the user may write; name such a prefix")]
     RangeNotWritable,
+    /// The session belongs to another user.
     #[error("permission denied: the session belongs to another user; ask an admin to end it")]
     ForeignSession,
+    /// This node has not received the users yet.
     #[error("this node does not know the users yet; retry, or ask another node")]
     UsersUnknown,
+    /// The locally stored users deny the request with the inner error, and no quorum confirms that they are current.
     #[error(
         "this node reaches no quorum to check the current users; retry, or ask another node (the stored users say: {0})"
     )]
     Unconfirmed(Box<AuthError>),
+    /// Too many passwords are waiting to be hashed.
     #[error("too many passwords wait to be checked; retry, or use a token")]
     Busy,
+    /// The users changed during each attempt to propose the request.
     #[error("the users kept changing during the request; retry")]
     Changing,
+    /// A field of the request is invalid.
     #[error("invalid {what}; use {rule}")]
-    Invalid { what: &'static str, rule: &'static str },
+    Invalid {
+        /// The name of the field.
+        what: &'static str,
+        /// A description of the valid values.
+        rule: &'static str,
+    },
+    /// The user, role or token does not exist. The string names it.
     #[error("there is no {0}; see 'kv-service user list'")]
     NotFound(String),
+    /// The user name is taken or reserved.
     #[error("the name '{name}' is in use; choose another one")]
-    NameInUse { name: String },
+    NameInUse {
+        /// The requested name.
+        name: String,
+    },
+    /// The change would exceed the limit on users, or on a user's roles or tokens.
     #[error("there would be more than {max} {what}; remove some first")]
-    TooMany { what: &'static str, max: usize },
+    TooMany {
+        /// The kind of item that is limited.
+        what: &'static str,
+        /// The maximum number of these items.
+        max: usize,
+    },
+    /// The caller is not an authenticated admin, so enabling authentication would lock it out.
     #[error(
         "this would lock you out; run it with the admin certificate, or with --user or --token of a user who has the role \
          admin on ''"
     )]
     LocksOutCaller,
+    /// The change would leave no admin who can log in.
     #[error("this would lock out the last admin; give another user the role admin on '' and a password or token first")]
     LocksOutAll,
+    /// The first change of the users needs every member to support users, and some member may not.
     #[error(transparent)]
     NotReady(feature::NotReady),
+    /// The read barrier before a change of the users failed. The string is the barrier's error.
     #[error("cannot read the current users: {0}")]
     Unavailable(String),
 }

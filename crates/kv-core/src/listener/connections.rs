@@ -3,10 +3,12 @@
 //! A new connection is always accepted. At a limit it evicts the longest-idle connection of the address with the most
 //! idle connections. A connection is idle until the head of a request is complete, which includes the TLS handshake.
 //!
-//! Only three quarters of the connections may have a request in progress; further requests get 429. So there is always
-//! a connection to evict. Health checks and metrics are served beyond that limit, whatever other clients hold.
+//! Only three quarters of the connections may have a request in progress, so there is always an idle connection to
+//! evict. Further requests get status 429. Health checks and metrics are exempt from this limit, so other clients
+//! cannot block them.
 //!
-//! An HTTP/2 connection has many requests at a time. Beyond its first few, they count towards one limit for all.
+//! An HTTP/2 connection can have many concurrent requests. Its requests beyond [`OWN_REQUESTS`] count towards a limit
+//! that all connections share.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -42,13 +44,13 @@ struct Table {
     idle: usize,
     busy: usize,
     shared_requests: usize,
-    /// Counts the times that a connection became idle.
+    /// A logical clock that advances whenever a connection becomes idle.
     clock: u64,
 }
 
 #[derive(Debug, Default)]
 struct Address {
-    /// How to evict each idle connection, by [`Connection::idle_since`].
+    /// The eviction signal of each idle connection, keyed by [`Connection::idle_since`].
     idle: BTreeMap<u64, Arc<Notify>>,
     busy: usize,
     shared_requests: usize,
@@ -65,7 +67,7 @@ pub struct Connection {
     requests: Mutex<usize>,
 }
 
-/// A request in progress, which protects its connection from eviction.
+/// A guard for a request in progress. While the guard exists, its connection cannot be evicted.
 pub struct Busy(Arc<Connection>);
 
 impl Connections {
@@ -119,7 +121,7 @@ impl Table {
         self.addresses.entry(connection.address).or_default().idle.insert(self.clock, connection.eviction.clone());
     }
 
-    /// Returns false if the connection was evicted.
+    /// Removes a connection from the idle set. Returns false if it was not there, because it is busy or was evicted.
     fn remove_idle(&mut self, connection: &Connection) -> bool {
         let since = connection.idle_since.load(Ordering::Relaxed);
         let was_idle = self.addresses.get_mut(&connection.address).is_some_and(|own| own.idle.remove(&since).is_some());
@@ -134,10 +136,11 @@ impl Connection {
         self.eviction.notified().await;
     }
 
-    /// Counts a request, until the result is dropped. A monitoring request always passes.
+    /// Counts a request as in progress until the returned guard is dropped. A monitoring request is never rejected: at
+    /// a limit, it is served without a guard.
     ///
     /// # Errors
-    /// [`Error::Busy`] names the limit that the request exceeds.
+    /// [`Error::Busy`] if the request exceeds a limit. The message names the limit.
     pub fn begin_request(self: &Arc<Self>, is_monitoring: bool) -> Result<Option<Busy>, Error> {
         if is_monitoring {
             self.touch();
@@ -231,7 +234,7 @@ impl Drop for Busy {
     }
 }
 
-/// The body of a response. Its request is in progress until the server drops it.
+/// A response body that keeps its request counted as in progress until the server drops the body.
 pub struct CountedBody<B> {
     body: B,
     _busy: Option<Busy>,

@@ -1,7 +1,7 @@
 //! TLS for the TCP ports. The first byte of a connection tells HTTPS from plain HTTP, so one port can serve both.
 //!
-//! The listening address decides whether plain HTTP is served, not the client's address: a relay on this machine makes every
-//! client look local.
+//! The listening address decides whether plain HTTP is served, not the client's address: a relay on this machine makes
+//! every client look local.
 
 use std::time::Duration;
 
@@ -16,8 +16,9 @@ use crate::certificates::Certificates;
 
 /// The first byte of a TLS connection (RFC 8446 §5.1). No HTTP request begins with it.
 const HANDSHAKE_RECORD: u8 = 22;
-/// How long a rejected client may go on sending, and how much.
+/// How long a rejected client may continue to send before its connection is closed.
 const LINGER: Duration = Duration::from_secs(1);
+/// The maximum number of bytes that are read from a rejected client.
 const LINGER_BYTES_MAX: u64 = 4 << 20;
 
 /// A connection, with or without TLS.
@@ -25,7 +26,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// Which protocols a port serves. The default is plain HTTP alone.
+/// The protocols that a port serves. The default is plain HTTP only.
 #[derive(Clone, Default)]
 pub(super) struct TlsPolicy {
     pub(super) certificates: Option<Certificates>,
@@ -40,8 +41,8 @@ impl std::fmt::Debug for TlsPolicy {
 }
 
 impl TlsPolicy {
-    /// Waits for the first byte, and for the handshake if it begins one. `None` if the connection is closed or rejected. The
-    /// caller sets a timeout.
+    /// Waits for the first byte, and performs the TLS handshake if that byte starts one. Returns `None` if the
+    /// connection is closed or rejected. The caller sets a timeout.
     pub(super) async fn accept(&self, stream: TcpStream) -> Option<(Box<dyn Stream>, Caller)> {
         let address = stream.peer_addr().ok()?.ip().to_canonical();
         let mut first = [0];
@@ -55,7 +56,7 @@ impl TlsPolicy {
             _ => return Some((Box::new(stream), Caller { address, certificate: None, is_encrypted: false })),
         };
         let acceptor = if self.offers_http2 { &loaded.http2_acceptor } else { &loaded.acceptor };
-        // Box the handshake, so that plain connections do not pay for its size.
+        // Box the handshake future, so that it does not enlarge the future of a plain connection.
         match Box::pin(acceptor.accept(stream).into_fallible()).await {
             Ok(stream) => {
                 let verified = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
@@ -79,8 +80,8 @@ fn https_required() -> String {
     format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
 }
 
-/// Sends `response` and reads on for a while. A close with unread data would reset the connection, and the client could miss
-/// the reason (RFC 9112 §9.6).
+/// Sends `response`, and then discards the client's input for a while. Closing with unread data would reset the
+/// connection, and the client could miss the response (RFC 9112 §9.6).
 async fn reject(mut stream: TcpStream, response: &str) {
     let closing = async {
         stream.write_all(response.as_bytes()).await?;

@@ -1,7 +1,7 @@
 //! Rejects requests that a foreign web page sends through a user's browser.
 //!
-//! Until authentication is enabled, every client that can connect may write. A browser on the same machine or network can
-//! connect, and sends what any page asks for. The browser sets these headers, and pages cannot change them:
+//! Until authentication is enabled, every client that can connect may write. A browser on the same machine or network
+//! can connect, and sends what any page asks for. The browser sets these headers, and pages cannot change them:
 //!
 //! | header | accepted |
 //! | --- | --- |
@@ -10,11 +10,13 @@
 //! | `Sec-Fetch-Site` | none, `same-origin` or `none` (typed by the user) |
 //! | `Content-Type` | any but `multipart/form-data`, which only forms send |
 //!
-//! `Host` matters because of DNS rebinding: the owner of `evil.example` serves a page, and then lets that name point to
-//! this node. To the browser the page and the node have the same origin. An IP address cannot be pointed elsewhere, also if
-//! the port is forwarded from another machine. Nor can a name without a dot, such as `localhost` or that of a container: it
-//! is not in the public DNS. Programs send no `Origin`. Other types of content cannot be rejected: `curl -d` sends that of a
-//! form.
+//! `Host` matters because of DNS rebinding: the owner of `evil.example` serves a page, and then points that name at
+//! this node. The browser then treats the page and the node as the same origin. An IP address cannot be rebound, even
+//! if the port is forwarded from another machine. Neither can a name without a dot, such as `localhost` or a
+//! container's name, because it is not in the public DNS.
+//!
+//! Requests without `Origin` are accepted, because programs do not send that header. The other content types of forms
+//! cannot be rejected, because `curl -d` sends one of them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ use crate::error::Error;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
-/// The names of this node's HTTP address.
+/// The host names under which clients may reach this node.
 #[derive(Clone, Debug, Default)]
 pub struct HostNames(Arc<[String]>);
 
@@ -39,10 +41,12 @@ impl HostNames {
         HostNames(names.iter().cloned().chain([machine]).collect())
     }
 
-    /// Checks that no foreign web page has caused the request. HTTP/2 has its host in the URI, so this adds it as a header.
+    /// Checks that the request does not come from a foreign web page. HTTP/2 carries the host in the URI, so this
+    /// method copies it to the `Host` header.
     ///
     /// # Errors
-    /// The code is [`ErrorCode::Forbidden`], or [`ErrorCode::BadInput`] for an invalid header.
+    /// The code is [`ErrorCode::Forbidden`] if a foreign page may have sent the request, and [`ErrorCode::BadInput`]
+    /// for an invalid header.
     pub fn check<B>(&self, request: &mut Request<B>) -> Result<(), Error> {
         if let Some(host) = request.uri().authority().and_then(|host| host.as_str().parse().ok()) {
             request.headers_mut().insert(HOST, host);
@@ -57,10 +61,10 @@ impl HostNames {
     }
 }
 
-/// Returns the trimmed text of a header that may occur once.
+/// Returns the trimmed value of a header that may occur at most once, or `None` if the header is missing.
 ///
 /// # Errors
-/// If the header occurs twice or is not plain text.
+/// The code is [`ErrorCode::BadInput`] if the header occurs twice or is not plain text.
 pub fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Error> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
@@ -75,7 +79,7 @@ pub fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'
 
 fn check(headers: &HeaderMap, names: &HostNames) -> Result<(), Error> {
     let forbidden = |message: String| Err(Error::refused(ErrorCode::Forbidden, message));
-    // Every browser sends a host.
+    // Every browser sends `Host`, so a request without it comes from a program.
     let host = single_header(headers, HOST.as_str())?.unwrap_or_default();
     let name = host.parse::<Authority>().map(|authority| authority.host().to_owned()).unwrap_or_default();
     if !host.is_empty() && !names.accept(&name) {

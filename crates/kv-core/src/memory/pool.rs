@@ -8,9 +8,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::Error;
 
-/// A number of bytes that can be reserved. Clones share it.
+/// A budget of bytes that tasks can reserve. Clones share the budget.
 ///
-/// A reservation that exceeds the capacity takes the whole pool, so that every valid request can be served at any setting.
+/// A reservation that exceeds the capacity takes the whole pool, so that every valid request can be served at any
+/// setting.
 #[derive(Clone, Debug)]
 pub struct MemoryPool {
     /// One permit per byte.
@@ -19,22 +20,22 @@ pub struct MemoryPool {
     exhausted: &'static str,
 }
 
-/// Bytes of a [`MemoryPool`], which return to the pool on drop. The default value reserves nothing.
+/// Bytes reserved from a [`MemoryPool`]. They return to the pool on drop. The default value reserves nothing.
 #[derive(Debug, Default)]
 pub struct Reservation(Option<OwnedSemaphorePermit>);
 
 impl MemoryPool {
-    /// Creates a pool. `exhausted` is the text of its [`Error::Busy`].
+    /// Creates a pool. `exhausted` is the message of the [`Error::Busy`] that a failed reservation returns.
     pub fn new(capacity_bytes: usize, exhausted: &'static str) -> MemoryPool {
         MemoryPool { permits: Arc::new(Semaphore::new(capacity_bytes)), capacity_bytes, exhausted }
     }
 
-    /// Returns the size of the pool.
+    /// Returns the capacity of the pool in bytes.
     pub fn capacity_bytes(&self) -> usize {
         self.capacity_bytes
     }
 
-    /// Returns the sum of all reservations.
+    /// Returns the sum of all reservations in bytes.
     pub fn reserved_bytes(&self) -> usize {
         self.capacity_bytes - self.permits.available_permits()
     }
@@ -42,7 +43,7 @@ impl MemoryPool {
     /// Reserves bytes without waiting.
     ///
     /// # Errors
-    /// [`Error::Busy`] if they are not free.
+    /// [`Error::Busy`] if the pool has too few free bytes.
     pub fn try_reserve(&self, bytes: usize) -> Result<Reservation, Error> {
         let mut reservation = Reservation::default();
         self.try_resize(&mut reservation, bytes).map(|()| reservation)
@@ -66,7 +67,7 @@ impl MemoryPool {
         Ok(())
     }
 
-    /// Waits until the bytes are free. Waiting tasks are served in order.
+    /// Reserves bytes, and waits up to `timeout` for them to become free. Waiting tasks are served in order.
     ///
     /// # Errors
     /// [`Error::Busy`] after the timeout.
@@ -91,7 +92,7 @@ impl Reservation {
         self.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
-    /// Releases what is reserved beyond `bytes`.
+    /// Shrinks the reservation to at most `bytes`, and returns the rest to the pool.
     pub fn shrink_to(&mut self, bytes: usize) {
         if let Some(held) = self.0.as_mut().filter(|held| held.num_permits() > bytes) {
             drop(held.split(held.num_permits() - bytes));

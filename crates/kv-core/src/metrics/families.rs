@@ -18,7 +18,7 @@ impl Reading {
     /// Encodes all metrics.
     ///
     /// # Errors
-    /// If the encoder fails.
+    /// [`fmt::Error`] if the Prometheus encoder fails.
     pub fn into_text(self, format: Format) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         let engine = [("engine", self.status.engine_name.to_string())];
@@ -134,7 +134,7 @@ fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64
     encoder.encode_descriptor(name, help, None, MetricType::Gauge)?.encode_gauge(&value)
 }
 
-/// Returns a gauge for each value of one label.
+/// Encodes a gauge with one sample for each value of `label`.
 fn gauges_by(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
@@ -150,7 +150,7 @@ fn gauges_by(
 }
 
 fn histogram(mut metric: MetricEncoder<'_>, durations: &Histogram) -> fmt::Result {
-    // The encoder writes the largest number as `+Inf`.
+    // The encoder writes `f64::MAX` as `+Inf`.
     let bounds = Histogram::BOUNDS_US.into_iter().map(|micros| f64::from(micros) / 1e6).chain([f64::MAX]);
     let buckets: Vec<(f64, u64)> = bounds.zip(durations.buckets).collect();
     metric.encode_histogram::<NoLabelSet>(durations.sum.as_secs_f64(), durations.count(), &buckets, None)

@@ -1,14 +1,17 @@
 //! The two text formats of Prometheus.
 
+/// A text format for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Version 0.0.4, which every scraper reads.
+    /// The Prometheus text format 0.0.4, which every scraper reads.
     Classic,
+    /// OpenMetrics 1.0.0.
     OpenMetrics,
 }
 
 impl Format {
-    /// OpenMetrics if an `Accept` header names it and does not prefer plain text (RFC 9110 §12.5.1).
+    /// Chooses the format for an `Accept` header: OpenMetrics if the header names it and does not prefer plain text
+    /// (RFC 9110 §12.5.1), and the classic format otherwise.
     pub fn accepted(accept: &str) -> Format {
         let quality = |media_type: &str| {
             let of_range = |range: &str| {
@@ -22,6 +25,7 @@ impl Format {
         if open_metrics > 0.0 && open_metrics >= quality("text/plain") { Format::OpenMetrics } else { Format::Classic }
     }
 
+    /// Returns the value of the `Content-Type` header for this format.
     pub fn content_type(self) -> &'static str {
         match self {
             Format::Classic => "text/plain; version=0.0.4; charset=utf-8",
@@ -30,8 +34,8 @@ impl Format {
     }
 }
 
-/// Converts the OpenMetrics text of `prometheus-client`. The samples are the same. But the classic format names a
-/// counter with its suffix, and has neither the type `info` nor `# EOF`.
+/// Converts the OpenMetrics output of `prometheus-client` to the classic format. The samples are the same, but the
+/// classic format includes the suffix in a counter's name, and has neither the type `info` nor `# EOF`.
 pub(super) fn to_classic(open_metrics: &str) -> String {
     let (mut text, mut help) = (String::with_capacity(open_metrics.len()), "");
     for line in open_metrics.lines() {

@@ -17,8 +17,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLES_MAX: usize = 300;
 const EVENTS_MAX: usize = 100;
 
-/// A sample of the interval that ends at `at_ms`. All times count from the node's start, so steps of the clock do not
-/// matter.
+/// A sample of the interval that ends at `at_ms`. All times are relative to the node's start, so changes of the wall
+/// clock do not affect them.
 #[derive(Clone, Debug, Serialize)]
 struct Sample {
     at_ms: u128,
@@ -74,7 +74,7 @@ struct Event {
     text: String,
 }
 
-/// The samples and events of a node. Both lists have their oldest item first.
+/// The samples of the last five minutes and the last 100 events of a node, each with the oldest first.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Recent {
     samples: VecDeque<Sample>,
@@ -85,7 +85,7 @@ pub struct Recent {
 struct State {
     recent: Recent,
     latest: Option<Reading>,
-    /// The end of the last sample.
+    /// The time and the reading at the end of the last sample.
     sampled: Option<(Duration, Reading)>,
 }
 

@@ -10,7 +10,8 @@ pub(super) fn resident_bytes() -> Option<u64> {
 }
 
 pub(super) fn open_files() -> Option<u64> {
-    // Since Linux 6.2 the directory's size is that number, which saves listing thousands of connections.
+    // Since Linux 6.2, the size of this directory is the number of open files, which avoids listing thousands of
+    // connections.
     match std::fs::metadata("/proc/self/fd").ok()?.len() {
         0 => Some(std::fs::read_dir("/proc/self/fd").ok()?.count() as u64),
         count => Some(count),

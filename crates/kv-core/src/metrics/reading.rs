@@ -17,7 +17,7 @@ use crate::memory::{Memory, ShareUsage};
 use crate::space::SpaceMonitor;
 use crate::watch::Watches;
 
-/// Reads the statistics of the store, the transport and the replica.
+/// A function that reads the statistics of the store, the transport and the replica.
 pub type CountsSource = Box<dyn Fn() -> Counts + Send + Sync>;
 
 /// Collects the measurements of a node.
@@ -30,7 +30,8 @@ pub struct Metrics {
     counts: CountsSource,
     requests: RequestDurations,
     pub(super) history: History,
-    /// The last known number of sessions. A reading must not wait for the state machine, whose disk may hang.
+    /// The last known number of sessions. It is cached because a reading must not wait for the state machine, whose
+    /// disk may hang.
     sessions: AtomicU64,
     start_unix_s: u64,
 }
@@ -38,10 +39,15 @@ pub struct Metrics {
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
 pub struct Reading {
+    /// The state of the engine and the log.
     pub status: ReplicaStatus,
+    /// The statistics of the store, the transport and the replica.
     pub counts: Counts,
+    /// The number of keys at the current revision.
     pub keys: u64,
+    /// The last known number of open sessions in the cluster.
     pub sessions: u64,
+    /// The number of open watches on this node.
     pub watches: u64,
     pub(super) requests: BTreeMap<Series, Histogram>,
     pub(super) memory: Vec<ShareUsage>,
@@ -83,7 +89,7 @@ impl Metrics {
         self.history.uptime()
     }
 
-    /// Reads the node's state. It takes the locks of the store, for which the engine's thread must not wait.
+    /// Reads the node's state. This takes the store's locks, so do not call it on the engine's thread.
     pub fn read(&self) -> Reading {
         let kv = &self.backend.kv;
         if let Some(count) = kv.try_session_count() {
@@ -111,7 +117,7 @@ impl Reading {
         self.status.engine.membership.members.keys().copied().filter(|node| *node != self.status.node)
     }
 
-    /// Returns whether there is a connection in each direction.
+    /// Returns whether this node and the peer are connected in both directions.
     pub fn is_connected(&self, peer: NodeId) -> bool {
         self.counts.peers.get(&peer).is_some_and(|peer| peer.sending && peer.receiving)
     }
@@ -121,13 +127,14 @@ impl Reading {
         self.counts.peers.get(&peer)?.round_trip
     }
 
-    /// Returns the committed entries that a peer has not confirmed. Only a leader knows them.
+    /// Returns the number of committed entries that a peer has not acknowledged, or `None` unless this node is the
+    /// peer's leader.
     pub fn lag_entries(&self, peer: NodeId) -> Option<u64> {
         let engine = &self.status.engine;
         Some(engine.commit_index.0.saturating_sub(engine.progress.get(&peer)?.0))
     }
 
-    /// Returns the committed entries that this node has yet to apply.
+    /// Returns the number of committed entries that this node has not applied yet.
     pub fn unapplied_entries(&self) -> u64 {
         self.status.engine.commit_index.0.saturating_sub(self.status.applied_index.0)
     }

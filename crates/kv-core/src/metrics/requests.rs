@@ -6,37 +6,54 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use replica::Histogram;
 
+/// The front end that received a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interface {
+    /// The native HTTP API.
     Http,
+    /// The client protocol over QUIC.
     Quic,
+    /// etcd's API, as gRPC or JSON.
     Etcd,
 }
 
+/// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
+    /// A read of one key, or a Range call of etcd's API.
     Get,
+    /// A read of a range over HTTP or QUIC.
     Scan,
+    /// A write of one value.
     Put,
+    /// An append to a value.
     Append,
+    /// A deletion of a key or a range.
     Delete,
+    /// A transaction.
     Txn,
+    /// A request about a session or a lease.
     Session,
     /// The start of a watch.
     Watch,
-    /// Status and administration.
+    /// Any other request, such as for status or administration.
     Other,
 }
 
+/// The way in which a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
+    /// The request succeeded.
     Ok,
     /// The request is invalid or not allowed, or its condition does not hold.
     Rejected,
     /// A limit or the quota is reached.
     Limited,
+    /// The node had no leader or no quorum, or was stopping.
     Unavailable,
+    /// The outcome of a write is unknown.
     Unknown,
+    /// The node had an internal error.
     Error,
     /// The client left before the response.
     Cancelled,
@@ -55,7 +72,7 @@ impl Outcome {
         }
     }
 
-    /// Returns whether the service is the cause, and not the client.
+    /// Returns whether the request failed because of the service rather than the client.
     pub(crate) fn is_failure(self) -> bool {
         !matches!(self, Outcome::Ok | Outcome::Rejected | Outcome::Cancelled)
     }
@@ -68,7 +85,7 @@ pub type Series = (Interface, Operation, Outcome);
 pub(crate) struct RequestDurations(Mutex<BTreeMap<Series, Histogram>>);
 
 impl Default for RequestDurations {
-    /// Creates the most common series at once. The other series appear with their first request.
+    /// Creates the most common series up front. The other series appear with their first request.
     fn default() -> RequestDurations {
         let common = |interface| [Operation::Get, Operation::Put].map(|operation| (interface, operation, Outcome::Ok));
         let series = [Interface::Http, Interface::Quic].into_iter().flat_map(common);
@@ -89,7 +106,8 @@ impl RequestDurations {
     }
 }
 
-/// Records a request on drop: a server drops the handler if the client leaves.
+/// Measures a request, and records it on drop. A timer that was not stopped records [`Outcome::Cancelled`], because a
+/// server drops the handler when the client disconnects.
 pub struct Timer<'a> {
     durations: &'a RequestDurations,
     interface: Interface,

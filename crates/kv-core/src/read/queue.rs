@@ -1,7 +1,6 @@
-//! Runs reads that may wait for the disk or for a large revision on threads that may block.
+//! Runs reads on blocking threads, because they may wait for the disk or for a large revision to be applied.
 //!
-//! Most reads of a single key take less time than waking another thread, so reads that are ready together can go to that
-//! thread as one batch.
+//! Most single-key reads take less time than waking another thread, so queued reads are sent to the thread in batches.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,11 +12,11 @@ use tokio::sync::oneshot;
 use crate::error::Error;
 
 const WAITING_MAX: usize = 65_536;
-/// The maximum number of batches in progress. Each takes a thread, and its results may take megabytes.
+/// The maximum number of batches in progress. Each batch occupies a thread, and its results may take megabytes.
 const WORKERS_MAX: usize = 4;
 
-/// A read. It returns the function that delivers its result, which runs on the runtime again: that costs one wake-up for the
-/// whole batch.
+/// A queued read. It returns a function that delivers its result. The worker calls these functions back on the runtime,
+/// so the whole batch costs one cross-thread wake-up.
 type Read = Box<dyn FnOnce(&KvReader) -> Box<dyn FnOnce() + Send> + Send>;
 
 pub(super) struct ReadQueue(Arc<Shared>);
@@ -96,7 +95,8 @@ impl Worker {
 }
 
 impl Drop for Worker {
-    /// The runtime of one front end may stop before the others. Reads that have no worker left must then fail.
+    /// Fails the queued reads if the last worker is cancelled. This happens when one front end's runtime stops before
+    /// the others.
     fn drop(&mut self) {
         if !self.has_ended {
             let mut state = self.shared.state.lock();

@@ -10,7 +10,7 @@ use crate::error::{BoxError, Error};
 
 type Request = oneshot::Sender<Result<(), BoxError>>;
 
-/// Passes requests to the task that reclaims space. So a compaction is completed even if its client leaves.
+/// Passes requests to the task that reclaims space, so that a compaction completes even if its client disconnects.
 pub(super) struct Defragmenter {
     sender: mpsc::Sender<Request>,
     receiver: Mutex<mpsc::Receiver<Request>>,
@@ -50,7 +50,7 @@ pub(super) async fn serve(backend: &Backend, disk: &Arc<dyn Disk>, request: Requ
 }
 
 async fn compact(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
-    // This writes the latest deletions to the tables.
+    // Taking a snapshot flushes the latest deletions to the tables.
     backend.log.snapshot().await?;
     on_disk(disk, |disk| disk.compact_log()).await?;
     let compacted = reclaim::compact_tables(disk, backend.kv.items_bytes()).await;

@@ -5,23 +5,28 @@ use crate::error::BoxError;
 /// A measurement of a store's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
+    /// The used plus the available space of the disk, in bytes.
     pub size_bytes: u64,
+    /// The free space that the node can use, in bytes.
     pub available_bytes: u64,
-    /// The space reserved for deletions and for flushes of the write buffers.
+    /// The space reserved for deletions and for flushes of the write buffers, in bytes.
     pub margin_bytes: u64,
-    /// The space that must stay available, including the margin. It does not grow with the disk.
+    /// The space that must stay available, in bytes. It includes the margin, and does not depend on the disk's size.
     pub required_bytes: u64,
 }
 
-/// Manages the disk space of a store. The fallible calls block on the disk.
+/// Manages the disk space of a store.
+///
+/// # Errors
+/// Each method that returns a `Result` blocks on the disk, and fails with the store's I/O error.
 pub trait Disk: Send + Sync {
     /// Returns the approximate number of bytes written to the log since the start.
     fn logged_bytes(&self) -> u64;
 
-    /// Measures the disk, and limits the store's background work to what fits.
+    /// Measures the disk, and limits the store's background work to the available space.
     fn check_space(&self) -> Result<DiskSpace, BoxError>;
 
-    /// Reserves space for a start on a full disk, if enough is free.
+    /// Sets space aside so that the node can restart on a full disk. Does nothing if too little space is free.
     fn allocate_reserve(&self) -> Result<(), BoxError>;
 
     /// Frees the reserved space.
@@ -30,9 +35,10 @@ pub trait Disk: Send + Sync {
     /// Frees the space of trimmed entries.
     fn compact_log(&self) -> Result<(), BoxError>;
 
-    /// Frees the space of deleted records, and deletes the snapshots. The other records have about `live_bytes`.
+    /// Frees the space of deleted records, and deletes the snapshots. `live_bytes` is the approximate size of the
+    /// remaining records.
     fn compact_tables(&self, live_bytes: u64) -> Result<(), BoxError>;
 
-    /// Frees the space of some more deleted values. Returns whether another call may free more.
+    /// Performs one step of freeing the space of deleted values. Returns whether another call may free more.
     fn rewrite_values(&self) -> Result<bool, BoxError>;
 }

@@ -1,5 +1,5 @@
 //! Reclaims disk space. A deleted value stays in the log, the change log, the snapshots and the tables' files until
-//! later writes displace it, and a full disk accepts no such writes.
+//! later writes displace it, but a full disk accepts no such writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,30 +11,30 @@ use tokio::time::{Instant, sleep};
 use super::{Disk, DiskSpace, SpaceMonitor, Warning, defragment, on_disk};
 use crate::error::BoxError;
 
-/// The shortest time between two rounds.
+/// The minimum time between two attempts to reclaim space.
 const PAUSE: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// The shortest time between two compactions, unless the items have shrunk by [`DELETED_BYTES_MIN`].
+/// The minimum time between two compactions, unless the items have shrunk by [`DELETED_BYTES_MIN`].
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 const DELETED_BYTES_MIN: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a leader keeps entries for a member. Afterwards the member needs a snapshot, for which its disk may have no
-/// space.
+/// How long a leader delays trimming for a member that lags. After the trim, that member needs a snapshot, for which
+/// its disk may have no space.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The free space needed for a snapshot, or to rewrite one file of values.
 const FREE_BYTES_MIN: u64 = 48 << 20;
-/// The maximum number of steps in which one round rewrites values.
+/// The maximum number of calls to [`Disk::rewrite_values`] in one compaction.
 const STEPS_MAX: usize = 1000;
 
-/// The members that a leader has waited for in vain, with their progress at that time.
+/// The members that did not catch up within [`MEMBER_TIMEOUT`], each with its matched index at that time.
 type Lagging = BTreeMap<NodeId, LogIndex>;
 
-/// When to compact: once the disk is full, after deletes, and otherwise rarely. A later round may free more, for example
-/// after the download of a snapshot has ended.
+/// Decides when to compact a full disk: as soon as it becomes full, after deletes, and otherwise rarely. A later
+/// compaction may free more space, for example after a snapshot download has finished.
 #[derive(Default)]
 struct Schedule {
-    /// The largest size of the items since the last round began.
+    /// The peak size of the items since the last compaction began.
     peak_bytes: u64,
     next: Option<Instant>,
 }
@@ -52,8 +52,8 @@ impl Schedule {
     }
 }
 
-/// Keeps the reserve allocated, and reclaims space whenever the disk is nearly full and there may be some to gain. It
-/// also defragments, so that only one compaction runs at a time.
+/// Keeps the reserve allocated, and reclaims space whenever the disk is nearly full and a compaction may help. This
+/// task also serves defragmentation requests, so that only one compaction runs at a time.
 pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
     let mut measurements = monitor.latest.subscribe();
     let (mut no_reserve, mut failure) = (Warning::default(), Warning::default());
@@ -90,13 +90,14 @@ pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
 }
 
 async fn compact(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>, lagging: &mut Lagging) -> Result<(), BoxError> {
-    // Another program could take the reserve meanwhile, so it stays if the margin is mostly there.
+    // Release the reserve only if necessary, because another program could take its space in the meantime.
     let DiskSpace { available_bytes, margin_bytes, required_bytes, .. } = monitor.latest.borrow().disk;
     if available_bytes < FREE_BYTES_MIN.max(required_bytes - margin_bytes / 4) {
         on_disk(disk, |disk| disk.release_reserve()).await?;
     }
     monitor.backend.kv.request_purge();
-    // Trimming needs a quorum and space for a snapshot. The other steps may free that space for the next round.
+    // Trimming needs a quorum and space for a snapshot. If it fails, compact the tables anyway, which may free enough
+    // space for the next attempt.
     let trimmed = trim_log(&*monitor.backend.log, disk, lagging).await;
     compact_tables(disk, monitor.backend.kv.items_bytes()).await?;
     trimmed?;
@@ -116,7 +117,8 @@ pub(super) async fn compact_tables(disk: &Arc<dyn Disk>, live_bytes: u64) -> Res
     Ok(())
 }
 
-/// Trims the log. It keeps nothing that the older of two snapshots covers.
+/// Trims the log by taking two snapshots: the replica discards the entries that the older snapshot covers. Between the
+/// snapshots, a leader waits for members that lag.
 async fn trim_log(log: &dyn ReplicatedLog, disk: &Arc<dyn Disk>, lagging: &mut Lagging) -> Result<(), BoxError> {
     let older = new_snapshot(log).await?;
     let is_awaited = |(node, held): (&NodeId, &LogIndex)| *held < older && lagging.get(node) != Some(held);

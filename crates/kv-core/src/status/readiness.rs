@@ -1,7 +1,7 @@
-//! Whether a write through this node would succeed now.
+//! Checks whether a write through this node would succeed now.
 //!
-//! The only proof is a write: an empty command that is committed, and applied at this node. All checks within a second share
-//! one, so health checks cost at most one entry per second.
+//! Only a write can prove that, so a probe commits an empty entry and waits until this node has applied it. All checks
+//! within a second share one probe, so health checks cost at most one entry per second.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,18 +14,18 @@ use super::Status;
 use crate::backend::NOT_A_MEMBER;
 use crate::error::Error;
 
-/// The shortest time between two probes.
+/// The minimum time between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// A node whose writes take longer is not ready.
+/// A node is not ready if its probe takes longer than this.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A disk or state machine that is busy for longer than this explains a failed probe.
+/// If the disk or the state machine has stalled for at least this long, a failed probe reports the stall as its cause.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
 impl Status {
     /// Checks that a write through this node would succeed now.
     ///
     /// # Errors
-    /// The reason why it would not.
+    /// [`Error::Unavailable`] if the node is not a member or has stalled; otherwise the error of the probe.
     pub async fn check_ready(&self) -> Result<(), Error> {
         let (backend, status) = (&self.backend, self.replica());
         if !backend.settings.identity.is_in(&status.engine.membership) {
@@ -44,7 +44,7 @@ impl Status {
     }
 }
 
-/// Returns what has been busy for at least this long.
+/// Returns an error message if the disk or the state machine has stalled for at least `min`.
 fn stall(stalls: Stalls, min: Duration) -> Option<String> {
     let Stalls { engine: _, disk, applier } = stalls;
     if disk >= min {

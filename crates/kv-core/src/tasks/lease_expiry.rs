@@ -10,11 +10,11 @@ use crate::write::Writer;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Never returns.
+/// Proposes expiry commands while this node is the leader. Never returns.
 pub(crate) async fn run(backend: &Backend, writer: &Writer) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        // One entry expires a bounded number of leases.
+        // One entry expires only a bounded number of leases, so repeat until none is due.
         while let Some(command) = next_command(backend).await {
             if let Err(error) = writer.propose_own_mvcc(Command::Lease(command)).await {
                 tracing::debug!(%error, "cannot expire leases; retrying");

@@ -1,8 +1,8 @@
 //! Promotes a learner that has joined, and warns if the node was removed.
 //!
-//! A node that is started with `--join` and without `--learner` requests a vote while it is a learner that has never
-//! voted, also after a restart. A node that has voted before was demoted or removed on purpose, so it does not request
-//! a vote again.
+//! A node that is started with `--join` and without `--learner` requests its promotion as long as it is a learner that
+//! has never voted, even after a restart. A node that has voted before was demoted or removed on purpose, so it does
+//! not request promotion again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,15 @@ use tokio::time::Instant;
 use crate::backend::{Backend, Identity, NOT_A_MEMBER};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often a learner checks whether it can request its vote. Leaders that keep failing leave it little time.
+/// The interval at which a learner checks whether it can request promotion. It is short, because an unstable cluster
+/// may have a leader only briefly.
 const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A node that is not a member counts as removed after this time without a leader.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 /// How long one attempt to become a voter may take. A new node may need to receive a snapshot first.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs until it is dropped.
+/// Promotes this node if `wants_vote` is set, and watches for its removal. Runs until the future is dropped.
 pub(crate) async fn run(backend: &Backend, wants_vote: bool) {
     let promoted = async {
         if wants_vote {
@@ -42,7 +43,7 @@ async fn warn_if_removed(log: &dyn ReplicatedLog, identity: Identity) {
     }
 }
 
-/// Requests a vote until the node has one. Returns at once if it has voted before.
+/// Requests promotion until the node is a voter. Returns without a request if the node has voted before.
 async fn become_voter(backend: &Backend) {
     let node = backend.settings.identity.node;
     let mut last_error = String::new();
@@ -78,10 +79,10 @@ async fn become_voter(backend: &Backend) {
     }
 }
 
-/// The next step of a node that should vote.
+/// The next step for a node that should become a voter.
 #[derive(Debug, PartialEq, Eq)]
 enum NextStep {
-    /// The node votes.
+    /// The node is a voter.
     Done,
     /// The node voted before and was demoted or removed.
     HasVoted,
@@ -93,7 +94,7 @@ enum NextStep {
 
 fn next_step(identity: &Identity, status: &EngineStatus, applied: &AppliedMembership) -> NextStep {
     let (members, node) = (&status.membership, identity.node);
-    // The engine and the tables may differ briefly.
+    // The engine's membership and the applied membership may differ briefly.
     if status.is_changing || applied.latest.version != members.version {
         return NextStep::Wait;
     }
@@ -125,8 +126,8 @@ impl RemovalDetector {
         RemovalDetector { identity, was_member: false, last_leader_at: now, reported: false }
     }
 
-    /// Returns true once when the node is known to be removed, and again only after it has been a member. A node that
-    /// still hears a leader may have been added and not know it yet.
+    /// Returns true the first time that the node is known to be removed, and again only after it has rejoined. A
+    /// non-member that still hears from a leader may have been added without knowing it yet.
     fn detects_removal(&mut self, status: &EngineStatus, now: Instant) -> bool {
         if self.identity.is_in(&status.membership) {
             (self.was_member, self.reported, self.last_leader_at) = (true, false, now);
@@ -161,7 +162,7 @@ mod tests {
         (NodeId(node), Member { address: format!("127.0.0.1:{node}"), store: StoreId(store), priority: 0 })
     }
 
-    /// A cluster in which node 1 votes and leads, with these learners.
+    /// Returns the status of a cluster with these learners, in which node 1 is the only voter and the leader.
     fn status_with(learners: &[(NodeId, Member)]) -> EngineStatus {
         let mut membership = Membership::of_voters([member(1, 11)]);
         membership.learners = learners.iter().map(|(node, _)| *node).collect();

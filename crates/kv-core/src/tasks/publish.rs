@@ -1,4 +1,5 @@
-//! Tells the cluster where this node serves etcd's API. The first such entry begins the use of [`Feature::Mvcc`](crate::Feature::Mvcc).
+//! Publishes the URL at which this node serves etcd's API. The first such entry enables
+//! [`Feature::Mvcc`](crate::Feature::Mvcc) for the cluster.
 
 use std::time::Duration;
 
@@ -12,11 +13,12 @@ use crate::feature::START_GRACE;
 use crate::write::Writer;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// The published URL is checked again, because a node that catches up may apply an entry of its previous start.
+/// The interval at which the published URL is checked again. A node that catches up may apply an outdated URL from its
+/// previous run.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Keeps `client_url` published. With `None` it only withdraws the URL of an earlier start. Runs until it is dropped.
+/// Keeps `client_url` published. With `None`, withdraws the URL of an earlier run. Runs until the future is dropped.
 pub(crate) async fn run(backend: &Backend, writer: &Writer, client_url: Option<String>) {
     let mut warn_at = None;
     loop {
@@ -39,7 +41,7 @@ pub(crate) async fn run(backend: &Backend, writer: &Writer, client_url: Option<S
 }
 
 async fn publish(backend: &Backend, writer: &Writer, client_url: Option<String>) -> Result<(), Error> {
-    // The first check spares the cluster the read barriers while an older node remains.
+    // Check before the barrier too, to avoid repeated barriers while a member still runs an older build.
     backend.check_mvcc()?;
     backend.barrier(Consistency::Linearizable, backend.settings.request_timeout).await?;
     backend.check_mvcc()?;
@@ -63,7 +65,8 @@ mod tests {
         let log = FakeLog::new(Membership::of_voters([1, 2].map(member)));
         let service = log.service();
         let backend = &service.backend;
-        // The peer's level, the wanted URL, the error before, and the URL and the number of entries afterwards.
+        // The columns are the peer's feature level, the wanted URL, the expected error of the check, and then the
+        // published URL and the number of entries after the task has run.
         for (level, wanted, error, published, entries) in [
             (Some(2), None, None, None, 0),
             (None, Some("a"), Some("node 2 is not connected"), None, 0),

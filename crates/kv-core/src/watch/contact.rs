@@ -1,8 +1,8 @@
-//! Finds out whether a node still gets the cluster's writes.
+//! Detects whether a node still receives the cluster's writes.
 //!
-//! A partitioned node applies nothing, which looks the same as a cluster without writes. The node's role tells too
-//! little: a learner does not notice that its leader is gone, and a node whose disk hangs may still follow a leader. So
-//! a quiet node makes a linearizable read, which waits until it has applied every write that was acknowledged before.
+//! A partitioned node applies nothing, which looks the same as an idle cluster. The node's role is not a reliable
+//! signal: a learner does not notice that its leader is gone, and a node whose disk hangs may still follow a leader. So
+//! an idle node performs a linearizable read, which waits until the node has applied every acknowledged write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::backend::Backend;
 use crate::error::Error;
 
-/// The bounds of the time between two reads. Within these bounds, it is two election timeouts.
+/// The interval between two checks is two election timeouts, clamped to these bounds.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A read waits at least this long, so that a busy node does not count as partitioned.
@@ -23,7 +23,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 pub(super) struct Contact {
     backend: Arc<Backend>,
-    /// The end of the last read, and its outcome.
+    /// The time at which the last check finished, and its outcome.
     last: Mutex<Option<(Instant, Result<(), Error>)>>,
 }
 
@@ -32,7 +32,7 @@ impl Contact {
         Contact { backend, last: Mutex::default() }
     }
 
-    /// Checks the contact at intervals, and completes when it is lost.
+    /// Checks periodically that the node is in contact with the leader, and returns the error once it is not.
     pub(super) async fn lost(&self) -> Error {
         loop {
             tokio::time::sleep(self.interval()).await;
@@ -50,7 +50,8 @@ impl Contact {
         outcome.map_err(|cause| Error::Partitioned(Box::new(cause)))
     }
 
-    /// Makes sure that a read succeeds now, or did so a moment ago. All watches share one read at a time.
+    /// Checks that a linearizable read succeeds, or reuses the outcome of a recent check. All watches share one read at
+    /// a time.
     pub(super) async fn check(&self) -> Result<(), Error> {
         let since = Instant::now();
         let mut last = self.last.lock().await;

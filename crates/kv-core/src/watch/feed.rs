@@ -1,7 +1,8 @@
-//! Reads the node's new events once, and wakes the watches that they concern.
+//! Reads the node's new events once, and wakes the watches whose ranges they affect.
 //!
-//! Between its turns, a watch is in one of two places. It *waits* in the index if it has sent all its events that the feed
-//! has read, and costs nothing there. Otherwise it is *ready*, in the queue of its subscription.
+//! A watch reads one page per *turn*. Between turns it is in one of two places. If it has sent all of its events that
+//! the feed has read, it is *parked* in the range index, where it uses no CPU. Otherwise it is *ready*, and waits in
+//! its subscription's queue.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -18,13 +19,13 @@ use super::recent::{Recent, memory_bytes};
 use super::source::Source;
 use crate::error::Error;
 
-/// A quiet watch should send its progress after this many bytes of changes in other ranges, because the node removes old
-/// changes by their size. It is a small part of what a node keeps.
+/// An idle watch sends its progress after this many bytes of changes in other ranges. The node evicts old changes by
+/// size, and this is a small fraction of what it keeps, so the client can always resume from its last position.
 pub(super) const PROGRESS_BYTES: u64 = kv_machine::CHANGE_LOG_BYTES_DEFAULT / 16;
 const READ_EVENTS_MAX: usize = 4096;
 const READ_BYTES_MAX: usize = 1 << 20;
-/// The feed pauses when it has caught up, so that a read and a response carry many revisions under load. A response costs
-/// far more than an event in it, so the pause grows with the watches that were woken.
+/// The feed pauses when it has caught up, so that under load each read and each response covers many revisions. A
+/// response costs far more than one of its events, so the pause grows with the number of woken watches.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_PER_WATCH: Duration = Duration::from_micros(20);
 const PAUSE_MAX: Duration = Duration::from_millis(25);
@@ -38,13 +39,14 @@ pub(super) struct State {
     pub(super) recent: Recent,
     /// The last revision of `recent`.
     pub(super) revision: watch::Sender<u64>,
-    /// The size of all events so far. Receivers are notified at each multiple of [`PROGRESS_BYTES`].
+    /// The total size of all events read so far. Receivers are notified at each multiple of [`PROGRESS_BYTES`].
     pub(super) read_bytes: watch::Sender<u64>,
-    /// The ids of the subscription and of the watch.
+    /// The parked watches, each as a subscription id and a watch id.
     pub(super) waiting: RangeIndex<(u64, i64)>,
     pub(super) queues: HashMap<u64, Queue>,
     pub(super) last_subscription: u64,
-    /// The number of subscriptions that have wanted previous items. These cost reads, so the feed omits them otherwise.
+    /// The number of open subscriptions that have asked for previous items. Previous items cost extra reads, so the
+    /// feed omits them while this is zero.
     pub(super) previous_wanted_by: usize,
     pub(super) failure: Option<Error>,
 }
@@ -55,7 +57,7 @@ pub(super) struct Queue {
     pub(super) wants_previous: bool,
 }
 
-/// A watch that is ready.
+/// A watch's turn to read its next page.
 #[derive(Debug)]
 pub struct Turn {
     /// The id with which the watch was scheduled.
@@ -100,7 +102,8 @@ async fn run(source: Arc<Source>, state: Arc<Mutex<State>>) {
     let failure = loop {
         match read_next(&source, &state).await {
             Ok(()) => {}
-            // This happens after a snapshot, for example. Another node may still have the events.
+            // The node lacks some events, for example after it has installed a snapshot. Another node may still have
+            // them.
             Err(Error::Mvcc(Rejection::Compacted { .. })) => {
                 break Error::Unavailable("this node has skipped revisions".into());
             }
@@ -124,7 +127,8 @@ async fn read_next(source: &Source, state: &Mutex<State>) -> Result<(), Error> {
         bytes_max: READ_BYTES_MAX,
     };
     let page = match source.reader.live_events(query.clone()).await {
-        // Previous items may be too large, or removed. That must not cancel the watches that do not want them.
+        // The previous items may be too large or already removed. That must not cancel the watches that do not need
+        // them.
         Err(Error::Mvcc(_)) if with_previous => {
             query.with_previous = false;
             source.reader.live_events(query.clone()).await?
@@ -133,7 +137,7 @@ async fn read_next(source: &Source, state: &Mutex<State>) -> Result<(), Error> {
     };
     let has_caught_up = page.next_revision > revision;
     let woken = state.lock().publish(page, query.with_previous);
-    // The pause begins after the turns of the woken watches, which may take longer than it.
+    // Let the woken watches take their turns before the pause starts, because their turns may outlast the pause.
     tokio::task::yield_now().await;
     if has_caught_up {
         tokio::time::sleep((PAUSE_PER_WATCH * woken).clamp(PAUSE_MIN, PAUSE_MAX)).await;
@@ -142,7 +146,7 @@ async fn read_next(source: &Source, state: &Mutex<State>) -> Result<(), Error> {
 }
 
 impl State {
-    /// Returns the number of watches that it has woken.
+    /// Adds a page to the recent events, and wakes the affected watches. Returns the number of woken watches.
     fn publish(&mut self, page: EventPage, has_previous: bool) -> u32 {
         let mut woken = 0;
         for event in &page.events {

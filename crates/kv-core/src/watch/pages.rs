@@ -1,12 +1,13 @@
-//! The encoded changes that wait for clients, with one limit for the memory of all watchers.
+//! Shares encoded pages of changes among watchers, and bounds the memory of the pages that wait for clients.
 //!
-//! Clients may read slowly, or not at all, and one change may have a megabyte. So:
-//! - A page is read and encoded once for all watchers of the same range at the same position. It lives until the last
+//! Clients may read slowly or not at all, and one change may be as large as 1 MiB. Therefore:
+//! - A page is read and encoded once for all watchers of the same range at the same position. It is freed when the last
 //!   client has taken it.
-//! - A page has at most [`PAGE_BYTES_MAX`], and the number of watchers is limited. So slow readers of small changes never
-//!   keep others from reading.
-//! - A single larger change is a page of its own, and all such pages share the memory of watches. A watcher waits for
-//!   memory before it reads such a change. The servers disconnect clients that read nothing, which frees memory again.
+//! - A page holds at most [`PAGE_BYTES_MAX`] of changes, and the number of watchers is limited. So slow readers of
+//!   small changes never block other readers.
+//! - A larger change gets a page of its own, which is reserved from the memory pool for watches. A watcher waits for
+//!   that memory before it reads the change. The servers disconnect clients that read nothing, which frees memory
+//!   again.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -22,10 +23,11 @@ use crate::backend::Backend;
 use crate::error::Error;
 use crate::memory::Reservation;
 
-/// A large change takes up to this many times its size while it is encoded: the value, its base64, and two buffers that
+/// Encoding a large change needs up to this many times its size: the value, its base64 form, and two buffers that
 /// double as they grow.
 const ENCODING_FACTOR: usize = 6;
-/// The table of pages is searched for dropped ones when it has grown to this size, or to twice the pages in use.
+/// Dropped pages are purged from the table when it reaches this size, or twice its size after the last purge if that is
+/// larger.
 const PURGE_MIN: usize = 1024;
 
 /// How a front end encodes changes for its clients.
@@ -33,7 +35,7 @@ const PURGE_MIN: usize = 1024;
 pub struct Encoder {
     /// Watchers share their pages if their encoders have the same name.
     pub name: &'static str,
-    /// Encodes the changes between two positions. Without changes, the result only says how far the watch is.
+    /// Encodes the changes between a start position and an end position. Without changes, it encodes a progress event.
     pub encode: Encode,
 }
 
@@ -48,12 +50,12 @@ pub(super) struct PageKey {
 
 #[derive(Debug)]
 struct Page {
-    /// Empty if the range did not change.
+    /// The encoded changes. This is empty if the range did not change.
     encoded: Vec<u8>,
     next: WatchPosition,
     more: bool,
     log_bytes: u64,
-    /// Empty for a page of up to [`PAGE_BYTES_MAX`].
+    /// The page's reservation. A page of up to [`PAGE_BYTES_MAX`] reserves nothing.
     _memory: Reservation,
 }
 
@@ -91,7 +93,7 @@ impl Pages {
 
 /// Why there is no page.
 enum NoPage {
-    /// There is no revision after the position. This is not shared: it may change at any time.
+    /// There is no revision after the position. This result is not cached, because a revision may arrive at any time.
     NoNewRevision,
     Failed(Error),
 }
@@ -118,7 +120,7 @@ impl Watches {
         let (mut bytes_max, mut memory) = (PAGE_BYTES_MAX, Reservation::default());
         loop {
             let (backend, key) = (self.source.backend.clone(), key.clone());
-            // A page may take milliseconds, too long for the runtime's threads.
+            // Reading and encoding a page may take milliseconds, which is too long for a runtime thread.
             let read = tokio::task::spawn_blocking(move || read_and_encode(&backend, &key, encoder, bytes_max)).await;
             // The task fails only if the runtime shuts down.
             match read.map_err(|_| Error::stopping())?? {
@@ -138,7 +140,7 @@ impl Watches {
 
 enum Read {
     Page(Page),
-    /// The next change alone has more bytes than the limit.
+    /// The next change exceeds the size limit by itself.
     TooLarge {
         bytes: usize,
     },

@@ -1,7 +1,7 @@
 //! Finds the ranges that contain a key.
 //!
-//! A range is stored under a prefix that all its keys have. A search costs one lookup for each length of those prefixes,
-//! and one comparison for each distinct range under a prefix of the key.
+//! A range is stored under a prefix that all its keys have. A search costs one lookup for each length of those
+//! prefixes, and one comparison for each distinct range under a prefix of the key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -23,7 +23,7 @@ impl<T: Ord> RangeIndex<T> {
         ranges.entry(keys.clone()).or_default().insert(value);
     }
 
-    /// Returns whether the value was there.
+    /// Removes a value from a range. Returns whether the index contained it.
     pub(super) fn remove(&mut self, keys: &KeyRange, value: &T) -> bool {
         let mut was_there = false;
         self.update(&keys.start[..prefix_length(keys)], |ranges| {

@@ -7,7 +7,7 @@ use kv_api::mvcc::{Event, EventPage};
 
 /// The maximum number of events in a page, as in etcd. Only a page with a single revision exceeds it.
 pub const PAGE_EVENTS_MAX: usize = 1000;
-/// The maximum size of a page. Only a page with a single revision or change exceeds it.
+/// The maximum size of a page's keys and values, in bytes. Only a page with a single revision or change exceeds it.
 pub const PAGE_BYTES_MAX: usize = 64 << 10;
 const RECENT_BYTES_MAX: usize = 8 << 20;
 /// A read stops after the revision in which it has scanned this many events, because it holds the feed's lock.
@@ -16,10 +16,11 @@ const SCANNED_MAX: usize = 4096;
 /// The keys and the position of a watch.
 #[derive(Clone, Debug)]
 pub struct Cursor {
+    /// The watched key range.
     pub keys: KeyRange,
-    /// All events before this revision are sent. It does not advance while the watch waits in the feed.
+    /// The first revision whose events have not been sent. It does not advance while the watch is parked in the feed.
     pub next_revision: u64,
-    /// The watch starts in the past, and its first read has yet to show whether that revision is compacted.
+    /// Whether the watch starts in the past and has not read yet, so that its start revision may be compacted.
     pub may_be_compacted: bool,
     /// Whether the events need their previous items.
     pub with_previous: bool,
@@ -28,7 +29,9 @@ pub struct Cursor {
 /// The events of a watch from its position up to, but excluding, `next_revision`.
 #[derive(Debug)]
 pub struct Page<E> {
+    /// The selected events, in revision order.
     pub events: Vec<E>,
+    /// The revision at which the next page starts.
     pub next_revision: u64,
     /// The size of the keys and values.
     payload_bytes: usize,
@@ -39,12 +42,12 @@ impl<E> Page<E> {
         Page { events: Vec::new(), next_revision, payload_bytes: 0 }
     }
 
-    /// Returns the memory that the events take.
+    /// Returns the memory use of the events, in bytes.
     pub fn bytes(&self) -> usize {
         self.payload_bytes + size_of_val(&*self.events)
     }
 
-    /// Returns whether the page exceeds the limits of a page.
+    /// Returns whether the page exceeds [`PAGE_EVENTS_MAX`] or [`PAGE_BYTES_MAX`].
     pub fn is_large(&self) -> bool {
         self.events.len() > PAGE_EVENTS_MAX || self.payload_bytes > PAGE_BYTES_MAX
     }
@@ -102,7 +105,7 @@ impl Recent {
         }
     }
 
-    /// Returns the next page of a watch, or `None` if it must ask the state machine.
+    /// Returns the next page of a watch, or `None` if the watch must read from the state machine instead.
     pub(super) fn read<E>(&self, cursor: &Cursor, select: &impl Fn(&Event) -> Option<E>) -> Option<Page<E>> {
         let from = cursor.next_revision;
         if cursor.may_be_compacted || from < self.first_revision || (cursor.with_previous && from < self.previous_from)

@@ -12,7 +12,8 @@ use crate::read::Reader;
 /// The maximum number of concurrent reads by lagging watches. It is low, so that the feed does not queue behind them.
 const LAGGING_READS_MAX: usize = 2;
 
-/// Connects the state machine to the watches. It is created first, because the state machine starts before the service.
+/// Tells watches about the state machine's new revisions. It is created separately from the service, because the state
+/// machine starts first.
 #[derive(Clone, Debug, Default)]
 pub struct RevisionSignal(watch::Sender<State>);
 
@@ -61,7 +62,7 @@ impl Source {
     /// See [`Watches::wait_for_revision`](super::Watches::wait_for_revision).
     pub(super) async fn wait_for_revision(&self, revision: u64) -> Result<(), Error> {
         let mut states = self.signal.0.subscribe();
-        // The revision that the node has started with was never announced.
+        // The revision at which the node started is never announced, so check the reader too.
         let is_reached = self.reader.revision() >= revision;
         tokio::select! {
             biased;

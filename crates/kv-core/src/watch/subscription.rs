@@ -12,8 +12,8 @@ use super::recent::{Cursor, PAGE_BYTES_MAX, PAGE_EVENTS_MAX, Page};
 use super::source::Source;
 use crate::error::Error;
 
-/// Schedules the watches of one client. The caller chooses their ids, checks their permissions before it sends a page, and
-/// must end with [`Subscription::close`].
+/// Schedules the watches of one client. The caller chooses the watch ids, checks the permissions before it sends a
+/// page, and must call [`Subscription::close`] before it drops the subscription.
 pub struct Subscription {
     feed: Arc<Feed>,
     source: Arc<Source>,
@@ -44,7 +44,7 @@ impl Subscription {
         }
     }
 
-    /// Gives a parked watch a turn although it has no events.
+    /// Gives a parked watch a turn even though it has no events, so that it can send its progress.
     pub fn wake(&self, id: i64, keys: &KeyRange) {
         let mut state = self.feed.lock();
         if state.waiting.remove(keys, &(self.id, id)) {
@@ -53,8 +53,8 @@ impl Subscription {
         }
     }
 
-    /// Takes a watch out of the index or the queue. Returns the revision before which it has no unsent events, or `None` if it
-    /// was not scheduled.
+    /// Removes a watch from the index or the queue. Returns the revision before which the watch has no unsent events,
+    /// or `None` if the watch was not scheduled.
     pub fn remove(&self, id: i64, keys: &KeyRange) -> Option<u64> {
         let mut state = self.feed.lock();
         if state.waiting.remove(keys, &(self.id, id)) {
@@ -64,7 +64,7 @@ impl Subscription {
         turns.remove(turns.iter().position(|turn| turn.id == id)?).map(|turn| turn.from_revision)
     }
 
-    /// Ends the subscription and these watches, which must be all that it has.
+    /// Closes the subscription. `watches` must list the id and the range of each of its watches.
     pub fn close<'a>(&self, watches: impl IntoIterator<Item = (i64, &'a KeyRange)>) {
         for (id, keys) in watches {
             self.feed.lock().waiting.remove(keys, &(self.id, id));
@@ -75,10 +75,11 @@ impl Subscription {
         }
     }
 
-    /// Takes the watch that has been ready the longest. Schedule it again after its turn.
+    /// Takes the watch that has been ready the longest, or returns `None` if no watch is ready. Schedule the watch
+    /// again after its turn.
     ///
     /// # Errors
-    /// The error that has ended the feed.
+    /// The error that stopped the feed, for example [`Error::Partitioned`] or [`Error::Stopping`].
     pub fn next_turn(&self) -> Result<Option<Turn>, Error> {
         let mut state = self.feed.lock();
         match &state.failure {
@@ -87,10 +88,10 @@ impl Subscription {
         }
     }
 
-    /// Reads the next page of a watch. `select` converts an event of its range, or skips it.
+    /// Reads the next page of a watch. `select` converts each event in the watch's range, or returns `None` to skip it.
     ///
     /// # Errors
-    /// As [`Reader::events`](crate::read::Reader::events).
+    /// The errors of [`Reader::events`](crate::read::Reader::events).
     pub async fn read<E>(&self, cursor: &Cursor, select: impl Fn(&Event) -> Option<E>) -> Result<Page<E>, Error> {
         let recent = self.feed.lock().recent.read(cursor, &select);
         if let Some(page) = recent {
@@ -118,22 +119,22 @@ impl Subscription {
         state.queue(self.id).turns.is_empty().then(|| state.recent.next_revision() - 1)
     }
 
-    /// Waits until [`Subscription::next_turn`] has something to return. Cancel-safe.
+    /// Waits until [`Subscription::next_turn`] has a turn or an error to return. This method is cancel-safe.
     pub async fn wait_for_turn(&self) {
         while self.synced_revision().is_some() && !self.feed.has_failed() {
             self.notify.notified().await;
         }
     }
 
-    /// Waits until the feed has read this revision; with `None`, forever. Cancel-safe.
+    /// Waits until the feed has read this revision, or forever if `revision` is `None`. This method is cancel-safe.
     pub async fn wait_for_revision(&self, revision: Option<u64>) {
         let Some(revision) = revision else { return std::future::pending().await };
         let mut receiver = self.feed.lock().revision.subscribe();
-        // It cannot fail: the feed has the sender.
+        // This cannot fail, because the feed holds the sender.
         let _ = receiver.wait_for(|read| *read >= revision).await;
     }
 
-    /// Returns a future that completes when the feed has read so many further events that a quiet watch should send its
+    /// Returns a future that completes when the feed has read enough further events that an idle watch should send its
     /// progress.
     pub(super) fn progress_due(&self) -> impl Future<Output = ()> + use<> {
         let mut receiver = self.feed.lock().read_bytes.subscribe();

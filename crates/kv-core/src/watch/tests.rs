@@ -1,4 +1,4 @@
-//! Watchers of a node with its log in memory.
+//! Tests watchers on a node whose log is in memory.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -63,7 +63,7 @@ impl Node {
     }
 }
 
-/// The revisions of the changes in a frame, and the revision that is complete after it.
+/// Returns the revisions of the changes in a frame, and the last revision that the frame completes.
 fn decode(frame: &Bytes) -> (Vec<u64>, u64) {
     let mut frames = FrameReader::new();
     frames.push(frame);
@@ -103,7 +103,7 @@ async fn pages_for_clients_that_do_not_read_stay_within_the_limit_of_the_node() 
                     "{bytes} bytes wait for clients"
                 );
             }
-            // The other watchers wait for memory. All clients read.
+            // The remaining watchers are waiting for memory, so let all clients read their pages.
             Err(_) => held.clear(),
         }
     }
@@ -114,7 +114,7 @@ async fn watchers_at_the_same_position_share_their_page() {
     let node = Node::new();
     node.put("k", LARGE).await;
     let mut pages = Vec::new();
-    // Without sharing, the others would wait for memory.
+    // Without sharing, the later watchers would wait for memory.
     for _ in 0..200 {
         let mut watcher = timeout(STEP_TIMEOUT, node.watch("k", WatchPosition::before(1))).await.unwrap().unwrap();
         pages.push(watcher.next().await.unwrap());
@@ -158,7 +158,7 @@ async fn a_quiet_watch_sends_its_progress_after_many_bytes_elsewhere() {
         for _ in 0..5 {
             node.put("elsewhere", LARGE).await;
         }
-        // By time it would come later.
+        // The progress timer alone would fire too late for this timeout.
         let progress = timeout(PROGRESS_INTERVAL / 2, watcher.next()).await.expect("no progress").unwrap();
         assert_eq!(decode(&progress), (vec![], 5 * round));
     }
@@ -191,7 +191,7 @@ async fn a_position_of_another_cluster_is_rejected() {
     assert!(node.watch("k", position).await.is_ok());
     let error = node.watch("k", "101@3f2a9c01".parse().unwrap()).await.map(drop).unwrap_err();
     assert!(matches!(error, Error::OtherCluster { .. }), "{error}");
-    // A person who names a revision means this cluster.
+    // A bare revision without a cluster id refers to this cluster.
     assert!(node.watch("k", "101".parse().unwrap()).await.is_ok());
 }
 

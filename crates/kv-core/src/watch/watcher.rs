@@ -1,7 +1,7 @@
-//! A watch that can resume after any change, also within a revision. HTTP and QUIC serve such watches.
+//! A watch that can resume after any change, even within a revision. HTTP and QUIC serve such watches.
 //!
-//! The feed only says when to read. The pages come from the state machine, because a revision may have more changes than a
-//! page can hold. A quiet watch sends its progress, so that its client can resume from a recent revision.
+//! The feed only signals when to read. The pages come from the state machine, because a revision may have more changes
+//! than a page can hold. An idle watch sends its progress, so that its client can resume from a recent revision.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +20,15 @@ use crate::error::Error;
 
 /// The maximum number of watchers per node, over HTTP and QUIC together.
 pub const WATCHERS_MAX: usize = 1024;
-/// The shortest time between two reads of a watcher that has caught up. Under load it then reads many revisions at once.
+/// The minimum time between two reads of a watcher that has caught up, so that under load each read covers many
+/// revisions.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(5);
-/// A quiet watch sends its progress this often.
+/// The interval at which an idle watch sends its progress.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The id of the only watch of the subscription.
 const WATCH_ID: i64 = 0;
 
-/// A watch. Dropping it frees its slot.
+/// A watch of one key range. It counts towards [`WATCHERS_MAX`] until it is dropped.
 pub struct Watcher {
     watches: Arc<Watches>,
     subscription: Subscription,
@@ -41,17 +42,18 @@ pub struct Watcher {
     caught_up_at: Option<Instant>,
     /// When the client last got its position.
     reported_at: Instant,
-    /// The size of the change log at that position, as in [`kv_machine::Changes::Page`].
+    /// The total bytes written to the change log up to the last reported position, as in [`kv_machine::Changes::Page`].
     reported_log_bytes: u64,
     _slot: (OwnedSemaphorePermit, CountedWatch),
 }
 
 impl Watches {
-    /// Watches `range` from a position on, which may be in the future. With `None` it starts now: the watch has every
-    /// write from this call on, and none that was acknowledged before.
+    /// Starts a watch of `range` at the position `from`, which may be in the future. With `None`, the watch starts now:
+    /// it delivers every write made after this method returns, and no write that was acknowledged before the call.
     ///
     /// # Errors
-    /// [`Error::Command`], [`Error::OtherCluster`], and the errors of [`Watcher::next`].
+    /// [`Error::Command`] if a bound is too long, [`Error::OtherCluster`] if the position belongs to another cluster,
+    /// the code [`ErrorCode::TooBusy`] if the node has [`WATCHERS_MAX`] watchers, and the errors of [`Watcher::next`].
     pub async fn start(
         self: &Arc<Self>,
         principal: Arc<Principal>,
@@ -98,7 +100,7 @@ impl Watcher {
         self.position
     }
 
-    /// Returns the current position as an event.
+    /// Encodes the current position as a progress event.
     ///
     /// # Errors
     /// The error of the [`Encoder`].
@@ -107,12 +109,13 @@ impl Watcher {
         Ok((self.encoder.encode)(self.position, Vec::new(), self.position)?.into())
     }
 
-    /// Waits for the next changes, or until progress is due. Returns them as encoded events. The changes of one revision
-    /// may come in several parts.
+    /// Waits for the next changes, or until a progress event is due, and returns the encoded events. The changes of one
+    /// revision may be split across several calls.
     ///
     /// # Errors
-    /// [`Error::Compacted`], [`Error::Partitioned`], [`Error::Stopping`], [`Error::Auth`], [`Error::Busy`]. There are no further
-    /// events.
+    /// [`Error::Compacted`] if the watch has fallen too far behind, [`Error::Auth`] if its permission was revoked,
+    /// [`Error::Busy`] if no memory becomes free, [`Error::Partitioned`] or [`Error::Stopping`]. An error ends the
+    /// watch.
     pub async fn next(&mut self) -> Result<Bytes, Error> {
         let events = self.next_unchecked().await?;
         // Authorize after the read, so that no change which follows a revocation is sent.
@@ -148,12 +151,12 @@ impl Watcher {
         }
     }
 
-    /// If the watcher has caught up, waits in the feed until its range changes, and skips the revisions in between. Returns
-    /// whether it stopped waiting because progress is due.
+    /// If the watcher has caught up, waits in the feed until its range changes, and skips the revisions in between.
+    /// Returns whether it stopped waiting because progress is due.
     async fn wait_for_changes(&mut self) -> Result<bool, Error> {
         let Some(caught_up_at) = self.caught_up_at else { return Ok(false) };
         sleep_until(caught_up_at + READ_INTERVAL_MIN).await;
-        // An earlier call may have been cancelled while it was scheduled.
+        // An earlier call may have been cancelled while the watch was scheduled.
         self.leave_feed();
         let (keys, next_revision) = (self.range.clone(), self.position.revision);
         let progress_due = self.subscription.progress_due();
@@ -167,7 +170,8 @@ impl Watcher {
         };
         self.leave_feed();
         if let Err(failure) = self.subscription.next_turn() {
-            // The partition may have healed since, and this watcher may still be able to read revisions that the feed has missed.
+            // Subscribe to a new feed if possible. The partition may have healed, and this watcher may still be able to
+            // read the revisions that the failed feed has missed.
             self.watches.source.signal.check_running()?;
             if matches!(failure, Error::Partitioned(_)) {
                 self.watches.source.contact.check().await?;

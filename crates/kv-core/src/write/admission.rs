@@ -1,4 +1,4 @@
-//! Decides whether a write may be proposed: it must be valid, and what it adds must fit.
+//! Decides whether a write may be proposed: it must be valid, and the data that it adds must fit within the limits.
 //!
 //! | limit | rejects |
 //! | --- | --- |
@@ -6,8 +6,9 @@
 //! | the index | a new key |
 //! | a full disk | every put, append and lease |
 //!
-//! Each request is judged alone, so that a put does not fail the deletes in its batch. Both branches of a transaction count.
-//! A duplicate always passes: it only gets its stored reply, and a rejection would claim that the write was not applied.
+//! Each request is checked on its own, so that a put cannot fail the deletes in its batch. Both branches of a
+//! transaction are checked. A duplicate passes if this node holds its reply: it adds no data, and a rejection would
+//! wrongly claim that the write was not applied.
 
 use consensus_api::Data;
 use kv_api::mvcc::{self, Op};
@@ -33,14 +34,17 @@ impl Admitted {
 }
 
 impl Writer {
-    /// Checks a request against the limits. It waits only at a limit, and only while the state machine is locked.
+    /// Checks a request against the size and space limits. This waits only if a space limit is reached and the state
+    /// machine is locked.
     ///
     /// # Errors
-    /// [`Error::Command`] and [`Error::NoSpace`].
+    /// [`Error::Command`] if the request is invalid or too large; [`Error::NoSpace`] if its data does not fit;
+    /// [`Error::Busy`] if it has to wait and too many reads are queued.
     pub async fn admit(&self, principal: &Principal, request: Request) -> Result<Admitted, Error> {
         request.command.check(&self.backend.settings.limits)?;
-        // A rejection tells whether a key exists, so a request that seems to be denied goes on to its denial. If this node
-        // has merely not applied a new role yet, the write exceeds the limit as other writes in flight do.
+        // A space error reveals whether a key exists, so skip the check for an unauthorized request, which `submit`
+        // will deny. If this node merely has not applied a new role yet, the write overshoots the limit, as writes in
+        // flight can anyway.
         if self.may_lack_space(&request.command)
             && self.auth.permissions(principal).check(Need::Write(&request)).is_ok()
         {
@@ -50,7 +54,7 @@ impl Writer {
         Ok(Admitted(request))
     }
 
-    /// Like [`Writer::admit`], for a valid multi-version command whose permissions are checked.
+    /// Works like [`Writer::admit`], for a multi-version command that is already validated and authorized.
     pub(super) async fn admit_mvcc(&self, command: mvcc::Command) -> Result<Admitted, Error> {
         let request = Request::from(Command::from(command));
         if self.may_lack_space(&request.command) {

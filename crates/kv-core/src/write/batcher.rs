@@ -1,6 +1,7 @@
 //! Packs admitted requests into entries of the log, in order.
 //!
-//! A batch takes what is waiting and never waits for more, so batches grow with the load and a single request is not delayed.
+//! A batch takes the queued requests and never waits for more, so batches grow with the load and a single request is
+//! not delayed.
 
 use std::collections::VecDeque;
 
@@ -9,10 +10,10 @@ use kv_api::{BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX};
 use super::Admitted;
 
 const BATCH_REQUESTS_MAX: usize = 1024;
-/// The maximum size of a batch. A single request may be larger.
+/// The maximum size of a batch in bytes. A batch with a single request may be larger.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// A queue of requests. Each has a tag, by which the caller finds its client.
+/// A queue of admitted requests. Each request has a tag, which the caller uses to route the reply to its client.
 #[derive(Debug)]
 pub struct Batcher<T> {
     waiting: VecDeque<(Admitted, T)>,
@@ -21,10 +22,11 @@ pub struct Batcher<T> {
 /// The requests for one entry.
 #[derive(Debug)]
 pub struct WriteBatch<T> {
+    /// The requests, in the order in which they were queued.
     pub requests: Vec<Admitted>,
-    /// The tag of each request.
+    /// The tag of each request, in the same order.
     pub tags: Vec<T>,
-    /// The sum of [`Command::bytes`](kv_api::Command::bytes).
+    /// The total size of the requests in bytes, as counted by [`Command::bytes`](kv_api::Command::bytes).
     pub bytes: usize,
     /// The maximum number of bytes that the reads of all requests may return.
     pub result_bytes: usize,
@@ -47,7 +49,7 @@ impl<T> Batcher<T> {
         self.next_batch_of(|_, _| true)
     }
 
-    /// Like [`Batcher::next_batch`], but ends the batch before a request whose tag does not match the first tag.
+    /// Works like [`Batcher::next_batch`], but ends the batch before a request whose tag does not match the first tag.
     pub(super) fn next_batch_of(&mut self, matches: impl Fn(&T, &T) -> bool) -> Option<WriteBatch<T>> {
         let mut batch = WriteBatch { requests: Vec::new(), tags: Vec::new(), bytes: 0, result_bytes: 0 };
         let mut written_bytes = 0;
@@ -56,7 +58,8 @@ impl<T> Batcher<T> {
             let (bytes, result_bytes) =
                 (batch.bytes + command.bytes(), batch.result_bytes + command.result_bytes_max());
             written_bytes += command.written_bytes_max();
-            // The reads of an entry share one limit and its writes another. A request must not fail because of the others.
+            // The state machine limits the total reads and the total writes of an entry. Stay within both limits, so
+            // that no request fails because of the other requests in its batch.
             let fits = batch.requests.len() < BATCH_REQUESTS_MAX
                 && bytes <= BATCH_BYTES_MAX
                 && result_bytes <= BATCH_RESULT_BYTES_MAX

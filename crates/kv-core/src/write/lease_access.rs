@@ -1,4 +1,4 @@
-//! Who may use a lease.
+//! Checks a user's permission to use a lease.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,9 @@ use crate::error::{AuthError, Error};
 
 impl Writer {
     /// Checks the permissions for the leases of a command. To renew or revoke a lease, or to attach a key to it, a user
-    /// needs the write role on all its keys. This covers the keys that were attached before the call, but not keys
-    /// attached while the command is in flight. Each of these calls, and a grant, needs that role on some key, or a
-    /// reader could use up all leases.
+    /// needs the write role on all of the lease's keys. The check covers keys that were attached before the call, but
+    /// not keys attached while the command is in flight. These commands and grants also need the write role on at least
+    /// one prefix, or a read-only user could use up all leases.
     pub(super) async fn check_lease_keys(&self, principal: &Principal, command: &Command) -> Result<(), Error> {
         let mut leases = BTreeSet::new();
         match command {
@@ -29,7 +29,7 @@ impl Writer {
     }
 
     async fn check_keys_of(&self, principal: &Principal, leases: BTreeSet<LeaseId>) -> Result<(), Error> {
-        // For any other user, this catches up with the leader.
+        // Unless the user may write all keys, this catches up with the leader, so the lease's keys below are current.
         let permissions = self.auth.permissions_for(principal, &check_writes_all).await?;
         let prefixes = match check_writes_all(&permissions) {
             Err(AuthError::MissingRole(_)) => writable_prefixes(&permissions),

@@ -1,4 +1,4 @@
-//! The writes of clients that have no sessions: the multi-version commands of etcd's API.
+//! Executes the multi-version commands of etcd's API, whose clients have no sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::memory::Memory;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Executes multi-version commands in batches, and each at most once.
+/// Executes multi-version commands in batches. Each command is executed at most once.
 pub struct MvccWriter {
     writer: Arc<Writer>,
     writes: NodeSessions,
@@ -30,10 +30,12 @@ impl MvccWriter {
         MvccWriter { writes, renewals: NodeSessions::start(writer.clone(), memory.renewals.clone()), writer }
     }
 
-    /// Checks limits and permissions, and executes the command. A compaction is audited.
+    /// Checks the limits and the permissions, and executes the command. A compaction is written to the audit log.
     ///
     /// # Errors
-    /// [`Error::Mvcc`], [`Error::Auth`], [`Error::NoSpace`], [`Error::Busy`], [`Error::NotReady`], or an error of the log.
+    /// [`Error::Mvcc`] if the command is invalid or the state machine rejects it, [`Error::Auth`] if it is denied,
+    /// [`Error::NoSpace`] or [`Error::Busy`] at a limit, the errors of [`MvccWriter::wait_until_enabled`], or the error
+    /// of the log. After [`Error::Unknown`], the command may have been applied.
     pub async fn execute(&self, principal: &Principal, command: Command) -> Result<Reply, Error> {
         match &command {
             Command::Compact { revision } => return Box::pin(self.compact(principal, *revision)).await,
@@ -43,11 +45,12 @@ impl MvccWriter {
         self.submit(principal, &command).await
     }
 
-    /// Makes sure that the next change has a revision above 1, which clients of etcd's API expect. A blank store needs a write
-    /// for that.
+    /// Ensures that the next change has a revision above 1, as clients of etcd's API expect. On a blank store, this
+    /// proposes an empty transaction.
     ///
     /// # Errors
-    /// As [`MvccWriter::execute`], but never [`Error::Unknown`]: the client's own request has not begun.
+    /// The errors of [`MvccWriter::wait_until_enabled`] or of the log, but never [`Error::Unknown`], because the
+    /// client's own request has not started.
     pub async fn initialize(&self) -> Result<(), Error> {
         if self.writer.reader.revision() > 0 {
             return Ok(());
@@ -59,10 +62,11 @@ impl MvccWriter {
         }
     }
 
-    /// Waits until all members are known to execute multi-version commands.
+    /// Waits until this node has applied a multi-version command, which proves that all members support them.
     ///
     /// # Errors
-    /// [`Error::NotReady`] names a member that prevents it. After the request timeout, the error is that of a missing leader.
+    /// [`Error::NotReady`] if a member is disconnected or runs an older build; [`Error::Log`] with
+    /// [`Rejection::NoLeader`] after the request timeout.
     pub async fn wait_until_enabled(&self) -> Result<(), Error> {
         // Box this future, to keep the futures of writes small.
         if self.writer.backend.kv.uses_mvcc() { Ok(()) } else { Box::pin(self.poll_until_enabled()).await }
@@ -72,7 +76,8 @@ impl MvccWriter {
         let backend = &self.writer.backend;
         let (since, timeout) = (Instant::now(), backend.settings.request_timeout);
         while !backend.kv.uses_mvcc() {
-            // Fail early, because the client may have the same timeout, and would never see the cause.
+            // Report the cause before the timeout. The client may have the same timeout, and would then never see the
+            // cause.
             if since.elapsed() >= START_GRACE.min(timeout) {
                 backend.check_mvcc()?;
             }

@@ -1,7 +1,8 @@
-//! Proposes the writes of all clients in batches, and each at most once.
+//! Proposes the writes of all etcd clients in batches, and executes each write at most once.
 //!
-//! The clients of etcd's API have no sessions, so the node uses its own (Raft thesis §6.3). If a leader fails with a batch, the node
-//! sends the batch again under the same numbers, and the state machine repeats the replies to what it has executed.
+//! The clients of etcd's API have no sessions, so the node opens its own (Raft thesis §6.3). If a batch gets no reply,
+//! for example because the leader failed, the node proposes it again with the same sequence numbers. For writes that
+//! were already executed, the state machine returns the stored replies.
 //!
 //! ```text
 //!   writes ──▶ queue ──▶ batch + an idle session ──▶ the log
@@ -26,7 +27,8 @@ use crate::memory::{MemoryPool, Reservation};
 
 /// The maximum number of batches in progress. Each batch has a session.
 const BATCHES_MAX: usize = 4;
-/// The memory that a waiting write takes in addition to its command. So the pool also bounds the length of the queue.
+/// The memory charged for a queued write in addition to its command, so that the pool also bounds the length of the
+/// queue.
 const WRITE_BYTES: usize = 512;
 const SESSIONS_FULL: Error = Error::Busy("the sessions of the cluster are full; retry later");
 
@@ -39,7 +41,7 @@ pub(super) enum Response {
 
 /// The client of a write.
 struct Waiter {
-    /// The version of the users that allows the write.
+    /// The version of the users that authorized the write.
     users: Arc<AuthState>,
     deadline: Instant,
     response: oneshot::Sender<Response>,
@@ -59,7 +61,7 @@ pub(super) struct NodeSessions {
 }
 
 impl NodeSessions {
-    /// Spawns a task that ends when the result is dropped.
+    /// Spawns the batching task, which stops when the returned value is dropped.
     pub(super) fn start(writer: Arc<Writer>, memory: MemoryPool) -> NodeSessions {
         let (queue, writes) = mpsc::unbounded_channel();
         tokio::spawn(run(writer, writes));
@@ -118,19 +120,20 @@ fn still_wanted(batch: WriteBatch<Waiter>) -> Vec<(Admitted, Waiter)> {
     wanted
 }
 
-/// A session with one batch at a time. It is opened when it is needed, and expires while it is idle.
+/// A session that executes one batch at a time. It is opened on demand, and may expire while it is idle.
 #[derive(Default)]
 struct Session {
     id: Option<SessionId>,
     last_number: u64,
     /// The outstanding writes of the batch, with their sequence numbers.
     writes: Vec<(u64, (Admitted, Waiter))>,
-    /// Whether an attempt to propose the writes got no reply. From then on no error proves that they were not applied.
+    /// Whether an attempt to propose the writes got no reply. After such an attempt, no error proves that the writes
+    /// were not applied.
     is_in_doubt: bool,
 }
 
 impl Session {
-    /// Executes the writes, and sends each its result.
+    /// Executes the writes, and sends each result to its client.
     async fn execute(mut self, writer: &Writer, writes: Vec<(Admitted, Waiter)>) -> Session {
         let Some((users, deadline)) = writes.last().map(|(_, last)| (last.users.clone(), last.deadline)) else {
             return self;
@@ -150,13 +153,13 @@ impl Session {
     }
 
     async fn open(&mut self, writer: &Writer, timeout: Duration) {
-        // The upper half of the nonce names the owner, and zero is no user.
+        // The upper half of the nonce is the owner's user id. Zero belongs to no user.
         let (client, nonce) = (Ipv4Addr::UNSPECIFIED.into(), rand::random::<u32>().into());
         match writer.propose_own(Command::OpenSession { ttl_ms: SESSION_TTL_MS_DEFAULT, client, nonce }, timeout).await
         {
             Ok(Reply::SessionOpened { session, .. }) => self.id = Some(session),
             Ok(_) => self.fail(SESSIONS_FULL),
-            // A session whose reply is lost expires.
+            // Try again. If the session was opened but its reply was lost, it expires unused.
             Err(Error::Unknown(Unknown::Log(RequestError::Unknown { .. }))) => {}
             Err(error) => self.fail(error),
         }
@@ -191,7 +194,7 @@ impl Session {
             }
         }
         match self.id {
-            // Another session would not recognize what the attempt without a reply has executed.
+            // A new session could not deduplicate the writes that the unacknowledged attempt may have executed.
             None if self.is_in_doubt => self.fail(Unknown::Abandoned("the node's session has expired").into()),
             Some(_) if self.writes.len() == count => self.fail(SESSIONS_FULL),
             _ => {}

@@ -1,4 +1,4 @@
-//! What is admitted, and how it is batched.
+//! Tests admission and batching.
 
 #![allow(clippy::unwrap_used)]
 
@@ -53,7 +53,7 @@ async fn each_limit_rejects_only_what_would_exceed_it() {
     let op = |op| Command::from(mvcc::Command::Op(op));
     let in_else = |put| op(Op::Txn(mvcc::Txn { otherwise: vec![put], ..Default::default() }));
     let grant = mvcc::Command::Lease(LeaseCommand::Grant { lease: LeaseId(1), ttl_s: 5 });
-    // Whether the command passes the quota, the index and the disk.
+    // Each array says whether a command passes with a full quota, a full index and a full disk.
     let (new_key, longer, not_longer, nothing) = ([false; 3], [false, true, false], [true, true, false], [true; 3]);
     let service = with_old_key(&FakeLog::alone()).await;
     for (command, passes) in [

@@ -1,4 +1,4 @@
-//! Who may use which route. A route that is not listed here is for admins, and is audited.
+//! Decides who may use each route. A route that is not listed here is restricted to admins, and is audited.
 
 use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr};
@@ -23,16 +23,16 @@ const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certi
 tokio::task_local! {
     /// The sender of the current request, unless its route is public.
     static PRINCIPAL: Arc<Principal>;
-    /// The line of the current request, if it is audited.
+    /// The audit line of the current request, if the request is audited.
     static AUDIT: RefCell<AuditLine>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
     Public,
-    /// Every user has access. The handler checks the keys.
+    /// Every user may use the route. The handler checks the permissions for the keys.
     User,
-    /// The route is audited. The handler checks which prefix the user must be an admin of.
+    /// The route is audited. The handler checks that the user is an admin of the affected prefix.
     PrefixAdmin,
     /// The route is for admins of the cluster, and is audited.
     ClusterAdmin,
@@ -92,7 +92,8 @@ fn outcome_of(response: &Response) -> Result<(), ErrorCode> {
 }
 
 fn principal_of(request: &Request) -> Principal {
-    // An invalid header counts as a wrong token. If it were ignored, the client would act as its certificate.
+    // An invalid header counts as a wrong token. If it were ignored, the request would run with the permissions of the
+    // client's certificate.
     let credentials = request
         .headers()
         .get(AUTHORIZATION)
@@ -105,7 +106,7 @@ pub(super) fn principal() -> Result<Arc<Principal>, ApiError> {
     PRINCIPAL.try_with(Arc::clone).map_err(|_| AuthError::Anonymous.into())
 }
 
-/// Adds what the body or the query asks for to the request's audit line.
+/// Adds details from the body or the query to the request's audit line.
 pub(super) fn audit_detail(detail: &str) {
     audit(|line| line.add_detail(detail));
 }
@@ -116,7 +117,7 @@ fn audit(change: impl FnOnce(&mut AuditLine)) {
 }
 
 impl Context {
-    /// Checks that the sender of the current request may do this. Call it after the read barrier.
+    /// Checks that the sender of the current request has the permission for `need`. Call this after the read barrier.
     pub(super) async fn authorize(&self, need: Need<'_>) -> Result<(), ApiError> {
         let principal = principal()?;
         Ok(self.service.auth().authorize(&principal, need).await?)

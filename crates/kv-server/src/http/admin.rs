@@ -13,7 +13,7 @@ use super::context::{ApiResult, SharedContext, read_response, write_response};
 use super::query::Query;
 use super::redirect;
 
-/// `GET /v1/status`.
+/// Serves `GET /v1/status`.
 pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let identity = context.service.settings().identity;
@@ -44,7 +44,7 @@ pub(super) async fn status(State(context): SharedContext, request: Request) -> A
     })
 }
 
-/// `GET /v1/digest`.
+/// Serves `GET /v1/digest`.
 pub(super) async fn digest(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let (index, digest) = context.service.admin().digest().await?;
@@ -52,7 +52,7 @@ pub(super) async fn digest(State(context): SharedContext, request: Request) -> A
     read_response(&DigestReply { index: index.0, digest })
 }
 
-/// `POST /v1/leader/transfer`: to `?to=ID`, or to the most advanced voter.
+/// Serves `POST /v1/leader/transfer`, which transfers leadership to `?to=ID` or to the most up-to-date other voter.
 pub(super) async fn transfer(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &["to", REDIRECT_PARAMETER])?;
     redirect::unless_leader(&context, &request, &query)?;

@@ -12,9 +12,10 @@
 //! All conditions must hold. A single simple condition is sent as an [`Expect`]; other conditions become the
 //! comparisons of a transaction.
 //!
-//! `If-Match` may list several tags, of which one must match. Tags are revisions, and a key's revision only grows, so
-//! only the newest tag of the list can still match. It stands for the whole list, which makes the condition a single
-//! comparison. A weak tag never matches here (§8.8.3.2), and neither does a tag that no node has issued.
+//! `If-Match` may list several tags. Tags are revisions, and a key's revision only grows, so among tags that were
+//! issued for the key only the newest can still match. A write therefore compares only the newest tag, while a read
+//! accepts any tag in the list. A weak tag never matches `If-Match` (§8.8.3.2), and neither does a tag that is not a
+//! revision.
 
 use consensus_api::Data;
 use hyper::HeaderMap;
@@ -76,7 +77,8 @@ impl Conditions {
     }
 }
 
-/// Converts the reply to a guarded operation into the reply to a simple command. Other replies stay as they are.
+/// Converts the reply to a transaction from [`Conditions::into_txn`] into the reply to the equivalent simple command.
+/// Other replies are returned unchanged.
 pub(super) fn normalize_reply(reply: Reply) -> Result<Reply, ApiError> {
     let Reply::Txn { succeeded, revision, results } = reply else { return Ok(reply) };
     match (succeeded, &results[..]) {
@@ -147,12 +149,12 @@ enum Tags {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Tag {
     weak: bool,
-    /// `None` if no node can have issued the tag.
+    /// The revision in the tag, or `None` if the tag is not a valid revision.
     revision: Option<u64>,
 }
 
 impl Tags {
-    /// Parses all lines of the header; `None` if there are none.
+    /// Parses all lines of the header. Returns `None` if the header is missing.
     fn parse(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, ApiError> {
         let malformed =
             || ApiError::bad_input(format!("invalid header {name}; use * or values of an ETag header, such as \"7\""));

@@ -43,7 +43,8 @@ impl Context {
         self.service.status().leader()
     }
 
-    /// Returns how long a request may take: the node's timeout, or what the client has left.
+    /// Returns how long a request may take: the node's request timeout, or the client's remaining time if that is
+    /// shorter.
     pub(super) fn timeout(&self) -> Duration {
         deadline::limit(self.service.settings().request_timeout)
     }
@@ -74,8 +75,8 @@ impl Context {
         self.service.read().barrier(consistency, self.timeout()).await.map_err(|error| self.error(error))
     }
 
-    /// Converts the error of a request that has involved the cluster. It names the leader, unless the client's request or its
-    /// permissions are the cause, or this node knows that there can be no leader.
+    /// Converts the error of a request that involved the cluster. The result names the leader, unless retrying there
+    /// cannot help or no leader exists.
     pub(super) fn error(&self, error: Error) -> ApiError {
         match error {
             Error::Command(_) | Error::Auth(_) | Error::NoSpace(_) | Error::NoQuorum(_) | Error::Removed { .. } => {

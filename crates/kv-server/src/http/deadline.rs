@@ -1,7 +1,7 @@
 //! `Quorate-Timeout-Ms`: how long the client waits for the response.
 //!
-//! Without it, a node could still be waiting for a leader when the client gives up. The client would then not know whether
-//! its write was applied, although the node does.
+//! Without this header, a node could still be waiting for a leader when the client gives up. The client would then not
+//! know whether its write was applied, even though the node could have told it.
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use super::redirect;
 
 const BODY_BYTES_MAX: usize = 4 << 10;
 
-/// `GET /v1/engine`.
+/// Serves `GET /v1/engine`.
 pub(super) async fn engine(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let status = context.service.status().replica();
@@ -24,7 +24,7 @@ pub(super) async fn engine(State(context): SharedContext, request: Request) -> A
     })
 }
 
-/// `POST /v1/engine`.
+/// Serves `POST /v1/engine`.
 pub(super) async fn switch(State(context): SharedContext, request: Request) -> ApiResult {
     let request = read_request(&context, request).await?;
     audit_detail(&format!("to {}, dry run: {}, force: {}", request.engine, request.dry_run, request.force));

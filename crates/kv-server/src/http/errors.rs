@@ -16,7 +16,7 @@
 //! | 409 | `member_not_ready` | a member is not ready for a switch of engines, or for the first user |
 //! | 409 | `auth_conflict` | a change of the users would reuse a name, exceed a limit or lock out the admins |
 //! | 410 | `compacted` | a watch from a revision whose changes are gone; `first_revision` is the first available one |
-//! | 410 | `other_cluster` | the position of a watch is one of another cluster |
+//! | 410 | `other_cluster` | the position of a watch belongs to another cluster |
 //! | 412 | `version_mismatch` | the condition does not hold |
 //! | 412 | `members_changed` | the members are not at the expected version (\*) |
 //! | 413 | `too_large` | a size limit is exceeded |
@@ -26,13 +26,13 @@
 //! | 503 | `no_leader`, `no_quorum`, `stopping` | temporarily unavailable (\*) |
 //! | 503 | `transfer_failed` | no node took over leadership in time |
 //! | 504 | `unknown_outcome` | **the write may or may not have been applied** |
-//! | 507 | `no_space` | the quota or the limit of the index is reached, or the disk is full; reads and deletes go on |
+//! | 507 | `no_space` | the quota or the index limit is reached, or the disk is full; reads and deletes still work |
 //!
 //! After every code except 504 the request was not applied. (\*) A membership change has several steps, of which some
 //! may have been applied.
 //!
-//! If the HTTP server cannot parse the head of a request, it responds with 400, 414 or 431 without a body and closes the
-//! connection.
+//! If the HTTP server cannot parse the head of a request, it responds with 400, 414 or 431 without a body and closes
+//! the connection.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
@@ -92,7 +92,7 @@ impl ApiError {
         ApiError { location: Some(location), ..ApiError::new(ErrorCode::NotLeader, message) }.with_leader(Some(leader))
     }
 
-    /// Returns the reply if it is a success, otherwise the error that it stands for.
+    /// Returns the reply if it reports success, and otherwise converts it to an error.
     pub(super) fn check_reply(reply: Reply) -> Result<Reply, ApiError> {
         let (code, message) = match reply {
             Reply::Mismatch { version, mod_revision } => return Err(ApiError::mismatch(version, mod_revision)),
@@ -109,7 +109,7 @@ impl ApiError {
                  Quorate-Request",
             ),
             Reply::SessionFull { limit } => return Err(ApiError::new(ErrorCode::TooBusy, limit.to_string())),
-            // Commands are checked by the same rules before they are proposed.
+            // This should not happen, because a command is validated by the same rules before it is proposed.
             Reply::Malformed => {
                 (ErrorCode::Internal, "the state machine cannot decode the command; run the same build on every node")
             }
@@ -123,8 +123,8 @@ impl ApiError {
         ApiError::bad_input("an ephemeral key needs a session; send the headers Quorate-Session and Quorate-Request")
     }
 
-    /// Returns the error for a reply that does not fit the command. In a session, the client has used one number for
-    /// two different requests, and this is the reply to the first. Without a session this is a bug.
+    /// Returns the error for a reply that does not match the command. In a session, this means that the client has used
+    /// one number for two different requests, and got the stored reply to the first. Without a session, it is a bug.
     pub(super) fn unexpected_reply(reply: &Reply, session: Option<SessionTag>) -> ApiError {
         if let Some(tag) = session {
             let message =
@@ -138,13 +138,13 @@ impl ApiError {
         )
     }
 
-    /// Returns the error for a request that the node cannot serve, for example because its disk is full. Nothing
-    /// changed.
+    /// Returns an internal error for a request that changed nothing, for example because its response cannot be
+    /// encoded.
     pub(super) fn internal(message: impl Into<String>) -> ApiError {
         ApiError::new(ErrorCode::Internal, message)
     }
 
-    /// Adds the leader to try next, unless the error names one already.
+    /// Adds the leader that the client should try next, unless the error already names a leader.
     pub(super) fn with_leader(self, leader: Option<NodeId>) -> ApiError {
         ApiError { leader: self.leader.or(leader), ..self }
     }

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 
 use super::context::{SharedContext, json};
 
-/// The engine runs at least once per second.
+/// A longer stall means that the engine hangs, because a healthy engine runs at least once per second.
 const ENGINE_STALL_MAX: Duration = Duration::from_secs(5);
 
-/// `GET /health/live`: the engine runs.
+/// Serves `GET /health/live`, which succeeds while the engine is running.
 pub(super) async fn live(State(context): SharedContext) -> Response {
     let stalled = context.service.status().replica().stalls.engine;
     if stalled < ENGINE_STALL_MAX {
@@ -22,12 +22,12 @@ pub(super) async fn live(State(context): SharedContext) -> Response {
     unavailable(&json!({ "live": false, "message": message }))
 }
 
-/// `GET /health/live` of a node that has no cluster yet, and so no engine.
+/// Serves `GET /health/live` on a node that has no cluster yet, and therefore no engine.
 pub(super) async fn live_without_cluster() -> Response {
     json("{\"live\":true}")
 }
 
-/// `GET /health/ready`: a write through this node would succeed now.
+/// Serves `GET /health/ready`, which succeeds if a write through this node would succeed now.
 pub(super) async fn ready(State(context): SharedContext) -> Response {
     let outcome = context.service.status().check_ready().await;
     let status = context.service.status().replica();

@@ -28,7 +28,7 @@ const EPHEMERAL: HeaderName = HeaderName::from_static(EPHEMERAL_HEADER);
 const PREFIX: &str = "/v1/kv/";
 const KEY_METHODS: &str = "GET,HEAD,PUT,DELETE";
 
-/// `GET /v1/kv/{key}`.
+/// Serves `GET /v1/kv/{key}`.
 pub(super) async fn get(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[CONSISTENCY_PARAMETER, REDIRECT_PARAMETER])?;
     sessions::reject_session_headers(request.headers())?;
@@ -46,7 +46,7 @@ pub(super) async fn get(State(context): SharedContext, request: Request) -> ApiR
     }
 }
 
-/// `PUT /v1/kv/{key}`.
+/// Serves `PUT /v1/kv/{key}`.
 pub(super) async fn put(State(context): SharedContext, request: Request) -> ApiResult {
     let parameters = [EXPECT_VERSION_PARAMETER, EPHEMERAL_PARAMETER, REDIRECT_PARAMETER];
     let (request, target, query) = read_target(&context, request, &parameters, "").await?;
@@ -66,7 +66,7 @@ pub(super) async fn put(State(context): SharedContext, request: Request) -> ApiR
     written(context.write(command, session).await?, session)
 }
 
-/// `POST /v1/kv/{key}/append`.
+/// Serves `POST /v1/kv/{key}/append`.
 pub(super) async fn append(State(context): SharedContext, request: Request) -> ApiResult {
     if is_key_without_verb(request.uri()) {
         let message = "POST to a key needs /append at the end: /v1/kv/KEY/append; use PUT to set a value";
@@ -85,7 +85,7 @@ pub(super) async fn append(State(context): SharedContext, request: Request) -> A
     written(context.write(command, session).await?, session)
 }
 
-/// `DELETE /v1/kv/{key}`.
+/// Serves `DELETE /v1/kv/{key}`.
 pub(super) async fn delete(State(context): SharedContext, request: Request) -> ApiResult {
     let parameters = [EXPECT_VERSION_PARAMETER, REDIRECT_PARAMETER];
     let (_, Target { key, conditions, session }, _) = read_target(&context, request, &parameters, "").await?;
@@ -99,8 +99,8 @@ pub(super) async fn delete(State(context): SharedContext, request: Request) -> A
     }
 }
 
-/// Builds the 405 response for any path. The router would allow `POST` for every key, because appends share their
-/// route.
+/// Builds the 405 response for any path. For a key, this sets `Allow` itself: the router would list `POST` for every
+/// key, because appends use the same route.
 pub(super) fn method_not_allowed(uri: &Uri) -> Response {
     let error = ApiError::method_not_allowed("the path does not support this method; use one from the Allow header");
     (is_key_without_verb(uri).then_some([(ALLOW, KEY_METHODS)]), error).into_response()
@@ -117,8 +117,8 @@ struct Target {
     session: Option<SessionTag>,
 }
 
-/// Parses a write except for its body. An error is returned only after the body was read, so that the client receives
-/// it.
+/// Parses everything in a write request except its body. On an error, the body is drained first, so that the client
+/// receives the response.
 async fn read_target(
     context: &Arc<Context>,
     request: Request,

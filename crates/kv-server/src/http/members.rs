@@ -1,6 +1,7 @@
 //! Reads and changes the membership.
 //!
-//! A request describes the wanted membership, not a step, so it can be retried if the response is lost.
+//! A request describes the wanted membership, not a step, so it can be retried if the response is lost. A request that
+//! moves a learner must set `learner` for that, or its retry promotes the learner.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +21,10 @@ use super::query::Query;
 use super::redirect;
 
 const BODY_BYTES_MAX: usize = 64 << 10;
-/// The longest timeout of a change. A new node may need to receive a snapshot first.
+/// The maximum timeout of a membership change. A new node may need to receive a snapshot first.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
-/// `GET /v1/members`.
+/// Serves `GET /v1/members`.
 pub(super) async fn members(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &[REDIRECT_PARAMETER])?;
     redirect::unless_leader(&context, &request, &query)?;
@@ -57,7 +58,7 @@ pub(super) async fn add(State(context): SharedContext, request: Request) -> ApiR
     })
 }
 
-/// `DELETE /v1/members/{id}`.
+/// Serves `DELETE /v1/members/{id}`.
 pub(super) async fn remove(State(context): SharedContext, Path(id): Path<String>, request: Request) -> ApiResult {
     let deadline = deadline(&context, &request)?;
     let node = member_id(id.parse().unwrap_or(0))?;

@@ -120,8 +120,8 @@ impl hyper::body::Body for HeldResponse {
         Pin::new(&mut self.body).poll_frame(cx)
     }
 
-    /// Always returns false. Otherwise the server would drop the body as soon as it has the last bytes, and not when it
-    /// has sent them.
+    /// Always returns false. Otherwise the server would drop the body, and its reservation, as soon as it has buffered
+    /// the last bytes instead of when it has sent them.
     fn is_end_stream(&self) -> bool {
         false
     }
@@ -158,7 +158,7 @@ mod tests {
         assert_eq!(memory.hold(response(LARGE)).unwrap_err().code, ErrorCode::TooBusy);
         let rejected = memory.read(&mut Body::from(vec![b'x'; LARGE]), LARGE).await.unwrap_err();
         assert_eq!(rejected.code, ErrorCode::TooBusy);
-        // Small ones are still served.
+        // Small bodies are still served.
         memory.hold(response(FREE_BYTES)).unwrap();
         memory.read(&mut Body::from("x"), LARGE).await.unwrap();
         drop(first);

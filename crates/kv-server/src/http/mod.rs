@@ -1,13 +1,13 @@
-//! The HTTP API. `docs/http.md` describes it with examples, and `openapi.json` in full.
+//! Serves the HTTP API. `docs/http.md` describes the API with examples, and `openapi.json` specifies it in full.
 //!
 //! ```text
-//!   connection ─▶ server ─▶ request id, web pages, deadline ─▶ handler ─┬─ write: conditions, session ─▶ the service ─▶ reply
-//!                                                                       ├─ read: read barrier ─▶ the service
-//!                                                                       └─ watch: changes ─▶ events
+//!   connection ─▶ server ─▶ request id, origin check, deadline ─▶ handler ─┬─ write: conditions, session ─▶ service
+//!                                                                          ├─ read: read barrier ─▶ service
+//!                                                                          └─ watch: changes ─▶ events
 //! ```
 //!
 //! A key is the rest of the path, including slashes, percent-decoded once: `/v1/kv/a/b` is the key `a/b`. Only `POST`
-//! has a verb after the key: its path must end in `/append`. So a key that itself ends in `/append` is appended to at
+//! has a verb after the key: its path must end in `/append`. To append to a key that itself ends in `/append`, use
 //! `/v1/kv/…/append/append`.
 //!
 //! Unknown parameters are rejected. If a misspelt condition were ignored, the write would be unconditional.
@@ -75,8 +75,8 @@ pub fn router(service: Arc<Service>) -> Router {
         .with_state(context)
 }
 
-/// Returns the routes of a node without a cluster: everything but the page and `/health/live` is a 503 that says what
-/// the node waits for.
+/// Returns the routes of a node that has no cluster yet. Every request except for the web page and `/health/live` gets
+/// status 503, with the current value of `waiting_for` as its message.
 pub fn waiting_router(waiting_for: tokio::sync::watch::Receiver<String>) -> Router {
     let waiting = move || async move { ApiError::new(ErrorCode::NoLeader, waiting_for.borrow().clone()) };
     Router::new()

@@ -71,7 +71,7 @@ pub(super) async fn overview(State(context): SharedContext, request: Request) ->
     })
 }
 
-/// Why this node rejects or delays writes although it may have a leader.
+/// Returns the reasons why this node rejects or delays writes, other than a missing leader.
 fn warnings(now: &Reading) -> Vec<String> {
     let no_space = now.counts.space.check(now.counts.usage).err().map(|error| error.to_string());
     let stalled_s = now.status.stalls.disk.as_secs();

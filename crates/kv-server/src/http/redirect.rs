@@ -12,7 +12,8 @@ use super::context::Context;
 use super::errors::ApiError;
 use super::query::Query;
 
-/// Returns a redirect if the request asks for it and this node does not lead. It never leads from HTTPS to plain HTTP.
+/// Fails with a redirect to the leader if the request asks for one and this node is not the leader. A redirect never
+/// goes from HTTPS to plain HTTP.
 pub(super) fn unless_leader(context: &Context, request: &Request, query: &Query) -> Result<(), ApiError> {
     if !query.flag(REDIRECT_PARAMETER)? {
         return Ok(());

@@ -11,7 +11,7 @@ use super::{
     admin, engine, health, kv, members, metrics, openapi, overview, page, scan, sessions, snapshot, txn, users, watch,
 };
 
-/// A method of a path. `GET` includes `HEAD`.
+/// One HTTP method on one path. `GET` includes `HEAD`.
 pub(super) struct Operation {
     #[cfg(test)]
     pub(super) method: Method,

@@ -33,7 +33,7 @@ pub(super) async fn scan(State(context): SharedContext, request: Request) -> Api
     context.barrier(&query).await?;
 
     let (reader, principal) = (context.service.read(), access::principal()?);
-    // Base64 makes four bytes out of three.
+    // Base64 encodes three bytes as four.
     let reservation = context.memory.wait(reader.page_bytes_max() / 3 * 4, context.timeout()).await?;
     Ok(hold(read_response(&reader.scan(&principal, range, limit).await?)?, reservation))
 }

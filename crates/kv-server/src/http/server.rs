@@ -17,10 +17,10 @@ use kv_core::listener::{Accepted, Connection, CountedBody, HEAD_BYTES_MAX, IDLE_
 
 use super::errors::ApiError;
 
-/// These paths are served beyond the limit on requests in progress.
+/// These paths are exempt from the limit on requests in progress.
 const MONITORING_PATHS: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
 
-/// Serves the routes until `stop` completes; see [`Listener::serve`].
+/// Serves `router` over HTTP/1.1 until `stop` completes; see [`Listener::serve`].
 pub async fn serve(listener: &Listener, router: Router, stop: impl Future<Output = ()>) {
     let router = router.layer(Extension(listener.names().clone()));
     listener.serve(Arc::new(move |accepted| Box::pin(serve_connection(router.clone(), accepted))), stop).await;
@@ -35,7 +35,7 @@ async fn serve_connection(router: Router, Accepted { stream, caller, counted, mu
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
-    // An error means that the server was dropped.
+    // An error from `changed` means that the server was dropped, which also stops the connection.
     let ended = tokio::select! {
         outcome = connection.as_mut() => Some(outcome),
         _ = stopped.changed() => None,

@@ -50,7 +50,7 @@ pub(super) fn tag(headers: &HeaderMap) -> Result<Option<SessionTag>, ApiError> {
     Ok(Some(SessionTag { session, number: request, acked_below }))
 }
 
-/// Rejects session headers of a read. Ignoring them would suggest that they have an effect.
+/// Rejects a read that has session headers. Ignoring the headers would suggest that they have an effect.
 pub(super) fn reject_session_headers(headers: &HeaderMap) -> Result<(), ApiError> {
     let given =
         [SESSION_HEADER, REQUEST_HEADER, ACKED_BELOW_HEADER].into_iter().find(|name| headers.contains_key(*name));

@@ -1,8 +1,8 @@
 //! The threads of the HTTP server.
 //!
-//! The engine and the connections to peers and Rust clients share the node's main thread, so that a request changes
-//! threads only for the disk. HTTP requests are parsed and encoded elsewhere, because a large request takes
-//! milliseconds.
+//! The engine and the connections to peers and Rust clients share the node's main thread, so that a request switches
+//! threads only for disk access. HTTP requests are parsed and encoded on separate threads, because a large request
+//! takes milliseconds.
 
 use std::io;
 
@@ -15,12 +15,12 @@ impl HttpThreads {
     /// Starts one thread per CPU.
     ///
     /// # Errors
-    /// If the operating system has no threads or files left.
+    /// The operating system's error if it cannot create the threads or their file descriptors.
     pub fn start() -> io::Result<HttpThreads> {
         Ok(HttpThreads(Some(Builder::new_multi_thread().thread_name("http").enable_all().build()?)))
     }
 
-    /// Returns the runtime of the threads.
+    /// Returns a handle to the runtime of these threads.
     pub fn handle(&self) -> &Handle {
         let Some(runtime) = &self.0 else { unreachable!("it is taken by drop alone") };
         runtime.handle()

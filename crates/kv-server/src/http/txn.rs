@@ -13,8 +13,8 @@ use super::memory::hold;
 use super::query::Query;
 use super::{redirect, sessions};
 
-/// The maximum size of the body. Base64 leaves less than 6 MiB of keys and values, so a transaction fits into a message
-/// between nodes.
+/// The maximum size of the body. After base64 decoding, at most 6 MiB of keys and values remain, so a transaction fits
+/// into a message between nodes.
 const BODY_BYTES_MAX: usize = 8 << 20;
 
 pub(super) async fn txn(State(context): SharedContext, request: Request) -> ApiResult {
@@ -26,8 +26,8 @@ pub(super) async fn txn(State(context): SharedContext, request: Request) -> ApiR
     let txn: Txn =
         super::json_body::parse(&body).map_err(|error| ApiError::bad_input(format!("invalid transaction: {error}")))?;
     let command = Command::Txn(txn);
-    // Reserve memory before the transaction is applied, because its response cannot be rejected. Base64 makes four
-    // bytes out of three.
+    // Reserve memory before the transaction is applied, because afterwards the request can no longer be rejected.
+    // Base64 encodes three bytes as four.
     let reservation = context.memory.wait(command.result_bytes_max() / 3 * 4, context.timeout()).await?;
     match context.write(command, session).await? {
         Reply::Txn { succeeded, revision, results } => {

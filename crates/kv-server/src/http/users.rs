@@ -13,7 +13,7 @@ use super::query::Query;
 
 const BODY_BYTES_MAX: usize = 8 << 10;
 
-/// `GET /v1/auth`.
+/// Serves `GET /v1/auth`.
 pub(super) async fn status(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     context.wait_until_consistent(Consistency::Linearizable).await?;
@@ -23,7 +23,7 @@ pub(super) async fn status(State(context): SharedContext, request: Request) -> A
     read_response(&AuthReply { enabled: state.is_enabled, caller: principal.describe(&state), grants })
 }
 
-/// `GET /v1/users`.
+/// Serves `GET /v1/users`.
 pub(super) async fn list(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     context.wait_until_consistent(Consistency::Linearizable).await?;
@@ -38,7 +38,7 @@ pub(super) async fn list(State(context): SharedContext, request: Request) -> Api
     context.memory.hold(read_response(&UsersReply { users: users.collect() })?)
 }
 
-/// `POST /v1/auth`.
+/// Serves `POST /v1/auth`.
 pub(super) async fn change(State(context): SharedContext, request: Request) -> ApiResult {
     if let Err(error) = Query::parse(request.uri(), &[]) {
         return Err(context.reject_after_body(request, error).await);

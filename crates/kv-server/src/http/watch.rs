@@ -1,15 +1,15 @@
 //! `GET /v1/watch?prefix=&from_revision=`: the changes of the keys with a prefix, as server-sent events.
 //!
 //! ```text
-//!   event: progress    id: 6@3f2a9c01    data: {"revision":6}     the watch starts after revision 6; sent again later
-//!   event: put         id: 7.0@3f2a9c01  data: {"revision":7,…}   the first of several changes at revision 7
-//!   event: delete      id: 7@3f2a9c01    data: {"revision":7,…}   the last change at revision 7
-//!   event: compacted                     data: {"first_revision":9}               the watch fell behind and ends
-//!   event: ended                         data: {"error":"no_leader","message":…}  the watch ends; resume elsewhere
+//!   event: progress   id: 6@3f2a9c01    data: {"revision":6}     the watch starts after revision 6; sent again later
+//!   event: put        id: 7.0@3f2a9c01  data: {"revision":7,…}   the first of several changes at revision 7
+//!   event: delete     id: 7@3f2a9c01    data: {"revision":7,…}   the last change at revision 7
+//!   event: compacted                    data: {"first_revision":9}              the watch fell behind and ends
+//!   event: ended                        data: {"error":"no_leader","message":…} the watch ends; resume elsewhere
 //! ```
 //!
-//! An `id` is the [`WatchPosition`] after its event. An `EventSource` sends the last one as `Last-Event-ID` when it
-//! reconnects to any node. A node of another cluster rejects it.
+//! An `id` is the [`WatchPosition`] after its event. An `EventSource` sends the last id as `Last-Event-ID` when it
+//! reconnects to any node. A node of another cluster rejects that id.
 
 use std::convert::Infallible;
 

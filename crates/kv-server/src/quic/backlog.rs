@@ -25,13 +25,14 @@ const _: () = assert!(SESSION_NUMBERS_MAX <= SESSION_REPLIES_MAX as u64);
 
 /// The maximum number of outstanding requests per connection.
 pub(super) const WINDOW: usize = 4096;
-/// The maximum size of the outstanding requests. Beyond it, the connection is no longer read.
+/// The maximum total size of a connection's outstanding requests. At this limit, the server stops reading the
+/// connection.
 const OPEN_BYTES_MAX: usize = 16 << 20;
-/// A connection may have this many bytes of outstanding requests even if the node's memory for requests is full. It
-/// then always has requests whose responses wake it.
+/// A connection may have this many bytes of outstanding requests even if the node's request pool is exhausted. So a
+/// connection that stops reading always has requests in progress, whose completion wakes it.
 const FREE_BYTES: usize = 64 << 10;
 
-/// What a connection remembers of a write.
+/// The tag that identifies a queued write.
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) id: u64,
@@ -43,7 +44,7 @@ pub(super) struct Write {
 pub(super) struct Gets {
     /// The id and the key of each request.
     pub(super) gets: Vec<(u64, Data)>,
-    /// The longest timeout of the requests.
+    /// The maximum timeout among the requests.
     pub(super) timeout: Duration,
 }
 
@@ -51,7 +52,7 @@ pub(super) struct Gets {
 pub(super) struct Scan {
     pub(super) id: u64,
     pub(super) range: KeyRange,
-    /// The size with which it is counted in the backlog.
+    /// The bytes that this scan adds to the backlog.
     pub(super) bytes: usize,
     pub(super) limit: u32,
     pub(super) consistency: Consistency,
@@ -74,8 +75,8 @@ impl Backlog {
         Backlog { writes, gets, scans, open: 0, open_bytes: 0, memory, reservation }
     }
 
-    /// Reserves memory for the outstanding requests, and returns whether the client may send more. A request's size is known
-    /// only after it was read, so a connection may exceed its reservation by what it reads at once.
+    /// Reserves memory for the outstanding requests, and returns whether more requests may be read. A request's size is
+    /// known only after it was read, so a connection may exceed its reservation by the size of one read.
     pub(super) fn may_read(&mut self) -> bool {
         let needed_bytes = if self.open_bytes < FREE_BYTES { 0 } else { self.open_bytes };
         let is_reserved = self.memory.try_resize(&mut self.reservation, needed_bytes).is_ok();

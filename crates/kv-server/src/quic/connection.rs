@@ -4,9 +4,9 @@
 //!   read ─▶ backlog ─▶ in progress: at most 8 batches, 4 barriers, 2 scans ─▶ responses ─▶ write
 //! ```
 //!
-//! While the task writes to a client that does not read, it does not read either, so a slow client only slows itself
-//! down. Values are looked up just before they are written, so queued responses take little memory; large results reserve
-//! memory in advance. A client that reads nothing for some seconds is disconnected.
+//! While the task is blocked on a client that does not read, it reads no further requests, which gives backpressure.
+//! Values are looked up just before they are written, so queued responses take little memory. Large results reserve
+//! memory in advance. A client that reads nothing for ten seconds is disconnected.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -309,8 +309,8 @@ impl ConnectionState {
         }
     }
 
-    /// Takes the readable gets for one frame. Adds those whose values are in memory to the frame, and returns the others with
-    /// their ids.
+    /// Takes enough readable gets to fill one frame. Adds the gets whose values are in memory to the frame, and returns
+    /// the other gets with their ids.
     fn read_from_memory(&mut self, frame: &mut Vec<ClientAnswer>) -> (Vec<u64>, Vec<PendingGet>) {
         let (mut bytes, mut ids, mut pending) = (0, Vec::new(), Vec::new());
         // Fetch the permissions for each frame, because a slow client can keep gets waiting beyond a revocation.

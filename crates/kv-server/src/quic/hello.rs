@@ -28,7 +28,7 @@ pub(super) async fn exchange(
 ) -> Result<Principal, HelloError> {
     let ClientHello { cluster, credentials } = match read_hello(receive).await {
         Ok(hello) => hello,
-        // The prefix of the response tells the client this node's version.
+        // Respond anyway, because the prefix of the response tells the client this node's protocol version.
         Err(error @ HelloError::Version { .. }) => {
             let without_members = Welcome { leader: Leader::default(), members: Vec::new(), ..welcome(service) };
             write_hello(send, &ServerHello::Welcome(without_members)).await?;
@@ -37,7 +37,8 @@ pub(super) async fn exchange(
         }
         Err(error) => return Err(error),
     };
-    // A client with only a certificate may be of an older build, which cannot read the rejection. Its requests are denied.
+    // A client with only a certificate may run an older build that cannot decode the rejection. Accept its hello, and
+    // deny its requests instead.
     let is_checked = credentials.is_some() || caller.certificate.is_none();
     let principal = Principal::new(caller, credentials);
     let mut response = respond(service, cluster);
@@ -46,7 +47,7 @@ pub(super) async fn exchange(
         && let Err(denial) = service.auth().authorize(&principal, Need::User).await
     {
         if denial.code() != ErrorCode::Unauthenticated {
-            // The client tries another node.
+            // Close the connection without a rejection, so that the client tries another node.
             return Err(HelloError::Lost { reason: denial.to_string() });
         }
         response = ServerHello::Rejected(HelloRejection::Unauthenticated { message: denial.to_string() });
@@ -102,7 +103,7 @@ fn welcome(service: &Service) -> Welcome {
         engine: service.status().replica().engine_name,
         leader: leader(service),
         members: members.take(WELCOME_MEMBERS_MAX).collect(),
-        // The cast is exact: a small constant.
+        // The cast is exact, because `WINDOW` is a small constant.
         window: WINDOW as u32,
     }
 }

@@ -1,4 +1,4 @@
-//! The server of the client protocol, [`kv_api::wire`].
+//! Serves the client protocol over QUIC, which [`kv_api::wire`] defines.
 //!
 //! ```text
 //!   transport ─▶ connection ─┬─ stream 1: hello, then requests ─▶ backlog ─▶ batches ─▶ Writer::submit
@@ -6,9 +6,9 @@
 //!                            └─ other streams: watch ─▶ Watcher
 //! ```
 //!
-//! One task serves the requests of a connection. In each round it reads what has arrived, proposes all waiting writes
-//! as one entry, starts one read barrier for all waiting gets, and writes the finished responses. So batches grow with
-//! the load, and a single request does not wait.
+//! One task serves the requests of a connection. In each iteration it reads what has arrived, proposes the queued
+//! writes in as few entries as possible, starts one read barrier for the queued gets of each consistency, and writes
+//! the finished responses. So batches grow with the load, and a single request does not wait.
 
 mod backlog;
 mod connection;
@@ -50,11 +50,11 @@ fn failure(error: impl Into<Error>) -> Failure {
     Failure { code: error.code(), message: error.to_string() }
 }
 
-/// Accepts clients until `stop` completes. Then reads no further requests, waits up to five seconds for those in
+/// Serves clients until `stop` completes. Then stops reading requests, waits up to five seconds for the requests in
 /// progress, and returns.
 ///
-/// Requests run on the current runtime, which is usually the engine's thread. Watches run on `watch_runtime`, because the feed
-/// handles a whole revision at once, and a range delete may have half a million events.
+/// Requests run on the current runtime, which is usually the engine's thread. Watches run on `watch_runtime`, because
+/// the feed handles a whole revision at once, and a range delete may have half a million events.
 pub async fn serve(
     service: Arc<Service>,
     mut connections: ClientConnections,

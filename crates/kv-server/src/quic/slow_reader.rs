@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use transport_quic::{SendStream, WriteError};
 
-/// The maximum time for which a client may read nothing. The data that waits for it takes memory.
+/// The maximum time for which a client may read nothing. The limit is needed because its unsent data holds memory.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]

@@ -30,7 +30,7 @@ const REQUEST_BYTES_MAX: usize = 64 << 10;
 enum Ended {
     /// The client has closed the stream.
     ByClient,
-    /// The client reads nothing, so no event can tell it the reason.
+    /// The client has stopped reading, so a final event would not reach it.
     Stalled,
     /// Send this event, then close the stream.
     With(WatchEvent),
@@ -64,7 +64,7 @@ pub(super) async fn serve(shared: Shared, principal: Arc<Principal>, mut send: S
     };
     match ended {
         Ended::ByClient => {}
-        // The code arrives even if the client reads no data. The client resumes once it reads again.
+        // The reset code arrives even if the client reads no data. The client resumes the watch once it reads again.
         Ended::Stalled => drop(send.reset(close::SLOW_READER.into())),
         Ended::With(final_event) => {
             // The client may have gone.
@@ -74,7 +74,7 @@ pub(super) async fn serve(shared: Shared, principal: Arc<Principal>, mut send: S
     }
 }
 
-/// Reads the client's request; `None` if it is invalid.
+/// Reads the client's request. Returns `None` if the request is invalid or incomplete.
 async fn read(stream: &mut RecvStream) -> Option<WatchRequest> {
     let mut frames = FrameReader::new();
     let mut bytes = 0;
@@ -119,7 +119,7 @@ async fn write(send: &mut SendStream, event: &WatchEvent) -> Result<(), Ended> {
 
 fn encode(event: &WatchEvent) -> Result<Vec<u8>, Error> {
     let mut frame = Vec::new();
-    // If this fails, no other node can encode the event either.
+    // If this fails, it would fail on every node, so use an error code that the client does not retry.
     append_frame(event, &mut frame).map_err(|error| Error::refused(ErrorCode::TooLarge, error))?;
     Ok(frame)
 }

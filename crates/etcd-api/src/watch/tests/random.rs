@@ -61,7 +61,7 @@ fn random_watch(rng: &mut StdRng, watch_id: i64, revision: i64) -> Create {
     }
 }
 
-/// The events of a watch from its start up to this revision.
+/// Returns the events that a watch should deliver from its start up to this revision.
 fn expected(watch: &Create, last_revision: i64, history: &[Change]) -> Vec<Change> {
     let keys = key_range(watch.key.clone(), watch.range_end.clone());
     history
@@ -72,7 +72,7 @@ fn expected(watch: &Create, last_revision: i64, history: &[Change]) -> Vec<Chang
         .collect()
 }
 
-/// Follows the responses as a client that resumes after each header.
+/// Checks the responses from the view of a client that may resume after any header.
 fn check(seed: u64, requests: &[Create], responses: &[WatchResponse], history: &[Change]) {
     assert_eq!(responses.iter().filter(|response| response.created).count(), requests.len());
     let mut watches = BTreeMap::new();

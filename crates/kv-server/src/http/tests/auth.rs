@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::*;
 
-/// A client with the value of its header `Authorization`.
+/// A client, with the value of its `Authorization` header.
 struct User<'a>(&'a Node, String);
 
 impl<'a> User<'a> {
@@ -62,7 +62,7 @@ impl Node {
         self.log.unapplied.lock().push(self.log.kv.auth().encode_change(&change).unwrap());
     }
 
-    /// The status of a GET over HTTPS.
+    /// Returns the status of a GET request over HTTPS, with a client certificate of this name if one is given.
     async fn get_with_certificate(&self, name: Option<&str>, path: &str) -> u16 {
         let certificate = name.map(|name| format!("{name}.test.quorate").parse().unwrap());
         let caller = Caller { address: [10, 0, 0, 1].into(), certificate, is_encrypted: true };

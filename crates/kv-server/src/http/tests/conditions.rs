@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A node where `k` was written at revisions 1 to 3.
+/// Returns a node on which `k` was written at revisions 1 to 3.
 async fn node() -> Node {
     let node = Node::new();
     for value in ["one", "two", "three"] {

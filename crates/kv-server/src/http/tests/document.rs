@@ -30,7 +30,8 @@ impl Document {
         }
     }
 
-    /// All operations: method, path, and description with the path's parameters.
+    /// Returns the method, the path and the description of each operation. The description includes the path's
+    /// parameters.
     fn operations(&self) -> Vec<(Method, String, Value)> {
         let mut operations = Vec::new();
         for (path, item) in self.0["paths"].as_object().unwrap() {
@@ -49,7 +50,7 @@ impl Document {
         operations
     }
 
-    /// The names of an operation's query parameters or headers, in lower case.
+    /// Returns the names of an operation's query parameters or headers, in lower case.
     fn parameters(&self, operation: &Value, place: &str) -> BTreeSet<String> {
         let all = operation["parameters"].as_array().unwrap().iter().map(|parameter| self.follow(parameter));
         all.filter(|parameter| parameter["in"] == place)
@@ -61,7 +62,7 @@ impl Document {
         &self.0["components"]["schemas"][name]
     }
 
-    /// Validates a value, with the part of JSON Schema that the document uses. Returns what is wrong.
+    /// Validates a value against the subset of JSON Schema that the document uses. Returns the first mismatch.
     fn mismatch(&self, schema: &Value, value: &Value) -> Option<String> {
         let schema = self.follow(schema);
         if let Some(choices) = schema.get("oneOf").and_then(Value::as_array) {
@@ -117,7 +118,7 @@ impl Document {
     }
 }
 
-/// The path with values for its parameters.
+/// Returns the path with sample values for its parameters.
 pub(super) fn filled(path: &str) -> String {
     path.replace("/sessions/{id}", &format!("/sessions/{SESSION}")).replace("{id}", "2").replace("{key}", "k")
 }
@@ -180,7 +181,7 @@ async fn no_operation_is_open_to_foreign_web_pages() {
     assert_eq!(node.log.status().applied_index, LogIndex::ZERO);
 }
 
-/// A handler lists its parameters in the error for an unknown one.
+/// This relies on each handler listing its parameters in the error for an unknown parameter.
 #[tokio::test]
 async fn the_document_lists_exactly_the_query_parameters() {
     let document = Document::new();
@@ -199,7 +200,7 @@ async fn the_document_lists_exactly_the_query_parameters() {
     }
 }
 
-/// A handler that reads a header names it in the error for an invalid value.
+/// This relies on each handler naming a header that it reads in the error for an invalid value.
 #[tokio::test]
 async fn the_document_lists_exactly_the_request_headers() {
     let document = Document::new();

@@ -1,4 +1,4 @@
-//! Every error code.
+//! Tests the error responses.
 
 use axum::response::IntoResponse;
 use kv_api::{Replies, Reply};
@@ -19,7 +19,7 @@ async fn without_a_leader_a_write_is_not_applied() {
 async fn an_error_without_a_leader_names_the_cause_that_the_node_sees() {
     let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()), priority: 0 });
     let members = Membership::of_voters((1..=5).map(member));
-    // It is connected to node 2.
+    // The fake log is connected only to node 2.
     let node = Node::among(KvLimits::default(), members.clone());
     node.next_fails(Rejection::NoLeader);
     let error = node.put("/v1/kv/k", "v").await.is_error(503, ErrorCode::NoQuorum);

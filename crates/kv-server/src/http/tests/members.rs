@@ -14,7 +14,7 @@ fn member(node: u64) -> (NodeId, Member) {
     )
 }
 
-/// Node 1, the leader of a cluster in which nodes 1 to 3 vote, with these learners.
+/// Returns node 1 as the leader of a cluster with voters 1 to 3 and these learners.
 fn cluster(learners: &[u64]) -> Node {
     let mut members = Membership::of_voters((1..=3).map(member));
     members.learners = learners.iter().copied().map(NodeId).collect();
@@ -23,7 +23,7 @@ fn cluster(learners: &[u64]) -> Node {
     Node::among(KvLimits::default(), members)
 }
 
-/// The ids of the voters and of the learners.
+/// Returns the ids of the voters and of the learners.
 fn ids_by_role(node: &Node) -> (Vec<u64>, Vec<u64>) {
     let members = node.log.status().engine.membership;
     let ids = |nodes: &std::collections::BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect();
@@ -130,7 +130,7 @@ async fn a_request_waits_until_the_present_change_is_complete() {
     let learner = r#"{"id":4,"learner":true}"#;
     node.change_status(|status| status.engine.is_changing = true);
     node.post("/v1/members?timeout_ms=20", learner).await.is_error(409, ErrorCode::ChangePending);
-    // The removal could still be overwritten, and the caller of a 404 may delete the data directory.
+    // A pending removal could still be overwritten, and a client that gets a 404 may delete the data directory.
     node.delete("/v1/members/9?timeout_ms=20").await.is_error(409, ErrorCode::ChangePending);
     let settles = async {
         tokio::task::yield_now().await;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A node that does not lead and knows this leader.
+/// Returns a follower that knows this leader.
 fn follower(leader: Option<u64>) -> Node {
     let node = Node::new();
     node.change_status(|status| {

@@ -144,7 +144,7 @@ async fn a_keep_alive_renews_a_session_and_never_opens_one() {
     let renewed = node.post(&path, r#"{"ttl_ms":5000}"#).await.ok().json();
     assert_eq!((&renewed["session"], &renewed["ttl_ms"]), (&json!(node.session), &json!(5000)));
     assert_eq!(node.post(&path, "").await.ok().json()["ttl_ms"], 5000, "it stays as it was");
-    // Another process goes on with numbers that were never used.
+    // Another process continues the session with numbers that were never used.
     let next = renewed["next_request"].to_string();
     node.write("1", Method::POST, "/v1/kv/k/append", "a").await.ok();
     node.write(&next, Method::POST, "/v1/kv/k/append", "b").await.ok();
@@ -225,7 +225,7 @@ async fn a_full_session_rejects_writes_until_answers_are_acknowledged() {
     answer.is_error(429, ErrorCode::TooBusy);
     assert_eq!(answer.header("retry-after"), "1");
     node.get("/v1/kv/k").await.is_error(404, ErrorCode::NotFound);
-    // This write acknowledges them.
+    // This write acknowledges the stored replies.
     node.write("5000", Method::PUT, "/v1/kv/k", "v").await.ok();
 }
 

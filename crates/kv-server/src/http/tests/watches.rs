@@ -16,7 +16,7 @@ struct Events {
 type Event = (Option<String>, WatchEvent);
 
 impl Events {
-    /// The next event; `None` at the end.
+    /// Returns the next event, or `None` at the end of the stream.
     async fn next(&mut self) -> Option<Event> {
         loop {
             if let Some((event, rest)) = self.text.split_once("\n\n") {
@@ -53,7 +53,7 @@ fn parse(event: &str) -> Event {
     (line("id: "), parsed.unwrap())
 }
 
-/// The events in short form: id without the cluster, key and value.
+/// Summarizes each event as its id without the cluster, its key and its value.
 fn summary(events: &[Event]) -> Vec<String> {
     let line = |(id, event): &Event| {
         let id = id.as_deref().map_or("-", |id| id.strip_suffix("@00000000").expect("the id names the cluster"));
@@ -80,11 +80,11 @@ impl Node {
         Events { body: response.into_body(), text: String::new() }
     }
 
-    /// Four revisions: put `a/1`, put three keys in a transaction, put `b`, delete `a/1`.
+    /// Returns a node with four revisions: put `a/1`, put three keys in a transaction, put `b`, delete `a/1`.
     async fn with_history() -> Node {
         let node = Node::new();
         node.put("/v1/kv/a/1", "one").await.ok();
-        // The order of the operations is not that of the keys.
+        // The operations are deliberately not in key order.
         let txn = r#"{"then":[
             {"op":"put","key":"YS8z","value":"Mw=="},
             {"op":"put","key":"Yg==","value":"Mg=="},
@@ -256,7 +256,7 @@ async fn a_node_without_a_leader_starts_no_watch() {
     }
 }
 
-/// The cluster was restored from a backup: it has other changes at the same revisions.
+/// A cluster that was restored from a backup has different changes at the same revisions.
 #[tokio::test]
 async fn an_event_id_of_another_cluster_is_rejected() {
     let node = Node::with_history().await;
@@ -271,7 +271,7 @@ async fn a_quiet_watch_can_resume_after_its_changes_were_removed() {
     node.log.machine.lock().limit_change_log(8 << 20);
     let mut events = node.watch("?prefix=quiet&from_revision=1", None).await;
     let mut last = events.next().await.unwrap();
-    // Four times what the node keeps.
+    // Write more than four times as much as the change log keeps.
     for _ in 0..8 {
         for _ in 0..5 {
             node.put("/v1/kv/elsewhere", vec![b'x'; 1000 << 10]).await.ok();
