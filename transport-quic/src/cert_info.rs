@@ -18,7 +18,7 @@ pub struct CertificateInfo {
 
 impl CertificateInfo {
     pub(crate) fn of_certificate(der: &[u8]) -> Result<CertificateInfo, String> {
-        let name = CertificateName::of_certificate(der)?;
+        let name = CertificateName::of_certificate(der).map_err(|error| error.to_string())?;
         let (_, certificate) = parse_x509_certificate(der).map_err(|error| error.to_string())?;
         let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
         let hosts = names.iter().flat_map(|extension| &extension.value.general_names).filter_map(host);

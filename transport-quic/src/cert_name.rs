@@ -38,6 +38,20 @@ pub struct CertificateName {
     cluster: String,
 }
 
+/// The reason why a certificate does not identify its holder. Its text continues a sentence about the certificate.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CertificateNameError {
+    /// The certificate cannot be parsed.
+    #[error("it is not an X.509 certificate")]
+    Unreadable,
+    /// None of the certificate's names has the required format.
+    #[error("it contains no name of the form node-<id>.<cluster>{SUFFIX}")]
+    NoName,
+    /// The certificate has at least these two names in the required format.
+    #[error("it contains both {0} and {1}")]
+    SeveralNames(CertificateName, CertificateName),
+}
+
 impl CertificateName {
     /// Creates the name of a node.
     ///
@@ -63,10 +77,9 @@ impl CertificateName {
     /// # Errors
     /// Fails unless the certificate parses and contains exactly one name in this format; with several, its holder would
     /// be ambiguous.
-    pub fn of_certificate(der: &[u8]) -> Result<CertificateName, String> {
-        let unreadable = || "it is not an X.509 certificate".to_owned();
-        let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|_| unreadable())?;
-        let names = certificate.subject_alternative_name().map_err(|_| unreadable())?;
+    pub fn of_certificate(der: &[u8]) -> Result<CertificateName, CertificateNameError> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|_| CertificateNameError::Unreadable)?;
+        let names = certificate.subject_alternative_name().map_err(|_| CertificateNameError::Unreadable)?;
         let mut valid_names =
             names.iter().flat_map(|extension| &extension.value.general_names).filter_map(|name| match name {
                 GeneralName::DNSName(name) => name.parse::<CertificateName>().ok(),
@@ -74,8 +87,8 @@ impl CertificateName {
             });
         match (valid_names.next(), valid_names.next()) {
             (Some(name), None) => Ok(name),
-            (None, _) => Err(format!("it contains no name of the form node-<id>.<cluster>{SUFFIX}")),
-            (Some(first), Some(second)) => Err(format!("it contains both {first} and {second}")),
+            (None, _) => Err(CertificateNameError::NoName),
+            (Some(first), Some(second)) => Err(CertificateNameError::SeveralNames(first, second)),
         }
     }
 

@@ -166,7 +166,7 @@ fn certificate_of(connection: &Connection) -> Result<CertificateName, String> {
         .peer_identity()
         .and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok())
         .ok_or("there is none")?;
-    CertificateName::of_certificate(chain.first().ok_or("it is empty")?)
+    CertificateName::of_certificate(chain.first().ok_or("it is empty")?).map_err(|error| error.to_string())
 }
 
 /// Reads all streams of the peer until the connection ends.

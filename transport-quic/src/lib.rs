@@ -86,7 +86,7 @@ mod tests;
 
 pub use ca::{Authority, CA_VALID_DAYS};
 pub use cert_info::CertificateInfo;
-pub use cert_name::{CertificateName, CertificateRole};
+pub use cert_name::{CertificateName, CertificateNameError, CertificateRole};
 pub use clients::{ClientCloseCode, ClientConnection, ClientConnections};
 pub use config::{LinkTiming, REPLICATION_STREAMS_MAX, TransportConfig, TransportLimits};
 pub use counters::{LaneCounts, TransportCounts, WireCounts};
