@@ -1,5 +1,5 @@
-//! The clients of a run. Clients of every API share one [`Workload`], whose history is checked for linearizability. Other
-//! clients check transactions and sessions.
+//! The clients of a run. Clients of every API share one [`Workload`], whose history is checked for linearizability.
+//! Other clients check transactions and sessions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const OPERATIONS_PER_CONNECTION: u32 = 300;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Each API, the number of its clients, and the longest random pause between two operations of a client in milliseconds.
+/// Each API, the number of its clients, and the maximum random pause between a client's operations in milliseconds.
 const CLIENTS: [(Api, u64, u64); 5] = [
     (Api::Quic, 4, 40),
     (Api::Http, 3, 40),
@@ -88,7 +88,8 @@ impl Clients {
         });
     }
 
-    /// Stops the clients. Then makes the last writes and reads, unless the cluster is unusable: they would time out.
+    /// Stops the clients and returns their history. If the cluster is usable, first writes through every API and reads
+    /// every key. On an unusable cluster those requests would only time out.
     pub(crate) async fn finish(self, is_usable: bool) -> Recorded {
         self.shared.stop.store(true, Ordering::Relaxed);
         self.tasks.join_all().await;
@@ -113,7 +114,8 @@ impl Shared {
         *self.counts.lock().entry(name).or_default() += 1;
     }
 
-    /// Checks that every API still serves. A history cannot show that, because failed operations are linearizable too.
+    /// Checks that a write succeeds through every API. The history cannot show that, because failed operations are
+    /// linearizable too.
     async fn write_through_every_api(&self) {
         let write = Write::Put("yes".to_owned());
         for (api, ..) in CLIENTS {
@@ -140,7 +142,7 @@ impl Shared {
     }
 }
 
-/// Reads and writes random keys until the end.
+/// Reads and writes random keys until the clients are stopped.
 async fn use_keys(api: Api, number: u64, pause_ms: u64, shared: Arc<Shared>) {
     let (access, mut worker) = (shared.access.rotated(number), Worker::new(number));
     while !shared.is_stopped() {
@@ -159,7 +161,7 @@ async fn use_keys(api: Api, number: u64, pause_ms: u64, shared: Arc<Shared>) {
     }
 }
 
-/// Writes two keys in one transaction, and reads both in another, which must find the same value.
+/// Repeatedly writes two keys in one transaction, and checks that another transaction reads the same value from both.
 async fn write_pairs(shared: Arc<Shared>) {
     const PAIR: [&str; 2] = ["pair-a", "pair-b"];
     while !shared.is_stopped() {
@@ -188,7 +190,7 @@ async fn write_pairs(shared: Arc<Shared>) {
     }
 }
 
-/// Writes an ephemeral key, and ends its session, which must delete it.
+/// Repeatedly writes an ephemeral key, closes its session, and checks that the key is deleted then and not earlier.
 async fn end_sessions(shared: Arc<Shared>) {
     let Ok(client) = shared.access.http() else { return };
     let read = ReadOptions { timeout: TIMEOUT, ..ReadOptions::default() };
@@ -197,7 +199,7 @@ async fn end_sessions(shared: Arc<Shared>) {
         shared.pause(RETRY_PAUSE).await;
         shared.count("sessions");
         let since = Instant::now();
-        // Much longer than any outage.
+        // The time to live is much longer than any outage.
         let Ok(session) = client.open_session(12 * TIMEOUT, TIMEOUT).await else { continue };
         let key = format!("ephemeral-{}", session.id());
         let is_written = session.put(key.as_bytes(), "here".into(), write).await.is_ok();

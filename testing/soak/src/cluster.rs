@@ -1,7 +1,7 @@
 //! A cluster whose nodes have disks that can fail, and links that can be cut.
 //!
-//! It begins with three or five initial members. The nodes in [`PERMANENT`] stay members, so that clients always know
-//! some; others come and go. The initial members reach each other through a relay; later nodes are connected directly.
+//! The cluster starts with three or five members, which reach each other through a relay. Nodes that join later are
+//! connected directly. The nodes in [`PERMANENT`] are never removed, so that clients always know some members.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,7 @@ use crate::schedule::Profile;
 pub(crate) const PERMANENT: [u64; 2] = [1, 2];
 /// These flags make snapshots so frequent that new nodes and nodes that were down need a snapshot.
 const FLAGS: [&str; 4] = ["--snapshot-entries", "5000", "--log-tail-entries", "1000"];
-/// With so little memory the caches are full after some minutes, also under a light load.
+/// These flags limit the memory, so that the caches fill within minutes even under a light load.
 const LONG_FLAGS: [&str; 2] = ["--memory-mb", "256"];
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -116,8 +116,8 @@ impl Cluster {
         Ok(HttpClient::new(nodes.iter().map(|id| self.processes.http(*id)))?)
     }
 
-    /// Writes over HTTP through these nodes, and with the Rust client through the leader, until both succeed. Returns how long
-    /// that took.
+    /// Writes over HTTP through these nodes, and with the Rust client through the leader, until both writes succeed.
+    /// Returns how long that took, or `None` if `limit` passes first.
     pub(crate) async fn serves(&self, nodes: &[u64], limit: Duration) -> Result<Option<Duration>, BoxError> {
         let (http, since) = (self.client(nodes)?, Instant::now());
         let quic = self.processes.client_builder(&self.members()).request_timeout(REQUEST_TIMEOUT);
@@ -162,12 +162,12 @@ impl Cluster {
         Ok(self.processes.open_log(id)?.write_all(format!("\n{line}\n").as_bytes())?)
     }
 
-    /// Restarts a node with a standard error that nobody reads, and that is full at once.
+    /// Restarts a node with its standard error connected to a full pipe that nobody reads.
     pub(crate) async fn restart_unread(&mut self, id: u64) -> Result<(), BoxError> {
         let (reader, writer) = std::io::pipe()?;
         self.processes.kill(id)?;
         self.processes.start_with_stderr(id, writer.into())?;
-        // Opened again, because the node's own end must block.
+        // Open the pipe again to fill it without blocking, because the node's own end must stay blocking.
         let filler = pipe::OpenOptions::new().open_sender(format!("/proc/self/fd/{}", reader.as_raw_fd()))?;
         filler.writable().await?;
         while filler.try_write(&[b'\n'; 4096]).is_ok() {}

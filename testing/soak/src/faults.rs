@@ -1,4 +1,4 @@
-//! Performs the steps of a schedule, and checks after each step that the cluster served and that every node recovered.
+//! Performs the steps of a schedule. Checks that the cluster serves during each fault, and that every node recovers.
 
 use std::time::{Duration, Instant};
 
@@ -12,18 +12,19 @@ use crate::cluster::{Cluster, PERMANENT, clock_beside};
 use crate::findings::Findings;
 use crate::schedule::{Fault, Profile, Step};
 
-/// A healthy majority must serve within this time after a fault, and all nodes after a repair. Forty election timeouts: an
-/// election takes one or two, and the rest is reserve for slow links, slow disks and a busy machine.
+/// A healthy majority must serve within this time after a fault, and all nodes after a repair. The limit is forty
+/// election timeouts: an election takes one or two, and the rest allows for slow links, slow disks and a busy machine.
 pub(crate) const SERVICE_LIMIT: Duration = Duration::from_secs(20);
 /// The time limit for all nodes to be ready after a repair, and for a membership change to complete.
 pub(crate) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
-/// Between these lines of its log a node's disk is full.
+/// This line is added to a node's log before its disk is filled.
 pub(crate) const DISK_FULL: &str = "soak: the disk is full";
+/// This line is added to a node's log once its disk has free space again.
 pub(crate) const DISK_HAS_ROOM: &str = "soak: the disk has room";
 const DAY_SECONDS: u64 = 86_400;
 
-/// Takes a step. Returns how long it took until a write succeeded after the fault, or an error if the cluster cannot be
-/// used any more.
+/// Injects and repairs the fault of a step. Returns how long it took until a write succeeded after the fault, or an
+/// error if the cluster cannot be used any more.
 pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findings) -> Result<Duration, BoxError> {
     tokio::time::sleep(step.pause).await;
     let target = choose_target(cluster, step).await;
@@ -47,8 +48,9 @@ pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findi
     Ok(served.unwrap_or(SERVICE_LIMIT))
 }
 
-/// Chooses the leader or another member as the target. A removal spares the permanent members, and cutting links needs
-/// an initial member, whose links use the relay.
+/// Chooses the leader or another member as the target. The permanent members are never removed, and the long profile
+/// never kills them or fills their disks. Only the links of an initial member can be cut, because only those links use
+/// the relay.
 async fn choose_target(cluster: &Cluster, step: &Step) -> u64 {
     let mut candidates = cluster.members();
     match step.fault {
@@ -71,7 +73,7 @@ async fn choose_target(cluster: &Cluster, step: &Step) -> u64 {
         && cluster.profile == Profile::Long
         && let Ok(client) = cluster.client(&candidates)
     {
-        // The leader is one of the nodes that are never restarted. If this fails, the fault hits a follower.
+        // No candidate leads, so transfer leadership to the target. If that fails, the fault hits a follower.
         let _ = client.transfer(Some(target), SERVICE_LIMIT).await;
     }
     target
@@ -124,14 +126,14 @@ async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Find
             for id in all {
                 cluster.restart_unread(id).await?;
             }
-            // All nodes start again, which takes a dozen syncs, and the disks may be slow.
+            // Allow the longer limit, because a restart takes a dozen syncs and the disks may be slow.
             if cluster.serves(&cluster.members(), RECOVERY_LIMIT).await?.is_none() {
                 findings.add(format!("nobody reads the nodes' output: no write within {RECOVERY_LIMIT:?}"));
             }
             cluster.processes.kill(target)?;
         }
         Fault::Transfer => {
-            // May fail under bad conditions. Then the old leader must serve.
+            // The transfer may fail with slow links or disks. The old leader must then keep serving.
             let _ = cluster.client(&all)?.transfer(Some(target), SERVICE_LIMIT).await;
             return Ok(all);
         }
@@ -151,7 +153,7 @@ async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Find
     Ok(cluster.others(target))
 }
 
-/// Returns `None` if the change is not made in time.
+/// Adds, removes or replaces a member. Returns `None` if the change does not complete in time.
 async fn change_members(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<Option<()>, BoxError> {
     match fault {
         Fault::AddMember => Ok(cluster.add(false, RECOVERY_LIMIT).await?.map(drop)),

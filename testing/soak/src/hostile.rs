@@ -1,5 +1,5 @@
 //! Hostile clients that try to exhaust a node's resources: idle connections, slow senders, slow readers and garbage.
-//! Each connects again after the node has closed its connection.
+//! Each client reconnects after the node has closed its connection.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,9 +18,14 @@ use crate::cluster::within;
 
 /// Slow readers ask for this key.
 pub(crate) const LARGE_KEY: &str = "large";
+/// The size of the value of [`LARGE_KEY`], which is the maximum size of a value.
+pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
+/// The number of clients of each of the four kinds in a flood. Each asks the node to hold at least one large value.
+const FLOOD_CLIENTS: usize = 200;
 /// The number of slow clients of each of three kinds.
 const SLOW_CLIENTS: usize = 50;
-/// The number of source addresses, starting at 127.0.0.2. Together they may exceed a node's total limit.
+/// The number of source addresses, starting at 127.0.0.2. A node limits the connections of each address, so several
+/// addresses are needed to exceed its total limit.
 const ADDRESSES: usize = 4;
 /// The pause between two bytes of a slow sender, and the average pause before a client reconnects.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -34,6 +39,9 @@ enum Behavior {
     SlowHead,
     SlowBody,
     SlowReader,
+    UnfinishedLargeBody,
+    UnreadScan,
+    UnreadWatch,
 }
 
 /// The ports of a node.
@@ -43,17 +51,28 @@ pub(crate) struct Ports {
     pub(crate) quic: SocketAddr,
 }
 
-/// The hostile clients run on their own thread until this value is dropped, which needs a multi-threaded runtime.
+/// A handle to hostile clients, which run on their own thread until the handle is dropped. It must be dropped within a
+/// multi-threaded runtime.
 pub(crate) struct HostileClients(Option<Runtime>);
 
 impl HostileClients {
-    /// Sends garbage to all nodes, and everything else to `target`. Returns once every client has connected.
+    /// Sends garbage to all nodes, and connects the idle and slow clients to `target`. Returns once each of those
+    /// clients has connected.
     pub(crate) async fn start(target: SocketAddr, all: &[Ports], idle: usize) -> Result<HostileClients, BoxError> {
+        let slow = [Behavior::SlowHead, Behavior::SlowBody, Behavior::SlowReader].repeat(SLOW_CLIENTS);
+        HostileClients::spawn(target, all, [vec![Behavior::Idle; idle], slow].concat()).await
+    }
+
+    /// Makes `target` hold as many large values as it is willing to. Returns once every client has connected.
+    pub(crate) async fn flood(target: SocketAddr) -> Result<HostileClients, BoxError> {
+        let kinds = [Behavior::UnfinishedLargeBody, Behavior::SlowReader, Behavior::UnreadScan, Behavior::UnreadWatch];
+        HostileClients::spawn(target, &[], kinds.repeat(FLOOD_CLIENTS)).await
+    }
+
+    async fn spawn(target: SocketAddr, all: &[Ports], behaviors: Vec<Behavior>) -> Result<HostileClients, BoxError> {
         let socket = Arc::new(std::net::UdpSocket::bind(source(0))?);
         socket.set_nonblocking(true)?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let slow = [Behavior::SlowHead, Behavior::SlowBody, Behavior::SlowReader].repeat(SLOW_CLIENTS);
-        let behaviors = [vec![Behavior::Idle; idle], slow].concat();
         let waiting = Arc::new(AtomicUsize::new(behaviors.len()));
         for (number, behavior) in behaviors.into_iter().enumerate() {
             runtime.spawn(repeat(behavior, number, target, waiting.clone()));
@@ -81,7 +100,7 @@ fn source(number: usize) -> SocketAddr {
 
 async fn connect(number: usize, target: SocketAddr) -> io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
-    // Otherwise closed connections would use up the machine's ports.
+    // Reset connections on close. Otherwise connections in TIME_WAIT would use up the machine's ports.
     rustix::net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
     socket.set_recv_buffer_size(4096)?;
     socket.bind(source(number))?;
@@ -106,11 +125,12 @@ async fn behave(behavior: Behavior, mut stream: TcpStream) -> io::Result<()> {
     let start = match behavior {
         Behavior::Idle => return stream.peek(&mut [0]).await.map(drop),
         Behavior::SlowHead => "GET /v1/kv/slow HTTP/1.1\r\nX-Slow: ".to_owned(),
-        Behavior::SlowBody => {
-            "PUT /v1/kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\n".to_owned()
-        }
+        Behavior::SlowBody => put_head(100_000),
+        Behavior::UnfinishedLargeBody => put_head(LARGE_VALUE_BYTES) + &"x".repeat(LARGE_VALUE_BYTES - 1000),
         // The responses are larger than the kernel's buffers.
-        Behavior::SlowReader => format!("GET /v1/kv/{LARGE_KEY} HTTP/1.1\r\nHost: localhost\r\n\r\n").repeat(16),
+        Behavior::SlowReader => get(&format!("/v1/kv/{LARGE_KEY}")).repeat(16),
+        Behavior::UnreadScan => get(&format!("/v1/kv?prefix={LARGE_KEY}")).repeat(16),
+        Behavior::UnreadWatch => get(&format!("/v1/watch?prefix={LARGE_KEY}")),
     };
     stream.write_all(start.as_bytes()).await?;
     loop {
@@ -119,7 +139,15 @@ async fn behave(behavior: Behavior, mut stream: TcpStream) -> io::Result<()> {
     }
 }
 
-/// Random bytes. Half of the time they begin with `prefix`, to get past the first check.
+fn get(path: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n")
+}
+
+fn put_head(body_bytes: usize) -> String {
+    format!("PUT /v1/kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: {body_bytes}\r\n\r\n")
+}
+
+/// Returns random bytes. Half of the time they begin with `prefix`, so that they pass the parser's first check.
 fn garbage(random: &mut SeededRandom, prefix: &[u8]) -> Vec<u8> {
     let mut bytes = if random.below(2) == 0 { prefix.to_vec() } else { Vec::new() };
     for _ in 0..=random.below(175) {
@@ -131,7 +159,7 @@ fn garbage(random: &mut SeededRandom, prefix: &[u8]) -> Vec<u8> {
 async fn send_datagrams(socket: Arc<std::net::UdpSocket>, target: SocketAddr) -> io::Result<()> {
     let (socket, mut random) = (UdpSocket::from_std(socket.try_clone()?)?, SeededRandom::new(1));
     loop {
-        // The header of an Initial packet of 1,182 bytes (RFC 9000 §17.2.2).
+        // This is the header of a QUIC Initial packet with a length field of 1,182 bytes (RFC 9000 §17.2.2).
         let header = [&[0xc0, 0, 0, 0, 1, 8][..], &random.next_u64().to_le_bytes(), &[0, 0, 0x44, 0x9e]].concat();
         socket.send_to(&garbage(&mut random, &header), target).await?;
         sleep(DATAGRAM_INTERVAL).await;

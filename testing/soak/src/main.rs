@@ -7,13 +7,14 @@
 //!                        service?    errors? equal tables?              linearizable? gaps?   ──▶ findings, summary
 //! ```
 //!
-//! A cluster lives for up to two minutes. Then the next cluster begins, with the other engine or the next seed. `long`
-//! keeps one cluster for the whole time, and `overload` measures what hostile clients do to others.
+//! A cluster runs for up to two minutes. Then the next cluster starts, with the other engine or the next seed. `long`
+//! keeps one cluster per engine for the whole time, and `overload` measures how hostile clients affect other clients.
 
 mod clients;
 mod cluster;
 mod faults;
 mod findings;
+mod flood;
 mod hostile;
 mod overload;
 mod resources;
@@ -68,7 +69,7 @@ enum Command {
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
         throttle: u32,
     },
-    /// Measures latency beside idle connections, slow clients and garbage
+    /// Measures latency beside idle connections, slow clients and garbage, and memory in a flood of large values
     Overload(Overload),
 }
 
@@ -113,7 +114,7 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Returns whether nothing was found.
+/// Runs the selected command. Returns true if there were no findings.
 async fn soak(arguments: Arguments) -> Result<bool, BoxError> {
     let program = arguments.program.map_or_else(service_beside_this_program, Ok)?.canonicalize()?;
     std::fs::create_dir_all(&arguments.out)?;

@@ -1,4 +1,5 @@
 //! Measures the latency of ordinary clients without and with [hostile clients](crate::hostile), alternating twice.
+//! Then checks the memory limit in a [flood](crate::flood).
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,11 +8,11 @@ use kv_client::{HttpClient, ReadOptions, WriteOptions};
 use local_cluster::LocalCluster;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::BoxError;
 use crate::findings::Findings;
-use crate::hostile::{HostileClients, LARGE_KEY, Ports};
+use crate::hostile::{HostileClients, LARGE_KEY, LARGE_VALUE_BYTES, Ports};
 use crate::resources::Usage;
 use crate::run::scan_logs;
+use crate::{BoxError, flood};
 
 const OPERATIONS: [&str; 4] = ["HTTP put", "HTTP get", "Rust client put", "Rust client get"];
 /// The pause between two operations of a client.
@@ -20,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(clap::Args)]
 pub(crate) struct Overload {
-    /// The length of each of the four phases
+    /// The length of each of the four phases; the flood takes twice as long
     #[arg(long, default_value_t = 5000)]
     phase_ms: u64,
     /// The number of idle connections
@@ -35,8 +36,8 @@ pub(crate) struct Overload {
 type Phase = [Vec<Duration>; 4];
 
 impl Overload {
-    /// Prints a table. Returns whether nothing was found; otherwise the cluster's directory below `out` stays. A request
-    /// that fails is an error.
+    /// Runs the measurement and prints a table. Returns true if there were no findings; otherwise the cluster's
+    /// directory below `out` is kept. A failed request is an error.
     pub(crate) async fn execute(&self, engine: &str, program: &Path, out: &Path) -> Result<bool, BoxError> {
         let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?;
@@ -49,6 +50,11 @@ impl Overload {
         let findings = Findings::new();
         self.report(&phases, &findings);
         scan_logs(&directory, &findings)?;
+        let flooded = directory.join("flood");
+        let mut cluster = LocalCluster::new(program, engine, 3, &flooded)?;
+        cluster.flags.push(format!("--memory-mb={}", flood::MEMORY_MB));
+        flood::run(engine, cluster.bootstrap().await?, 2 * Duration::from_millis(self.phase_ms), &findings).await?;
+        scan_logs(&flooded, &findings)?;
         let is_clean = findings.take().is_empty();
         if is_clean {
             std::fs::remove_dir_all(&directory)?;
@@ -58,7 +64,7 @@ impl Overload {
 
     async fn run(&self, engine: &str, cluster: LocalCluster) -> Result<Vec<Phase>, BoxError> {
         let leader = cluster.wait_for_leader().await?;
-        cluster.client_with_window(1).await?.put(LARGE_KEY, "v".repeat(1 << 20)).await?;
+        cluster.client_with_window(1).await?.put(LARGE_KEY, "v".repeat(LARGE_VALUE_BYTES)).await?;
         let mut all = Vec::new();
         for member in cluster.wait_status(leader, |_| true).await?.members {
             all.push(Ports { http: cluster.http(member.id).parse()?, quic: member.address.parse()? });
@@ -109,7 +115,8 @@ impl Overload {
         Ok(latencies)
     }
 
-    /// The factor compares all requests of the two hostile phases with those of the two calm phases.
+    /// Prints the 99th percentile of each operation in each phase. Adds a finding if the percentile over both hostile
+    /// phases exceeds the percentile over both calm phases by more than `factor_max`.
     fn report(&self, phases: &[Phase], findings: &Findings) {
         println!("p99 in ms            calm  hostile     calm  hostile   factor requests");
         for (at, name) in OPERATIONS.into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Checks that the memory and the descriptors of a process stay flat.
+//! Checks that the memory use and the number of file descriptors of a process do not keep growing.
 //!
 //! Caches fill in the first third of a run. The median of the last third is compared with the median of the second
 //! third, so peaks during faults do not count.
@@ -9,7 +9,8 @@ use procfs::process::Process;
 
 use crate::findings::Findings;
 
-/// The maximum growth allowed: a write buffer fills and is flushed, and connections come and go.
+/// The maximum growth allowed. It is above zero, because write buffers fill and are flushed, and connections open and
+/// close.
 const GROWTH_MAX: Usage = Usage { resident_mb: 8, descriptors: 16 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +37,8 @@ impl Resources {
         self.0.entry(id).or_default().extend(usage);
     }
 
-    /// Returns a line for each node with at least three samples. Growth is a finding.
+    /// Returns a summary line for each node with at least three samples. Adds a finding if the growth exceeds
+    /// [`GROWTH_MAX`].
     pub(crate) fn check(&self, findings: &Findings) -> Vec<String> {
         let mut lines = Vec::new();
         for (id, samples) in self.0.iter().filter(|(_, samples)| samples.len() >= 3) {

@@ -1,4 +1,4 @@
-//! The life of one cluster: clients and faults until the time is over, then the checks.
+//! Runs one cluster with clients and faults for a given time, and then checks the results.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,7 +23,7 @@ const CHECK_LIMITS: Limits = Limits { states_max: 2_000_000, time_max: Some(Dura
 /// The maximum number of lines of a log that become findings.
 const LOG_FINDINGS_MAX: usize = 5;
 
-/// One cluster to run.
+/// The parameters of one cluster's run.
 #[derive(Clone, Debug)]
 pub(crate) struct Run {
     pub(crate) engine: &'static str,
@@ -42,17 +42,17 @@ pub(crate) struct Report {
     pub(crate) operations: BTreeMap<&'static str, u64>,
     /// The longest time from a fault until a write succeeded.
     pub(crate) longest_outage: Duration,
-    /// Why the history is neither proven to be linearizable nor refuted.
+    /// The reason why the linearizability check could not decide, if it could not.
     pub(crate) undecided: Option<String>,
     /// The memory and the descriptors of each node that was never restarted.
     pub(crate) resources: Vec<String>,
     pub(crate) findings: Vec<Finding>,
-    /// The logs and the history, if there are findings.
+    /// The directory with the logs and the history. It is kept only if there are findings.
     pub(crate) directory: Option<PathBuf>,
 }
 
 impl Run {
-    /// Runs the cluster in a directory of its own below `out`, which stays if something was found.
+    /// Runs the cluster in its own directory below `out`. The directory is kept if there are findings.
     pub(crate) async fn execute(&self, program: &Path, out: &Path) -> Result<Report, BoxError> {
         let directory = out.join(format!("{}-seed-{}", self.engine, self.seed));
         if directory.exists() {
@@ -65,7 +65,7 @@ impl Run {
         if let Err(error) = self.run(program, &directory, &findings, &mut report).await {
             findings.add(format!("the run ended early: {error}"));
         }
-        // After the cluster has stopped, so that its last lines count too.
+        // Scan the logs after the cluster has stopped, so that their last lines are included.
         scan_logs(&directory, &findings)?;
         report.findings = findings.take();
         if report.findings.is_empty() {
@@ -109,7 +109,7 @@ impl Run {
                 }
             }
         }
-        // The history counts even if the cluster cannot be used any more.
+        // Check the history even if the cluster cannot be used any more.
         let Recorded { history, counts } = clients.finish(outcome.is_ok()).await;
         report.operations = counts;
         report.undecided = check_history(history, directory, findings).await?;

@@ -1,7 +1,7 @@
-//! What happens to a cluster, step by step. The seed determines all of it.
+//! Generates the sequence of faults for a cluster from a seed.
 //!
-//! A step names its node as the leader or by its position among the members, because the ids of both depend on what
-//! happened before.
+//! A step selects its target as the leader or by its position among the members. It cannot use a node id, because the
+//! leader and the members depend on the earlier steps.
 
 use std::time::Duration;
 use std::{fmt, iter};
@@ -47,12 +47,13 @@ pub(crate) enum Fault {
 pub(crate) enum Profile {
     /// The cluster starts with three members, and the members and the engine change.
     Changing,
-    /// Five nodes and one engine. Two nodes are never restarted, so that a leak shows.
+    /// The cluster has five nodes and keeps its engine. Two nodes are never restarted, so that a leak becomes visible.
     Long,
 }
 
-/// Fewer voters cannot tolerate a fault, and more voters need too many processes.
+/// The minimum number of voters. Fewer voters cannot tolerate a fault.
 const VOTERS_MIN: usize = 3;
+/// The maximum number of voters. More voters would need too many processes.
 const VOTERS_MAX: usize = 5;
 
 impl Fault {
@@ -101,8 +102,8 @@ pub(crate) struct Step {
     pub(crate) fault: Fault,
     /// Whether the fault hits the leader.
     pub(crate) at_leader: bool,
-    /// Selects the member to hit if `at_leader` is false, modulo the number of members. It also decides the details of
-    /// the fault.
+    /// A random number that selects the target, modulo the number of candidates, unless the fault hits the leader. It
+    /// also decides the details of the fault.
     pub(crate) number: u64,
     /// The fault-free time before this step.
     pub(crate) pause: Duration,

@@ -1,4 +1,4 @@
-//! What was done in all clusters, and what was found.
+//! Sums up the faults, operations and findings of all clusters.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,8 +1,9 @@
-//! Watches that run for the whole life of a cluster, one for each client. No watch may miss, repeat or reorder a
-//! change.
+//! Watches that run for the whole life of a cluster: one over QUIC and one over HTTP. No watch may miss, repeat or
+//! reorder a change.
 //!
-//! A key's changes are numbered: each write raises its version by one, and a key that is created again begins at 1 with
-//! another creation revision. So a gap shows without knowing what was written, unless the key is deleted next.
+//! A key's changes are numbered: each write raises its version by one, and a key that is created again starts at 1 with
+//! a new creation revision. So a missing change is detected without knowing what was written, unless the next change
+//! deletes the key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
-    /// Starts watches of all keys with a prefix, of which none may exist yet.
+    /// Starts both watches on the keys with `prefix`. No such key may exist yet.
     pub(crate) async fn start(
         client: Client,
         http: HttpClient,
@@ -64,7 +65,7 @@ impl Watches {
         Ok(Watches { seen: vec![("the Rust client's watch", rust), ("the watch over HTTP", over_http)], _tasks: tasks })
     }
 
-    /// Waits until all watches have seen this revision. Returns the watches that have not seen it in time.
+    /// Waits until all watches have seen this revision. Returns a message for each watch that has not seen it in time.
     pub(crate) async fn missing(&mut self, revision: u64, limit: Duration) -> Vec<String> {
         let deadline = tokio::time::Instant::now() + limit;
         let mut missing = Vec::new();
@@ -79,7 +80,7 @@ impl Watches {
     }
 }
 
-/// Checks that the changes of a watch follow each other.
+/// Checks that a watch delivers the changes of each key in order and without gaps.
 struct ChangeOrder {
     name: &'static str,
     /// The creation revision and the version of each key.
@@ -94,8 +95,8 @@ impl ChangeOrder {
         (ChangeOrder { name, keys: HashMap::new(), seen, findings }, receiver)
     }
 
-    /// Returns whether this is the next change of its key. If it is not, records a finding; the watch is then of no
-    /// further use.
+    /// Returns whether `change` is the next change of its key. If it is not, records a finding, and the caller should
+    /// stop the watch.
     fn follows(&mut self, change: &Change) -> bool {
         let (revision, last) = (change.revision, *self.seen.borrow());
         let before = self.keys.get(&change.key.0).copied();

@@ -33,4 +33,5 @@ fn others_are_served_beside_idle_connections_slow_clients_and_garbage() {
     let (table, log) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{log}{table}");
     assert!(table.contains("raft: the overloaded") && table.contains("paxos: the overloaded"), "{table}");
+    assert_eq!(table.matches("in the flood, node").count(), 6, "{table}");
 }
