@@ -1,6 +1,6 @@
 //! Configures a node's [`Builder`] from its flags, and finds its cluster.
 //!
-//! The rules of bootstrapping and joining are in `quorate`. This module words their errors for the command line.
+//! The rules of bootstrapping and joining are in `quorate`. This module rephrases their errors in terms of the flags.
 
 use consensus_api::{Limits, NodeId, StoreIdent};
 use kv_core::certificates::Certificates;
@@ -49,8 +49,8 @@ pub(crate) fn waiting_for(config: &NodeConfig) -> String {
     }
 }
 
-/// Continues in the cluster of the node's store. If there is none yet, bootstraps or joins a cluster without a time
-/// limit; `waiting_for` receives the reason of the wait.
+/// Resumes in the cluster that the node's store belongs to. If the store has no cluster yet, bootstraps or joins a
+/// cluster without a time limit. `waiting_for` receives the reason for waiting.
 pub(crate) async fn find_cluster<S: NodeStore>(
     config: &NodeConfig,
     ident: &StoreIdent,
@@ -71,8 +71,8 @@ impl From<StartError> for ServiceError {
         match error {
             StartError::EngineOption(error) => error.into(),
             StartError::OtherWriteQuorum { size, cluster } => ServiceError::Usage(format!(
-                "--write-quorum is {size}, but this cluster was founded with {cluster}, and quorums of both may not \
-                 intersect; leave it out, or restore a backup into a new cluster"
+                "--write-quorum is {size}, but this cluster was bootstrapped with {cluster}, and quorums of both \
+                 may not intersect; leave it out, or restore a backup into a new cluster"
             )),
             StartError::WriteQuorumTooLarge { size, founders } => ServiceError::Usage(format!(
                 "--write-quorum is {size}, but the number of founders is {founders}; lower it, or add founders with --peer"
@@ -84,12 +84,12 @@ impl From<StartError> for ServiceError {
             StartError::OtherFounders { ours, theirs } => founding(format!(
                 "a peer belongs to cluster {theirs}, whose founders are not the nodes named here (they would be {ours}); \
                  give every node the same --peer list, --write-quorum and --engine-option, restore all of them from the \
-                 same snapshot file or none, let no node change its address while the cluster is founded, and never \
-                 reuse a data directory"
+                 same snapshot file or none, let no node change its address during the bootstrap, and \
+                 never reuse a data directory"
             )),
             StartError::UnknownPeer { peer, founders } => founding(format!(
-                "--peer names node {peer}, but this cluster was founded by nodes {}, and this node has never met it; \
-                 leave it out",
+                "--peer names node {peer}, but this cluster was bootstrapped by nodes {}, and this node has never met \
+                 it; leave it out",
                 list(&founders)
             )),
             StartError::RestoredStore { .. } => {

@@ -27,8 +27,8 @@ pub(crate) fn load(config: &NodeConfig) -> Result<Certificates, ServiceError> {
     })?)
 }
 
-/// Sends a request to another node. For `https://host:port` it uses this node's certificate. For `host:port` it uses plain
-/// HTTP, and retries over HTTPS if the node asks for HTTPS or for credentials.
+/// Sends a request to another node. For `https://host:port` it uses this node's certificate. For `host:port` it uses
+/// plain HTTP, and retries over HTTPS if the node asks for HTTPS or for credentials.
 pub(crate) async fn call<R: DeserializeOwned>(
     certificates: &Certificates,
     endpoint: &str,

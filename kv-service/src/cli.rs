@@ -126,13 +126,14 @@ pub(crate) enum Command {
     Recover(NeedsDisk),
 }
 
-/// Runs the program. The first argument is its name.
+/// Runs the program with these command-line arguments, and returns its exit status. The first argument is the program's
+/// name. An error is printed on standard error.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     run_with_commit("", arguments.into_iter().collect())
 }
 
-/// Like [`run`], but `--version` also prints `commit` unless it is empty. The caller passes it in, so that a new commit
-/// does not recompile this library.
+/// Works like [`run`], but `--version` also prints `commit` unless it is empty. The caller passes the commit in, so
+/// that a new commit does not recompile this library.
 pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
     let version: &'static str = match commit {
         "" => env!("CARGO_PKG_VERSION"),
@@ -171,7 +172,8 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
             file_limit::raise()?;
             block_on(Builder::new_current_thread(), node::run(config))
         }
-        // With several threads, a slow terminal does not delay the relay, nor the prompt the renewal of its session.
+        // These two commands need several threads, so that a blocked terminal delays neither the cluster's relay nor
+        // the renewal of the prompt's session.
         Some(Command::Cluster(arguments)) => block_on(Builder::new_multi_thread(), cluster::run(arguments)),
         Some(Command::Repl(connection)) => {
             block_on(Builder::new_multi_thread(), repl::run(connection, &engines::catalog()))
@@ -223,7 +225,7 @@ fn block_on<R, E: Into<ServiceError>>(
     runtime.block_on(task).map_err(Into::into)
 }
 
-/// A watch ends successfully at Ctrl-C; any other command is killed.
+/// Runs a command for a running cluster. Ctrl-C makes `watch` exit successfully, and kills any other command.
 async fn run_client(command: ClientCommand, context: &CommandContext) -> Result<(), CliError> {
     let (is_watch, engines) = (matches!(command, ClientCommand::Watch(_)), engines::catalog());
     tokio::select! {

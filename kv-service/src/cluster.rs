@@ -1,8 +1,8 @@
 //! `kv-service cluster`: a local cluster in the foreground, one child process per node.
 //!
-//! A node stops when its standard input closes (see `stop`). Ctrl-C closes it for every node, and the kernel does if this
-//! process is killed. Each child has its own process group, so that Ctrl-C reaches only this process. A node that ends is
-//! not restarted, so that a user can watch the others.
+//! A node stops when its standard input closes (see [`kv_cli::stop`]). On Ctrl-C this process closes every node's
+//! input, and the kernel does so if this process is killed. Each child has its own process group, so that Ctrl-C
+//! reaches only this process. A node that exits is not restarted, so that the user can watch how the others react.
 //!
 //! With `--relay` the nodes connect through a relay in this process; see [`relay`].
 
@@ -33,9 +33,9 @@ use nodes::{Node, Nodes};
 const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The HTTP port of a node is this much higher than its QUIC port.
 const HTTP_OFFSET: u16 = 1000;
-/// A longer line is printed in pieces.
+/// The maximum length of a line of a node's output. A longer line is printed in pieces.
 const LINE_BYTES_MAX: u64 = 64 << 10;
-/// How many lines wait for a slow terminal before the nodes' output pipes fill up.
+/// The maximum number of lines queued for a slow terminal. When the queue is full, the nodes' output pipes fill up.
 const LINES_WAITING_MAX: usize = 1024;
 
 #[derive(Args, Clone, Debug)]
@@ -76,8 +76,8 @@ pub(crate) struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// Returns the directory of all nodes' data, or `None` if it is in memory. A data directory belongs to one engine
-    /// and one cluster, so by default each engine and size has its own.
+    /// Returns the directory of all nodes' data, or `None` if the data is in memory. A data directory belongs to one
+    /// engine and one cluster, so by default each combination of engine and size has its own directory.
     fn directory(&self) -> Option<PathBuf> {
         let default = || Path::new("quorate-cluster").join(format!("{}-{}", self.engine, self.nodes));
         let directory = self.dir.clone().unwrap_or_else(default);
@@ -90,13 +90,13 @@ impl ClusterArgs {
     }
 }
 
-/// What a node prints, and its exit status at the end.
+/// A line of a node's output, or the node's exit status after its last line.
 enum Line {
     Text(Vec<u8>),
     Ended(String),
 }
 
-/// Runs the cluster until Ctrl-C, or until every node has ended.
+/// Runs the cluster until Ctrl-C, or until every node has exited.
 pub(crate) async fn run(arguments: ClusterArgs) -> Result<(), ServiceError> {
     engine_options::parse(engines::parse(&arguments.engine)?, &arguments.engine_options)?;
     if arguments.is_volatile() && arguments.dir.is_some() {
@@ -155,7 +155,7 @@ pub(crate) async fn run(arguments: ClusterArgs) -> Result<(), ServiceError> {
 
 fn spawn(program: &Path, arguments: &ClusterArgs, node: &Node) -> Result<Child, ServiceError> {
     let mut command = Command::new(program);
-    // These settings are for one node.
+    // These variables describe a single node, so the nodes must not inherit them.
     for variable in [
         "QUORATE_CONFIG",
         "QUORATE_STORE",
@@ -217,7 +217,7 @@ fn prefix(node: u16) -> String {
 }
 
 fn print(text: &[u8]) {
-    // The nodes run on if the terminal is gone.
+    // The nodes keep running if the terminal is gone.
     let _ = anstream::stdout().lock().write_all(text);
 }
 

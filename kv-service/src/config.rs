@@ -169,7 +169,7 @@ fn millis(setting: &str, given: Option<u64>, default: Duration) -> Result<Durati
 }
 
 fn timing(settings: &Settings, reads: ReadMode) -> Result<Timing, ServiceError> {
-    // A lease is shortened by twice the drift, and must still last half of the election timeout.
+    // A lease is shortened by twice the drift. With this maximum it still lasts half of the election timeout.
     const PPM_MAX: u64 = 250_000;
     let defaults = Timing::default();
     let election_timeout = millis("election-timeout-ms", settings.election_timeout_ms, defaults.election_timeout)?;
@@ -217,7 +217,8 @@ fn quota_bytes(mb: Option<u64>) -> Result<Option<u64>, ServiceError> {
     Ok((mb > 0).then_some(mb << 20))
 }
 
-/// Checks the limit. It must be at least four, because a quarter of the connections is kept for health checks.
+/// Checks `--connections-per-address`. It must be at least four, because a quarter of the connections is reserved for
+/// health checks.
 fn connections_per_address(given: Option<u64>) -> Result<Option<usize>, ServiceError> {
     given.map(|given| Ok(in_range("connections-per-address", given, 4, 1 << 16)? as usize)).transpose()
 }

@@ -5,7 +5,7 @@
 //! | bootstraps a cluster | the flag or the default, the same at all founders | the flag or the default |
 //! | joins or restarts | the cluster's value; a flag with another value is an error | the flag or the default |
 //!
-//! The flags stay text until the engine is known, which a node that joins learns from its cluster.
+//! The flags are kept as text until the engine is known. A node that joins learns the engine from its cluster.
 
 use consensus_api::{AgreedOptions, EngineName, EngineOptions, OptionError};
 

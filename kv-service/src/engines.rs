@@ -1,4 +1,5 @@
-//! The list of engines, at the end of this file. To build in another one, add its crate and an entry there.
+//! The registry of consensus engines. To build in another engine, add its crate, and an entry to `BUILT_IN` at the end
+//! of this file.
 //!
 //! A separate program can [`add`] an engine without changing this crate; see `examples/kv-engines`.
 
@@ -39,12 +40,12 @@ pub fn factory(name: EngineName) -> Result<EngineFactory, ServiceError> {
     find(name).ok_or_else(|| ServiceError::UnknownEngine { found: name.to_string(), known: known() })
 }
 
-/// Returns the modes in which the engine can make reads linearizable.
+/// Returns the modes in which the engine can make reads linearizable. The list is empty for an unknown engine.
 pub fn reads(name: EngineName) -> &'static [ReadMode] {
     find(name).map_or(&[], |engine| engine.reads())
 }
 
-/// Returns whether the engine supports quorums other than majorities.
+/// Returns whether the engine supports quorums other than majorities. Returns false for an unknown engine.
 pub fn has_flexible_quorums(name: EngineName) -> bool {
     find(name).is_some_and(|engine| engine.has_flexible_quorums())
 }
@@ -55,6 +56,9 @@ fn known() -> String {
 }
 
 /// Finds an engine by name.
+///
+/// # Errors
+/// [`ServiceError::UnknownEngine`] if this program has no engine with that name.
 pub fn parse(name: &str) -> Result<EngineName, ServiceError> {
     catalog().parse(name).map_err(|UnknownEngine { found, known }| ServiceError::UnknownEngine { found, known })
 }

@@ -1,8 +1,9 @@
-//! Keeps older builds out of a cluster that uses a feature which they lack. They would skip its entries.
+//! Keeps older builds out of a cluster that uses a feature which they lack, because they would skip its entries.
 //!
-//! The first entry of a feature needs every member to be connected and to support it. After it, each node rejects older
-//! peers, and marks its data directory so that an older build cannot open it. The state machine covers the moment in
-//! between: it marks its tables with the entry, and a replica that has skipped the entry fails the consistency check.
+//! The first entry of a feature is proposed only if every member is connected and supports the feature. After that
+//! entry, each node rejects older peers, and marks its data directory so that an older build cannot open it. The state
+//! machine covers the time until a node has done so: it marks its tables when it applies the entry, and a replica that
+//! has skipped the entry fails the consistency check.
 //!
 //! A build supports all features up to its level, but a cluster uses any set of them. Handshakes and the data directory
 //! carry that set, so a node that lags still knows whether the cluster has users.
@@ -17,7 +18,8 @@ use crate::node_store::NodeStore;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Requires each feature once the cluster uses it, and catches up with the users. Runs until it is dropped.
+/// Makes the transport and the store require each feature once the cluster uses it. Once the cluster has users, also
+/// catches up with the leader, so that this node knows them. Runs until the future is dropped.
 pub(crate) async fn watch<S: NodeStore>(service: &Service, store: Arc<S>, transport: &QuicTransport) {
     let users = async {
         require_once_used(Feature::Users, service, store.clone(), transport).await;

@@ -1,11 +1,11 @@
-//! The limit of open files (`ulimit -n`). If connections took them all, the store could not open its own files, and the node
-//! would stop.
+//! Manages the limit on open files (`ulimit -n`). If connections used all file descriptors, the store could not open
+//! its own files, and the node would stop.
 //!
 //! ```text
 //!   soft limit ─ raised to the hard limit ─▶ store │ sockets and other files │ the rest: HTTP connections
 //! ```
 //!
-//! Peers and Rust clients take no files: they share one UDP socket.
+//! Peers and Rust clients need no descriptors of their own, because they share one UDP socket.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -14,7 +14,7 @@ use crate::store;
 
 /// The files reserved for logs, sockets, snapshots being sent or received, and the runtime.
 const OTHER_FILES: u64 = 128;
-/// With fewer files a node does not start.
+/// The minimum limit with which a node starts.
 const FILES_MIN: u64 = 256;
 
 /// Raises the soft limit to the hard one. Call it before the store is opened.

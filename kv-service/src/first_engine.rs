@@ -1,13 +1,13 @@
 //! Finds the engine that a node's cluster was bootstrapped with. Stores and handshakes keep its name after a switch.
 //!
-//! | the node | learns it from | `--engine` |
+//! | the node | learns the first engine from | `--engine` may name |
 //! | --- | --- | --- |
-//! | founds a cluster | `--engine` | |
-//! | restarts | its store | the first engine; either one if the store has seen a switch |
-//! | joins | a member | none or the first engine; either one if the cluster has switched |
+//! | bootstraps a cluster | `--engine` | any engine |
+//! | restarts | its store | the first engine; either engine if the store has seen a switch |
+//! | joins | a member | nothing or the first engine; either engine if the cluster has switched |
 //!
-//! The flag never causes a switch. Before the first switch the other name is an error, so that no experiment measures the
-//! wrong engine.
+//! The flag never causes a switch. Before the first switch, naming the other engine is an error, so that no experiment
+//! measures the wrong engine.
 
 use consensus_api::{EngineName, Era};
 use kv_core::certificates::Certificates;
@@ -49,7 +49,8 @@ pub(crate) async fn open_store<S: NodeStore>(
     S::open(config, first)
 }
 
-/// Rejects flags that contradict the store's cluster before the store is opened, which would write to it.
+/// Rejects flags that contradict the store's cluster. This runs before the store is opened, because opening writes to
+/// it.
 fn check_closed_store<S: NodeStore>(config: &NodeConfig, certificates: &Certificates) -> Result<(), ServiceError> {
     if config.engine_options.is_empty() && config.write_quorum.fixed_size().is_none() {
         return Ok(());
@@ -94,7 +95,7 @@ fn check_flags(config: &NodeConfig, first: EngineName, era: Era) -> Result<(), S
         return Err(ServiceError::Joining { reason });
     }
     engine_options::parse(first, &config.engine_options)?;
-    // After a switch, `index` stands in for a mode that the engine lacks.
+    // After a switch, `index` replaces a read mode that the engine lacks, so every mode is accepted.
     if era == Era(0) {
         check_read_mode(config.reads, first)?;
     }

@@ -1,16 +1,16 @@
-//! Carries a new node's [`JoinRequest`] to a running cluster, over HTTP.
+//! Sends a new node's [`JoinRequest`] to a running cluster over HTTP.
 //!
 //! ```text
 //!   empty directory ─▶ POST /v1/members {id, address, store, engine, learner} to one member after the other
-//!                          │ 503 or no answer: retry          │ permanent rejection: the process ends with the reason
+//!                          │ 503 or no response: retry        │ permanent rejection: the process exits with the reason
 //!                          ▼
 //!       store the founders, whose hash is the cluster id ─▶ the leader sends the log or a snapshot
 //! ```
 //!
 //! Before that, the node asks for the cluster's [`engine`], which it needs to create its store.
 //!
-//! The node begins with the founders as its members and learns the current ones, itself included, from the log. After a crash
-//! it repeats the request, until it has stored the founders.
+//! The node starts with the founders as its members, and learns the current members, itself included, from the log. If
+//! it crashes before it has stored the founders, it repeats the request.
 
 use std::time::Duration;
 
@@ -27,14 +27,14 @@ use crate::config::Join;
 use crate::engine_options;
 use crate::error::ServiceError;
 
-/// How long one member may take before the next one is asked.
+/// The timeout of a request to one member, after which the next member is asked.
 const ATTEMPT: Duration = Duration::from_secs(5);
 /// The pause between two rounds over all members.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The member's timeout is a little less than [`ATTEMPT`], so that its response arrives in time.
+/// The path of the join request. Its timeout is a little shorter than [`ATTEMPT`], so that the member responds in time.
 const PATH: &str = "/v1/members?timeout_ms=4500";
 
-/// Asks the cluster to add this node, without a time limit. `waiting_for` receives the reason of the wait.
+/// Asks the cluster to add this node, without a time limit. `waiting_for` receives the reason for waiting.
 ///
 /// # Errors
 /// [`ServiceError::Joining`] if the cluster rejects the node permanently.
@@ -73,7 +73,7 @@ fn member_request(request: &JoinRequest) -> MemberRequest {
     }
 }
 
-/// Returns the member that has added this node, and its reply.
+/// Sends the join request. Returns the endpoint of the member that has added this node, and that member's reply.
 async fn ask(
     join: &Join,
     certificates: &Certificates,
@@ -83,7 +83,7 @@ async fn ask(
     call(join, certificates, Method::POST, PATH, Some(request), waiting_for).await
 }
 
-/// Asks the members in turn, round after round.
+/// Sends a request to each member in turn, until a member responds successfully or rejects it permanently.
 async fn call<R: DeserializeOwned>(
     join: &Join,
     certificates: &Certificates,
@@ -140,7 +140,8 @@ fn refused(endpoint: &str, reason: &str) -> ServiceError {
     ServiceError::Joining { reason: format!("{endpoint} says: {reason}; then start this node again") }
 }
 
-/// Returns the founders in the reply. Their hash must be the cluster id, since a store never changes its cluster.
+/// Returns the initial cluster that the reply describes. Checks that its hash is the cluster id, because a store can
+/// never change its cluster.
 fn initial_cluster(reply: &MemberAddedReply, engine: EngineName) -> Result<InitialCluster, String> {
     let number =
         |text: &str| u128::from_str_radix(text, 16).map_err(|_| format!("'{text}' is not an id; run the same build"));

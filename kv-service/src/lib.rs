@@ -1,4 +1,5 @@
-//! The program: it reads the configuration, chooses the engine and the store, and connects the parts of a node.
+//! The `kv-service` program. It reads the configuration, chooses the engine and the store, and connects the parts of a
+//! node.
 //!
 //! ```text
 //!   cli ─┬▶ settings ─▶ config ─▶ node ─┬▶ engines, store              the replica

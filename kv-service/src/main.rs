@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-/// The commit of this build. It is empty without git, unless the build names it. Only this file is recompiled when it
-/// changes.
+/// The commit of this build: `QUORATE_BUILD_COMMIT` if it is set, or else the commit that git reports, or else empty.
+/// Only this file is recompiled when the commit changes.
 const COMMIT: &str = match option_env!("QUORATE_BUILD_COMMIT") {
     Some(commit) => commit,
     None => git_version::git_version!(args = ["--always", "--abbrev=12", "--exclude=*"], fallback = ""),

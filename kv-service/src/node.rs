@@ -6,7 +6,8 @@
 //!                └────▶ reader ──▶ service ◀──┘ ◀── HTTP, QUIC, etcd's API
 //! ```
 //!
-//! Everything but HTTP, gRPC, watches and the disks runs on the thread that calls [`run`]: see [`HttpThreads`](kv_server::http::HttpThreads).
+//! Everything but HTTP, gRPC, watches and the disks runs on the thread that calls [`run`]: see
+//! [`HttpThreads`](kv_server::http::HttpThreads).
 //!
 //! The startup order is: bind the ports, open the store, bootstrap or join a cluster, start the engine, serve clients.
 //! Until the cluster is known, HTTP requests get a 503 that says what the node waits for. A leader that is asked to
@@ -46,7 +47,7 @@ pub(crate) async fn run(config: NodeConfig) -> Result<(), ServiceError> {
 
 async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let (mut ports, certificates) = Ports::bind(&config).await?;
-    // These tasks end with this function.
+    // These tasks are aborted when this function returns.
     let mut background = JoinSet::new();
     if let Some(directory) = config.tls_dir.clone() {
         background.spawn(certificates.clone().watch(directory));
@@ -81,8 +82,8 @@ struct InCluster<S> {
     ready: Ready<S>,
 }
 
-/// Opens the store and the transport. If the store has no cluster yet, bootstraps or joins one. Returns `None` if the node is
-/// stopped first.
+/// Opens the store and the transport. If the store has no cluster yet, bootstraps or joins a cluster. Returns `None` if
+/// the node is stopped first.
 async fn find_cluster<S: NodeStore>(
     config: &NodeConfig,
     ports: &Ports,
@@ -132,8 +133,8 @@ async fn until_stopped(
         outcome = node.stopped() => outcome.map_err(stop_error),
         reason = stop.requested() => {
             tracing::info!(?reason, "stopping");
-            // If the supervisor is gone, all local nodes stop, and there is no other node to lead. Otherwise clients
-            // are served until another node leads.
+            // If the supervisor is gone, all local nodes stop, so no node could take over. Otherwise keep serving
+            // clients until another node leads.
             if reason != StopReason::ParentGone {
                 tokio::select! {
                     () = node.transfer_before_shutdown() => {}

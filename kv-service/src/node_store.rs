@@ -16,7 +16,7 @@ use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::store::DISK;
 
-/// What a store says about its cluster's engine.
+/// The first engine and the current era of a cluster, as a node's store records them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoredEngine {
     pub(crate) first: EngineName,
@@ -39,7 +39,7 @@ pub(crate) trait NodeStore: StartHistory + Sized {
     /// [`open`](NodeStore::open) reports.
     fn stored_ident(config: &NodeConfig) -> Option<StoreIdent>;
 
-    /// Snapshots that can be downloaded as files, if the store has them.
+    /// Returns the snapshots that can be downloaded as backups, or `None` if the store cannot export snapshots.
     fn backups(&self) -> Option<Arc<dyn Backups>>;
 
     /// Returns the store's disk, if it has one.
@@ -50,7 +50,7 @@ pub(crate) trait NodeStore: StartHistory + Sized {
     /// Returns the set of [features](crate::features) that a build needs to open the store.
     fn required_features(&self) -> u8;
 
-    /// Adds to the required features, if the store outlives the process.
+    /// Adds `features` to the stored set of required features. A store in memory ignores the call.
     fn require_features(&self, features: u8) -> Result<(), ServiceError>;
 }
 

@@ -40,7 +40,7 @@ impl Peers for QuicPeers {
             rejection.by_peer
                 && matches!(rejection.cause, RejectionCause::Hello(HandshakeRejection::UnknownNode { .. }))
         };
-        // The rejection of a peer that has ended since may be outdated.
+        // A peer that rejected this node may have exited since, so a rejection counts only while no peer is connected.
         let is_connected = self.transport.peers().values().any(|peer| peer.sending || peer.receiving);
         !is_connected && self.transport.rejections().borrow().values().any(is_removal)
     }

@@ -5,7 +5,8 @@
 //!   ╰──────── clap ────────╯            ╰─ serde ─╯            ╰─ config.rs ─╯
 //! ```
 //!
-//! One struct defines flags, variables and file together. [`crate::config`] adds the defaults and checks the result.
+//! One struct defines the flags, the environment variables and the file. [`crate::config`] adds the defaults and checks
+//! the result.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use serde::Deserialize;
 use crate::error::ServiceError;
 use crate::telemetry::LogFormat;
 
-// No doc comment: clap would use it as the program's description.
+// This struct has no doc comment, because clap would use it as the program's description.
 #[derive(Args, Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 #[command(next_help_heading = "Node")]
@@ -172,7 +173,8 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Reads a file. Flags and environment override its settings, and its engine options one by one.
+    /// Reads a configuration file. Flags and environment variables override its settings. An engine option overrides
+    /// only the file's option with the same name.
     pub(crate) fn load(file: &Path, matches: &ArgMatches) -> Result<Settings, ServiceError> {
         let mut settings = Settings::from_file(file)?;
         let from_file = settings.engine_options.take().unwrap_or_default();

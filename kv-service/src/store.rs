@@ -25,7 +25,7 @@ pub(crate) enum StoreKind {
     Memory,
 }
 
-/// What to recommend if a memory store is not enough.
+/// The remedy that error messages recommend if a command needs a store on disk.
 pub(crate) const DISK: &str =
     if cfg!(feature = "rocksdb") { "--store disk" } else { "a build with the feature rocksdb" };
 
@@ -51,7 +51,7 @@ impl StoreKind {
     }
 }
 
-/// Returns how many files a store keeps open at most.
+/// Returns the maximum number of files that a store keeps open.
 pub(crate) fn open_files_max() -> u64 {
     #[cfg(feature = "rocksdb")]
     return disk::open_files_max();

@@ -1,12 +1,13 @@
-//! Logs: `tracing` events on standard error. Standard output is for results.
+//! Writes the log, which consists of `tracing` events, to standard error. Standard output is reserved for results.
 //!
 //! ```text
 //!   any thread ── line ──▶ queue ──▶ log thread ──▶ standard error
 //!                           └─ full: the line is dropped and counted
 //! ```
 //!
-//! Standard error may be a pipe that nobody reads, and a write to a full pipe blocks. Only the log thread may wait for it:
-//! if the engine's task did, the node would send no heartbeats. Nothing else in a node writes there, not even a panic.
+//! Standard error may be a pipe that nobody reads, and a write to a full pipe blocks. Only the log thread may block on
+//! it: if the engine's task blocked, the node would send no heartbeats. So all other output of a running node,
+//! including panic messages, goes through the queue.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write};
@@ -26,7 +27,7 @@ use crate::error::ServiceError;
 
 /// The maximum number of lines queued for standard error.
 const LINES_WAITING_MAX: usize = 8192;
-/// How long the process waits at its end until its last lines are written.
+/// How long the process waits at exit for its last lines to be written.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 static DROPPED_LINES: OnceLock<ErrorCounter> = OnceLock::new();
@@ -64,7 +65,7 @@ impl Telemetry {
         Ok(Telemetry { level: level.to_owned(), format })
     }
 
-    /// Starts logging, until the result is dropped. Only the first call in a process has an effect.
+    /// Logs until the returned guard is dropped. Only the first call in a process installs a subscriber.
     pub(crate) fn start(&self) -> LogOutput {
         let queue = NonBlockingBuilder::default().buffered_lines_limit(LINES_WAITING_MAX).thread_name("log");
         let (writer, worker) = queue.finish(StandardError::default());
@@ -88,19 +89,20 @@ pub(crate) fn dropped_lines() -> u64 {
     DROPPED_LINES.get().map_or(0, |counter| counter.dropped_lines() as u64)
 }
 
-/// A guard that writes the queued lines when it is dropped, also after a panic. It gives up soon if nobody reads them.
+/// A guard that writes the queued lines when it is dropped, also after a panic. It gives up after [`EXIT_TIMEOUT`].
 #[must_use = "logging ends when this is dropped"]
 pub(crate) struct LogOutput(Option<WorkerGuard>);
 
 impl Drop for LogOutput {
     fn drop(&mut self) {
         let worker = self.0.take();
-        // Dropping the worker may write, too.
+        // Dropping the worker can itself block on a write, so it also needs the timeout.
         finish_in_time(move || drop(worker));
     }
 }
 
-/// Writes the last line of the process to standard error. Gives up soon if nobody reads it, so that the process ends.
+/// Writes the last line of the process to standard error. Gives up after [`EXIT_TIMEOUT`], so that the process exits
+/// even if nobody reads the line.
 pub(crate) fn print_last_line(line: String) {
     finish_in_time(move || eprintln!("{line}"));
 }
@@ -118,10 +120,10 @@ fn finish_in_time(work: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// Standard error, for the log thread alone.
+/// A writer to standard error that also reports dropped lines. Only the log thread uses it.
 #[derive(Default)]
 struct StandardError {
-    /// The dropped lines that the log mentions.
+    /// The number of dropped lines that have already been reported in the log.
     reported: u64,
 }
 
@@ -132,7 +134,7 @@ impl Write for StandardError {
         let dropped = dropped_lines();
         if dropped > self.reported {
             tracing::warn!(lines = dropped - self.reported, "log lines were dropped: standard error was not read");
-            // Unless the queue was full again, and this line was dropped as well.
+            // If the queue was full again, the warning was dropped too, and the next write repeats it.
             if dropped_lines() == dropped {
                 self.reported = dropped;
             }
@@ -154,7 +156,7 @@ fn log_panics(writer: NonBlocking) {
         if backtrace.status() == BacktraceStatus::Captured {
             text += &backtrace.to_string();
         }
-        // Never fails: if the queue is full, the text is dropped and counted.
+        // The write never fails: if the queue is full, the text is dropped and counted.
         let _ = writer.clone().write_all(text.as_bytes());
     }));
 }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   DIR/node-1 … node-5 ─ read ─▶ the newest members: 1 2 4 5 7 ─┬▶ 1 2 4 5 have a data directory: they are started
-//!                                                                  └▶ 7 has none here: it is named
+//!                                                                └▶ 7 has none here: it is reported as missing
 //! ```
 
 use std::net::{Ipv4Addr, TcpListener};
@@ -13,21 +13,21 @@ use consensus_api::{EngineName, Era};
 
 use super::{ClusterArgs, HTTP_OFFSET, relay};
 
-/// Where etcd's clients connect by default. Only node 1 of a cluster with the default ports takes it.
+/// The default port of etcd's clients. Only the node whose QUIC port is [`FIRST_DEFAULT_PORT`] uses it.
 const ETCD_DEFAULT_PORT: u16 = 2379;
 const FIRST_DEFAULT_PORT: u16 = 7001;
-/// Otherwise the port of etcd's API is this much above the QUIC port, so that clusters with base ports 100 apart share
-/// no port.
+/// The distance from a node's QUIC port to its etcd port, unless the node uses [`ETCD_DEFAULT_PORT`]. With this
+/// distance, clusters whose base ports are 100 apart share no port.
 const ETCD_OFFSET: u16 = HTTP_OFFSET + 60;
 
-/// How one node is started.
+/// The settings with which one node is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
     pub(super) id: u16,
     /// The QUIC port, for peers and the Rust client.
     pub(super) port: u16,
     etcd_port: Option<u16>,
-    /// `None` if the data is in memory.
+    /// The data directory, or `None` if the data is in memory.
     pub(super) data_dir: Option<PathBuf>,
     /// The other founders; empty if this node joined a running cluster.
     pub(super) peers: Vec<(u16, String)>,
@@ -43,7 +43,7 @@ pub(super) struct Nodes {
     pub(super) switched: Option<(Era, EngineName)>,
     /// Members that cannot be started, each with the reason.
     pub(super) missing: Vec<String>,
-    /// The highest id that a node has had. An id is never used again.
+    /// The highest id that any node of the cluster has had. An id is never reused.
     pub(super) last_id: u16,
 }
 
@@ -100,8 +100,8 @@ impl Nodes {
     }
 }
 
-/// Returns the port of etcd's API for the node with this QUIC port. If no such port is free, the node runs without that
-/// API.
+/// Returns the etcd port for the node with this QUIC port. Returns `None` with `--no-etcd`, or if no candidate port is
+/// free; the node then runs without etcd's API.
 pub(super) fn etcd_port(cluster: &ClusterArgs, port: u16, is_free: impl Fn(u16) -> bool) -> Option<u16> {
     let candidates = [(port == FIRST_DEFAULT_PORT).then_some(ETCD_DEFAULT_PORT), port.checked_add(ETCD_OFFSET)];
     candidates.into_iter().flatten().find(|port| !cluster.no_etcd && is_free(*port))
@@ -136,7 +136,7 @@ fn existing(_: &ClusterArgs, _: &Path) -> Option<Nodes> {
     None
 }
 
-/// Returns the members of the cluster whose data is in `directory`, or `None` if there is none.
+/// Returns the members of the cluster whose data is in `directory`, or `None` if the directory holds no cluster.
 #[cfg(feature = "rocksdb")]
 fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
     use std::collections::BTreeMap;
@@ -153,7 +153,7 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
         let Ok(found) = inspect_members(&entry.path(), &schema::TABLES, read_applied) else { continue };
         era = era.max(found.era());
         memberships.extend(found.members.map(|members| Membership::clone(&members.latest)));
-        // A change that this node does not know to be committed may still be in force.
+        // Include the changes in the log, because they may be committed without this node knowing it.
         memberships.extend(found.membership_entries.iter().map(|(_, members)| Membership::clone(members)));
         if let Some(ident) = found.ident {
             stores.insert(ident.owner.node, (entry.path(), ident));

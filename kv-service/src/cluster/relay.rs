@@ -27,7 +27,7 @@ pub(super) fn port(arguments: &ClusterArgs, from: u16, to: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, arguments.base_port + OFFSET + 10 * from + to).into()
 }
 
-/// Relays between the founders. A node that joined is dialed directly.
+/// Starts a relay between the founders if `--relay` is set. Nodes that joined later are dialed directly.
 pub(super) async fn start(arguments: &ClusterArgs, nodes: &[Node]) -> Result<Option<Relay>, ServiceError> {
     if !arguments.relay {
         return Ok(None);

@@ -62,7 +62,7 @@ The command line and curl use the HTTP ports, the Rust client uses the QUIC port
     text + "\nCtrl-C stops every node that was started here.\n\n"
 }
 
-/// Returns how to start a node that has ended.
+/// Returns a line that tells the user how to restart a node that has exited.
 pub(super) fn restart(arguments: &ClusterArgs, node: &Node) -> String {
     match node.data_dir {
         Some(_) => format!("to start node {} again: {}\n", node.id, command(arguments, node)),

@@ -19,7 +19,8 @@ use crate::error::ServiceError;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 86_400);
-/// The first pause after a failure. It doubles up to the interval, because each attempt may cost the node a snapshot.
+/// The pause after the first failed backup. It doubles after each failure, up to the interval, because each attempt may
+/// make the node take a snapshot.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 const SPARE_BYTES_MAX: u64 = 1 << 30;
 const COMPLETE: &str = ".snap";
@@ -42,7 +43,7 @@ impl Schedule<'_> {
     /// Calls `save` with the name of each new backup, until Ctrl-C or SIGTERM. Reports a failed backup and tries again.
     ///
     /// # Errors
-    /// Wrong usage, or a directory that cannot be used or that has another schedule.
+    /// Fails on wrong usage, if the directory cannot be used, or if another process saves backups in it.
     pub(super) async fn run(
         &self,
         save: impl AsyncFn(PathBuf) -> Result<(), ServiceError>,
@@ -68,7 +69,7 @@ impl Schedule<'_> {
                 }
                 Err(error @ ServiceError::Usage(_)) => return Err(error),
                 Err(error) => {
-                    // Backups go on if nothing reads the reports.
+                    // Backups continue even if standard error is closed.
                     let _ = writeln!(io::stderr(), "kv-service: the backup failed and will be repeated: {error}");
                     sleep(self.every.min(pause)).await;
                     pause = pause.saturating_mul(2);
@@ -100,13 +101,13 @@ impl Schedule<'_> {
                 "another process saves backups in {}; stop it, or name another directory",
                 self.dir.display()
             ))),
-            // NFS cannot lock a directory, and is a good place for backups.
+            // Continue without the lock on other errors, because NFS cannot lock a directory and is common for backups.
             Ok(()) | Err(TryLockError::Error(_)) => Ok(directory),
         }
     }
 
-    /// Returns the rest of the newest backup's interval. Without this pause a few restarts would replace all older
-    /// backups.
+    /// Returns the time until the next backup is due, from the age of the newest backup. Without this pause, a few
+    /// restarts would replace all older backups.
     fn first_pause(&self) -> Result<Duration, ServiceError> {
         let newest = self.list(COMPLETE)?.pop();
         let age = newest.and_then(|(_, file)| file.metadata().ok()?.modified().ok()?.elapsed().ok());

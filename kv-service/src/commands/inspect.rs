@@ -19,7 +19,8 @@ use crate::engines;
 use crate::error::ServiceError;
 use crate::store::disk::{self, InspectedSnapshot, Inspection};
 
-/// Only the latest ranges of one ballot are listed.
+/// The maximum number of ballot ranges to list. A range is a run of entries with the same ballot; the latest are
+/// listed.
 const RUNS_MAX: usize = 20;
 
 #[derive(Args, Clone, Debug)]
@@ -31,7 +32,7 @@ pub(crate) struct InspectArgs {
     json: bool,
 }
 
-/// Prints damage with the rest, and fails if there is any.
+/// Prints the contents of the data directory, including any damage. Fails afterwards if there is damage.
 pub(crate) fn run(arguments: &InspectArgs) -> Result<(), ServiceError> {
     let stores = stores_in(&arguments.dir);
     if !stores.is_empty() {
@@ -54,8 +55,8 @@ pub(crate) fn run(arguments: &InspectArgs) -> Result<(), ServiceError> {
     )))
 }
 
-/// Returns the data directories one or two levels below `dir`, in order; none if it is a data directory itself.
-/// `kv-service cluster` has a folder for each engine and size, and in it one for each node.
+/// Returns the data directories one or two levels below `dir`, in order, or nothing if `dir` is itself a data
+/// directory. `kv-service cluster` creates a folder for each engine and size, with a data directory for each node.
 pub(crate) fn stores_in(dir: &Path) -> Vec<PathBuf> {
     let is_store = |path: &Path| path.join("lock").is_file() && path.join("log").is_dir();
     let below = |path: &Path| -> Vec<PathBuf> {

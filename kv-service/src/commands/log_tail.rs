@@ -10,17 +10,19 @@
 //!                 ╰─ possibly replaced: leader 2.2 may have chosen another value, which this node has not received
 //! ```
 //!
-//! Above the commit index, only the values of the highest ballot in the log are known to belong to that leader's sequence.
-//! The position of that ballot does not matter: a value of ballot 1.1 *after* one of 2.2 may depend on a value that 2.2 has
-//! replaced. A value of a lower ballot may also be chosen, and the node cannot tell, because the stored commit index lags.
-//! So such a value counts as a hole, but is not discarded. Up to the commit index, ballots have no meaning.
+//! Above the commit index, only the values with the highest ballot in the log are known to belong to that leader's
+//! sequence. The position of that ballot does not matter: a value of ballot 1.1 *after* a value of ballot 2.2 may
+//! depend on a value that 2.2 has replaced. A value of a lower ballot may also be chosen, and the node cannot tell,
+//! because the stored commit index lags. So such a value counts as a hole, but is not discarded. Up to the commit
+//! index, ballots do not matter.
 
 use consensus_api::{Era, LogIndex};
 
 use crate::engines;
 use crate::store::disk::Inspection;
 
-/// The entries above the applied index, excluding void entries.
+/// A summary of the entries above the applied index. It excludes void entries, which an installed snapshot or a
+/// committed StopSign has made obsolete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogTail {
     /// The index of the last entry, or the applied index if there are no entries.
@@ -47,7 +49,7 @@ impl LogTail {
         if snapshot.is_some_and(|it| !has_independent_slots(it.ballot.era()) && found.ballots.conflicts_with(it)) {
             return tail;
         }
-        // Entries of an era before that of the tables follow a committed StopSign, so they are void too.
+        // Entries of an earlier era than the tables' era follow a committed StopSign, so they are void too.
         let tables_era = found.members.as_ref().map_or(Era(0), |members| members.era);
         let ranges = found.ballots.iter_from(found.applied.next()).take_while(|range| range.ballot.era() >= tables_era);
         let ballots = found.ballot_ranges().map(|range| range.ballot).chain(found.installed.map(|it| it.ballot));
@@ -73,7 +75,7 @@ impl LogTail {
         self.missing + self.possibly_replaced
     }
 
-    /// For example "3 holes from index 5 on: 1 missing, 2 possibly replaced by another leader".
+    /// Describes the holes, for example "3 holes from index 5 on: 1 missing, 2 possibly replaced by another leader".
     pub(super) fn describe_holes(&self) -> String {
         let LogTail { complete_through, missing, possibly_replaced, .. } = self;
         match self.holes() {
@@ -97,12 +99,13 @@ mod tests {
     const RAFT: fn(Era) -> bool = |_| false;
     const PAXOS: fn(Era) -> bool = |_| true;
 
-    /// The tens are the era, and the ones are the round.
+    /// Returns a ballot of node 1. The tens digit of `number` is the era, and the ones digit is the round.
     fn ballot(number: u32) -> Ballot {
         Ballot::new(Era(number / 10).first_ballot().round + u64::from(number % 10), NodeId(1))
     }
 
-    /// A log with these ballots from index 1 on, where 0 is a missing entry. The node has promised the highest ballot.
+    /// Returns a log with these ballots from index 1 on, where 0 is a missing entry. The node has promised the highest
+    /// ballot.
     fn log(ballots: &[u32], commit: u64) -> Inspection {
         let mut found = Inspection { commit: LogIndex(commit), ..Inspection::default() };
         for (index, number) in (1..).zip(ballots).filter(|(_, number)| **number > 0) {
@@ -116,7 +119,7 @@ mod tests {
         Inspection { hard_state: Some(hard_state.encode()), ..found }
     }
 
-    /// The last index before a hole, the last index, and the missing and the possibly replaced entries.
+    /// Returns the last index before a hole, the last index, and the numbers of missing and possibly replaced entries.
     fn tail(found: &Inspection, engine: fn(Era) -> bool) -> [u64; 4] {
         let tail = LogTail::with_engines(found, engine);
         [tail.complete_through.0, tail.last.0, tail.missing, tail.possibly_replaced]

@@ -1,4 +1,4 @@
-//! The commands that open a data directory or a backup. The crate `kv-cli` has the commands that only need a connection.
+//! The commands that open a data directory or a backup. The commands that only need a connection are in `kv-cli`.
 
 #[cfg(feature = "rocksdb")]
 mod backup_schedule;

@@ -5,7 +5,7 @@
 //!            ╰──────────── after a crash no node starts, and the same command continues ────────────╯
 //! ```
 //!
-//! etcd's `--force-new-cluster` has the same purpose. Here the cluster gets another id, so that old members cannot
+//! etcd's `--force-new-cluster` has the same purpose. Here the cluster gets a new id, so that old members cannot
 //! connect to it: see [`successor_cluster`].
 
 mod replay;
@@ -75,7 +75,8 @@ fn new_cluster(ident: &StoreIdent, found: &Inspection) -> Option<InitialCluster>
     let founder = ident.initial.founders.iter().find(|(id, _)| *id == node).map(|(_, member)| member);
     let has_changed = !found.membership_entries.is_empty() || found.members.iter().any(|it| it.latest.version > 0);
     if founder.is_some() && ident.initial.founders.len() == 1 && ident.initial.restored_from.is_some() && !has_changed {
-        // The command has run before. Under yet another id the old members would not recognise their successor.
+        // The command has already run. Keep the cluster id, because the old members would not recognise a second new id
+        // as the successor of their cluster.
         return Some(ident.initial.clone());
     }
     let address = found.own_member().or(founder)?.address.clone();
@@ -87,7 +88,7 @@ fn new_cluster(ident: &StoreIdent, found: &Inspection) -> Option<InitialCluster>
     ))
 }
 
-/// Returns what an operator needs to choose among several nodes.
+/// Describes the log, so that an operator can choose which of several nodes to recover.
 fn describe(found: &Inspection, tail: &LogTail) -> String {
     let ballot = found.ballot_ranges().map(|range| range.ballot).max().unwrap_or(found.base.ballot);
     let (last, in_log, holes) = (tail.last, tail.entries, tail.describe_holes());
@@ -95,7 +96,7 @@ fn describe(found: &Inspection, tail: &LogTail) -> String {
     found.damage.iter().fold(summary, |text, damage| format!("{text}\ndamage: {damage}"))
 }
 
-/// Checks the current user. The node could not read files that another user, such as root, has created.
+/// Checks that the current user owns `dir`. The node could not read files that another user, such as root, has created.
 fn check_user(dir: &Path) -> Result<(), ServiceError> {
     let owner = dir.metadata().map_err(ServiceError::io(format!("cannot look at {}", dir.display())))?.uid();
     if owner == rustix::process::geteuid().as_raw() {
@@ -109,7 +110,8 @@ fn recover(dir: &Path, ident: &StoreIdent, initial: InitialCluster, through: Log
     let memory_bytes = disk::MEMORY_BYTES_DEFAULT;
     let options = StoreOptions { sync: true, tables: &schema::TABLES, applied: read_applied, memory_bytes };
     let store = RocksStore::open(dir, ident.owner, options).map_err(ServiceError::storage)?;
-    // Both read everything, so damage is found before the store leaves its cluster.
+    // Recovering the log and opening the tables read everything, so damage is found before the store leaves its
+    // cluster.
     store.log().recover(0).map_err(ServiceError::storage)?;
     let mut machine = KvMachine::open(store.tables())?;
     let (applied, base) = (machine.applied()?, store.log().base().index);
@@ -123,7 +125,7 @@ fn recover(dir: &Path, ident: &StoreIdent, initial: InitialCluster, through: Log
     let node = initial.founders[0].0;
     store.begin_new_cluster(initial).map_err(ServiceError::storage)?;
     let mut last = applied.position.index;
-    // Tables without members are the result of an earlier attempt.
+    // If the tables have no members, an earlier attempt has already applied the log and removed them.
     if applied.membership.is_some() {
         last = replay::apply_log(&*store.log(), &mut machine, through)?;
         machine.flush()?;

@@ -1,7 +1,7 @@
 //! `kv-service snapshot save | status | restore`: backups of a cluster, and new clusters from them.
 //!
 //! ```text
-//!   save     POST, GET ──▶ FILE.….partial ──synced, checked──▶ FILE      complete, or it does not exist
+//!   save     POST, GET ──▶ FILE.….partial ──synced, checked──▶ FILE      FILE exists only once it is complete
 //!   status   FILE ──▶ its index, keys and members
 //!   restore  FILE ──▶ the data directory of one node of a new cluster, under either engine
 //! ```
@@ -128,7 +128,7 @@ async fn save(arguments: SaveArgs, schedule: Option<&Schedule<'_>>) -> Result<()
     schedule.map_or(Ok(()), |schedule| schedule.check_free_space(taken.bytes))?;
     let partial = partial(&file);
     let saved = fetch(&context.client, &taken, &partial).await.and_then(|()| put_in_place(&partial, &file));
-    // If this fails, the name shows that the file is incomplete.
+    // If the removal fails, the file's suffix still marks it as temporary.
     let _ = fs::remove_file(&partial);
     saved?;
     let SnapshotReply { snapshot_index, bytes, id } = &taken;
@@ -138,7 +138,7 @@ async fn save(arguments: SaveArgs, schedule: Option<&Schedule<'_>>) -> Result<()
 /// Downloads the snapshot, makes it durable and checks it.
 async fn fetch(client: &HttpClient, taken: &SnapshotReply, partial: &Path) -> Result<(), ServiceError> {
     let cannot = |what: &str| ServiceError::io(format!("cannot {what} {}", partial.display()));
-    // A backup has all values, so only its owner can read it.
+    // A backup contains all values, so only its owner may read it.
     let opened = File::options().write(true).create(true).truncate(true).mode(0o600).open(partial);
     let mut out = opened.map_err(cannot("make"))?;
     let mut download = client.download_snapshot(&taken.id, PIECE_TIMEOUT).await?;
@@ -156,7 +156,8 @@ async fn fetch(client: &HttpClient, taken: &SnapshotReply, partial: &Path) -> Re
     Ok(())
 }
 
-/// Gives the complete file its name. A hard link fails if such a file exists by now, whereas a rename would replace it.
+/// Gives the complete file its final name. A hard link fails if that name has been taken in the meantime, whereas a
+/// rename would replace the other file.
 fn put_in_place(partial: &Path, file: &Path) -> Result<(), ServiceError> {
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match fs::hard_link(partial, file).and_then(|()| File::open(directory)?.sync_all()) {
@@ -177,7 +178,7 @@ fn exists(file: &Path) -> ServiceError {
     ServiceError::Failed(format!("{} exists; choose another name, or remove it", file.display()))
 }
 
-/// Returns the name of a file until it is complete: in the same directory, and used by no other process.
+/// Returns the temporary name of an incomplete file. The name is in the same directory and unique to this process.
 fn partial(file: &Path) -> PathBuf {
     let mut name = OsString::from(file);
     name.push(format!(".{}.partial", std::process::id()));
@@ -247,7 +248,8 @@ fn bad_file(file: &Path, error: &dyn std::fmt::Display) -> ServiceError {
     ServiceError::Failed(format!("{}: {error}", file.display()))
 }
 
-/// Reads a snapshot file, also one that `etcdctl` has saved. An error of its contents names the file.
+/// Opens a snapshot file, which `etcdctl` may have saved, and passes it to `read`. Adds the file's name to errors about
+/// its contents.
 fn in_file<R>(
     file: &Path,
     read: impl FnOnce(BufReader<Take<File>>) -> Result<R, StorageError>,

@@ -17,10 +17,10 @@ use crate::settings::Settings;
 const LISTEN_PORT_BASE: u16 = 7000;
 /// By default node `n` serves HTTP on this port plus `n`.
 const HTTP_PORT_BASE: u16 = 8000;
-/// Larger ids have no default ports.
+/// The highest node id that has default ports.
 const DEFAULT_PORT_IDS: u64 = 999;
 
-/// The fields of [`NodeConfig`] with the same names.
+/// The checked addresses of a node. Each field is described at the field of [`NodeConfig`] with the same name.
 pub(super) struct Addresses {
     pub(super) listen: SocketAddr,
     pub(super) http: SocketAddr,
@@ -149,7 +149,8 @@ impl NodeConfig {
     }
 }
 
-/// Combines the host for peers with the HTTP port, unless HTTP has its own interface.
+/// Returns the default advertised address of the listener at `http`: the host at which peers reach the node, with the
+/// listener's port. If the listener is bound to another specific IP address than `listen`, returns `http` itself.
 fn default_http(http: SocketAddr, listen: SocketAddr, advertise: Option<&str>) -> String {
     if !http.ip().is_unspecified() && http.ip() != listen.ip() {
         return http.to_string();
@@ -164,7 +165,8 @@ fn host(address: &str) -> Option<&str> {
     Some(address.rsplit_once(':')?.0)
 }
 
-/// Checks an advertised address. A name is not resolved here: it may be known only to others, or only later.
+/// Checks an advertised address. A host name is not resolved here, because it may resolve only on other machines, or
+/// only later.
 fn check_advertised(setting: &str, given: Option<String>, node: NodeId) -> Result<Option<String>, ServiceError> {
     match given.as_deref().map(|address| kv_client::protocol::check_address(node, address)) {
         Some(Err(error)) => usage(format!("--{setting}: {error}")),

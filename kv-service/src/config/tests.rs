@@ -7,7 +7,7 @@ use clap::FromArgMatches;
 use super::*;
 use crate::cli::Cli;
 
-/// The configuration of a node with these flags.
+/// Returns the configuration of a node with these flags, or the error message.
 fn check(flags: &str) -> Result<NodeConfig, String> {
     let words = ["kv-service"].into_iter().chain(flags.split_whitespace());
     let matches = <Cli as clap::CommandFactory>::command().try_get_matches_from(words).unwrap();

@@ -10,7 +10,7 @@ fn founder(id: u64, store: u128) -> FounderReply {
     FounderReply { id, address: format!("127.0.0.1:{id}"), store: StoreId(store).to_string() }
 }
 
-/// The reply of a cluster with these founders.
+/// Returns the reply of a cluster with these founders.
 fn answer(founders: &[FounderReply], restored_from: Option<u128>) -> MemberAddedReply {
     let members = founders.iter().map(|founder| {
         let store = StoreId(u128::from_str_radix(&founder.store, 16).unwrap());
@@ -122,7 +122,7 @@ fn the_error_for_a_restored_data_directory_names_both_remedies() {
     assert!(error.contains("blank directory") && !error.contains('\n'), "{error}");
 }
 
-/// A member that sends these responses, one for each request.
+/// Starts a fake member that sends these responses, one for each request. Returns its address.
 async fn member(answers: Vec<(u16, String)>) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -194,7 +194,7 @@ async fn a_permanent_error_names_the_member_and_its_reason() {
     }
 }
 
-/// An address without a server.
+/// Returns an address on which no server listens.
 async fn unused_address() -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap().to_string()

@@ -26,8 +26,8 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Binds the TCP ports, and loads their certificates. This comes first, so that a port in use is reported before
-    /// anything is written.
+    /// Binds the TCP ports, and loads the node's certificates. A node does this first, so that a port in use is
+    /// reported before anything is written.
     pub(super) async fn bind(config: &NodeConfig) -> Result<(Ports, Certificates), ServiceError> {
         let http_threads =
             HttpThreads::start().map_err(ServiceError::io("cannot start the threads of the HTTP server"))?;
@@ -55,7 +55,8 @@ impl Ports {
         self.etcd.as_ref().map(EtcdPort::local_addr)
     }
 
-    /// Responds to HTTP requests with 503 and `progress` until `step` ends. Returns `None` if the node is stopped first.
+    /// Responds to HTTP requests with 503 and `progress` until `step` completes. Returns `None` if the node is
+    /// stopped first.
     pub(super) async fn wait_for<R>(
         &self,
         step: impl Future<Output = R>,
@@ -70,8 +71,8 @@ impl Ports {
             temporary_server.join_next().await
         };
         let outcome = tokio::select! {
-            // The step comes first. If the cluster already exists, no connection may reach the temporary server: it would
-            // be closed under the client's first write, whose outcome would then be unknown.
+            // Poll the step first. If the cluster already exists, no connection may reach the temporary server: the
+            // connection would be closed during the client's first write, whose outcome would then be unknown.
             biased;
             outcome = step => Some(outcome),
             _ = serving => None,

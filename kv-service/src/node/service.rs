@@ -18,7 +18,8 @@ use crate::node_store::NodeStore;
 use crate::peers::QuicPeers;
 use crate::{engines, telemetry};
 
-/// Opens the state machine, with the founders as its first members, and starts the node. Dropping the node stops the replica.
+/// Opens the state machine and starts the node. A blank state machine gets the founders as its first members. Dropping
+/// the node stops the replica.
 pub(super) fn start<S: NodeStore>(
     config: &NodeConfig,
     ready: Ready<S>,

@@ -1,4 +1,4 @@
-//! The store on disk.
+//! Adapts the RocksDB store to the interfaces that a node and its service need.
 
 use std::io::Write;
 use std::sync::Arc;

@@ -58,7 +58,7 @@ async fn neither_a_restart_nor_a_new_node_changes_the_write_quorum(engine: &'sta
     assert_eq!(status.quorums.write.size, 1);
 
     cluster.kill(2);
-    start_fails(&mut cluster, 2, "2", 2, "this cluster was founded with 1").await;
+    start_fails(&mut cluster, 2, "2", 2, "this cluster was bootstrapped with 1").await;
 }
 
 async fn a_campaign_that_cannot_succeed_is_rejected_and_the_leader_stays(engine: &'static str) {

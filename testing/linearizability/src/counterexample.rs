@@ -2,8 +2,8 @@
 //!
 //! The search first finds the shortest prefix of the history that has no valid order. It then drops as many constraints
 //! as possible: reads are removed, and writes may take effect at any time or never. Each change only allows more
-//! orders, so a part without an order proves that the whole history has none. Writes are not simply removed: a read of
-//! their value would then look wrong.
+//! orders, so a part without an order proves that the whole history has none. Writes are not simply removed, because a
+//! read of their value would then look wrong.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use super::states::{State, States};
 use super::step::{Effect, Step};
 use super::{Action, Operation, quoted};
 
-/// The maximum number of states for all searches for a smaller part together.
+/// The total budget of states for searches that hit their limit while the counterexample is minimized.
 const STATES_MAX: usize = 500_000;
 const SEARCHES_MAX: usize = 4_000;
 /// The maximum number of states for a single search.
@@ -24,17 +24,19 @@ const POSSIBLE_VALUES_MAX: usize = 8;
 /// Operations on one key that no order explains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counterexample {
+    /// The key on which the operations act.
     pub key: String,
     /// The indexes of the operations in the history, in call order.
     pub operations: Vec<usize>,
     /// The subset of `operations` that may take effect at any time after their call, or never, and still leave no valid
     /// order.
     pub unconstrained: Vec<usize>,
-    /// The operation at whose return the history stops being linearizable.
+    /// The index of the operation at whose return the history stops being linearizable.
     pub breaks_at: usize,
-    /// If `breaks_at` is a read, some of the values that it could have seen instead.
+    /// If `breaks_at` is a read, up to eight values that it could have seen instead. `None` means that the key is
+    /// absent.
     pub possible_values: Vec<Option<String>>,
-    /// Whether the value that `breaks_at` saw is not written by any operation that had begun by then.
+    /// Whether `breaks_at` saw a value that no operation had begun to write by the time it returned.
     pub is_never_written: bool,
 }
 
@@ -44,7 +46,7 @@ pub(super) fn find(key: &str, steps: &[Step], states: &mut States, limits: Searc
     let beginning = minimizer.shortest_beginning(steps);
     let mut part = minimizer.relax_all(beginning);
     part.sort_by_key(|step| (step.call, step.operation));
-    // A part without a deadline would have an order.
+    // Some step has a deadline, because optional steps alone always have a valid order.
     let breaks_at = part.iter().filter(|step| step.deadline.is_some()).max_by_key(|step| step.deadline);
     Counterexample {
         key: key.to_string(),
@@ -77,7 +79,7 @@ impl Minimizer<'_> {
         result == SearchResult::NoOrder
     }
 
-    /// Returns the steps up to the earliest return at which there is no order.
+    /// Returns the shortest prefix of the history that has no valid order. The prefix ends at a return.
     fn shortest_beginning(&mut self, steps: &[Step]) -> Vec<Step> {
         let mut returns: Vec<u64> = steps.iter().filter_map(|step| step.deadline).collect();
         returns.sort_unstable();
@@ -154,11 +156,11 @@ fn simplify(steps: Vec<Step>, states: &States) -> Vec<Step> {
     steps
 }
 
-/// Removes surplus optional steps: those beyond the number of their kind that an order can use.
+/// Removes optional steps with the same effect if there are more of them than any order can use.
 ///
 /// Between two steps with a deadline, everything before the last put or delete has no effect, and neither do steps that
-/// lead from a state back to itself. So no such step is needed twice there, and the earliest calls serve as well as any
-/// others. Appends are different: each append makes the value longer.
+/// lead from a state back to itself. So an order needs each effect at most once per step with a deadline, and the steps
+/// with the earliest calls serve as well as any others. Appends are different: each append makes the value longer.
 fn remove_surplus(steps: &mut Vec<Step>) {
     let mandatory = steps.iter().filter(|step| step.deadline.is_some()).count();
     steps.sort_by_key(|step| (step.call, step.operation));
@@ -191,7 +193,8 @@ fn relax(step: &Step) -> Option<Step> {
 }
 
 impl Counterexample {
-    /// Lists the operations and says where the history breaks, in several lines. `history` is the one that was checked.
+    /// Returns a text of several lines that lists the operations and says where the history stops being linearizable.
+    /// `history` must be the history that was checked.
     pub fn describe(&self, history: &[Operation]) -> String {
         format!("{}\n{}", self.list(history), self.reason(history))
     }

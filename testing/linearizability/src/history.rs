@@ -7,8 +7,8 @@
 //!   {"client":5,"op":"cas","key":"k","value":"x","from":"v","to":"w","call":310,"return":400,"outcome":"fail"}
 //! ```
 //!
-//! `call` and `return` are whole nanoseconds. The `value` of a failed cas is the value it found; null means that it returned
-//! none. Blank lines are skipped. Any other line is an error, reported with its number.
+//! `call` and `return` are whole nanoseconds. The `value` of a failed cas is the value that it found; null means that
+//! it returned no value. Blank lines are skipped. Any other line is an error, reported with its number.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{Action, Model, Operation, Outcome};
 
+/// The maximum number of operations that [`read_history`] accepts.
 pub const OPERATIONS_MAX: usize = 1_000_000;
 /// The maximum line length in bytes. It fits two values at the service's limit with every byte escaped.
 const LINE_BYTES_MAX: u64 = 16 << 20;
@@ -23,19 +24,43 @@ const LINE_BYTES_MAX: u64 = 16 << 20;
 /// An error in reading a history. Line numbers start at 1.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
+    /// A line is not a valid operation of the model, or is longer than 16 MiB.
     #[error("{line}: {problem}")]
-    Line { line: usize, problem: String },
+    Line {
+        /// The number of the line.
+        line: usize,
+        /// What is wrong with the line.
+        problem: String,
+    },
+    /// The history has more than [`OPERATIONS_MAX`] operations.
     #[error("{line}: a history has at most {OPERATIONS_MAX} operations; check each key by itself")]
-    TooMany { line: usize },
+    TooMany {
+        /// The number of the first line beyond the limit.
+        line: usize,
+    },
+    /// The input cannot be read.
     #[error("{line}: cannot be read: {error}")]
-    Read { line: usize, error: io::Error },
+    Read {
+        /// The number of the line that was being read.
+        line: usize,
+        /// The reader's error.
+        error: io::Error,
+    },
 }
 
+/// Reads a history with one JSON object per line, as [`write_history`] writes it. Blank lines are skipped.
+///
+/// # Errors
+/// A [`HistoryError`] if the input cannot be read, a line is invalid, or there are more than [`OPERATIONS_MAX`]
+/// operations.
 pub fn read_history(input: impl BufRead) -> Result<Vec<Operation>, HistoryError> {
     read_history_for(Model::Kv, input)
 }
 
-/// Reads a history. An operation that the model does not have is an error.
+/// Works like [`read_history`], but accepts only the operations of `model`.
+///
+/// # Errors
+/// The errors of [`read_history`], and [`HistoryError::Line`] for an operation that the model does not have.
 pub fn read_history_for(model: Model, mut input: impl BufRead) -> Result<Vec<Operation>, HistoryError> {
     let mut history = Vec::new();
     let mut bytes = Vec::new();
@@ -56,7 +81,10 @@ pub fn read_history_for(model: Model, mut input: impl BufRead) -> Result<Vec<Ope
     Ok(history)
 }
 
-/// Writes a history in the format of [`read_history`].
+/// Writes a history with one JSON object per line, which [`read_history`] can read, and flushes `output`.
+///
+/// # Errors
+/// Fails if `output` cannot be written.
 pub fn write_history(mut output: impl Write, history: &[Operation]) -> io::Result<()> {
     for operation in history {
         serde_json::to_writer(&mut output, &Line::of(operation))?;
@@ -106,7 +134,7 @@ struct Line {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     to: Option<String>,
     call: u64,
-    // By default serde reads a missing field as null.
+    // Require the field. By default serde would read a missing field as null.
     #[serde(rename = "return", deserialize_with = "Option::deserialize")]
     returned: Option<u64>,
     outcome: Outcome,

@@ -7,11 +7,13 @@
 //!                                                        limit reached: unknown
 //! ```
 //!
-//! A history is linearizable if and only if each key's subhistory is (their locality theorem).
+//! A history is linearizable if and only if each key's subhistory is (the locality theorem of the same paper).
+//!
+//! The outcome of an operation determines how it constrains the order:
 //!
 //! - `ok`: the operation took effect between its call and its return. Operations that share one nanosecond overlap.
-//! - `unknown`, or no return: it takes effect at any time after its call, or never. A get says nothing.
-//! - `fail`: it had no effect. A get says nothing.
+//! - `unknown`, or no return: the operation takes effect at any time after its call, or never. Such a get is ignored.
+//! - `fail`: the operation had no effect and is ignored, except that [`Action::CasRefused`] counts as a read.
 
 mod counterexample;
 mod history;
@@ -40,46 +42,66 @@ use step::steps_of;
 /// A client's operation. Times are in nanoseconds, on one clock for the whole history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
+    /// The id of the client. It only labels the operation in reports.
     pub client: u64,
+    /// What the client requested, and the value that it read.
     pub action: Action,
+    /// The time at which the client sent the request.
     pub call: u64,
     /// The return time, or `None` if the client never got a response.
     pub returned: Option<u64>,
+    /// Whether the operation took effect, as far as the client knows.
     pub outcome: Outcome,
 }
 
 /// What a client requested, and the value that it read. A key that does not exist has the value `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The value counts only if the outcome is `ok`.
+    /// Reads a key. The value is checked only if the outcome is [`Outcome::Ok`].
     Get {
+        /// The key to read.
         key: String,
+        /// The value that was read, or `None` if the key did not exist.
         value: Option<String>,
     },
+    /// Sets a key's value, and creates the key if it does not exist.
     Put {
+        /// The key to write.
         key: String,
+        /// The new value.
         value: String,
     },
-    /// Creates the key if it does not exist.
+    /// Appends to a key's value, and creates the key if it does not exist.
     Append {
+        /// The key to write.
         key: String,
+        /// The suffix to append.
         value: String,
     },
-    /// Changes nothing if the key does not exist.
+    /// Removes a key. It changes nothing if the key does not exist.
     Delete {
+        /// The key to remove.
         key: String,
     },
-    /// Compare-and-set. A failure says nothing about the value: the request may have been refused for another reason.
+    /// Sets a key's value if the key has the expected value (compare-and-set). A failure says nothing about the value,
+    /// because the request may have been refused for another reason.
     Cas {
+        /// The key to write.
         key: String,
+        /// The expected value, or `None` if the key must not exist.
         from: Option<String>,
+        /// The new value.
         to: String,
     },
     /// A compare-and-set that failed and returned the value it found, like a get. Its outcome is [`Outcome::Fail`].
     CasRefused {
+        /// The key that was compared.
         key: String,
+        /// The expected value, or `None` if the key was expected not to exist.
         from: Option<String>,
+        /// The value that would have been written.
         to: String,
+        /// The value that the key had. A history in which it equals `from` is not linearizable.
         found: String,
     },
 }
@@ -88,6 +110,7 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
+    /// The operation took effect between its call and its return.
     Ok,
     /// The operation had no effect.
     Fail,
@@ -108,7 +131,7 @@ pub enum Model {
 pub struct Limits {
     /// The maximum number of states to visit for one key. Each state takes about 300 bytes.
     pub states_max: usize,
-    /// The time limit for the whole check.
+    /// The time limit for the whole check, or `None` for no limit.
     pub time_max: Option<Duration>,
 }
 
@@ -118,24 +141,43 @@ impl Default for Limits {
     }
 }
 
+/// The result of [`check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckResult {
+    /// An order of the operations explains all results.
     Linearizable,
+    /// No order explains the results of the operations in the counterexample.
     NotLinearizable(Counterexample),
+    /// The check found no counterexample, but could not finish.
     Unknown(UnknownReason),
 }
 
+/// The reason why [`check`] could not decide whether a history is linearizable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownReason {
+    /// The search for a key reached [`Limits::states_max`].
     #[error("key {} is undecided after {states} states; raise the limit", quoted(Some(key)))]
-    StateLimit { key: String, states: usize },
+    StateLimit {
+        /// The undecided key. If several keys are undecided, this is the key that was checked last.
+        key: String,
+        /// The limit that was reached.
+        states: usize,
+    },
+    /// The check reached [`Limits::time_max`].
     #[error("key {} is undecided after the time limit; raise the time limit", quoted(Some(key)))]
-    TimeLimit { key: String },
+    TimeLimit {
+        /// The undecided key. If several keys are undecided, this is the key that was checked last.
+        key: String,
+    },
+    /// The history has an operation that the [`Model`] does not have.
     #[error("a register has no such operation as number {operation} (from 0); check the history with --model kv")]
-    NotInModel { operation: usize },
+    NotInModel {
+        /// The index of the first such operation in the history.
+        operation: usize,
+    },
 }
 
-/// Checks a history in which no key exists at first.
+/// Checks whether a history is linearizable. It assumes that no key exists at the start.
 ///
 /// The search is complete, so it can take exponential time if many overlapping writes have the same effect. It then
 /// stops at `limits`.
@@ -162,8 +204,8 @@ pub fn check(history: &[Operation], model: Model, limits: &Limits) -> CheckResul
     reason.map_or(CheckResult::Linearizable, CheckResult::Unknown)
 }
 
-/// Returns the keys with the indexes of their operations. Short histories come first, so that a key that uses up the time
-/// does not hide a counterexample of another.
+/// Returns the keys with the indexes of their operations. Keys with few operations come first, so that a key that uses
+/// up the time limit does not hide the counterexample of another key.
 fn smallest_first(history: &[Operation]) -> Vec<(&str, Vec<usize>)> {
     let mut by_key: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (index, operation) in history.iter().enumerate() {
@@ -175,6 +217,7 @@ fn smallest_first(history: &[Operation]) -> Vec<(&str, Vec<usize>)> {
 }
 
 impl Model {
+    /// Returns whether the model includes this kind of action.
     pub fn has(self, action: &Action) -> bool {
         self == Model::Kv || !matches!(action, Action::Append { .. } | Action::Delete { .. })
     }
@@ -198,6 +241,7 @@ impl Operation {
 }
 
 impl Action {
+    /// Returns the key that the action reads or writes.
     pub fn key(&self) -> &str {
         match self {
             Action::Get { key, .. }
@@ -229,7 +273,7 @@ impl fmt::Display for Action {
     }
 }
 
-/// Quotes and escapes a value. A long one is shortened in the middle, because appended values differ at the end.
+/// Quotes and escapes a value. A long value is shortened in the middle, because appended values differ at the end.
 fn quoted(value: Option<&str>) -> String {
     const SHOWN: usize = 60;
     let Some(text) = value else { return "absent".to_string() };

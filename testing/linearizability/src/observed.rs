@@ -66,7 +66,8 @@ impl Observed {
         start..start + self.values[start..].partition_point(is_reachable)
     }
 
-    /// Whether an observed value can show that the effect took place. `false` is certain, `true` is not.
+    /// Returns whether an observed value can show that the effect took place. `false` is certain, but `true` may be an
+    /// overestimate.
     pub(super) fn can_show(&self, effect: Effect, states: &States) -> bool {
         match effect {
             Effect::Read(_) => true,

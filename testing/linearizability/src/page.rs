@@ -1,8 +1,8 @@
 //! Draws a history as one HTML page without external files: a lane for each client, a bar from each call to its return.
 //!
-//! The columns are the calls and returns in their order, not their times: microseconds and pauses of seconds do not fit on
-//! one scale, and linearizability depends only on the order. The bars are items of a CSS grid, so the browser places those
-//! that overlap. The template is `page.html`.
+//! The columns are the calls and returns in their order, not their times: microseconds and pauses of seconds do not fit
+//! on one scale, and linearizability depends only on the order. The bars are items of a CSS grid, so the browser stacks
+//! overlapping bars. The template is `page.html`.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ const OPERATIONS_MAX: usize = 2_000;
 /// If a history has more operations than this, only the counterexample's key is drawn.
 const ALL_KEYS_MAX: usize = 400;
 
-/// Draws a history and its check result. For a long history, the page shows only the operations around the
-/// counterexample, and says so.
+/// Returns a self-contained HTML page that draws a history and the result of its check. The page draws at most 2,000
+/// operations, around the counterexample if there is one, and says how many it draws.
 pub fn page(history: &[Operation], verdict: &CheckResult, title: &str) -> String {
     let (class, headline, summary, details) = match verdict {
         CheckResult::Linearizable => {

@@ -2,12 +2,12 @@
 //!
 //! The search prunes with these facts:
 //!
-//! - *Producers* of a state: the steps that can bring it about. An order is lost once a state is gone that a later step
-//!   needs, and no remaining producer is called in time.
-//! - If an append is the only producer of a needed state, it must produce exactly that. So the state before the append is
-//!   needed too, and so on down to the first piece.
-//! - *Observable* steps: those that some observed value can show. An optional step that is not observable can be left out,
-//!   because no operation between it and the next put or delete observes anything.
+//! - The *producers* of a state are the steps that can result in that state. A partial order is a dead end once a later
+//!   step needs a state that has been replaced, and no remaining producer is called in time.
+//! - If an append is the only producer of a needed state, the append must produce exactly that state. So the state
+//!   before the append is needed too, and so on down to the first piece.
+//! - A step is *observable* if some observed value can show that it took effect. An optional step that is not
+//!   observable can be left out, because no operation between it and the next put or delete observes anything.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::step::{Effect, Step};
 
 /// Removes the optional steps that are not observable.
 pub(super) fn remove_unobservable(mut steps: Vec<Step>, states: &States) -> Vec<Step> {
-    // A removed compare-and-set observes nothing any more, which can make others unobservable.
+    // A removed compare-and-set no longer observes a value, which can make other steps unobservable.
     loop {
         let (observed, before) = (Observed::by(&steps, states), steps.len());
         steps.retain(|step| step.deadline.is_some() || observed.can_show(step.effect, states));
@@ -65,7 +65,7 @@ pub(super) struct Plan {
     pub(super) observed: Observed,
 }
 
-/// An operation observed a state that no operation can have produced.
+/// The error for an operation that observed a state that no operation can have produced.
 #[derive(Debug)]
 pub(super) struct Contradiction;
 
@@ -136,7 +136,8 @@ impl Plan {
                 let before = states.text(state).zip(states.text(piece)).and_then(|(text, piece)| {
                     text.strip_suffix(&*piece).filter(|before| !before.is_empty()).map(str::to_string)
                 });
-                // A value that is only this piece can follow an absent key or an empty value, so it needs neither.
+                // A value that consists only of this piece can follow an absent key or an empty value, so the step
+                // needs no particular state.
                 facts.needs = before.map(|before| states.of_text(&before));
             }
             Effect::Cas { from, .. } => facts.needs = Some(from),

@@ -5,16 +5,17 @@
 //! another operation that was called by then takes effect now. All other operations can wait (just-in-time
 //! linearization).
 //!
-//! These rules prune the search and lose no order:
+//! A step is *due* if it is the remaining step with the earliest deadline. These rules prune the search without missing
+//! a valid order:
 //!
 //! - A read takes effect as soon as it is called and the state is the one that it observed.
-//! - Of several steps with the same effect, the one with the earliest deadline goes first.
+//! - Of several steps with the same effect, the step with the earliest deadline goes first.
 //! - A write that is not observable waits until it is due, or until a put or delete replaces its value.
 //! - A state that no remaining step can observe before the next write counts as [`State::UNOBSERVED`]. An optional step
-//!   that leads there is not taken.
-//! - A position is not explored if another was that differs only in having taken fewer optional steps, because optional
-//!   steps may stay out. With many unknown writes this saves most of the work.
-//! - An order is lost once a step needs a state that no remaining step can produce in time.
+//!   that leads to such a state is not taken.
+//! - A position is skipped if an explored position differs only in having taken fewer optional steps, because optional
+//!   steps may be left out. With many unknown writes this saves most of the work.
+//! - A partial order is abandoned once a step needs a state that no remaining step can produce in time.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::iter;
@@ -132,8 +133,8 @@ impl<'a> Search<'a> {
         SearchResult::NoOrder
     }
 
-    /// Takes the reads that observed the current state, and goes on to the first return whose step remains. Returns true
-    /// if there is none.
+    /// Takes the reads that observed the current state, and advances `due` to the first remaining step with a deadline.
+    /// Returns true if no such step remains, which means that the order is complete.
     fn advance(&mut self) -> bool {
         loop {
             while self.due < self.plan.mandatory && self.is_taken[self.due] {
@@ -215,7 +216,8 @@ impl<'a> Search<'a> {
         !is_useless && !self.is_lost(before) && !self.plan.facts[id].produces.iter().any(|state| self.is_lost(*state))
     }
 
-    /// Takes the writes that are not observable and that can take effect right before a put or delete.
+    /// Takes the unobservable mandatory writes that can take effect right before the put or delete `by`, which hides
+    /// them.
     fn take_replaced(&mut self, by: usize) {
         for id in self.called() {
             let is_write = matches!(self.plan.steps[id].effect, Effect::Write(_) | Effect::Append(_));
@@ -225,8 +227,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether a remaining step can observe this state, or what appends make of it, before the next write that must
-    /// replace it.
+    /// Returns whether a remaining step can observe this state, or a value that extends it by appends, before the next
+    /// mandatory write replaces it.
     fn can_be_observed(&mut self, state: State) -> bool {
         let (plan, states) = (self.plan, &*self.states);
         let ranks = self.reachable.entry(state).or_insert_with(|| plan.observed.reachable_from(state, states));
@@ -244,8 +246,8 @@ impl<'a> Search<'a> {
         (self.due..reach).any(can_observe) || plan.optional_cas.iter().copied().any(can_observe)
     }
 
-    /// Whether a remaining step needs the state, which is not the current one, and no remaining step can produce it in
-    /// time.
+    /// Returns whether a remaining step needs `state`, although it is not the current state and no remaining step can
+    /// produce it in time.
     fn is_lost(&self, state: State) -> bool {
         let slot = state.slot();
         if state == self.state || self.needed.get(slot).is_none_or(|needed| *needed == 0) {
@@ -280,7 +282,7 @@ impl<'a> Search<'a> {
     /// Records the position. Returns false if an explored position subsumes it: both have the same state and have taken
     /// the same mandatory steps, and the explored position has taken a subset of the optional steps.
     fn is_new_position(&mut self) -> bool {
-        // All steps below the due step are taken, and no step above its reach is.
+        // Only this window can vary: all steps below `due` are taken, and no mandatory step from `reach` on is taken.
         let window = &self.is_taken[self.due..self.plan.reach[self.due]];
         let position = [self.due as u64, self.state.slot() as u64].into_iter().chain(words(window)).collect();
         let optional = &self.is_taken[self.plan.mandatory..];

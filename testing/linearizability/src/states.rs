@@ -1,13 +1,13 @@
 //! Interns the values of a key: two states are equal if and only if their numbers are.
 //!
-//! A thousand appends make values of kilobytes, and the search meets each of them many times. A value made by an append
-//! is therefore stored as the value before and the appended piece. Lookups compare length and rolling hash first, and
-//! bytes only if both agree.
+//! A thousand appends make values of kilobytes, and the search meets each value many times. A value made by an append
+//! is therefore stored as the previous value and the appended piece. Lookups compare length and rolling hash first, and
+//! compare bytes only if both agree.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The modulus of the rolling hash, a Mersenne prime. A collision costs time, but never changes a verdict.
+/// The modulus of the rolling hash, a Mersenne prime. A collision costs time, but never changes the result of a check.
 const MODULUS: u64 = (1 << 61) - 1;
 const BASE: u64 = 0x0123_4567_89ab_cdef;
 
@@ -22,7 +22,7 @@ impl State {
     /// A value that no key ever has: the observation of an operation that contradicts itself.
     pub(crate) const IMPOSSIBLE: State = State(2);
 
-    /// The state's index in a table of all states.
+    /// Returns the state's index in a table of all states.
     pub(crate) fn slot(self) -> usize {
         self.0 as usize
     }

@@ -21,7 +21,7 @@ pub(super) enum Effect {
 /// An operation as the search sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Step {
-    /// Its index in the history.
+    /// The operation's index in the history.
     pub(super) operation: usize,
     pub(super) call: u64,
     /// The latest time at which the step takes effect. An optional step has no deadline: it may never take effect.
@@ -29,7 +29,7 @@ pub(super) struct Step {
     pub(super) effect: Effect,
 }
 
-/// Returns the steps of a key's operations, without those that neither observe nor change anything.
+/// Returns the steps of a key's operations. It omits operations that neither observe nor change anything.
 pub(super) fn steps_of(history: &[Operation], indexes: &[usize], states: &mut States) -> Vec<Step> {
     let mut steps = Vec::with_capacity(indexes.len());
     for &operation in indexes {

@@ -1,4 +1,5 @@
-//! Steps the wall clock of a process that has this library preloaded. Monotonic clocks go on, as after a real step.
+//! Steps the wall clock of a process that has this library preloaded. As with a real step, monotonic clocks are not
+//! affected.
 //!
 //! The offset is the target of a symbolic link, which one system call reads without allocating.
 
@@ -12,7 +13,7 @@ use std::{fs, io, mem};
 use libc::{c_int, c_void, clockid_t, pthread_cond_t, pthread_mutex_t, timespec, timeval};
 
 const LINK: &CStr = c"POWER_LOSS_CLOCK";
-/// A later deadline must refer to the wall clock, because no machine has been up for 30 years.
+/// A deadline above this value must refer to the wall clock, because no machine has been up for 30 years.
 const UPTIME_SECONDS_MAX: i64 = 1_000_000_000;
 
 /// The wall clock of the processes that are started with its [`environment`](Clock::environment) and the library.
@@ -33,7 +34,11 @@ impl Clock {
         (LINK.to_str().unwrap_or_default(), self.link.clone().into())
     }
 
-    /// Sets the clock `seconds` ahead of the machine's clock. This also affects running processes.
+    /// Sets the clock `seconds` ahead of the machine's clock, or behind it if `seconds` is negative. This also affects
+    /// running processes.
+    ///
+    /// # Errors
+    /// Fails if the symbolic link cannot be replaced.
     pub fn set_offset(&self, seconds: i64) -> io::Result<()> {
         let next = self.link.with_extension("new");
         std::os::unix::fs::symlink(seconds.to_string(), &next)?;
@@ -63,12 +68,13 @@ unsafe fn original<F: Copy>(cached: &OnceLock<F>, name: &CStr) -> F {
         // SAFETY: the name is null-terminated.
         let function = unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) };
         assert!(!function.is_null(), "the C library has no {name:?}");
-        // SAFETY: see above.
+        // SAFETY: the caller guarantees that `F` is the type of this function pointer.
         unsafe { mem::transmute_copy(&function) }
     })
 }
 
-// SAFETY of all functions below: each has the signature of the C library's function, whose callers guarantee valid pointers.
+// SAFETY of all functions below: each has the signature of the C library's function, whose callers guarantee valid
+// pointers.
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
@@ -90,7 +96,7 @@ unsafe extern "C" fn gettimeofday(time: *mut timeval, zone: *mut c_void) -> c_in
     outcome
 }
 
-/// The kernel compares the deadline with the machine's clock.
+/// Subtracts the offset from a wall-clock deadline, because the kernel compares the deadline with the machine's clock.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pthread_cond_timedwait(
     condition: *mut pthread_cond_t,

@@ -1,4 +1,4 @@
-//! The test's API: a disk on which processes run, and that can lose its power, fail, hang, be slow or fill up.
+//! The API for tests: a disk on which processes run, and which can lose power, fail, hang, be slow or fill up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -43,7 +43,12 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates a disk in `directory`. Its files are in the subdirectory `files`; those that exist already are durable.
+    /// Creates a disk in `directory`. The disk's files are in the subdirectory `files`, and any files already there
+    /// count as durable.
+    ///
+    /// # Errors
+    /// Fails if the directories cannot be created or read, or if `files` contains anything but files and directories
+    /// with UTF-8 names.
     pub fn new(directory: &Path) -> io::Result<Disk> {
         let (root, shadow) = (directory.join("files"), directory.join("durable"));
         fs::create_dir_all(&root)?;
@@ -53,6 +58,7 @@ impl Disk {
         Ok(disk)
     }
 
+    /// Returns the absolute path of the directory that holds the disk's files.
     pub fn root(&self) -> &Path {
         &self.root
     }
@@ -66,14 +72,15 @@ impl Disk {
         ]
     }
 
-    /// Reduces the files to what is durable. Kill all processes on the disk first.
+    /// Simulates a power failure: reduces the files to what is durable, clears all injected faults, and returns what
+    /// was lost. Kill all processes on the disk first.
     ///
     /// # Errors
-    /// I/O errors.
+    /// Fails if the files or the record of durable data cannot be read or rewritten.
     ///
     /// # Panics
-    /// If no process ran here with the library preloaded, or if one overwrote synced bytes: the result would be
-    /// meaningless.
+    /// If no process has run on the disk with the library preloaded since the last power failure, or if a process
+    /// overwrote synced bytes. The result would be meaningless in both cases.
     pub fn lose_power(&self, unsynced: UnsyncedData) -> io::Result<Loss> {
         assert!(self.shadow.is_watched(), "no process ran on {} with the library preloaded", self.root.display());
         self.check_append_only()?;
@@ -91,7 +98,10 @@ impl Disk {
         })
     }
 
-    /// Makes the next sync on the disk fail.
+    /// Makes the next sync on the disk fail with `EIO`.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be written.
     pub fn fail_next_sync(&self) -> io::Result<()> {
         self.shadow.arm_sync_failure()
     }
@@ -101,60 +111,84 @@ impl Disk {
         self.shadow.has_sync_failed()
     }
 
-    /// Kills the next process at its `sync`-th sync, counted from 1, before the sync has any effect. So a test can try
-    /// every moment at which a power failure makes a difference.
+    /// Kills each process that is started from now until the next power failure at its `sync`-th sync, counted from 1.
+    /// The kill comes before the sync has any effect. A test can thus try every moment at which a power failure makes a
+    /// difference.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be written.
     pub fn kill_at_sync(&self, sync: u64) -> io::Result<()> {
         self.shadow.arm_kill(sync)
     }
 
-    /// Makes every write and every sync hang, without an error, until [`thaw`](Disk::thaw) or a power failure; like
-    /// `fsfreeze`.
+    /// Makes every write and every sync hang, like `fsfreeze`, until [`thaw`](Disk::thaw) or a power failure.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be written.
     pub fn freeze(&self) -> io::Result<()> {
         self.shadow.freeze()
     }
 
-    /// Ends [`freeze`](Disk::freeze). Changes nothing if the disk is not frozen.
+    /// Undoes [`freeze`](Disk::freeze). Does nothing if the disk is not frozen.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be removed.
     pub fn thaw(&self) -> io::Result<()> {
         self.shadow.thaw()
     }
 
-    /// Makes every sync hang, without an error, until [`end_sync_delay`](Disk::end_sync_delay) or a power failure. Writes
-    /// succeed, as into the system's cache.
+    /// Makes every sync hang until [`end_sync_delay`](Disk::end_sync_delay) or a power failure. Writes still succeed,
+    /// as they would into the page cache.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be written.
     pub fn hang_syncs(&self) -> io::Result<()> {
         self.shadow.delay_syncs(Duration::MAX)
     }
 
-    /// Makes every sync take this much longer, in whole milliseconds, until [`end_sync_delay`](Disk::end_sync_delay) or a
-    /// power failure.
+    /// Makes every sync take `delay` longer, rounded down to milliseconds, until
+    /// [`end_sync_delay`](Disk::end_sync_delay) or a power failure.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be written.
     pub fn delay_syncs(&self, delay: Duration) -> io::Result<()> {
         self.shadow.delay_syncs(delay)
     }
 
     /// Removes the sync delay and releases hanging syncs. Does nothing if there is no delay.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be removed.
     pub fn end_sync_delay(&self) -> io::Result<()> {
         self.shadow.end_sync_delay()
     }
 
-    /// Makes the disk full.
+    /// Makes every write fail with `ENOSPC`, until [`make_room`](Disk::make_room) or a power failure.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be written.
     pub fn fill(&self) -> io::Result<()> {
         self.shadow.fill(&self.root)
     }
 
-    /// Makes the disk full for `path` and everything below it, like a quota. `path` must be below the root, but need
-    /// not exist.
+    /// Makes the disk full for `path` and everything below it, like a quota. `path` must be below the disk's root,
+    /// but need not exist. The call replaces an earlier fill.
+    ///
+    /// # Errors
+    /// Fails if the control file for this fault cannot be written.
     pub fn fill_beneath(&self, path: &Path) -> io::Result<()> {
         self.shadow.fill(path)
     }
 
-    /// Ends [`fill`](Disk::fill) or [`fill_beneath`](Disk::fill_beneath).
+    /// Undoes [`fill`](Disk::fill) or [`fill_beneath`](Disk::fill_beneath).
     ///
     /// # Errors
-    /// I/O errors; also if the disk was not full.
+    /// Fails if the disk is not full, or if the control file for this fault cannot be removed.
     pub fn make_room(&self) -> io::Result<()> {
         self.shadow.make_room()
     }
 
-    /// Resets the shadow: all existing files are durable.
+    /// Resets the shadow, so that all existing files count as durable and no fault is active.
     fn reset_shadow(&self) -> io::Result<()> {
         clear(self.shadow.directory())?;
         let mut waiting = vec![self.root.clone()];
@@ -190,7 +224,7 @@ impl Disk {
 /// Finds the shared library next to a program that Cargo built, or in the subdirectory `deps`.
 ///
 /// # Errors
-/// If it is in neither.
+/// Fails with [`io::ErrorKind::NotFound`] if the library is in neither directory.
 pub fn library_beside(program: &Path) -> io::Result<PathBuf> {
     let directory = program.parent().unwrap_or(program);
     let places = [directory.join("deps").join(LIBRARY), directory.join(LIBRARY)];
@@ -207,7 +241,7 @@ pub fn library_beside(program: &Path) -> io::Result<PathBuf> {
 struct Rebuild<'a> {
     shadow: &'a Shadow,
     unsynced: UnsyncedData,
-    /// Files that are restored already, because each may have several names.
+    /// The files that have already been restored. A file with several names must be restored only once.
     restored: BTreeSet<Inode>,
 }
 
@@ -267,11 +301,11 @@ fn tear(bytes: &mut Vec<u8>, live: &[u8], rng: &mut Rng) {
     }
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014).
+/// A SplitMix64 random number generator (Steele, Lea, Flood 2014).
 struct Rng(u64);
 
 impl Rng {
-    /// Returns a random number below `bound`, which must not be zero. Slightly biased.
+    /// Returns a random number below `bound`, which must not be zero. The result is slightly biased.
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;

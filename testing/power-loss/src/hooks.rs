@@ -1,7 +1,7 @@
 //! Replacements for C library functions in a process that was started with this library preloaded.
 //!
-//! Each one performs the bare system call, and records its effect on the shadow. What counts is the state at the
-//! *beginning* of a sync: bytes written by other threads while it runs may or may not be saved.
+//! Each replacement performs the bare system call. A successful sync is recorded in the shadow, with the state at the
+//! *beginning* of the sync, because bytes that other threads write during a sync may or may not be saved.
 //!
 //! Recording calls the same functions again (`write`, for example). This cannot deadlock, because only `fsync` and
 //! `fdatasync` take the lock, and recording calls neither.
@@ -20,8 +20,9 @@ use libc::{c_int, c_long, c_void, iovec, off_t, size_t, ssize_t};
 
 use crate::shadow::{Inode, Name, Shadow};
 
+/// The environment variable with the directory that holds the disk's files.
 pub(crate) const ROOT: &str = "POWER_LOSS_DIR";
-/// The directory of the [`Shadow`].
+/// The environment variable with the directory of the [`Shadow`].
 pub(crate) const SHADOW: &str = "POWER_LOSS_SHADOW";
 
 /// The disk of this process.
@@ -88,19 +89,20 @@ impl ProcessDisk {
     fn count_sync(&self) {
         let count = self.syncs.fetch_add(1, Ordering::SeqCst) + 1;
         while self.kill_at.is_some_and(|last| count >= last) {
-            // SAFETY: takes only integers. In a loop, because another thread may receive the signal first.
+            // SAFETY: `kill` takes only integers. The call is repeated, because another thread may receive the signal
+            // first, and this thread must not continue meanwhile.
             unsafe { libc::kill(libc::getpid(), libc::SIGKILL) };
         }
     }
 
-    /// Runs `work` under the lock: two syncs at once would append the same bytes twice.
+    /// Runs `work` under the lock, because two concurrent syncs would record the same bytes twice. Aborts on an error.
     fn locked<T>(&self, doing: &str, work: impl FnOnce() -> io::Result<T>) -> T {
         let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         work().unwrap_or_else(|error| abort(doing, &error))
     }
 }
 
-/// Aborts the process: without the record, the test would treat durable data as lost.
+/// Aborts the process after a failure to update the shadow. Otherwise the test would treat durable data as lost.
 fn abort(doing: &str, error: &io::Error) -> ! {
     eprintln!("power-loss: cannot {doing}: {error}");
     std::process::abort()
@@ -131,7 +133,7 @@ fn sync(fd: c_int, call: c_long) -> c_int {
     to_c_int(outcome)
 }
 
-/// The result is 0 or -1.
+/// Converts the result of a system call that returns 0 or -1.
 fn to_c_int(outcome: c_long) -> c_int {
     if outcome == 0 { 0 } else { -1 }
 }
@@ -139,7 +141,7 @@ fn to_c_int(outcome: c_long) -> c_int {
 /// Waits while the disk is frozen. Then returns whether a write must fail because the disk is full.
 fn is_full(fd: c_int) -> bool {
     let Some(disk) = ProcessDisk::get() else { return false };
-    // Only for files on the disk: the shadow and the process's output are elsewhere.
+    // Only files on the disk are frozen. The shadow and the process's output are elsewhere.
     if disk.shadow.is_frozen() && disk.path(fd).is_some() {
         disk.shadow.wait_while_frozen();
     }
@@ -194,7 +196,7 @@ unsafe extern "C" fn pwrite(fd: c_int, bytes: *const c_void, count: size_t, offs
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pwrite64(fd: c_int, bytes: *const c_void, count: size_t, offset: off_t) -> ssize_t {
-    // SAFETY: the same function on 64-bit systems.
+    // SAFETY: `pwrite` has the same contract as `pwrite64` on 64-bit systems.
     unsafe { pwrite(fd, bytes, count, offset) }
 }
 
@@ -203,7 +205,7 @@ extern "C" fn fallocate(fd: c_int, mode: c_int, offset: off_t, length: off_t) ->
     if is_full(fd) {
         return -1;
     }
-    // SAFETY: takes only integers.
+    // SAFETY: the system call takes only integers.
     to_c_int(unsafe { libc::syscall(libc::SYS_fallocate, fd, mode, offset, length) })
 }
 
@@ -220,13 +222,13 @@ unsafe extern "C" fn fstatvfs(fd: c_int, found: *mut libc::statvfs) -> c_int {
     // SAFETY: the symbol has this signature, and the caller guarantees that `found` can be written.
     let outcome = unsafe { mem::transmute::<*mut c_void, Function>(next)(fd, found) };
     if outcome == 0 && is_full(fd) {
-        // SAFETY: as above.
+        // SAFETY: the caller guarantees that `found` can be written.
         unsafe { ((*found).f_bfree, (*found).f_bavail) = (0, 0) };
     }
     outcome
 }
 
-/// `c_long` and `ssize_t` have the same size on 64-bit systems.
+/// Converts the result of a write. `c_long` and `ssize_t` have the same size on 64-bit systems.
 fn to_ssize_t(written: c_long) -> ssize_t {
     const { assert!(mem::size_of::<c_long>() == mem::size_of::<ssize_t>()) };
     written as ssize_t

@@ -1,5 +1,5 @@
-//! Simulates power failures, to find missing syncs. `kill -9` cannot reveal them, because written data stay in the
-//! system's cache.
+//! Simulates power failures, to find missing syncs. `kill -9` cannot reveal a missing sync, because written data stay
+//! in the page cache.
 //!
 //! ```text
 //!   process under test ──fsync──▶ hooks (LD_PRELOAD) ──▶ kernel       the files below the root
@@ -24,11 +24,11 @@
 //!   whose file was never synced is an empty file.
 //! * **A failed sync** ([`Disk::fail_next_sync`]) loses the bytes that it should have saved, as on Linux: their pages
 //!   count as clean, so the next sync succeeds without saving them. They come back as zeros.
-//! * **A slow or hanging disk** ([`Disk::delay_syncs`], [`Disk::hang_syncs`]) delays every sync, and no write. A frozen one
-//!   ([`Disk::freeze`]) delays both.
+//! * **A slow or hanging disk** ([`Disk::delay_syncs`], [`Disk::hang_syncs`]) delays every sync, but no write. A frozen
+//!   disk ([`Disk::freeze`]) delays both.
 //! * **A full disk** ([`Disk::fill`]) rejects every `write`, `pwrite`, `writev` and `fallocate` with `ENOSPC`, or only
 //!   those below one path ([`Disk::fill_beneath`]). `fstatvfs` then reports no free space.
-//! * **The moment** of the failure is that of the kill, or a given sync ([`Disk::kill_at_sync`]).
+//! * **The power fails** at the moment when the test kills the process, or at a given sync ([`Disk::kill_at_sync`]).
 //! * **Torn writes** ([`UnsyncedData::Torn`]): some unsynced bytes survive, as a shorter tail, with zeros for blocks
 //!   that were not written yet, or with holes.
 //!

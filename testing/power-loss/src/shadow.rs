@@ -1,4 +1,5 @@
-//! Records what is durable, in a directory next to the files. The hooks write it; the test reads it after the kill.
+//! The shadow records what is durable, in a directory next to the files. The hooks write the shadow, and the test reads
+//! it after the kill. Flag files in the same directory tell the hooks which faults to inject.
 //!
 //! ```text
 //!   17.live      a hard link to the file with inode 17, so that the inode is not reused
@@ -6,8 +7,8 @@
 //!   12.names     the names in the directory with inode 12 when it was last synced
 //! ```
 //!
-//! A kill may interrupt every step: bytes are only appended, so an interrupted append is a torn write that no caller
-//! saw succeed; names are replaced by a rename.
+//! A kill may interrupt any step. Bytes are only appended, so an interrupted append looks like a torn write whose sync
+//! never returned. Lists of names are replaced atomically by a rename.
 
 use std::ffi::{CString, OsString};
 use std::fs::{self, File, OpenOptions};
@@ -21,21 +22,21 @@ use std::time::{Duration, Instant};
 pub(crate) type Inode = u64;
 
 const COPY_BYTES: u64 = 1 << 20;
-/// How soon a waiting sync notices a change of the delay.
+/// How often a delayed sync or write checks whether the delay or freeze has changed.
 const DELAY_POLL: Duration = Duration::from_millis(1);
-/// Exists once a process ran on the disk.
+/// This file exists once a process has run on the disk with the library preloaded.
 const WATCHED: &str = "watched";
-/// Created by a test, removed by the next sync.
+/// A test creates this file to make the next sync fail. That sync renames it to [`SYNC_FAILED`].
 const FAIL_NEXT_SYNC: &str = "fail-next-sync";
-/// Exists once a sync was made to fail.
+/// This file exists once a sync was made to fail.
 const SYNC_FAILED: &str = "sync-failed";
-/// Contains the number of the sync at which to kill the process.
+/// This file contains the number of the sync at which to kill the process.
 const KILL_AT_SYNC: &str = "kill-at-sync";
-/// Exists while syncs are delayed, and contains the delay in milliseconds.
+/// This file exists while syncs are delayed, and contains the delay in milliseconds.
 const SYNC_DELAY: &str = "sync-delay";
-/// Exists while no write and no sync returns.
+/// This file exists while all writes and syncs hang.
 const FROZEN: &str = "frozen";
-/// Exists while the disk is full, and contains the path below which it is.
+/// This file exists while the disk is full, and contains the path below which writes fail.
 const FULL: &str = "full";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,14 +79,14 @@ impl Shadow {
     pub(crate) fn pin(&self, path: &Path) -> io::Result<Option<Inode>> {
         let pin = self.directory.join("pin");
         if pin.exists() {
-            // Left by a process that was killed here.
+            // A process that was killed in this function left the link behind.
             fs::remove_file(&pin)?;
         }
         match link(path, &pin) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             outcome => outcome?,
         }
-        // Read from the link, because another file may have taken the name before it was created.
+        // Read the inode from the new link, because another file may have taken over `path` in the meantime.
         let inode = fs::metadata(&pin)?.ino();
         match fs::hard_link(&pin, self.live(inode)) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
@@ -115,7 +116,7 @@ impl Shadow {
         Ok(())
     }
 
-    /// Records that the first `length` bytes, as far as they are not durable yet, are lost.
+    /// Records that the bytes below `length` that are not durable yet are lost. They become zeros.
     pub(crate) fn lose_bytes(&self, inode: Inode, length: u64) -> io::Result<()> {
         let durable = OpenOptions::new().create(true).append(true).open(self.durable(inode))?;
         if durable.metadata()?.len() < length { durable.set_len(length) } else { Ok(()) }

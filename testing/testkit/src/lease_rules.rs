@@ -1,7 +1,7 @@
 //! Tests for the rules of leases ([`lease`](engine_core::lease)), for any protocol whose leaders may hold a lease.
 //!
-//! [`lease_rules!`](macro@crate::lease_rules) generates a test for each rule. There are three voters with an election timeout
-//! of 100 ms, and clocks drift by up to 1 %, so a lease lasts 98 ms.
+//! [`lease_rules!`](macro@crate::lease_rules) generates a test for each rule. The tests use three voters with an
+//! election timeout of 100 ms. Clocks may drift by up to 1 %, so a grant lasts 100 ms and a lease lasts 98 ms.
 
 use std::time::Duration;
 
@@ -86,14 +86,15 @@ fn is_served<M: ProtocolMessages>(node: &mut Node<M>, sequence: u64, mode: ReadM
     node.reads_ready.iter().any(|ready| ready.id == request(1, sequence))
 }
 
-/// Returns the rounds that began since the last call. Round 1 is left out, since the leader may repeat it when it sends
-/// a commit index.
+/// Returns the read rounds of the heartbeats sent since the last call. Round 1 is left out, because the leader may
+/// repeat it when it sends a commit index.
 fn new_rounds<M: ProtocolMessages>(node: &mut Node<M>) -> Vec<u64> {
     read_rounds::<M>(node).into_iter().filter(|round| *round > 1).collect()
 }
 
 // The leader.
 
+/// Checks that a leader with a lease serves a read immediately, without starting a heartbeat round.
 pub fn a_lease_serves_reads_without_a_round<M: ProtocolMessages>() {
     let mut node = leader::<M>();
     grant::<M>(&mut node, 2, 1);
@@ -102,6 +103,8 @@ pub fn a_lease_serves_reads_without_a_round<M: ProtocolMessages>() {
     assert_eq!(new_rounds::<M>(&mut node), []);
 }
 
+/// Checks that a lease expires 98 ms after its round began, even if no tick arrives. A later read must wait for a round
+/// that begins after the read.
 pub fn a_lease_expires_by_the_clock_reading_of_the_step<M: ProtocolMessages>() {
     let mut node = leader::<M>();
     node.advance_clock(9);
@@ -118,6 +121,7 @@ pub fn a_lease_expires_by_the_clock_reading_of_the_step<M: ProtocolMessages>() {
     assert_eq!(node.reads_ready.len(), 2);
 }
 
+/// Checks that regular heartbeats keep the lease valid, so that reads cause no additional messages.
 pub fn heartbeats_renew_a_lease<M: ProtocolMessages>() {
     let mut node = leader::<M>();
     for round in 2..50 {
@@ -129,6 +133,7 @@ pub fn heartbeats_renew_a_lease<M: ProtocolMessages>() {
     }
 }
 
+/// Checks that heartbeat replies give the leader no lease unless they carry a grant.
 pub fn replies_without_a_grant_give_no_lease<M: ProtocolMessages>() {
     let mut node = leader::<M>();
     for peer in [2, 3] {
@@ -137,6 +142,7 @@ pub fn replies_without_a_grant_give_no_lease<M: ProtocolMessages>() {
     assert!(!is_served::<M>(&mut node, 1, ReadMode::Lease));
 }
 
+/// Checks that a lease read waits for a heartbeat round if leases are disabled.
 pub fn without_leases_a_lease_read_is_an_index_read<M: ProtocolMessages>() {
     let mut node = leader_with::<M>(config(1));
     grant::<M>(&mut node, 2, 1);
@@ -146,6 +152,7 @@ pub fn without_leases_a_lease_read_is_an_index_read<M: ProtocolMessages>() {
     assert_eq!(node.reads_ready, [ReadReady { id: request(1, 1), index: LogIndex(1) }]);
 }
 
+/// Checks that a new leader serves no lease read until the entries of earlier ballots in its log are committed.
 pub fn a_lease_serves_no_reads_before_the_inherited_entries_are_committed<M: ProtocolMessages>() {
     let disk = Disk::of([entry(1, 2, 9), entry(2, 2, 9)], ballot(2, 9), 0);
     let mut node = Node::<M>::on(leasing(1), voters(&[1, 2, 3]), disk);
@@ -160,6 +167,8 @@ pub fn a_lease_serves_no_reads_before_the_inherited_entries_are_committed<M: Pro
     assert!(node.reads_ready.contains(&ReadReady { id: request(1, 1), index: LogIndex(node.commit()) }));
 }
 
+/// Checks that a leader stops using its lease when a transfer starts, and does not resume if the transfer times out,
+/// because the successor may still be elected.
 pub fn a_leader_gives_up_its_lease_before_a_transfer_even_if_that_fails<M: ProtocolMessages>() {
     let mut node = leader::<M>();
     grant::<M>(&mut node, 2, 1);
@@ -179,6 +188,7 @@ pub fn a_leader_gives_up_its_lease_before_a_transfer_even_if_that_fails<M: Proto
     assert!(!is_served::<M>(&mut node, 3, ReadMode::Lease), "the successor may still be elected");
 }
 
+/// Checks that a leader rejects lease reads once it has stepped down.
 pub fn a_leader_that_steps_down_loses_its_lease<M: ProtocolMessages>() {
     let mut node = leader::<M>();
     grant::<M>(&mut node, 2, 1);
@@ -188,6 +198,7 @@ pub fn a_leader_that_steps_down_loses_its_lease<M: ProtocolMessages>() {
     assert_eq!(node.rejections(), [Rejection::NoLeader]);
 }
 
+/// Checks that the only voter of a cluster serves lease reads as soon as it leads, also after a restart.
 pub fn a_single_voter_has_a_lease_at_once_even_after_a_restart<M: ProtocolMessages>() {
     let mut node = Node::<M>::on(leasing(1), voters(&[1]), Disk::default());
     for _ in 0..2 {
@@ -199,7 +210,8 @@ pub fn a_single_voter_has_a_lease_at_once_even_after_a_restart<M: ProtocolMessag
     }
 }
 
-/// This holds even without check-quorum: once its lease has expired, the leader would only delay the lease reads.
+/// Checks that a leader with leases steps down after an election timeout without a quorum, even if check-quorum is off.
+/// Once its lease has expired, that leader could only delay lease reads.
 pub fn a_leader_with_leases_steps_down_without_a_quorum<M: ProtocolMessages>() {
     let mut config = leasing(1);
     config.timing.check_quorum = false;
@@ -211,6 +223,7 @@ pub fn a_leader_with_leases_steps_down_without_a_quorum<M: ProtocolMessages>() {
     assert_eq!(node.role(), Role::Follower);
 }
 
+/// Checks that a heartbeat reply with a future round neither grants a lease nor confirms a read.
 pub fn a_reply_to_a_round_that_was_never_started_is_ignored<M: ProtocolMessages>() {
     let mut node = leader::<M>();
     grant::<M>(&mut node, 2, u64::MAX);
@@ -220,6 +233,7 @@ pub fn a_reply_to_a_round_that_was_never_started_is_ignored<M: ProtocolMessages>
 
 // The voters.
 
+/// Checks that a voter stores the duration of its grant before its first reply, and does not write again to renew it.
 pub fn a_grant_is_durable_before_the_first_reply_and_written_once<M: ProtocolMessages>() {
     let mut node = node_with::<M>(leasing(2));
     node.receive(1, M::heartbeat(LEADER, 1));
@@ -233,6 +247,7 @@ pub fn a_grant_is_durable_before_the_first_reply_and_written_once<M: ProtocolMes
     assert_eq!(node.sent(), [(1, M::heartbeat_reply(LEADER, 2, GRANT))]);
 }
 
+/// Checks that a follower whose hard state has no grant yet replies without a grant until it has stored the grant.
 pub fn a_follower_from_before_leases_were_enabled_writes_its_first_grant<M: ProtocolMessages>() {
     let mut node = Node::<M>::on(leasing(2), voters(&[1, 2, 3]), Disk::of([], LEADER, 0));
     node.receive(1, M::heartbeat(LEADER, 1));
@@ -245,6 +260,7 @@ pub fn a_follower_from_before_leases_were_enabled_writes_its_first_grant<M: Prot
     assert_eq!(HardState::decode(node.disk.hard_state.as_deref()).unwrap().lease_grant, GRANT);
 }
 
+/// Checks that a voter does not vote even in a forced election until its grant has expired.
 pub fn a_grant_delays_a_forced_election<M: ProtocolMessages>() {
     for check_quorum in [false, true] {
         let mut config = leasing(2);
@@ -258,6 +274,7 @@ pub fn a_grant_delays_a_forced_election<M: ProtocolMessages>() {
     }
 }
 
+/// Checks that a voter with a grant refuses votes and pre-votes even if check-quorum and pre-vote are off.
 pub fn a_grant_blocks_votes_even_without_check_quorum_and_pre_vote<M: ProtocolMessages>() {
     let mut config = leasing(2);
     (config.timing.check_quorum, config.timing.pre_vote) = (false, false);
@@ -268,10 +285,12 @@ pub fn a_grant_blocks_votes_even_without_check_quorum_and_pre_vote<M: ProtocolMe
     assert_eq!(node.sent(), [(3, M::pre_vote_rejection(ballot(2, 3), node.ballot()))]);
 }
 
+/// Checks that a voter with a grant still votes for the node to which it gave the grant.
 pub fn a_grant_does_not_block_a_vote_for_its_holder<M: ProtocolMessages>() {
     assert!(votes_for::<M>(&mut follower::<M>(2), ballot(2, 1), true, None));
 }
 
+/// Checks that a candidate does not count its own vote while its grant to the old leader is valid.
 pub fn a_candidate_counts_its_own_vote_once_its_grant_has_expired<M: ProtocolMessages>() {
     let mut node = follower::<M>(2);
     node.step(Input::Campaign);
@@ -285,6 +304,7 @@ pub fn a_candidate_counts_its_own_vote_once_its_grant_has_expired<M: ProtocolMes
     assert_eq!(node.role(), Role::Leader);
 }
 
+/// Checks that a voter keeps its grant after it learns of a higher ballot.
 pub fn a_higher_ballot_does_not_end_a_grant<M: ProtocolMessages>() {
     let mut node = follower::<M>(2);
     node.step(Input::Campaign);
@@ -294,6 +314,7 @@ pub fn a_higher_ballot_does_not_end_a_grant<M: ProtocolMessages>() {
     assert!(!votes_for::<M>(&mut node, ballot(8, 3), true, None));
 }
 
+/// Checks that a forced election succeeds after the grants have expired, and within two election timeouts.
 pub fn a_forced_election_replaces_the_leader_once_the_grants_have_expired<M: ProtocolMessages>() {
     let (mut one, mut two, mut three) = (leader::<M>(), follower::<M>(2), follower::<M>(3));
     two.step(Input::Campaign);
@@ -322,7 +343,8 @@ pub fn a_forced_election_replaces_the_leader_once_the_grants_have_expired<M: Pro
     assert!(waited >= 100);
 }
 
-/// Candidate 3 is partitioned from leader 1, which continues to send heartbeats.
+/// Checks that a voter stops renewing its grant during a forced election, so that it can eventually vote. Candidate 3
+/// is partitioned from leader 1, which continues to send heartbeats.
 pub fn a_forced_election_succeeds_although_the_leader_does_not_know_of_it<M: ProtocolMessages>() {
     let mut node = follower::<M>(2);
     for round in 2..12 {
@@ -334,6 +356,8 @@ pub fn a_forced_election_succeeds_although_the_leader_does_not_know_of_it<M: Pro
     assert!(votes_for::<M>(&mut node, ballot(2, 3), true, None));
 }
 
+/// Checks that a forced campaign keeps its ballot for almost two election timeouts, so that the voters' grants can
+/// expire.
 pub fn a_forced_campaign_outlasts_the_grants_of_the_voters<M: ProtocolMessages>() {
     for seed in 0..50 {
         let mut node = node_with::<M>(EngineConfig { seed, ..leasing(2) });
@@ -348,6 +372,7 @@ pub fn a_forced_campaign_outlasts_the_grants_of_the_voters<M: ProtocolMessages>(
     }
 }
 
+/// Checks that a restarted voter does not vote for the duration of its stored grant, even if leases are now disabled.
 pub fn a_restarted_voter_does_not_vote_before_its_grant_has_expired<M: ProtocolMessages>() {
     for lease in [Some(LeaseTiming::default()), None] {
         let mut node = follower::<M>(2);
@@ -362,6 +387,7 @@ pub fn a_restarted_voter_does_not_vote_before_its_grant_has_expired<M: ProtocolM
     }
 }
 
+/// Checks that a voter that restarts with a shorter election timeout does not campaign before its stored grant expires.
 pub fn a_restarted_voter_waits_for_its_old_grant_and_not_for_its_new_timeout<M: ProtocolMessages>() {
     let mut node = follower::<M>(2);
     node.config.timing.election_timeout = Duration::from_millis(20);
@@ -375,6 +401,7 @@ pub fn a_restarted_voter_waits_for_its_old_grant_and_not_for_its_new_timeout<M: 
     assert_eq!(node.role(), Role::Candidate);
 }
 
+/// Checks that a restarted voter votes immediately if it has never stored a grant.
 pub fn a_restarted_voter_without_a_grant_votes_at_once<M: ProtocolMessages>() {
     let mut node = Node::<M>::with_disk(2, Disk::of([], LEADER, 0));
     assert!(votes_for::<M>(&mut node, ballot(2, 3), false, None));
@@ -389,22 +416,26 @@ fn votes_after_transfer<M: ProtocolMessages>(granted_to: Ballot, transferred_fro
     votes_for::<M>(&mut node, ballot(7, 2), true, transferred_from)
 }
 
+/// Checks that a voter with a grant votes for a successor only if the grant's holder started the transfer.
 pub fn a_transfer_releases_the_grants_to_the_old_leader_alone<M: ProtocolMessages>() {
     assert!(votes_after_transfer::<M>(LEADER, Some(LEADER)));
     assert!(!votes_after_transfer::<M>(LEADER, Some(ballot(1, 4))));
     assert!(!votes_after_transfer::<M>(LEADER, None));
 }
 
-/// The old leader may have been elected again since the transfer, and may rely on the new grants.
+/// Checks that a transfer does not release a grant given under a later ballot. The old leader may have been elected
+/// again since the transfer, and may rely on the new grants.
 pub fn a_transfer_does_not_release_grants_of_a_later_ballot<M: ProtocolMessages>() {
     assert!(!votes_after_transfer::<M>(ballot(2, 1), Some(LEADER)));
     assert!(votes_after_transfer::<M>(ballot(2, 1), Some(ballot(2, 1))));
 }
 
+/// Checks that a transfer releases the grants that the same leader received under an earlier ballot.
 pub fn a_transfer_in_a_later_ballot_releases_earlier_grants<M: ProtocolMessages>() {
     assert!(votes_after_transfer::<M>(LEADER, Some(ballot(3, 1))));
 }
 
+/// Checks that the target of a transfer counts its own vote immediately, despite its grant to the old leader.
 pub fn a_successor_does_not_wait_for_its_grant_to_the_old_leader<M: ProtocolMessages>() {
     let mut node = follower::<M>(2);
     node.receive(1, M::timeout_now(LEADER));

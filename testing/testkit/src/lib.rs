@@ -1,4 +1,6 @@
 //! Conformance tests for implementations of the traits of `consensus-api`, and a test harness for protocols.
+//!
+//! A test function panics if the implementation fails the test.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 

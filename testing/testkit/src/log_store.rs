@@ -1,4 +1,4 @@
-//! Conformance tests for a [`LogStore`]. [`run_all`] runs each on a blank disk.
+//! Conformance tests for a [`LogStore`]. [`run_all`] runs each test on a blank disk.
 //!
 //! ```text
 //!   LogStoreFactory ── open ──▶ store ── close, crash, crash_during ──▶ disk ── open again ──▶ …
@@ -25,6 +25,7 @@ const UNLIMITED_BYTES: usize = 1 << 20;
 /// How much of a write reached the disk before the power failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WrittenPart {
+    /// No byte of the write reached the disk.
     Nothing,
     /// The first half of the write's bytes reached the disk.
     FirstHalf,
@@ -35,14 +36,20 @@ pub enum WrittenPart {
 }
 
 impl WrittenPart {
+    /// All variants, from the least to the most complete write.
     pub const ALL: [WrittenPart; 4] =
         [WrittenPart::Nothing, WrittenPart::FirstHalf, WrittenPart::Garbled, WrittenPart::Everything];
 }
 
 /// A disk, blank at first, on which a store can be opened repeatedly.
 pub trait LogStoreFactory {
+    /// The log store under test.
     type Store: LogStore;
 
+    /// Opens the store on this disk.
+    ///
+    /// # Errors
+    /// The store's error if it cannot be opened, which fails the test.
     fn open(&mut self) -> Result<Self::Store, <Self::Store as LogStore>::Error>;
 
     /// Shuts the store down cleanly.
@@ -53,10 +60,15 @@ pub trait LogStoreFactory {
     /// Simulates a power loss without writes in flight.
     fn crash(&mut self, store: Self::Store);
 
-    /// Simulates a power loss while the store performs these writes in one call.
+    /// Simulates a power loss while the store performs `writes` in one call. `reached` says how much of that call
+    /// reaches the disk.
     fn crash_during(&mut self, store: Self::Store, writes: &[Write], reached: WrittenPart);
 }
 
+/// Runs every log store test, each on a new disk from `blank`.
+///
+/// # Panics
+/// If the store fails a test.
 pub fn run_all<F: LogStoreFactory>(mut blank: impl FnMut() -> F) {
     let tests: [fn(&mut F); 20] = [
         a_blank_store_is_empty,
@@ -88,7 +100,7 @@ pub fn run_all<F: LogStoreFactory>(mut blank: impl FnMut() -> F) {
     }
 }
 
-/// Returns a command entry.
+/// Returns a command entry with `text` as its data, under this round of node 7.
 pub fn entry(index: u64, round: u64, text: &'static str) -> SharedEntry {
     let id = RequestId { origin: NodeId(1), boot: 1, sequence: index };
     with_payload(index, round, Payload::Command { id, data: Data::from(text) })
@@ -99,6 +111,7 @@ fn with_payload(index: u64, round: u64, payload: Payload) -> SharedEntry {
     Arc::new(Entry { index: LogIndex(index), ballot, log_time: LogTime { millis: 10 * index }, payload })
 }
 
+/// Returns a write with this id that stores the entries and changes nothing else.
 pub fn put(id: u64, entries: impl IntoIterator<Item = SharedEntry>) -> Write {
     Write { id: WriteId(id), entries: entries.into_iter().collect(), ..Write::default() }
 }
@@ -128,6 +141,7 @@ fn reopen<F: LogStoreFactory>(factory: &mut F, store: F::Store) -> F::Store {
     factory.open().expect("opens again")
 }
 
+/// Checks that a blank store has no hard state and no entries, and that its base and commit index are zero.
 pub fn a_blank_store_is_empty<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     let log = recovered(&store);
@@ -137,7 +151,7 @@ pub fn a_blank_store_is_empty<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(read_all(&store), []);
 }
 
-/// Tests every kind of entry, and the hard state.
+/// Checks that every kind of entry, and the hard state, are read back unchanged after a restart.
 pub fn content_survives_a_restart<F: LogStoreFactory>(factory: &mut F) {
     let id = RequestId { origin: NodeId(3), boot: 9, sequence: u64::MAX };
     let member = Member { address: "[::1]:7001".into(), store: StoreId(u128::MAX), priority: 0 };
@@ -161,7 +175,8 @@ pub fn content_survives_a_restart<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(recovered(&store).hard_state, hard_state);
 }
 
-/// A write without a hard state keeps the current hard state.
+/// Checks that the last hard state written is recovered, even if it is empty. A write without a hard state must keep
+/// the current hard state.
 pub fn the_last_hard_state_wins<F: LogStoreFactory>(factory: &mut F) {
     let says = |id, text: &'static str| Write { hard_state: Some(Bytes::from_static(text.as_bytes())), ..put(id, []) };
     let store = factory.open().expect("opens");
@@ -173,6 +188,7 @@ pub fn the_last_hard_state_wins<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(recovered(&store).hard_state.as_deref(), Some(&b""[..]), "an empty hard state differs from none");
 }
 
+/// Checks that entries can be written out of order and with holes, and that reads and recovery skip the holes.
 pub fn entries_may_come_in_any_order_and_leave_holes<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     store.write(&[put(1, [entry(9, 2, "i"), entry(4, 2, "d"), entry(8, 2, "h")])]).expect("writes");
@@ -191,6 +207,7 @@ pub fn entries_may_come_in_any_order_and_leave_holes<F: LogStoreFactory>(factory
     assert_eq!(runs, [run(1, 1, 1), run(4, 4, 2), run(8, 9, 2)]);
 }
 
+/// Checks that an entry replaces the entry at its index, whether its ballot is higher or lower.
 pub fn an_entry_can_be_replaced_by_one_of_any_ballot<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     for (id, round) in [(1, 2), (2, 3), (3, 2), (4, 1)] {
@@ -202,6 +219,7 @@ pub fn an_entry_can_be_replaced_by_one_of_any_ballot<F: LogStoreFactory>(factory
     assert_eq!(read_all(&store), [entry(5, 1, "rewritten")]);
 }
 
+/// Checks that a write that both removes and adds entries performs the removal first.
 pub fn entries_are_removed_before_new_ones_are_written<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     store.write(&[put(1, (1..=6).map(|index| entry(index, 1, "old")))]).expect("writes");
@@ -214,6 +232,7 @@ pub fn entries_are_removed_before_new_ones_are_written<F: LogStoreFactory>(facto
     assert_eq!(recovered(&store).tail, expected);
 }
 
+/// Checks that the writes of one call take effect in order, and that a call without writes succeeds.
 pub fn writes_take_effect_in_order<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     let first = put(1, (1..=5).map(|index| entry(index, 1, "first")));
@@ -227,6 +246,8 @@ pub fn writes_take_effect_in_order<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(read_all(&store), expected);
 }
 
+/// Checks that a read stops at its byte limit, but returns the first entry of its range even if that entry exceeds the
+/// limit.
 pub fn a_read_is_limited_in_bytes_but_returns_at_least_one_entry<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     store.write(&[put(1, (1..=9).map(|index| entry(index, 1, "twelve bytes")))]).expect("writes");
@@ -240,6 +261,8 @@ pub fn a_read_is_limited_in_bytes_but_returns_at_least_one_entry<F: LogStoreFact
     assert_eq!(read(8, 2, UNLIMITED_BYTES), [0; 0], "the range is empty");
 }
 
+/// Checks that recovery returns the newest entries within its byte limit, and all membership and StopSign entries
+/// regardless of that limit.
 pub fn recovery_returns_recent_entries_and_all_memberships<F: LogStoreFactory>(factory: &mut F) {
     let id = RequestId { origin: NodeId(1), boot: 1, sequence: 1 };
     let members = |node| {
@@ -261,6 +284,7 @@ pub fn recovery_returns_recent_entries_and_all_memberships<F: LogStoreFactory>(f
     assert_eq!(indexes(&store.recover(0).expect("recovers").tail), [9]);
 }
 
+/// Checks that recovery omits membership entries that were removed, replaced or trimmed.
 pub fn recovery_omits_removed_and_replaced_memberships<F: LogStoreFactory>(factory: &mut F) {
     let members = |version| Arc::new(Membership { version, ..Membership::default() });
     let naming = |index, round, version| {
@@ -284,6 +308,7 @@ pub fn recovery_omits_removed_and_replaced_memberships<F: LogStoreFactory>(facto
     assert_eq!(named(recovered(&store)), [(6, 3)]);
 }
 
+/// Checks that the last commit index written survives a restart, and that a write without a commit index keeps it.
 pub fn the_commit_index_is_stored_with_writes<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     let knows = |id, commit| Write { commit: Some(LogIndex(commit)), ..put(id, [entry(id, 1, "x")]) };
@@ -296,6 +321,7 @@ pub fn the_commit_index_is_stored_with_writes<F: LogStoreFactory>(factory: &mut 
     assert_eq!(recovered(&store).commit, LogIndex(3));
 }
 
+/// Checks that trimming durably removes the entries up to the new base, and that the base never moves back.
 pub fn trimming_moves_the_base<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     store.write(&[put(1, (1..=6).map(|index| entry(index, 1, "x")))]).expect("writes");
@@ -313,7 +339,8 @@ pub fn trimming_moves_the_base<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(indexes(&read_all(&store)), [5, 6, 7]);
 }
 
-/// After a power loss the tables may be ahead of the log, which then continues at the tables' index.
+/// Checks that the base can move past the last entry. After a power loss the tables may be ahead of the log, which then
+/// continues at the tables' index.
 pub fn a_log_can_be_trimmed_past_its_end<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     store.write(&[put(1, [entry(1, 1, "x"), entry(2, 1, "x"), entry(9, 2, "above")])]).expect("writes");
@@ -326,6 +353,7 @@ pub fn a_log_can_be_trimmed_past_its_end<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(recovered(&store).tail, [entry(21, 3, "anew")]);
 }
 
+/// Checks that a reset removes all entries and sets the base, but keeps the hard state.
 pub fn reset_keeps_the_hard_state<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     let hard_state = Some(Bytes::from_static(b"promised"));
@@ -344,7 +372,7 @@ pub fn reset_keeps_the_hard_state<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(log.ballots.last(), Some(LogIndex(6)));
 }
 
-/// Write ids are volatile: an engine starts at 1 after each restart.
+/// Checks that a store accepts write ids that it has seen before, because an engine starts at 1 after each restart.
 pub fn write_ids_restart_with_the_node<F: LogStoreFactory>(factory: &mut F) {
     let mut expected = BTreeMap::new();
     for boot in 1..=3 {

@@ -25,24 +25,28 @@ use engine_core::protocol_engine::{EngineMessage, ProtocolEngine};
 /// The durable state of a node.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
+    /// The encoded hard state, or `None` if none was written.
     pub hard_state: Option<Bytes>,
+    /// The highest commit index that was written.
     pub commit: LogIndex,
+    /// The entries of the log, by index.
     pub entries: BTreeMap<LogIndex, SharedEntry>,
     /// The last trimmed entry.
     pub base: LogId,
-    /// The last applied entry in the durable tables.
+    /// The index of the last applied entry in the durable tables.
     pub applied: LogIndex,
-    /// The members in the tables, if the log no longer has them.
+    /// The members in the tables as of the last trim or snapshot. `None` means the founders.
     pub members: Option<AppliedMembership>,
 }
 
 impl Disk {
-    /// Creates a disk with these entries, and with the encoded ballot as its hard state.
+    /// Creates a disk with these entries and this commit index, and with `promised` as its hard state.
     pub fn of(entries: impl IntoIterator<Item = SharedEntry>, promised: Ballot, commit: u64) -> Disk {
         let entries = entries.into_iter().map(|entry| (entry.index, entry)).collect();
         Disk { hard_state: Some(encode_ballot(promised)), entries, commit: LogIndex(commit), ..Disk::default() }
     }
 
+    /// Makes a write durable.
     pub fn apply(&mut self, write: &Write) {
         self.hard_state = write.hard_state.clone().or(self.hard_state.take());
         if let Some(from) = write.remove_from {
@@ -52,13 +56,14 @@ impl Disk {
         self.commit = self.commit.max(write.commit.unwrap_or_default());
     }
 
-    /// Removes the entries up to `base`.
+    /// Removes the entries up to and including `base`.
     pub fn trim(&mut self, base: LogId) {
         self.entries = self.entries.split_off(&base.index.next());
         self.base = base;
     }
 
-    /// Returns the recovered state for an engine that starts from this disk.
+    /// Returns the recovered state for an engine that starts from this disk. Its tail has only the last three entries,
+    /// so the engine must read older entries from the log.
     pub fn recovered(&self, founders: Membership) -> Recovered {
         let mut ballots = BallotIndex::default();
         self.entries.values().for_each(|entry| ballots.set(entry.index, entry.ballot));
@@ -85,7 +90,7 @@ impl Disk {
         })
     }
 
-    /// Returns the members in the tables.
+    /// Returns the members in the tables, which include every membership entry up to `applied`.
     pub fn applied_members(&self, founders: Arc<Membership>) -> AppliedMembership {
         let mut members = self.members.clone().unwrap_or_else(|| AppliedMembership::initial(founders));
         for (index, named) in self.configs().filter(|(index, _)| *index <= self.applied) {
@@ -96,6 +101,8 @@ impl Disk {
         members
     }
 
+    /// Returns the requested entries up to the request's byte limit. The first entry is returned even if it exceeds the
+    /// limit.
     pub fn read(&self, request: LogRead) -> Vec<SharedEntry> {
         if request.first > request.last {
             return Vec::new();
@@ -112,41 +119,55 @@ impl Disk {
 
 /// A protocol with its disk and its pending effects.
 pub struct Node<P: Protocol> {
+    /// The engine under test.
     pub engine: ProtocolEngine<P>,
+    /// The engine's configuration. A change takes effect at the next [`restart`](Self::restart).
     pub config: EngineConfig,
+    /// The founders of the cluster.
     pub members: Membership,
+    /// The time that is passed to each step. It starts at 1 s.
     pub now: MonoTime,
+    /// The state that survives a restart.
     pub disk: Disk,
+    /// The writes that the engine has issued and the test has not synced yet, oldest first.
     pub unsynced: VecDeque<Write>,
     /// The last durable write.
     pub durable: WriteId,
-    /// Messages that wait for a write.
+    /// The messages that wait for a write to become durable.
     pub held: Vec<Outgoing<EngineMessage<P::Message>>>,
-    /// Messages that may be sent.
+    /// The messages that may be sent.
     pub outbox: Vec<Outgoing<EngineMessage<P::Message>>>,
-    /// The entries that were emitted but not yet applied.
+    /// The committed entries that the engine has emitted and the test has not applied yet.
     pub committed: Vec<SharedEntry>,
-    /// The last applied entry. The disk's tables may lag behind.
+    /// The index of the last applied entry. The disk's tables may lag behind.
     pub applied: LogIndex,
+    /// The reads for which the engine has reported a read index.
     pub reads_ready: Vec<ReadReady>,
+    /// The requests that the engine has rejected.
     pub rejected: Vec<Rejected>,
+    /// The engine's log reads that have not been served yet.
     pub log_read: Vec<LogRead>,
+    /// The engine's requests to send a snapshot.
     pub snapshots: Vec<SendSnapshot>,
+    /// The peers that the engine last asked to be connected to.
     pub connected_peers: Arc<Membership>,
 }
 
 impl<P: Protocol> Node<P> {
-    /// Creates one of three voters, with a blank disk.
+    /// Creates node `id` of a cluster with voters 1 to 3, with a blank disk.
     pub fn blank(id: u64) -> Node<P> {
         Node::on(config(id), voters(&[1, 2, 3]), Disk::default())
     }
 
-    /// Creates one of three voters, with this disk.
+    /// Creates node `id` of a cluster with voters 1 to 3, with this disk.
     pub fn with_disk(id: u64, disk: Disk) -> Node<P> {
         Node::on(config(id), voters(&[1, 2, 3]), disk)
     }
 
     /// Creates a node with these initial members and this disk.
+    ///
+    /// # Panics
+    /// If the engine cannot recover from the disk.
     pub fn on(config: EngineConfig, members: Membership, disk: Disk) -> Node<P> {
         let now = MonoTime::from_micros(1_000_000);
         let engine = Engine::recover(config.clone(), disk.recovered(members.clone()), now)
@@ -172,6 +193,7 @@ impl<P: Protocol> Node<P> {
         }
     }
 
+    /// Returns the node's id.
     pub fn id(&self) -> NodeId {
         self.config.node
     }
@@ -182,7 +204,7 @@ impl<P: Protocol> Node<P> {
         self.take();
     }
 
-    /// Takes the engine's effects.
+    /// Moves the engine's effects into the node's fields.
     pub fn take(&mut self) {
         let effects = self.engine.take_effects();
         self.unsynced.extend(effects.write);
@@ -214,18 +236,23 @@ impl<P: Protocol> Node<P> {
         self.receive_any(from, EngineMessage::Forwarded(forwarded));
     }
 
+    /// Delivers any kind of engine message from node `from`.
     pub fn receive_any(&mut self, from: u64, message: EngineMessage<P::Message>) {
         self.step(Input::Message { from: NodeId(from), message });
     }
 
+    /// Proposes a small command. `sequence` is the sequence number of the request's id.
     pub fn propose(&mut self, sequence: u64) {
         self.step(Input::Propose { id: self.request(sequence), data: Data::from("value") });
     }
 
+    /// Requests a membership change to `target`. `sequence` is the sequence number of the request's id.
     pub fn change(&mut self, sequence: u64, target: Membership) {
         self.step(Input::ChangeMembership { id: self.request(sequence), target: Arc::new(target) });
     }
 
+    /// Requests a leadership transfer to node `to`, or to a node of the engine's choice if `to` is `None`. `sequence`
+    /// is the sequence number of the request's id.
     pub fn transfer(&mut self, sequence: u64, to: Option<u64>) {
         self.step(Input::TransferLeadership { id: self.request(sequence), to: to.map(NodeId) });
     }
@@ -234,7 +261,10 @@ impl<P: Protocol> Node<P> {
         RequestId { origin: self.id(), boot: self.config.boot, sequence }
     }
 
-    /// Completes the oldest `count` writes.
+    /// Completes the oldest `count` writes, and tells the engine that they are durable.
+    ///
+    /// # Panics
+    /// If fewer than `count` writes are unsynced.
     pub fn sync_some(&mut self, count: usize) {
         for write in self.unsynced.drain(..count) {
             self.disk.apply(&write);
@@ -244,7 +274,7 @@ impl<P: Protocol> Node<P> {
         self.step(Input::Persisted { write: self.durable });
     }
 
-    /// Completes all writes.
+    /// Completes all writes, including the writes that the engine issues in response.
     pub fn sync(&mut self) {
         while !self.unsynced.is_empty() {
             self.sync_some(self.unsynced.len());
@@ -267,7 +297,7 @@ impl<P: Protocol> Node<P> {
         self.step(Input::Applied { through: last.index });
     }
 
-    /// Trims the log up to `base`.
+    /// Trims the log up to and including `base`, and tells the engine.
     pub fn trim(&mut self, base: LogId) {
         self.disk.members = Some(self.disk.applied_members(Arc::new(self.members.clone())));
         self.disk.trim(base);
@@ -283,18 +313,22 @@ impl<P: Protocol> Node<P> {
         self.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership });
     }
 
-    /// Advances the clock without a tick.
+    /// Advances the clock by `millis` milliseconds without a tick.
     pub fn advance_clock(&mut self, millis: u64) {
         self.now = self.now + Duration::from_millis(millis);
     }
 
-    /// Advances the clock and ticks.
+    /// Advances the clock by `millis` milliseconds, and ticks.
     pub fn tick(&mut self, millis: u64) {
         self.advance_clock(millis);
         self.step(Input::Tick);
     }
 
-    /// Crashes after `synced` more writes and starts again.
+    /// Completes the oldest `synced` writes, loses the other writes and all pending effects, and starts the engine
+    /// again with the next boot number.
+    ///
+    /// # Panics
+    /// If fewer than `synced` writes are unsynced.
     pub fn restart(&mut self, synced: usize) {
         for write in self.unsynced.drain(..synced) {
             self.disk.apply(&write);
@@ -306,12 +340,13 @@ impl<P: Protocol> Node<P> {
         self.now = now.max(self.now);
     }
 
-    /// Takes the messages that may be sent.
+    /// Takes the messages that may be sent, each with its receiver's id.
     pub fn sent_any(&mut self) -> Vec<(u64, EngineMessage<P::Message>)> {
         std::mem::take(&mut self.outbox).into_iter().map(|outgoing| (outgoing.to.0, outgoing.message)).collect()
     }
 
-    /// Takes the messages that may be sent, and returns only the protocol messages.
+    /// Takes the messages that may be sent. Returns the protocol messages, each with its receiver's id, and discards
+    /// the other messages.
     pub fn sent(&mut self) -> Vec<(u64, P::Message)> {
         let of_protocol = |(to, message)| match message {
             EngineMessage::Protocol(message) => Some((to, message)),
@@ -320,7 +355,7 @@ impl<P: Protocol> Node<P> {
         self.sent_any().into_iter().filter_map(of_protocol).collect()
     }
 
-    /// Like [`sent`](Self::sent), but returns only the messages to `peer`.
+    /// Works like [`sent`](Self::sent), but returns only the messages to `peer`. Messages to other nodes are discarded.
     pub fn sent_to(&mut self, peer: u64) -> Vec<P::Message> {
         self.sent().into_iter().filter(|(to, _)| *to == peer).map(|(_, message)| message).collect()
     }
@@ -330,37 +365,44 @@ impl<P: Protocol> Node<P> {
         std::mem::take(&mut self.rejected).into_iter().map(|rejected| rejected.reason).collect()
     }
 
+    /// Returns the engine's current status.
     pub fn status(&self) -> EngineStatus {
         self.engine.status()
     }
 
+    /// Returns the node's current role.
     pub fn role(&self) -> Role {
         self.status().role
     }
 
-    /// Returns the term and vote, or the promised ballot.
+    /// Returns the node's ballot: its term and vote in Raft, or its promised ballot in Multi-Paxos.
     pub fn ballot(&self) -> Ballot {
         self.status().ballot
     }
 
+    /// Returns the commit index.
     pub fn commit(&self) -> u64 {
         self.status().commit_index.0
     }
 
+    /// Returns the index of the last entry in the log, which may not be durable yet.
     pub fn last(&self) -> u64 {
         self.status().last_index.0
     }
 
+    /// Returns the membership in the engine's status.
     pub fn membership(&self) -> Membership {
         Membership::clone(&self.status().membership)
     }
 
+    /// Returns the ids in [`connected_peers`](Self::connected_peers), in ascending order.
     pub fn connected_ids(&self) -> Vec<u64> {
         self.connected_peers.members.keys().map(|node| node.0).collect()
     }
 }
 
-/// Returns a heartbeat interval of 10 ms and an election timeout of 100 ms.
+/// Returns a heartbeat interval of 10 ms and an election timeout of 100 ms, with pre-vote and check-quorum and without
+/// leases.
 pub fn timing() -> Timing {
     Timing {
         heartbeat_interval: Duration::from_millis(10),
@@ -371,6 +413,7 @@ pub fn timing() -> Timing {
     }
 }
 
+/// Returns the configuration of node `id` at its first boot, with [`timing`], default limits and majority quorums.
 pub fn config(id: u64) -> EngineConfig {
     EngineConfig {
         node: NodeId(id),
@@ -384,11 +427,13 @@ pub fn config(id: u64) -> EngineConfig {
     }
 }
 
+/// Returns a membership in which these nodes are the voters.
 pub fn voters(ids: &[u64]) -> Membership {
     let member = |id: u64| Member { address: format!("node-{id}:1"), store: StoreId(u128::from(id)), priority: 0 };
     Membership::of_voters(ids.iter().map(|id| (NodeId(*id), member(*id))))
 }
 
+/// Returns a membership with this version, these voters and these learners.
 pub fn members(version: u64, voting: &[u64], learning: &[u64]) -> Membership {
     let mut membership = Membership { version, ..voters(voting) };
     membership.learners = learning.iter().copied().map(NodeId).collect();
@@ -396,28 +441,31 @@ pub fn members(version: u64, voting: &[u64], learning: &[u64]) -> Membership {
     membership
 }
 
+/// Returns the ballot with this round and node.
 pub fn ballot(round: u64, node: u64) -> Ballot {
     Ballot::new(round, NodeId(node))
 }
 
-/// Returns a command entry that `leader` has proposed.
+/// Returns a command entry that node `leader` has proposed in this round.
 pub fn entry(index: u64, round: u64, leader: u64) -> SharedEntry {
     let id = RequestId { origin: NodeId(leader), boot: round, sequence: index };
     let payload = Payload::Command { id, data: Data::from("value") };
     Arc::new(Entry { index: LogIndex(index), ballot: ballot(round, leader), log_time: LogTime::default(), payload })
 }
 
-/// Returns a membership entry that `leader` has proposed.
+/// Returns a membership entry that node `leader` has proposed in this round.
 pub fn config_entry(index: u64, round: u64, leader: u64, membership: Membership) -> SharedEntry {
     let id = RequestId { origin: NodeId(leader), boot: 1, sequence: 1_000 + index };
     let payload = Payload::Membership { id, membership: Arc::new(membership) };
     Arc::new(Entry { payload, ..Entry::clone(&entry(index, round, leader)) })
 }
 
+/// Returns the id of the entry at `index` that node `leader` has proposed in this round.
 pub fn log_id(index: u64, round: u64, leader: u64) -> LogId {
     LogId { index: LogIndex(index), ballot: ballot(round, leader) }
 }
 
+/// Returns the id of a request from the first boot of node `origin`.
 pub fn request(origin: u64, sequence: u64) -> RequestId {
     RequestId { origin: NodeId(origin), boot: 1, sequence }
 }

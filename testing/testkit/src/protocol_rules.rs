@@ -1,8 +1,8 @@
 //! Tests for the rules that Raft, Multi-Paxos and other protocols with elected leaders share. Each test steps its nodes
 //! by hand.
 //!
-//! A protocol's tests implement [`ProtocolMessages`]. [`protocol_rules!`](macro@crate::protocol_rules) then generates a test
-//! for each general rule, and [`lease_rules!`](macro@crate::lease_rules) for each lease rule.
+//! A protocol's tests implement [`ProtocolMessages`]. [`protocol_rules!`](macro@crate::protocol_rules) then generates a
+//! test for each general rule, and [`lease_rules!`](macro@crate::lease_rules) for each lease rule.
 
 use std::time::Duration;
 
@@ -13,15 +13,20 @@ use consensus_api::{
 
 use super::node::{self, Disk, ballot, config, entry, request, voters};
 
+/// The message type of the protocol that `M` describes.
 pub type Message<M> = <<M as ProtocolMessages>::Protocol as Protocol>::Message;
+/// A test node that runs the protocol that `M` describes.
 pub type Node<M> = node::Node<<M as ProtocolMessages>::Protocol>;
 
 /// Builds and inspects the messages of a protocol. A builder's first argument is the ballot of the leader or candidate.
 pub trait ProtocolMessages: Sized {
+    /// The protocol under test.
     type Protocol: Protocol<Message: Clone + PartialEq>;
 
+    /// Builds a leader's heartbeat for this read round.
     fn heartbeat(leader: Ballot, read_round: u64) -> Message<Self>;
 
+    /// Builds a peer's reply to the heartbeat of `read_round`. A `lease_grant` of zero grants no lease.
     fn heartbeat_reply(leader: Ballot, read_round: u64, lease_grant: Duration) -> Message<Self>;
 
     /// Returns the read round if the message is a heartbeat.
@@ -36,18 +41,24 @@ pub trait ProtocolMessages: Sized {
     /// Builds a peer's acknowledgement of all entries up to `through`.
     fn acknowledgement(leader: Ballot, through: u64) -> Message<Self>;
 
+    /// Builds a pre-vote request for the ballot under which the candidate would campaign.
     fn pre_vote(candidate: Ballot) -> Message<Self>;
 
+    /// Builds the rejection of a pre-vote by a node whose own ballot is `promised`.
     fn pre_vote_rejection(candidate: Ballot, promised: Ballot) -> Message<Self>;
 
-    /// Builds the vote request of a candidate with this disk.
+    /// Builds the vote request of a candidate with this disk. `forced` says whether an operator or a leadership
+    /// transfer started the election. `transferred_from` is the ballot of the leader that transfers its leadership.
     fn vote_request(candidate: Ballot, disk: &Disk, forced: bool, transferred_from: Option<Ballot>) -> Message<Self>;
 
     /// Builds the vote of a node with this disk.
     fn vote(candidate: Ballot, disk: &Disk) -> Message<Self>;
 
+    /// Builds the message with which a node rejects the ballot `rejected`, because it has promised the ballot
+    /// `promised`.
     fn nack(rejected: Ballot, promised: Ballot) -> Message<Self>;
 
+    /// Builds the message with which a leader tells its successor to campaign immediately (Raft thesis §3.10).
     fn timeout_now(leader: Ballot) -> Message<Self>;
 }
 
@@ -97,6 +108,7 @@ macro_rules! protocol_rules {
 
 pub(super) const LEADER: Ballot = Ballot { round: 1, node: NodeId(1) };
 
+/// Returns the command entry at index 1 under the ballot `leader`.
 pub fn first_entry(leader: Ballot) -> consensus_api::SharedEntry {
     entry(1, leader.round, leader.node.0)
 }
@@ -153,6 +165,7 @@ pub(super) fn votes_for<M: ProtocolMessages>(
 
 // Elections.
 
+/// Checks that a candidate sends no vote request until its new ballot is durable.
 pub fn a_vote_request_is_sent_once_the_candidates_ballot_is_durable<M: ProtocolMessages>() {
     let mut node = Node::<M>::blank(1);
     node.step(Input::Campaign);
@@ -162,6 +175,7 @@ pub fn a_vote_request_is_sent_once_the_candidates_ballot_is_durable<M: ProtocolM
     assert_eq!(node.sent(), [(2, request.clone()), (3, request)]);
 }
 
+/// Checks that a candidate counts its own vote only once the write with its new ballot is durable.
 pub fn a_candidates_own_vote_counts_once_it_is_durable<M: ProtocolMessages>() {
     let mut node = Node::<M>::blank(1);
     node.receive(2, M::replicate_first(ballot(1, 2)));
@@ -173,6 +187,7 @@ pub fn a_candidates_own_vote_counts_once_it_is_durable<M: ProtocolMessages>() {
     assert_eq!(node.role(), Role::Leader);
 }
 
+/// Checks that a voter sends its vote only once the vote is durable, even in response to a repeated request.
 pub fn a_vote_is_sent_once_it_is_durable_even_if_requested_twice<M: ProtocolMessages>() {
     let (mut node, candidate) = (Node::<M>::blank(1), ballot(4, 2));
     for _ in 0..2 {
@@ -184,6 +199,7 @@ pub fn a_vote_is_sent_once_it_is_durable_even_if_requested_twice<M: ProtocolMess
     assert!(!sent.is_empty() && sent.iter().all(|sent| *sent == (2, M::vote(candidate, &Disk::default()))));
 }
 
+/// Checks that a candidate ignores a vote for the ballot of its previous campaign.
 pub fn a_vote_for_an_earlier_campaign_does_not_count<M: ProtocolMessages>() {
     let mut node = Node::<M>::blank(1);
     for _ in 0..2 {
@@ -196,6 +212,8 @@ pub fn a_vote_for_an_earlier_campaign_does_not_count<M: ProtocolMessages>() {
     assert_eq!(node.role(), Role::Leader);
 }
 
+/// Checks that a voter that has heard from a leader within the election timeout refuses pre-votes, and votes only in a
+/// forced election (Raft thesis §4.2.3).
 pub fn a_voter_with_a_leader_ignores_other_candidates_unless_forced<M: ProtocolMessages>() {
     for forced in [false, true] {
         let mut node = Node::<M>::blank(2);
@@ -210,6 +228,7 @@ pub fn a_voter_with_a_leader_ignores_other_candidates_unless_forced<M: ProtocolM
     }
 }
 
+/// Checks that the only voter campaigns at its first tick, and commits each entry as soon as the entry is durable.
 pub fn a_single_voter_leads_at_once_and_commits_with_its_own_disk<M: ProtocolMessages>() {
     let mut node = Node::<M>::on(config(1), voters(&[1]), Disk::default());
     node.step(Input::Tick);
@@ -223,8 +242,9 @@ pub fn a_single_voter_leads_at_once_and_commits_with_its_own_disk<M: ProtocolMes
     assert_eq!(node.committed.last().unwrap().index.0, node.last());
 }
 
-/// The node has lost its promises along with its disk. It starts with the initial members, under which it would
-/// otherwise elect itself.
+/// Checks that a node does not act as a voter if its store id differs from the id in the membership. Such a node has
+/// lost its promises along with its disk. It starts with the initial members, under which it would otherwise elect
+/// itself.
 pub fn a_node_with_another_disk_than_the_members_know_is_no_voter<M: ProtocolMessages>() {
     let member = Member { address: "127.0.0.1:1".into(), store: StoreId(1), priority: 0 };
     let members = Membership::of_voters([(NodeId(1), member)]);
@@ -239,6 +259,7 @@ pub fn a_node_with_another_disk_than_the_members_know_is_no_voter<M: ProtocolMes
 
 // Replication.
 
+/// Checks that a follower acknowledges an entry only once the entry is durable, and writes a repeated entry only once.
 pub fn an_acknowledgement_is_sent_once_its_entries_are_durable<M: ProtocolMessages>() {
     let mut node = Node::<M>::blank(2);
     node.receive(1, M::replicate_first(LEADER));
@@ -249,6 +270,7 @@ pub fn an_acknowledgement_is_sent_once_its_entries_are_durable<M: ProtocolMessag
     assert_eq!(node.sent(), [(1, M::acknowledgement(LEADER, 1)), (1, M::acknowledgement(LEADER, 1))]);
 }
 
+/// Checks that a heartbeat reply waits until a new ballot is durable, but does not wait for unsynced entries.
 pub fn a_heartbeat_reply_waits_for_a_new_ballot_to_be_durable_but_not_for_entries<M: ProtocolMessages>() {
     let (mut node, leader) = (Node::<M>::blank(2), ballot(3, 1));
     let reply = |round| (1, M::heartbeat_reply(leader, round, Duration::ZERO));
@@ -263,6 +285,8 @@ pub fn a_heartbeat_reply_waits_for_a_new_ballot_to_be_durable_but_not_for_entrie
     assert_eq!(node.sent(), [], "a round is answered once");
 }
 
+/// Checks that a leader replicates an entry in parallel with its own write, and counts its own copy only once that copy
+/// is durable (Raft thesis §10.2.1).
 pub fn a_leader_sends_entries_before_they_are_durable_and_counts_its_own_copy_afterwards<M: ProtocolMessages>() {
     let mut node = leader_with::<M>(config(1));
     node.propose(2);
@@ -274,6 +298,8 @@ pub fn a_leader_sends_entries_before_they_are_durable_and_counts_its_own_copy_af
     assert_eq!(node.commit(), 2);
 }
 
+/// Checks that two followers commit an entry before the leader's copy is durable, and that the leader applies the entry
+/// only after its own sync.
 pub fn two_followers_commit_an_entry_without_the_leaders_disk<M: ProtocolMessages>() {
     let mut node = leader_with::<M>(config(1));
     node.committed.clear();
@@ -286,6 +312,7 @@ pub fn two_followers_commit_an_entry_without_the_leaders_disk<M: ProtocolMessage
     assert_eq!(node.committed.len(), 1);
 }
 
+/// Checks that a leader accepts further proposals after it has committed an entry that is larger than its cache.
 pub fn a_committed_entry_that_exceeds_the_cache_blocks_no_proposal<M: ProtocolMessages>() {
     let mut config = config(1);
     (config.limits.cache_bytes_max, config.limits.uncommitted_bytes_max) = (1000, 1000);
@@ -298,6 +325,8 @@ pub fn a_committed_entry_that_exceeds_the_cache_blocks_no_proposal<M: ProtocolMe
     assert_eq!(node.last(), 3);
 }
 
+/// Checks that a leader sends only heartbeats to a peer that has been silent for an election timeout, and resumes
+/// replication once the peer responds.
 pub fn an_inactive_peer_gets_only_heartbeats_until_it_answers<M: ProtocolMessages>() {
     let mut node = leader_with::<M>(config(1));
     for round in 1..=12 {
@@ -315,6 +344,8 @@ pub fn an_inactive_peer_gets_only_heartbeats_until_it_answers<M: ProtocolMessage
 
 // Reads.
 
+/// Checks that a leader that was paused for longer than an election timeout steps down and rejects a pending read, even
+/// if a reply to the read's round then arrives.
 pub fn a_paused_leader_steps_down_before_it_answers_a_read<M: ProtocolMessages>() {
     let mut node = leader_with::<M>(config(1));
     node.receive(2, M::heartbeat_reply(LEADER, 1, Duration::ZERO));
@@ -326,6 +357,8 @@ pub fn a_paused_leader_steps_down_before_it_answers_a_read<M: ProtocolMessages>(
     assert_eq!(node.rejections(), [Rejection::NotLeader { leader: None }]);
 }
 
+/// Checks that a new leader's read index covers the entries of earlier ballots, even before it knows that they are
+/// committed.
 pub fn a_new_leaders_reads_include_the_inherited_entries<M: ProtocolMessages>() {
     let mut node = Node::<M>::with_disk(1, Disk::of([entry(1, 2, 9), entry(2, 2, 9)], ballot(2, 9), 0));
     elect::<M>(&mut node);
@@ -339,6 +372,8 @@ pub fn a_new_leaders_reads_include_the_inherited_entries<M: ProtocolMessages>() 
 
 // Leadership transfer.
 
+/// Checks that a leader repeats `TimeoutNow` at every heartbeat interval. After an election timeout it must report the
+/// transfer as failed and accept proposals again.
 pub fn timeout_now_is_repeated_every_interval_and_the_leader_continues_when_a_transfer_fails<M: ProtocolMessages>() {
     let mut node = Node::<M>::blank(1);
     elect::<M>(&mut node);
@@ -368,6 +403,7 @@ pub fn timeout_now_is_repeated_every_interval_and_the_leader_continues_when_a_tr
     assert_eq!((node.rejections(), node.last(), node.role()), (vec![], last + 1, Role::Leader));
 }
 
+/// Checks that a node ignores `TimeoutNow` with an outdated ballot, or from a node other than the ballot's leader.
 pub fn timeout_now_counts_only_from_the_leader_of_the_current_ballot<M: ProtocolMessages>() {
     let mut node = Node::<M>::blank(2);
     node.receive(1, M::heartbeat(ballot(3, 1), 1));
@@ -379,6 +415,8 @@ pub fn timeout_now_counts_only_from_the_leader_of_the_current_ballot<M: Protocol
     assert_eq!((node.role(), node.ballot()), (Role::Candidate, ballot(4, 2)), "the leader need not be known before");
 }
 
+/// Checks that `TimeoutNow` starts a forced campaign without a pre-vote, and that only this campaign's vote requests
+/// name the old leader.
 pub fn a_successor_campaigns_at_once_and_names_the_old_leader<M: ProtocolMessages>() {
     let mut node = Node::<M>::blank(2);
     node.receive(1, M::replicate_first(LEADER));
@@ -407,6 +445,7 @@ fn with_little_memory() -> EngineConfig {
     config
 }
 
+/// Checks that a leader's memory stays bounded over a million entries while one follower is down.
 pub fn a_leader_with_a_dead_follower_does_not_grow_over_a_million_entries<M: ProtocolMessages>() {
     let mut node = node_with::<M>(with_little_memory());
     elect::<M>(&mut node);
@@ -440,6 +479,8 @@ pub fn a_leader_with_a_dead_follower_does_not_grow_over_a_million_entries<M: Pro
     assert!(most < early + early / 4 && most < 500_000, "from {early} to {most}");
 }
 
+/// Checks that a leader whose disk hangs rejects proposals once its unsynced entries reach the memory limit, and
+/// accepts proposals again after the sync.
 pub fn a_leader_whose_disk_hangs_rejects_proposals_at_its_memory_limit<M: ProtocolMessages>() {
     let mut node = node_with::<M>(with_little_memory());
     elect::<M>(&mut node);

@@ -1,8 +1,9 @@
-//! Tests for slow links and slow disks, on three nodes in virtual time: a leader is elected, and nothing is sent twice.
+//! Tests with slow links and slow disks, on three nodes in virtual time. They check that a leader is elected and that
+//! no entry is sent twice.
 //!
 //! ```text
-//!   node ──outbox──▶ link: a queue per lane, so many bytes per millisecond ──▶ node
-//!        ──write───▶ disk: so many milliseconds per sync ──▶ Persisted
+//!   node ──outbox──▶ link: a queue per lane, limited bytes per millisecond ──▶ node
+//!        ──write───▶ disk: a fixed number of milliseconds per sync ──▶ Persisted
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,7 +15,7 @@ use super::node::{Disk, config, voters};
 use super::protocol_rules::{Message, Node, ProtocolMessages};
 
 const ELECTION_TIMEOUT_MS: u64 = 100;
-/// A sync that takes this long never ends.
+/// The sync duration of a disk that hangs.
 const HANGS: u64 = u64::MAX;
 const FAST: usize = usize::MAX;
 
@@ -23,7 +24,7 @@ struct Link<M> {
     queues: BTreeMap<Lane, VecDeque<(usize, EngineMessage<M>)>>,
     bytes_per_ms: usize,
     credit: usize,
-    /// The bytes that have arrived on the lane for entries.
+    /// The number of bytes that have arrived on the replication lane.
     replicated_bytes: usize,
 }
 
@@ -174,7 +175,8 @@ impl DiskSpeed {
 
 // Links.
 
-/// The follower lacks 48 MiB, and the link carries 10 MB/s. The entries are either cached at the leader or evicted.
+/// Checks that a follower that lacks 48 MiB catches up at nearly the link's rate of 10 MB/s, with less than 2 % of
+/// overhead. The test runs once with the entries in the leader's cache, and once with most of them evicted.
 pub fn a_follower_far_behind_on_a_slow_link_gets_each_entry_once<M: ProtocolMessages>() {
     const ENTRIES: usize = 192;
     const ENTRY_BYTES: usize = 256 << 10;
@@ -199,7 +201,8 @@ pub fn a_follower_far_behind_on_a_slow_link_gets_each_entry_once<M: ProtocolMess
     }
 }
 
-/// The messages to node 3 are lost, as when its connection breaks. No further entry follows.
+/// Checks that a leader resends lost entries within ten heartbeat intervals, although no further entry follows. The
+/// messages to node 3 are lost, as when its connection breaks.
 pub fn lost_entries_are_sent_again_within_ten_heartbeat_intervals<M: ProtocolMessages>() {
     for lost_ms in [3, 3 * ELECTION_TIMEOUT_MS] {
         let mut cluster = Cluster::<M>::led_by_one(96 << 20);
@@ -218,6 +221,8 @@ pub fn lost_entries_are_sent_again_within_ten_heartbeat_intervals<M: ProtocolMes
 
 // Disks.
 
+/// Checks that a leader does not resend entries to a follower whose disk hangs and which therefore acknowledges
+/// nothing.
 pub fn a_follower_whose_disk_hangs_gets_each_entry_once<M: ProtocolMessages>() {
     let mut cluster = Cluster::<M>::led_by_one(96 << 20);
     cluster.set_disks(&[3], HANGS);
@@ -232,7 +237,7 @@ pub fn a_follower_whose_disk_hangs_gets_each_entry_once<M: ProtocolMessages>() {
     assert!(hung < healthy + healthy / 50, "{hung} bytes were sent, and {healthy} to the other follower");
 }
 
-/// Two or all three disks take longer than an election timeout to sync.
+/// Checks that a leader is elected and stays if two or all three disks take longer than an election timeout to sync.
 pub fn slow_disks_elect_a_leader_that_stays<M: ProtocolMessages>() {
     for (seed, sync_ms, slow) in (0..10).flat_map(|seed| [(seed, 140, 3), (seed, 300, 3), (seed, 300, 2)]) {
         let mut cluster = Cluster::<M>::new(seed, 96 << 20);
@@ -248,6 +253,8 @@ pub fn slow_disks_elect_a_leader_that_stays<M: ProtocolMessages>() {
     }
 }
 
+/// Checks that another node takes over from a leader whose disk hangs, and that the old leader returns as a follower
+/// without causing an election.
 pub fn a_leader_whose_disk_hangs_is_replaced_and_does_not_campaign<M: ProtocolMessages>() {
     let mut cluster = Cluster::<M>::led_by_one(96 << 20);
     cluster.set_disks(&[1], HANGS);
@@ -266,7 +273,8 @@ pub fn a_leader_whose_disk_hangs_is_replaced_and_does_not_campaign<M: ProtocolMe
     assert_eq!(cluster.node(1).commit(), cluster.node(next).commit());
 }
 
-/// Nothing can be committed without those disks, and the leader can still serve reads.
+/// Checks that a leader stays if a majority of the disks hangs. No other leader could commit anything either, and this
+/// leader can still serve reads.
 pub fn a_leader_stays_if_a_majority_of_disks_hangs<M: ProtocolMessages>() {
     let mut cluster = Cluster::<M>::led_by_one(96 << 20);
     cluster.set_disks(&[1, 2], HANGS);
@@ -278,7 +286,8 @@ pub fn a_leader_stays_if_a_majority_of_disks_hangs<M: ProtocolMessages>() {
     assert!(cluster.is_caught_up(1) && cluster.is_caught_up(3));
 }
 
-/// The node would win the pre-vote, since the leader is dead, but it could not lead.
+/// Checks that a node whose disk hangs does not campaign. It could win the pre-vote, because the leader is unreachable,
+/// but it could not lead.
 pub fn a_node_whose_disk_hangs_does_not_campaign<M: ProtocolMessages>() {
     let mut cluster = Cluster::<M>::led_by_one(96 << 20);
     cluster.set_disks(&[2], HANGS);

@@ -32,9 +32,12 @@ const PIECE_BYTES: usize = 1000;
 
 /// A disk, blank at first, on which tables and their snapshots can be opened repeatedly.
 pub trait SnapshotDisk: Sized {
+    /// The tables under test.
     type Tables: Tables;
+    /// The snapshot store under test.
     type Store: SnapshotStore;
 
+    /// Opens the tables and the snapshot store on this disk.
     fn open(&mut self) -> OpenStore<Self>;
 
     /// Shuts the tables and the snapshot store down cleanly.
@@ -53,10 +56,12 @@ pub trait SnapshotDisk: Sized {
     /// installation completed first.
     fn crash_during_install(&mut self, manifest: &SnapshotManifest, point: u32) -> bool;
 
-    /// Flips a bit of a stored snapshot while the store is open.
+    /// Flips a bit of a stored snapshot while the store is open. `offset` counts bytes from the start of the snapshot's
+    /// stream.
     fn corrupt_kept(&mut self, id: SnapshotId, offset: u64);
 
-    /// Flips a bit of the partly received snapshot while the store is open.
+    /// Flips a bit of the snapshot that is being received, while the store is open. `offset` counts bytes from the
+    /// start of the snapshot's stream.
     fn corrupt_received(&mut self, manifest: &SnapshotManifest, offset: u64);
 
     /// Returns the files that belong neither to the tables nor to a snapshot.
@@ -65,10 +70,16 @@ pub trait SnapshotDisk: Sized {
 
 /// Open tables and their snapshots.
 pub struct OpenStore<D: SnapshotDisk> {
+    /// The tables, which an installed snapshot replaces.
     pub tables: Arc<D::Tables>,
+    /// The store with the snapshots of these tables.
     pub store: Arc<D::Store>,
 }
 
+/// Runs every snapshot store test. `blank` must return a new, blank disk at each call.
+///
+/// # Panics
+/// If the store fails a test.
 pub fn run_all<D: SnapshotDisk>(mut blank: impl FnMut() -> D) {
     let tests: [fn(&mut dyn FnMut() -> D); 21] = [
         a_snapshot_taken_during_writes_is_consistent,
@@ -226,6 +237,7 @@ fn pair<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D, batches: u64) -> (OwnedSt
     (source, manifest, blank())
 }
 
+/// Checks that a snapshot taken during concurrent writes contains exactly the batches up to its position.
 pub fn a_snapshot_taken_during_writes_is_consistent<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let source = OwnedStore::on(blank());
     source.write(1..=10);
@@ -243,7 +255,7 @@ pub fn a_snapshot_taken_during_writes_is_consistent<D: SnapshotDisk>(blank: &mut
             number
         });
         for _ in 0..4 {
-            // Wait for the writer. Otherwise an in-memory store would take all four snapshots before it starts.
+            // Wait for the writer. Otherwise an in-memory store would take all four snapshots before the writer starts.
             let last = || source.tables.get(META, LAST).expect("reads");
             let seen = last();
             while last() == seen && !writer.is_finished() {
@@ -268,6 +280,7 @@ pub fn a_snapshot_taken_during_writes_is_consistent<D: SnapshotDisk>(blank: &mut
     assert!(taken[0].position.index < taken[3].position.index, "nothing was written in the meantime");
 }
 
+/// Checks that a store keeps only its two newest snapshots, lists the newest first, and still has them after a crash.
 pub fn the_two_newest_snapshots_are_kept<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let mut disk = blank();
     let open = disk.open();
@@ -287,6 +300,7 @@ pub fn the_two_newest_snapshots_are_kept<D: SnapshotDisk>(blank: &mut dyn FnMut(
     assert_eq!(open.batch(), 4);
 }
 
+/// Checks that an older snapshot is kept while it is marked as in transfer, and is deleted afterwards.
 pub fn a_snapshot_in_transfer_is_kept_until_the_transfer_ends<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, sent, target) = pair(blank, 10);
     source.store.set_in_transfer(&[sent.id]);
@@ -302,6 +316,8 @@ pub fn a_snapshot_in_transfer_is_kept_until_the_transfer_ends<D: SnapshotDisk>(b
     assert_eq!(source.list(), [newest, older]);
 }
 
+/// Checks that a snapshot's stream does not depend on the size of the reads. A read past the end must be empty, and a
+/// read of an unknown snapshot must return `None`.
 pub fn a_snapshot_can_be_read_in_pieces_of_any_size<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, _) = pair(blank, 60);
     let whole = source.stream(&manifest, usize::MAX);
@@ -315,6 +331,7 @@ pub fn a_snapshot_can_be_read_in_pieces_of_any_size<D: SnapshotDisk>(blank: &mut
     assert_eq!(source.store.read(SnapshotId(manifest.id.0 ^ 1), 0, 100).expect("reads"), None);
 }
 
+/// Checks that a store keeps a snapshot that it has installed, and can send it to a third store.
 pub fn an_installed_snapshot_can_be_sent_to_another_node<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, second) = pair(blank, 40);
     let second = OwnedStore::on(second);
@@ -325,6 +342,8 @@ pub fn an_installed_snapshot_can_be_sent_to_another_node<D: SnapshotDisk>(blank:
     assert_eq!((third.batch(), third.list()), (40, vec![manifest]));
 }
 
+/// Checks that a view opened before an installation keeps reading the old tables, and that those tables are deleted
+/// when the view is dropped.
 pub fn views_keep_the_old_tables<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 50);
     let target = disk.open();
@@ -339,6 +358,7 @@ pub fn views_keep_the_old_tables<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) 
     assert_eq!(disk.orphans(), [""; 0], "the old tables must be deleted after their last reader");
 }
 
+/// Checks that installed tables are durable, accept further writes, and can be the source of a new snapshot.
 pub fn installed_tables_can_be_written<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 30);
     let target = disk.open();

@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// The payload of probes, which tests ignore otherwise.
 const PROBE: &[u8] = b"probe";
-/// The maximum size of the messages that a transport may queue for one peer and lane.
+/// The maximum total size of the messages that a transport may queue for one peer and lane.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 const ONE: NodeId = NodeId(1);
@@ -31,6 +31,7 @@ const THREE: NodeId = NodeId(3);
 /// A network for the transports under test.
 #[async_trait]
 pub trait Testbed: Send + Sync {
+    /// The transport under test.
     type Transport: Transport;
 
     /// Starts a node's transport, without peers at first. A node that was closed starts again with the same address and
@@ -40,9 +41,11 @@ pub trait Testbed: Send + Sync {
     /// Returns the membership of these nodes, which must all have been started.
     fn membership(&self, nodes: &[NodeId]) -> Membership;
 
+    /// Waits for `duration` on the testbed's runtime.
     async fn sleep(&self, duration: Duration);
 }
 
+/// Checks that 1,000 messages on each lane arrive in the order in which they were sent.
 pub async fn messages_arrive_in_order_on_each_lane<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -61,7 +64,8 @@ pub async fn messages_arrive_in_order_on_each_lane<B: Testbed>(bed: &B) {
     assert_eq!(next.values().copied().collect::<Vec<_>>(), [1000; 4]);
 }
 
-/// This test is for transports that may reorder the messages of a lane.
+/// Checks that 1,000 messages on each lane arrive exactly once. It is for transports that may reorder the messages of a
+/// lane.
 pub async fn messages_arrive_complete_on_each_lane<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -83,6 +87,7 @@ pub async fn messages_arrive_complete_on_each_lane<B: Testbed>(bed: &B) {
     assert_eq!(arrived.values().map(BTreeSet::len).collect::<Vec<_>>(), [1000; 4]);
 }
 
+/// Checks that payloads from zero bytes to 1 MiB arrive unchanged.
 pub async fn payloads_of_any_size_arrive_whole<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -98,6 +103,7 @@ pub async fn payloads_of_any_size_arrive_whole<B: Testbed>(bed: &B) {
     }
 }
 
+/// Checks that each message carries the id of its sender when two nodes send to a third node.
 pub async fn each_message_names_its_sender<B: Testbed>(bed: &B) {
     let mut nodes = cluster(bed, &[ONE, TWO, THREE]).await;
     let mut three = nodes.pop().expect("three nodes");
@@ -115,6 +121,7 @@ pub async fn each_message_names_its_sender<B: Testbed>(bed: &B) {
     }
 }
 
+/// Checks that a message to a node outside the membership is dropped and does not affect later messages.
 pub async fn a_message_to_an_unknown_node_is_dropped<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -124,6 +131,7 @@ pub async fn a_message_to_an_unknown_node_is_dropped<B: Testbed>(bed: &B) {
     assert_eq!((message.from, number_of(&message.payload)), (ONE, 2));
 }
 
+/// Checks that a transport holds at most 64 MiB of the messages on one lane to a peer that has closed its transport.
 pub async fn the_queue_for_a_dead_peer_is_bounded<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -134,6 +142,7 @@ pub async fn the_queue_for_a_dead_peer_is_bounded<B: Testbed>(bed: &B) {
     assert!(held <= HELD_BYTES_MAX, "{held} bytes are queued for a dead peer");
 }
 
+/// Checks that a transport holds at most 64 MiB of the messages on one lane to a peer that does not receive them.
 pub async fn the_queue_for_a_slow_peer_is_bounded<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -144,6 +153,7 @@ pub async fn the_queue_for_a_slow_peer_is_bounded<B: Testbed>(bed: &B) {
     assert_eq!(two.next(bed).await.from, ONE, "the first messages must arrive");
 }
 
+/// Checks that a control message overtakes the messages on a full bulk lane.
 pub async fn a_full_lane_does_not_block_another<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -154,6 +164,7 @@ pub async fn a_full_lane_does_not_block_another<B: Testbed>(bed: &B) {
     assert_eq!(two.next(bed).await.lane, Lane::Bulk);
 }
 
+/// Checks that a transport reconnects to a peer that has restarted.
 pub async fn a_peer_that_restarts_is_reached_again<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -166,6 +177,7 @@ pub async fn a_peer_that_restarts_is_reached_again<B: Testbed>(bed: &B) {
     assert_eq!(number_of(&two.next(bed).await.payload), 1);
 }
 
+/// Checks that closing a transport makes a pending `receive` and every later `receive` return false.
 pub async fn closing_ends_receive<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -188,6 +200,7 @@ pub async fn closing_ends_receive<B: Testbed>(bed: &B) {
     assert!(batch.is_empty());
 }
 
+/// Checks that a node that is added to the membership can exchange messages with the existing members.
 pub async fn a_new_member_is_reached<B: Testbed>(bed: &B) {
     let (mut one, mut two) = pair(bed).await;
     meet(bed, &mut one, &mut two).await;
@@ -204,6 +217,7 @@ pub async fn a_new_member_is_reached<B: Testbed>(bed: &B) {
     assert_eq!(number_of(&three.next(bed).await.payload), 2);
 }
 
+/// Checks that messages to a removed member are dropped, and are not delivered even if the member is added again.
 pub async fn a_former_member_is_not_reached<B: Testbed>(bed: &B) {
     let mut nodes = cluster(bed, &[ONE, TWO, THREE]).await;
     let (mut three, mut two, mut one) = (nodes.pop().expect("3"), nodes.pop().expect("2"), nodes.pop().expect("1"));
@@ -315,7 +329,7 @@ async fn fill<B: Testbed>(bed: &B, from: &Node<B::Transport>, lane: Lane) {
     filled.await;
 }
 
-/// Sends many large messages that share one buffer, and counts those that the transport still holds.
+/// Sends many large messages that share one buffer, and counts the messages that the transport still holds.
 struct Flood {
     content: Arc<[u8]>,
     alive: Arc<AtomicUsize>,

@@ -100,10 +100,11 @@ fn listen_address(text: &str) -> Result<(LinkName, SocketAddr), RelayError> {
 }
 
 impl RunArgs {
-    /// Creates a route for every ordered pair of nodes.
+    /// Returns the configuration of a relay with a route for every ordered pair of nodes.
     ///
     /// # Errors
-    /// [`RelayError::UnknownNode`], [`RelayError::DuplicateRoute`], [`RelayError::Count`].
+    /// [`RelayError::Count`] if there are fewer than two nodes or a node is given twice, [`RelayError::UnknownNode`] if
+    /// `--listen` names a node without `--node`, and [`RelayError::DuplicateRoute`] if `--listen` names a link twice.
     pub fn config(&self) -> Result<RelayConfig, RelayError> {
         let nodes: BTreeMap<u64, SocketAddr> = self.nodes.iter().copied().collect();
         if nodes.len() != self.nodes.len() || nodes.len() < 2 {
@@ -129,10 +130,11 @@ impl RunArgs {
     }
 }
 
-/// Runs a command.
+/// Runs a relay until Ctrl-C, or sends a command to a running relay.
 ///
 /// # Errors
-/// A [`RelayError`], whose message is one line that says what to do.
+/// The errors of [`RunArgs::config`] and [`Relay::start`], or the errors of [`control()`]. [`RelayError::Io`] if the
+/// output cannot be written or Ctrl-C cannot be handled.
 pub async fn execute(command: Command) -> Result<(), RelayError> {
     match command {
         Command::Run(arguments) => run(&arguments).await,
@@ -164,7 +166,8 @@ async fn run(arguments: &RunArgs) -> Result<(), RelayError> {
 /// Sends a command to a running relay, and prints the state of the links.
 ///
 /// # Errors
-/// [`RelayError::OutOfRange`], and those of [`control::send`].
+/// [`RelayError::OutOfRange`] if a fault has an invalid value, the errors of [`control::send`], and [`RelayError::Io`]
+/// if the output cannot be written.
 pub async fn control(command: ControlCommand) -> Result<(), RelayError> {
     let change = |selected: &SelectedLinks, change| Request::Change { links: selected.links.clone(), change };
     let (selected, request) = match command {

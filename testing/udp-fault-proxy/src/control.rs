@@ -34,14 +34,30 @@ const CONNECTIONS_MAX: usize = 16;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A request to a running relay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "lowercase", deny_unknown_fields)]
 pub enum Request {
-    Change { links: Vec<LinkPattern>, change: Change },
-    Clear { links: Vec<LinkPattern> },
-    Show { links: Vec<LinkPattern> },
+    /// Changes some faults of the selected links, and keeps their other faults.
+    Change {
+        /// The patterns that select the links. Each pattern must match at least one link.
+        links: Vec<LinkPattern>,
+        /// The faults to set.
+        change: Change,
+    },
+    /// Removes all faults of the selected links.
+    Clear {
+        /// The patterns that select the links. Each pattern must match at least one link.
+        links: Vec<LinkPattern>,
+    },
+    /// Reports the faults and counters of the selected links.
+    Show {
+        /// The patterns that select the links. Each pattern must match at least one link.
+        links: Vec<LinkPattern>,
+    },
 }
 
+/// A relay's response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Response {
@@ -68,7 +84,7 @@ pub(crate) async fn serve(listener: TcpListener, links: Links) {
                     drop(permit);
                 });
             }
-            // For example, out of file descriptors: wait before the next try.
+            // The process may be out of file descriptors, so pause before the next attempt.
             Err(error) => {
                 tracing::warn!(%error, "cannot accept");
                 sleep(Duration::from_millis(100)).await;
@@ -92,7 +108,7 @@ async fn serve_connection(stream: TcpStream, links: &Links) -> io::Result<()> {
         };
         match serde_json::from_str(&line) {
             Ok(request) => write_line(stream.get_mut(), &execute(request, links)).await?,
-            // Ends the connection. Otherwise a web page could hide a request in the body of an HTTP request.
+            // Close the connection. Otherwise a web page could hide a request in the body of an HTTP request.
             Err(error) => {
                 let response = Response::Error(format!("invalid request: {error}; see 'udp-fault-proxy --help'"));
                 return write_line(stream.get_mut(), &response).await;
@@ -130,7 +146,8 @@ async fn write_line(stream: &mut TcpStream, message: &impl Serialize) -> io::Res
     stream.write_all(&line).await
 }
 
-/// Sends a request to a relay; returns the state of the selected links.
+/// Sends a request to the relay with this control address, and returns the state of the selected links. It waits up to
+/// 5 s for the response.
 ///
 /// # Errors
 /// [`RelayError::NoRelay`] or [`RelayError::NotARelay`] if no relay responds, [`RelayError::Rejected`] if it rejects

@@ -1,10 +1,11 @@
-//! The packets in transit on a link, ordered by due time. Pure and bounded.
+//! The packets in transit on a link, ordered by due time. The queue is bounded, and uses no clock or socket.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) const BYTES_MAX: usize = 16 << 20;
-/// The maximum number of packets in transit on one link. Small packets need more memory than their bytes.
+/// The maximum number of packets in transit on one link. It bounds the per-packet overhead, which [`BYTES_MAX`]
+/// ignores.
 pub(crate) const PACKETS_MAX: usize = 32_768;
 
 /// A queue ordered by due time. Packets with the same due time keep their order.

@@ -6,7 +6,7 @@
 //! | `jitter` | the mean of an additional exponential delay, which reorders packets |
 //! | `loss` | the share of packets that is lost |
 //! | `duplicate` | the share that arrives twice, each copy with its own jitter |
-//! | `reorder` | the share that is held back for [`REORDER_HOLD`](crate::link::REORDER_HOLD), so that others overtake it |
+//! | `reorder` | the share that is delayed by [`REORDER_HOLD`](crate::link::REORDER_HOLD), so that others overtake it |
 //! | `rate` | bytes per second; excess packets wait in a queue and are lost when it is full |
 //! | `cut` | all packets are lost, including those in transit |
 
@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::RelayError;
 use crate::names::serialize_as_text;
 
-/// The maximum of the delay and of the jitter's mean.
+/// The maximum delay and the maximum mean jitter, in microseconds.
 const DELAY_US_MAX: u64 = 60_000_000;
 /// The minimum rate, in bytes per second. A lower rate would delay a full packet beyond every timeout.
 const RATE_MIN: u64 = 1_000;
@@ -27,7 +27,7 @@ const RATE_MIN: u64 = 1_000;
 const QUEUE_BYTES_MIN: u64 = 1_500;
 const QUEUE_BYTES_MAX: u64 = 16 << 20;
 
-/// Parses a number with at most `decimals` decimals, in units of the last one: "0.25" with three is 250.
+/// Parses a number with at most `decimals` decimals and multiplies it by 10^`decimals`: "0.25" with three gives 250.
 fn fixed_point(text: &str, decimals: usize) -> Option<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let digits = format!("{whole}{fraction:0<decimals$}");
@@ -62,6 +62,7 @@ pub struct Share {
 serialize_as_text!(Share);
 
 impl Share {
+    /// The share that affects no packets.
     pub const NONE: Share = Share { permille: 0 };
 
     /// Creates a share from thousandths. Values above 1000 count as 1000.
@@ -94,18 +95,22 @@ impl FromStr for Share {
 /// The faults of one link. The default has no faults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Faults {
-    /// The delay of every packet, in microseconds.
+    /// The delay of every packet, in microseconds, at most 60 s.
     pub delay_us: u64,
-    /// The mean of the additional delay, in microseconds.
+    /// The mean of an additional, exponentially distributed delay, in microseconds, at most 60 s.
     pub jitter_us: u64,
+    /// The share of packets that is lost.
     pub loss: Share,
+    /// The share of packets that arrives twice.
     pub duplicate: Share,
-    /// The share that is held back, so that later packets overtake it.
+    /// The share of packets that is held back, so that later packets overtake them.
     pub reorder: Share,
-    /// The rate limit in bytes per second, or zero for no limit.
+    /// The rate limit in bytes per second, at least 1,000. Zero means no limit.
     pub rate_bytes_per_s: u64,
-    /// The size of the queue before the bottleneck.
+    /// The capacity of the queue for packets that exceed the rate limit, from 1,500 bytes to 16 MiB. The default is 256
+    /// KiB.
     pub queue_bytes: u64,
+    /// Whether the link drops all packets, including the packets in transit.
     pub cut: bool,
 }
 
@@ -150,24 +155,28 @@ pub struct Change {
     /// The size of the queue if a rate is set, in bytes; excess packets are lost
     #[arg(long, value_name = "BYTES")]
     pub queue_bytes: Option<u64>,
-    /// Set by the commands cut and heal.
+    /// Whether to cut or heal the link. It has no flag, because the commands `cut` and `heal` set it.
     #[arg(skip)]
     pub cut: Option<bool>,
 }
 
 impl Change {
-    /// Cuts or heals a link, and keeps its other faults.
+    /// Returns a change that cuts a link if `cut` is true and heals it otherwise. The link keeps its other faults.
     pub fn cut(cut: bool) -> Change {
         Change { cut: Some(cut), ..Change::default() }
     }
 
+    /// Returns a change that sets the share of lost packets. The link keeps its other faults.
     pub fn loss(share: Share) -> Change {
         Change { loss: Some(share), ..Change::default() }
     }
 }
 
 impl Faults {
-    /// Applies a change. Fails with [`RelayError::OutOfRange`] for an invalid value.
+    /// Returns a copy of these faults with `change` applied.
+    ///
+    /// # Errors
+    /// [`RelayError::OutOfRange`] if a resulting value is outside the bounds that its field states.
     pub fn with(&self, change: &Change) -> Result<Faults, RelayError> {
         let changed = Faults {
             delay_us: change.delay_us.unwrap_or(self.delay_us),

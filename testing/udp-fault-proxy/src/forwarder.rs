@@ -80,11 +80,12 @@ impl Forwarder {
         }
     }
 
-    /// Queues or drops a packet and its copy. Returns how many of them are due now.
+    /// Decides what happens to a packet and its duplicate, and queues the delayed copies. Returns the number of copies
+    /// to send now.
     fn enqueue(&self, packet: &[u8], destination: &Destination) -> usize {
         let mut state = self.state.lock();
         let State { link, queue } = &mut *state;
-        // Read under the lock, so that the link's time is monotonic.
+        // Read the clock under the lock, so that the link's time is monotonic.
         let now = self.started.elapsed();
         let PacketAction::Delivered { at, copy_at } = link.offer(now, packet.len()) else { return 0 };
         let waited_for = queue.next_at();
@@ -127,7 +128,7 @@ impl Forwarder {
         }
     }
 
-    /// Takes the packets that are due, up to a batch. Returns when the next one is due.
+    /// Moves up to [`BATCH`] due packets into `batch`. Returns when the next queued packet is due.
     fn take_due(&self, batch: &mut Vec<Packet>) -> Option<Duration> {
         let mut state = self.state.lock();
         let State { link, queue } = &mut *state;

@@ -1,8 +1,9 @@
 //! A userland UDP relay that injects network faults below QUIC, without privileges or a kernel module.
 //!
 //! Node 1 dials a port of the relay instead of node 2. Its packets cross the *link* `1:2`. The responses of node 2
-//! cross the link `2:1` and come from the port that node 1 has dialed, as QUIC requires. If node 2 dials node 1, that
-//! is another route over the same two links, so the faults of a direction affect all its packets.
+//! cross the link `2:1` and come from the port that node 1 has dialed, as QUIC requires. Such a port with its target is
+//! a *route*. If node 2 dials node 1, it uses another route over the same two links, so the faults of a link affect all
+//! packets in that direction.
 //!
 //! ```text
 //!   node 1 ──▶ port of route 1:2 ──▶ link 1:2 ──▶ a socket for this client ──▶ node 2

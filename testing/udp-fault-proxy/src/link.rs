@@ -1,16 +1,17 @@
-//! Decides what happens to each packet of a link. Pure: no clock and no socket, and the seed determines all random
-//! numbers.
+//! Decides what happens to each packet of a link. This module uses no clock and no socket, and the seed determines all
+//! random numbers.
 //!
 //! ```text
-//!   offer(now, len) ──▶ cut? ──▶ lost? ──▶ room in the queue? ──▶ Delivered { at, copy_at }
-//!                        │         │              │
-//!                        └─────────┴──────────────┴─────────────▶ Dropped(cause)
+//!   offer(now, len) ──▶ cut? ──▶ lost? ──▶ queue full? ──▶ Delivered { at, copy_at }
+//!                        │         │            │
+//!                        └─────────┴────────────┴────────▶ Dropped(cause)
 //!
 //!   at = end of transmission at the configured rate + delay + jitter (+ REORDER_HOLD)
 //! ```
 //!
-//! Every packet uses the same number of random numbers, whatever the faults are. So with the same seed the packets lost
-//! at 5% are among those lost at 10%, and a change of faults does not affect the random numbers of later packets.
+//! Every packet draws the same count of random numbers, whatever the faults are. So with the same seed, the packets
+//! lost at 5% are among the packets lost at 10%, and a change of faults does not affect the random numbers of later
+//! packets.
 
 use std::time::Duration;
 
@@ -25,50 +26,66 @@ pub const REORDER_HOLD: Duration = Duration::from_millis(5);
 /// The maximum jitter as a multiple of its mean. About one packet in 3,000 would exceed it.
 const JITTER_MEANS_MAX: f64 = 8.0;
 
-/// What to do with a packet. Times have the same origin as `now`.
+/// What to do with a packet. Times have the same origin as the argument `now` of [`Link::offer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PacketAction {
+    /// The packet arrives, unless the link is cut before then.
     Delivered {
+        /// When the packet arrives.
         at: Duration,
         /// When a duplicate arrives, if there is one.
         copy_at: Option<Duration>,
     },
+    /// The packet is dropped for this reason.
     Dropped(DropCause),
 }
 
+/// The reason why a packet was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropCause {
+    /// The link was cut.
     Cut,
+    /// The packet was chosen for random loss.
     Loss,
-    /// The queue before the bottleneck or the link's delay queue was full.
+    /// The queue of the rate limit, or the queue of packets in transit, was full.
     QueueFull,
 }
 
-/// The counters of a link. `packets + duplicated = delivered + dropped + waiting` always holds.
+/// The counters of a link. `packets + duplicated = delivered + dropped + waiting` always holds, where `waiting` is the
+/// number of packets in transit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
+    /// The number of packets that entered the link, including packets that were then dropped.
     pub packets: u64,
+    /// The total size of the packets that entered the link, in bytes.
     pub bytes: u64,
-    /// Packets that left the link, duplicates included.
+    /// The number of packets that left the link, including duplicates.
     pub delivered: u64,
+    /// The number of duplicates that the link has created.
     pub duplicated: u64,
+    /// The number of packets that were held back for [`REORDER_HOLD`].
     pub reordered: u64,
+    /// The number of packets dropped because the link was cut.
     pub dropped_cut: u64,
+    /// The number of packets dropped by random loss.
     pub dropped_loss: u64,
+    /// The number of packets dropped because a queue was full.
     pub dropped_queue: u64,
 }
 
 impl Counters {
+    /// Returns the number of packets dropped for any reason.
     pub fn dropped(&self) -> u64 {
         self.dropped_cut + self.dropped_loss + self.dropped_queue
     }
 }
 
+/// One direction between two nodes, with its faults and counters. It schedules packets, but does not store them.
 #[derive(Clone, Debug)]
 pub struct Link {
     faults: Faults,
     random: Rand64,
-    /// When the bottleneck is free for the next packet.
+    /// The time at which the rate limit lets the next packet start.
     free_at: Duration,
     counters: Counters,
 }
@@ -94,10 +111,12 @@ impl Link {
         }
     }
 
+    /// Returns the current faults.
     pub fn faults(&self) -> &Faults {
         &self.faults
     }
 
+    /// Returns the counters, which start at zero when the link is created.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
@@ -133,7 +152,7 @@ impl Link {
         PacketAction::Delivered { at, copy_at }
     }
 
-    /// Returns whether a packet that is due now arrives. It does not arrive if the link has been cut since it was sent.
+    /// Counts a packet that is due now, and returns whether it arrives. It is dropped if the link is currently cut.
     pub fn deliver(&mut self) -> bool {
         if self.faults.cut {
             self.drop(DropCause::Cut);
@@ -143,6 +162,7 @@ impl Link {
         !self.faults.cut
     }
 
+    /// Counts a packet as dropped for this reason, and returns the corresponding action.
     pub fn drop(&mut self, cause: DropCause) -> PacketAction {
         match cause {
             DropCause::Cut => self.counters.dropped_cut += 1,
@@ -162,7 +182,7 @@ impl Link {
         }
     }
 
-    /// Returns the time at which the packet has passed the bottleneck, or `None` if the queue is full.
+    /// Returns the time at which the packet has been transmitted at the limited rate, or `None` if the queue is full.
     fn pass_at_rate(&mut self, now: Duration, len: usize) -> Option<Duration> {
         let rate = self.faults.rate_bytes_per_s;
         if rate == 0 {
@@ -171,7 +191,7 @@ impl Link {
         let transmission_time =
             |bytes: u64| Duration::from_nanos((u128::from(bytes) * 1_000_000_000 / u128::from(rate)) as u64);
         let start = self.free_at.max(now);
-        // The time until the bottleneck is free represents the queue.
+        // The queue is not stored. Its length follows from the time until all earlier packets are transmitted.
         let queued = start - now;
         if queued + transmission_time(len as u64) > transmission_time(self.faults.queue_bytes) {
             return None;

@@ -9,6 +9,7 @@ use crate::forwarder::Forwarder;
 use crate::names::{LinkName, LinkPattern};
 use crate::report::LinkReport;
 
+/// A handle to all links of a relay. Clones refer to the same links.
 #[derive(Clone, Debug)]
 pub struct Links {
     forwarders: Arc<BTreeMap<LinkName, Arc<Forwarder>>>,
@@ -19,34 +20,39 @@ impl Links {
         Links { forwarders: Arc::new(forwarders) }
     }
 
-    /// Changes the faults of the selected links, for all later packets.
+    /// Changes the faults of the selected links for all later packets, and returns the links' new state.
     ///
     /// # Errors
-    /// [`RelayError::NoSuchLink`] or [`RelayError::OutOfRange`]. No link is changed then.
+    /// [`RelayError::NoSuchLink`] if a pattern matches no link, and [`RelayError::OutOfRange`] if a value is invalid.
+    /// In both cases no link is changed.
     pub fn change(&self, patterns: &[LinkPattern], change: &Change) -> Result<Vec<LinkReport>, RelayError> {
         let selected = self.select(patterns)?;
-        // An invalid value fails for the first link already.
+        // An invalid value already fails for the first link, so the change is never partly applied.
         for forwarder in &selected {
             forwarder.change(change)?;
         }
         Ok(selected.into_iter().map(Forwarder::report).collect())
     }
 
-    /// Removes all faults of the selected links.
+    /// Removes all faults of the selected links, and returns the links' new state.
     ///
     /// # Errors
-    /// [`RelayError::NoSuchLink`]. No link is changed then.
+    /// [`RelayError::NoSuchLink`] if a pattern matches no link. In that case no link is changed.
     pub fn clear(&self, patterns: &[LinkPattern]) -> Result<Vec<LinkReport>, RelayError> {
         let selected = self.select(patterns)?;
         selected.iter().for_each(|forwarder| forwarder.clear());
         Ok(selected.into_iter().map(Forwarder::report).collect())
     }
 
+    /// Returns the faults and counters of the selected links, ordered by name.
+    ///
+    /// # Errors
+    /// [`RelayError::NoSuchLink`] if a pattern matches no link.
     pub fn show(&self, patterns: &[LinkPattern]) -> Result<Vec<LinkReport>, RelayError> {
         Ok(self.select(patterns)?.into_iter().map(Forwarder::report).collect())
     }
 
-    /// Returns the links that match any pattern. Each pattern must match at least one.
+    /// Returns the links that match any pattern. Each pattern must match at least one link.
     fn select(&self, patterns: &[LinkPattern]) -> Result<Vec<&Forwarder>, RelayError> {
         for pattern in patterns {
             if !self.forwarders.keys().any(|link| pattern.matches(*link)) {

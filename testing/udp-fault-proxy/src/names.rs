@@ -40,19 +40,24 @@ serialize_as_text!(LinkPattern);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LinkName {
+    /// The id of the sending node.
     pub from: u64,
+    /// The id of the receiving node.
     pub to: u64,
 }
 
 impl LinkName {
+    /// Returns the link that carries packets from node `from` to node `to`.
     pub fn new(from: u64, to: u64) -> LinkName {
         LinkName { from, to }
     }
 
+    /// Returns the link in the opposite direction.
     pub fn reverse(self) -> LinkName {
         LinkName { from: self.to, to: self.from }
     }
 
+    /// Returns a link for every ordered pair of different nodes.
     pub fn among(nodes: &[u64]) -> Vec<LinkName> {
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| LinkName::new(*from, *to)));
         pairs.filter(|link| link.from != link.to).collect()
@@ -76,7 +81,8 @@ impl FromStr for LinkName {
     }
 }
 
-/// Selects links: `1:2` a single one, `1:all` what node 1 sends, `all:1` what node 1 receives, `all` every link.
+/// A pattern that selects links: `1:2` is a single link, `1:all` is what node 1 sends, `all:1` is what node 1 receives,
+/// and `all` is every link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LinkPattern {
@@ -87,16 +93,20 @@ pub struct LinkPattern {
 }
 
 impl LinkPattern {
+    /// The pattern that matches every link.
     pub const ALL: LinkPattern = LinkPattern { from: None, to: None };
 
+    /// Returns the pattern for all links on which `node` sends.
     pub fn out_of(node: u64) -> LinkPattern {
         LinkPattern { from: Some(node), to: None }
     }
 
+    /// Returns the pattern for all links on which `node` receives.
     pub fn into(node: u64) -> LinkPattern {
         LinkPattern { from: None, to: Some(node) }
     }
 
+    /// Returns whether the pattern selects `link`.
     pub fn matches(&self, link: LinkName) -> bool {
         self.from.is_none_or(|from| from == link.from) && self.to.is_none_or(|to| to == link.to)
     }

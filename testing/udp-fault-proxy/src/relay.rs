@@ -19,8 +19,10 @@ use crate::route::{self, Route};
 /// The maximum number of routes, which is enough for every ordered pair of 16 nodes.
 const ROUTES_MAX: usize = 240;
 
+/// The configuration of a route, which is a port of the relay that one node dials to reach another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouteConfig {
+    /// The link that carries packets to the target. Responses use the reverse link.
     pub link: LinkName,
     /// The address that `link.from` dials. Port 0 selects any free port.
     pub listen: SocketAddr,
@@ -28,15 +30,18 @@ pub struct RouteConfig {
     pub target: SocketAddr,
 }
 
+/// The configuration of a [`Relay`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayConfig {
+    /// The seed of all random decisions.
     pub seed: u64,
     /// The control address, on loopback. Port 0 selects any free port.
     pub control: SocketAddr,
+    /// The routes, from 1 to 240, each for a different link.
     pub routes: Vec<RouteConfig>,
 }
 
-/// A running relay. Dropping it stops it and closes its ports.
+/// A running relay. Dropping this value stops the relay and closes its ports.
 #[derive(Debug)]
 pub struct Relay {
     links: Links,
@@ -47,10 +52,11 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Starts a relay. Must be called within a tokio runtime.
+    /// Starts a relay whose links have no faults. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// [`RelayError::Listen`] if a port is not available; others if the configuration is invalid.
+    /// [`RelayError::Listen`] if a port cannot be bound. [`RelayError::NotOnLoopback`], [`RelayError::Count`] or
+    /// [`RelayError::DuplicateRoute`] if the configuration is invalid.
     pub async fn start(config: RelayConfig) -> Result<Relay, RelayError> {
         check(&config)?;
         let control = control_port(config.control).await?;
@@ -82,19 +88,23 @@ impl Relay {
         Ok(Relay { links, control: control_address, ports, blocked, _tasks: tasks })
     }
 
+    /// Returns the links, through which faults are changed and counters are read.
     pub fn links(&self) -> &Links {
         &self.links
     }
 
-    /// From now on, drops what nodes send to the ports of these routes, without counting it. Unlike a cut of the link
-    /// `2:1`, this lets node 2 respond on a connection that node 1 has dialed. Nodes send messages only on connections
-    /// that they have dialed, so QUIC's acknowledgements pass, but the consensus protocol's acknowledgements do not.
+    /// Permanently drops all packets that nodes send to the ports of these routes, without counting them.
+    ///
+    /// Unlike a cut of the link `2:1`, blocking the route `2:1` lets node 2 respond on a connection that node 1 has
+    /// dialed. Nodes send messages only on connections that they have dialed, so QUIC's acknowledgements pass, but the
+    /// consensus protocol's acknowledgements do not.
     pub fn block_routes(&self, routes: LinkPattern) {
         for (_, is_blocked) in self.blocked.iter().filter(|(link, _)| routes.matches(**link)) {
             is_blocked.store(true, Ordering::Relaxed);
         }
     }
 
+    /// Returns the address that the control port is bound to.
     pub fn control(&self) -> SocketAddr {
         self.control
     }

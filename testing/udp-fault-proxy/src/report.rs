@@ -8,12 +8,18 @@ use crate::faults::Faults;
 use crate::link::Counters;
 use crate::names::LinkName;
 
+/// The faults and counters of one link at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkReport {
+    /// The link that the report describes.
     pub link: LinkName,
+    /// The link's current faults.
     pub faults: Faults,
+    /// The link's counters since the relay started.
     pub counters: Counters,
+    /// The number of packets in transit.
     pub waiting_packets: u64,
+    /// The total size of the packets in transit, in bytes.
     pub waiting_bytes: u64,
 }
 

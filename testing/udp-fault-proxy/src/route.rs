@@ -5,8 +5,9 @@
 //!          ◀──      ◀── link to_client ◀──                          ◀──
 //! ```
 //!
-//! Each source address is a client with its own socket, so that the target's responses can be assigned to it. There are
-//! at most [`CLIENTS_MAX`]; a new client replaces the client that was silent for longest.
+//! Each source address is a client with its own socket, so that the target's responses can be returned to the right
+//! client. There are at most [`CLIENTS_MAX`] clients; a new client replaces the client that has been silent the
+//! longest.
 
 use std::collections::HashMap;
 use std::io;
@@ -65,7 +66,7 @@ impl Route {
         Route { port: Arc::new(port), target, to_target, to_client, clients, readers }
     }
 
-    /// Forwards packets forever. Drops those of clients while `is_blocked` is set.
+    /// Forwards packets forever. While `is_blocked` is set, drops the packets that clients send.
     pub(crate) async fn run(mut self, is_blocked: Arc<AtomicBool>) {
         let mut packet = vec![0; PACKET_BYTES_MAX];
         loop {
@@ -119,7 +120,7 @@ impl Route {
 async fn read_answers(socket: Arc<UdpSocket>, client: Destination, to_client: Arc<Forwarder>) {
     let mut packet = vec![0; PACKET_BYTES_MAX];
     loop {
-        // As above: the target may not be listening yet.
+        // An error only reports that an earlier packet was undeliverable: the target may not be listening yet.
         if let Ok(len) = socket.recv(&mut packet).await {
             to_client.forward(&packet[..len], &client).await;
         }

@@ -1,13 +1,13 @@
 //! A timer for delays below a millisecond.
 //!
-//! Tokio's timers have a resolution of a millisecond. On Linux this timer uses a `timerfd`; elsewhere, or if none can
-//! be created, it falls back to tokio's.
+//! Tokio's timers have a resolution of a millisecond. On Linux this timer uses a `timerfd`. On other systems, or if no
+//! `timerfd` can be created, it falls back to Tokio's timers.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// Wakes one task at a time, with a resolution of microseconds on Linux.
+/// A timer with a resolution of microseconds on Linux. Only one task may wait on it at a time.
 pub struct Timer {
     #[cfg(target_os = "linux")]
     timer: Option<kernel::TimerFd>,
@@ -24,7 +24,7 @@ impl Timer {
         }
     }
 
-    /// Returns at `at`, or immediately if that has passed. Cancel-safe.
+    /// Waits until `at`, and returns immediately if that time has passed. This method is cancel-safe.
     pub async fn wait_until(&self, at: Instant) {
         let left = at.saturating_duration_since(Instant::now());
         if left > Duration::ZERO && !self.wait(left).await {
@@ -32,7 +32,7 @@ impl Timer {
         }
     }
 
-    /// Returns false if there is no `timerfd`.
+    /// Waits for `left` on the `timerfd`. Returns false if there is no `timerfd` or the wait fails.
     #[cfg(target_os = "linux")]
     async fn wait(&self, left: Duration) -> bool {
         match &self.timer {
@@ -66,8 +66,8 @@ mod kernel {
     impl TimerFd {
         pub(super) fn new() -> io::Result<TimerFd> {
             let file = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
-            // This function is deprecated because a type may return another descriptor later, which this type cannot.
-            // The replacement is unsafe.
+            // `with_interest` is deprecated because some types can change their descriptor, which `OwnedFd` cannot. Its
+            // replacement is unsafe.
             #[allow(deprecated)]
             AsyncFd::with_interest(file, Interest::READABLE).map(TimerFd)
         }

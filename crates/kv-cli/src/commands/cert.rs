@@ -18,10 +18,11 @@ use transport_quic::{Authority, CA_VALID_DAYS, CertificateInfo, CertificateName,
 use super::output;
 use crate::error::CliError;
 
-/// The directories of `cert cluster` besides those of the nodes. The second is also the client's name.
+/// The subdirectory in which `cert cluster` stores the certificate authority.
 const CA: &str = "ca";
+/// The name of the client certificate that `cert cluster` creates, and of its subdirectory.
 const ADMIN: &str = "admin";
-/// The hosts in every node's certificate, for health checks on its machine.
+/// The hosts in every node's certificate, so that health checks on the node's own machine can verify it.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Clone, Debug, Subcommand)]
@@ -112,6 +113,12 @@ pub struct Validity {
     days: u32,
 }
 
+/// Runs a `cert` command and prints which files it has written.
+///
+/// # Errors
+/// [`CliError::Certificate`] if a name is invalid, or if a certificate cannot be read, created or written.
+/// [`CliError::Usage`] if a node is named twice or the directory belongs to another cluster. [`CliError::Failed`] if
+/// there is nothing to renew. [`CliError::Io`] if a directory cannot be listed or the result cannot be printed.
 pub fn run(command: CertCommand) -> Result<(), CliError> {
     output::line(&match command {
         CertCommand::Ca { certificate: Certificate { cluster, dir }, days } => {
@@ -178,7 +185,8 @@ fn cluster(nodes: Vec<(u64, Vec<String>)>, certificate: &Certificate, days: u32)
     Ok(lines.join("\n"))
 }
 
-/// Renews certificates. Leaves each `ca.pem` as it is: during a change of the authority it holds both authorities.
+/// Renews the certificates in `dir`. Leaves each `ca.pem` unchanged, because it holds both the old and the new
+/// authority while the authority is being replaced.
 fn renew(dir: &Path, ca: &Path, days: u32) -> Result<String, CliError> {
     let (authority, found) = (Authority::load(ca)?, certificates_in(dir)?);
     if found.is_empty() {

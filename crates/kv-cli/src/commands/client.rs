@@ -1,4 +1,4 @@
-//! The commands for a running cluster, the same on the command line and at the prompt.
+//! The commands for a running cluster. They work the same way on the command line and at the prompt.
 
 use clap::Subcommand;
 use kv_api::EngineCatalog;
@@ -53,6 +53,11 @@ pub enum ClientCommand {
 }
 
 impl ClientCommand {
+    /// Runs the command and prints its result. `engines` describes the engines that this program includes.
+    ///
+    /// # Errors
+    /// [`CliError::Usage`] if an argument is invalid, and another [`CliError`] if the command fails. The error of a
+    /// failed request passes through [`CommandContext::explain`].
     pub async fn run(self, context: &CommandContext, engines: &EngineCatalog) -> Result<(), CliError> {
         match self.execute(context, engines).await {
             Err(error) => Err(context.explain(error).await),
@@ -81,7 +86,8 @@ impl ClientCommand {
         }
     }
 
-    /// The outcome of the command if Ctrl-C interrupts it: an error if it may have changed something.
+    /// Returns the outcome to report if Ctrl-C interrupts the command. It is an error if the command may have changed
+    /// something.
     pub(crate) fn interrupted(&self) -> Result<(), CliError> {
         use ClientCommand::{Append, Cas, Delete, Engine, Members, Prepare, Put, Transfer, Txn};
         match self {

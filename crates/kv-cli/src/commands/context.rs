@@ -1,4 +1,4 @@
-//! What the commands of the command line and of the prompt share: the client, the output format, the session of their writes.
+//! The state that commands share: the client, the output format, and the session in which they write.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,15 +17,15 @@ use super::flags::millis;
 use super::output;
 use crate::error::CliError;
 
-/// The time to live of a session that is not kept alive any more.
+/// The time to live of the sessions that commands open for their writes.
 pub(crate) const SESSION_TTL: Duration = Duration::from_secs(60);
-/// How long the end of a session may delay the end of a command. A session that was not ended expires.
+/// The maximum time that a command waits to close its session. A session that was not closed expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The first three nodes on this machine with default ports.
+/// The default value of `--endpoints`: the default HTTP addresses of nodes 1 to 3 on this machine.
 pub const DEFAULT_ENDPOINTS: &str = "127.0.0.1:8001,127.0.0.1:8002,127.0.0.1:8003";
 
-// Without a doc comment, which the parser would take for the description of each command that has these flags.
+// This struct has no doc comment, because clap would use it to describe each command that has these flags.
 #[derive(Args, Clone, Debug)]
 pub struct Connection {
     /// HTTP addresses of nodes (by default port 8000 + id; not the QUIC ports 7000 + id)
@@ -46,14 +46,16 @@ pub struct Connection {
     /// Print JSON
     #[arg(long, global = true)]
     pub json: bool,
-    // Longer than a node's own timeout, so that the node's more precise answer comes first.
+    // The default is longer than a node's own timeout, so that the node's more precise error arrives first.
     /// How long to wait for a response, in milliseconds
     #[arg(id = "timeout_ms", long = "timeout-ms", global = true, value_name = "MS", default_value = "10000", value_parser = millis(1..=3_600_000))]
     pub timeout: Duration,
 }
 
+/// The client and the settings with which a command sends requests and prints results.
 #[derive(Debug)]
 pub struct CommandContext {
+    /// The client for the nodes in `--endpoints`.
     pub client: HttpClient,
     pub(crate) connection: Connection,
     /// At the prompt, all writes use this session, which is opened before the first write. On the command line each
@@ -64,7 +66,7 @@ pub struct CommandContext {
 #[derive(Debug)]
 struct PromptSession {
     session: HttpSession,
-    /// The task that keeps the session alive; it is aborted when this is dropped.
+    /// The task that keeps the session alive. Dropping the set aborts the task.
     keep_alive: JoinSet<HttpError>,
 }
 
@@ -92,6 +94,11 @@ impl Connection {
 }
 
 impl CommandContext {
+    /// Creates the context for a single command. It sends no request, but may prompt for a password.
+    ///
+    /// # Errors
+    /// [`CliError::Usage`] if an endpoint is malformed or a password is missing, [`CliError::Tls`] if the files in
+    /// `--tls-dir` cannot be loaded, and [`CliError::Io`] if the password cannot be read.
     pub fn new(connection: Connection) -> Result<CommandContext, CliError> {
         Ok(CommandContext { client: connection.client_of(&connection.endpoints)?, connection, prompt_session: None })
     }
@@ -104,6 +111,7 @@ impl CommandContext {
         self.prompt_session.is_some()
     }
 
+    /// Returns how long to wait for a response, which is the value of `--timeout-ms`.
     pub fn timeout(&self) -> Duration {
         self.connection.timeout
     }
@@ -112,12 +120,16 @@ impl CommandContext {
         ReadOptions { consistency, timeout: self.timeout() }
     }
 
-    /// Prints `value` with --json, otherwise `text`.
+    /// Prints `value` as JSON if `--json` is set, and otherwise the result of `text`.
+    ///
+    /// # Errors
+    /// [`CliError::Io`] if the value cannot be serialized or standard output cannot be written.
     pub fn print(&self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), CliError> {
         print(self.connection.json, value, text)
     }
 
-    /// Replaces the error of a request by its cause, if the nodes show one.
+    /// Probes the nodes to find out why a request failed. Returns an error that names the cause (a wrong port, a
+    /// removed node or a missing quorum), or `error` unchanged if no cause is found.
     pub async fn explain(&self, error: CliError) -> CliError {
         match error {
             CliError::Http(error) => diagnosis::explain(error, &self.connection).await,
@@ -125,9 +137,9 @@ impl CommandContext {
         }
     }
 
-    /// Runs `write` in a session, so that a request whose response is lost is retried and still takes effect once. It
-    /// uses the session with this id, or else the prompt's session, or else a temporary session. `write` gets the time
-    /// that is left for it.
+    /// Runs `write` in a session, so that a request whose response is lost can be retried and still takes effect once.
+    /// Uses `session` if it is given, or else the prompt's session, or else a temporary session. `write` receives the
+    /// timeout for its request.
     pub(crate) async fn write<R>(
         &self,
         session: Option<SessionId>,
@@ -145,7 +157,7 @@ impl CommandContext {
         };
         let session = self.prompt_session(prompt).await?;
         match write(&session, self.timeout()).await {
-            // A request in an expired session never takes effect, so it can be repeated in a new one.
+            // A request in an expired session never takes effect, so it can be repeated in a new session.
             Err(error) if error.code() == Some(ErrorCode::SessionExpired) => {
                 prompt.lock().await.take();
                 if session.has_ephemeral_keys() {
@@ -166,7 +178,7 @@ impl CommandContext {
         let session = self.client.open_session(SESSION_TTL.max(2 * self.timeout()), self.timeout()).await?;
         let left = deadline.saturating_duration_since(Instant::now()).max(self.timeout() / 4);
         let outcome = write(&session, left).await;
-        // If the write got no response, this request would get none either.
+        // Close the session unless the write got no response, in which case the close would only time out too.
         if outcome.as_ref().err().is_none_or(|error| error.code().is_some()) {
             let _ = session.close(self.timeout().min(CLOSE_TIMEOUT)).await;
         }
@@ -190,7 +202,7 @@ impl CommandContext {
         Ok(session)
     }
 
-    /// Ends the session of the prompt.
+    /// Closes the prompt's session, if it is open.
     pub(crate) async fn close(&self) {
         if let Some(prompt) = &self.prompt_session
             && let Some(open) = prompt.lock().await.take()
@@ -200,7 +212,7 @@ impl CommandContext {
     }
 }
 
-/// Returns the error of the first write after the prompt's session has ended with ephemeral keys.
+/// Returns the error for the first write after the prompt's session has expired and lost its ephemeral keys.
 fn lost_keys() -> HttpError {
     HttpError::Api {
         status: ErrorCode::SessionExpired.status(),
@@ -213,7 +225,10 @@ fn lost_keys() -> HttpError {
     }
 }
 
-/// Prints `value` as one line of JSON, or `text`.
+/// Prints `value` as one line of JSON if `json` is true, and otherwise the result of `text` unless it is empty.
+///
+/// # Errors
+/// [`CliError::Io`] if the value cannot be serialized or standard output cannot be written.
 pub fn print(json: bool, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), CliError> {
     if !json {
         let text = text();

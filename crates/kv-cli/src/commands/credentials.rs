@@ -8,7 +8,7 @@ use kv_client::{Credentials, Secret};
 
 use crate::error::CliError;
 
-// Without a doc comment, which the parser would take for the description of each command that has these flags.
+// This struct has no doc comment, because clap would use it to describe each command that has these flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct CredentialArgs {
     /// Act as this user, even with a token; the password is QUORATE_PASSWORD, or is prompted for
@@ -17,13 +17,18 @@ pub struct CredentialArgs {
     /// Act as the user of this token; other users of this machine can see the flag, but not the variable
     #[arg(long, global = true, env = "QUORATE_TOKEN", hide_env_values = true)]
     token: Option<Secret>,
-    /// The password, so that a command with several clients asks once.
+    /// The cached password, so that a command that creates several clients prompts only once.
     #[arg(skip)]
     typed: Arc<OnceLock<String>>,
 }
 
 impl CredentialArgs {
-    /// Reads the credentials. An empty flag or variable counts as unset.
+    /// Returns the credentials that `--user` or `--token` gives, or `None` if neither is set. An empty value counts as
+    /// unset. The password comes from `QUORATE_PASSWORD`, or else from a prompt on the terminal.
+    ///
+    /// # Errors
+    /// [`CliError::Usage`] if a password is needed and standard input is not a terminal, and [`CliError::Io`] if the
+    /// prompt fails.
     pub fn read(&self) -> Result<Option<Credentials>, CliError> {
         let Some(user) = self.user.as_ref().filter(|user| !user.is_empty()) else {
             return Ok(self
@@ -42,6 +47,9 @@ impl CredentialArgs {
 }
 
 /// Reads a new password: asks twice on a terminal, and otherwise reads one line of standard input.
+///
+/// # Errors
+/// [`CliError::Usage`] if the two passwords differ, and [`CliError::Io`] if the password cannot be read.
 pub fn new_password() -> Result<Secret, CliError> {
     if !io::stdin().is_terminal() {
         let line = io::stdin().lines().next().transpose().map_err(CliError::io("cannot read the password"))?;

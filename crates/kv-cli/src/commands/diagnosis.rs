@@ -1,9 +1,9 @@
 //! Diagnoses a failed request whose error does not give the cause: a wrong port, a removed node, or too few voters.
 //!
 //! ```text
-//!   no endpoint can be reached ──▶ does one speak QUIC?  ──▶ it is the wrong port of a node
-//!   no leader, no answer       ──▶ GET /v1/status at each ─┬▶ the node is no member: it was removed
-//!                                                          └▶ fewer voters than a quorum are connected
+//!   no endpoint can be reached ──▶ probe each with QUIC   ──▶ the endpoint is a node's QUIC port
+//!   no leader, no response     ──▶ GET /v1/status at each ─┬▶ the node is not a member: it was removed
+//!                                                          └▶ fewer voters than a quorum respond
 //! ```
 
 use std::collections::BTreeSet;
@@ -19,11 +19,11 @@ use tokio::time::timeout;
 use super::context::Connection;
 use crate::error::CliError;
 
-/// How long each node may take to show its status.
+/// The timeout of the status request to each node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const QUIC_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Replaces the error of a request by its cause, if there is one to be found.
+/// Returns an error that names the cause of a failed request, or the original error if no cause is found.
 pub(crate) async fn explain(error: HttpError, connection: &Connection) -> CliError {
     let cause = match &error {
         HttpError::Unreachable { .. } => wrong_port(&connection.endpoints).await,
@@ -58,10 +58,10 @@ async fn wrong_port(endpoints: &[String]) -> Option<String> {
     None
 }
 
-/// Returns `Some` if a QUIC server listens there. Such a server responds to a packet of an unknown version with the
-/// versions that it speaks (RFC 9000 §6).
+/// Returns `Some` if a QUIC server listens at `address`. Such a server responds to a packet of an unknown version with
+/// the versions that it supports (RFC 9000 §6).
 async fn speaks_quic(address: &str) -> Option<()> {
-    // A long header: the version, then two connection ids of 8 bytes, each after its length.
+    // The packet has a long header: the version, then two connection ids of 8 bytes, each preceded by its length.
     let mut packet = [0_u8; 1200];
     packet[..6].copy_from_slice(&[0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 8]);
     packet[14] = 8;
@@ -74,7 +74,7 @@ async fn speaks_quic(address: &str) -> Option<()> {
 
 async fn cause_in_cluster(connection: &Connection) -> Option<String> {
     let asked = statuses(connection, &connection.endpoints).await;
-    // The other members that these nodes are connected to. A removed node may not know that it was removed.
+    // Also ask the members that these nodes list, because a removed node may not know that it was removed.
     let listed = asked.iter().flat_map(|(_, status)| &status.members).filter_map(|member| member.http.clone());
     let others: BTreeSet<String> = listed.filter(|http| !asked.iter().any(|(endpoint, _)| endpoint == http)).collect();
     let others = statuses(connection, &others.into_iter().collect::<Vec<_>>()).await;
@@ -98,12 +98,12 @@ async fn statuses(connection: &Connection, endpoints: &[String]) -> Vec<(String,
     join_all(endpoints.iter().map(status)).await.into_iter().flatten().collect()
 }
 
-/// Returns whether a node belongs to its cluster, as far as it knows.
+/// Returns whether a node is among the members in its own status.
 pub(crate) fn is_member(status: &StatusReply) -> bool {
     status.members.iter().any(|member| member.id == status.node_id)
 }
 
-/// Describes a removed node. `newest` is the status with the latest members.
+/// Returns the error message for a removed node. `newest` is the status with the latest membership.
 fn removed(endpoint: &str, id: u64, newest: &StatusReply) -> String {
     let others: Vec<&str> = newest.members.iter().filter_map(|member| member.http.as_deref()).collect();
     let others = if others.is_empty() { "HOST:PORT of a member".to_owned() } else { others.join(",") };
@@ -116,7 +116,7 @@ mod tests {
 
     use super::*;
 
-    /// The status of node 1 of five voters, which is connected to these.
+    /// Returns the status of node 1, which is one of five voters and knows the HTTP addresses of `connected`.
     fn status(connected: &[u64]) -> StatusReply {
         let member = |id: u64| MemberReply {
             id,

@@ -3,12 +3,12 @@
 /// The maximum number of characters of a value in a table. Longer values are truncated.
 const SHOWN_MAX: usize = 60;
 
-/// Returns text unchanged, and escapes anything else.
+/// Returns UTF-8 text without control characters unchanged, and escapes any other bytes.
 pub(crate) fn readable(bytes: &[u8]) -> String {
     text_without(bytes, char::is_control)
 }
 
-/// As [`readable`], but keeps line feeds and tabs.
+/// Works like [`readable`], but allows line feeds and tabs in the text.
 pub(crate) fn legible(bytes: &[u8]) -> String {
     text_without(bytes, |char| char.is_control() && char != '\n' && char != '\t')
 }
@@ -20,11 +20,12 @@ fn text_without(bytes: &[u8], escaped: fn(char) -> bool) -> String {
     }
 }
 
+/// Formats bytes as lower-case hexadecimal, with two digits per byte and no separators.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// As [`readable`], cut to [`SHOWN_MAX`].
+/// Works like [`readable`], but truncates the text to [`SHOWN_MAX`] characters and then appends the length in bytes.
 pub(crate) fn shown(bytes: &[u8]) -> String {
     let text = readable(&bytes[..bytes.len().min(SHOWN_MAX * 4)]);
     let short: String = text.chars().take(SHOWN_MAX).collect();

@@ -32,6 +32,8 @@ pub(crate) fn seconds(range: RangeInclusive<i64>) -> impl TypedValueParser<Value
     clap::value_parser!(u32).range(range).map(|seconds| Duration::from_secs(seconds.into()))
 }
 
+/// Returns a parser for a flag whose value is a whole number of milliseconds within `range`. The range must fit in a
+/// `u32`.
 pub fn millis(range: RangeInclusive<i64>) -> impl TypedValueParser<Value = Duration> {
     clap::value_parser!(u32).range(range).map(|millis| Duration::from_millis(millis.into()))
 }

@@ -24,9 +24,9 @@ use super::output::{self, table};
 use super::session::hold;
 use crate::error::CliError;
 
-/// The limit for standard input, which is more than any node accepts as a value.
+/// The maximum number of bytes read from standard input. It exceeds the largest value that a node accepts.
 const STDIN_BYTES_MAX: u64 = 64 << 20;
-/// How many keys one transaction removes; a node accepts 128 operations.
+/// The maximum number of keys that one transaction removes. A node accepts up to 128 operations.
 const DELETES_PER_TXN: usize = 100;
 
 #[derive(Args, Clone, Debug)]
@@ -204,7 +204,7 @@ pub(crate) async fn get(arguments: GetArgs, context: &CommandContext) -> Result<
         return output::line(&legible(&found.value));
     }
     output::write(&found.value)?;
-    // In a pipe of commands the next result begins on a line of its own.
+    // When `repl` writes into a pipe, the result of the next command must begin on a new line.
     if context.is_prompt() { output::write(b"\n") } else { Ok(()) }
 }
 
@@ -226,7 +226,7 @@ pub(crate) async fn delete(arguments: DeleteArgs, context: &CommandContext) -> R
 /// Removes the keys in several transactions. The removal as a whole is not atomic: a key that is created meanwhile may
 /// stay.
 async fn delete_prefix(prefix: Bytes, session: Option<SessionId>, context: &CommandContext) -> Result<(), CliError> {
-    // Count outside the attempt, because at the prompt a second attempt continues in a new session.
+    // The counter is outside the closure, because the prompt calls the closure again if its session has expired.
     let deleted = Cell::new(0_u64);
     let delete_all = async |session: &HttpSession, _: Duration| -> Result<(), HttpError> {
         let request = ScanRequest { prefix: Some(prefix.clone()), ..ScanRequest::default() };
@@ -307,7 +307,7 @@ pub(crate) async fn kv(arguments: ScanArgs, context: &CommandContext) -> Result<
     })
 }
 
-/// Reads page after page up to the limit. Each page is consistent in itself; the whole list need not be.
+/// Reads pages until the limit is reached. Each page is consistent, but different pages may have different revisions.
 async fn read(arguments: ScanArgs, context: &CommandContext) -> Result<ScanPage, CliError> {
     let bytes = |text: Option<OsString>| text.map(|text| Bytes::from(text.into_vec()));
     let request = ScanRequest {

@@ -1,17 +1,18 @@
 //! `lock NAME -- COMMAND`: runs a command while it holds the lock of that name.
 //!
 //! ```text
-//!   locks/NAME/1f…  created at revision 7    ◀─ holds it
+//!   locks/NAME/1f…  created at revision 7    ◀─ holds the lock
 //!   locks/NAME/a0…  created at revision 9    ◀─ waits until 7 is gone
 //!   locks/NAME/33…  created at revision 12   ◀─ waits until 7 and 9 are gone
 //! ```
 //!
-//! Each process creates an ephemeral key, and holds the lock once all keys created earlier are gone: released, or expired with
-//! their session. So the lock is fair, and a crash releases it.
+//! Each process creates an ephemeral key, and holds the lock once all keys created earlier have been released or have
+//! expired with their session. So the lock is fair, and a crash releases it.
 //!
-//! The lock is a lease: a command that is paused for longer than the time to live runs on for a moment while the next one
-//! begins. `QUORATE_LOCK_REVISION` is a fencing token: it grows from holder to holder, so a resource can reject an older one.
-//! If the lock is lost, the command and all processes that it has started are stopped (see `process_group`).
+//! The lock expires with its session. A command that was paused for longer than the time to live can therefore briefly
+//! overlap with the next holder. `QUORATE_LOCK_REVISION` is a fencing token: it grows from holder to holder, so a
+//! resource can reject an older token. If the lock is lost, the command and all processes that it has started are
+//! stopped (see `process_group`).
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -45,7 +46,13 @@ pub struct LockArgs {
     command: Vec<OsString>,
 }
 
-/// Runs the command under the lock, and returns its exit status.
+/// Waits for the lock, runs the command, and releases the lock. Returns the command's exit status, or 128 plus the
+/// number of the signal that ended the command or the wait.
+///
+/// # Errors
+/// [`CliError::Usage`] if the lock's name is empty or contains a slash, [`CliError::NoSuchCommand`] if the command
+/// cannot be started, and [`CliError::Failed`] if the lock is lost. Other variants report a failed request or system
+/// call.
 pub async fn run(arguments: LockArgs) -> Result<ExitCode, CliError> {
     let prefix = prefix_of(&arguments.name)?;
     let context = CommandContext::new(arguments.connection)?;
@@ -60,14 +67,14 @@ pub async fn run(arguments: LockArgs) -> Result<ExitCode, CliError> {
             arguments.name.to_string_lossy()
         )),
     });
-    // Releases the lock. If this fails, the session expires.
+    // Closing the session releases the lock. If the close fails, the session expires.
     let _ = session.close(context.timeout()).await;
     outcome
 }
 
-/// Why there is no exit status.
+/// The reason why the command has no exit status.
 enum Ended {
-    /// The lock, or the place in its queue, is lost.
+    /// This process has lost the lock, or its place in the queue for the lock.
     Lost(String),
     Failed(CliError),
 }
@@ -111,7 +118,7 @@ async fn hold(
     }
 }
 
-/// Waits until all keys created before this session's are gone; returns the revision at which its key was created.
+/// Creates this session's key, and waits until all keys created earlier are gone. Returns the key's creation revision.
 async fn acquire(prefix: &Bytes, session: &HttpSession, context: &CommandContext) -> Result<u64, Ended> {
     let key: Bytes = [prefix, session.id().to_string().as_bytes()].concat().into();
     let options = WriteOptions { ephemeral: true, timeout: context.timeout(), ..WriteOptions::default() };
@@ -121,7 +128,7 @@ async fn acquire(prefix: &Bytes, session: &HttpSession, context: &CommandContext
     let request = ScanRequest { prefix: Some(prefix.clone()), ..ScanRequest::default() };
     let mut scan = context.client.scan_all(request, context.read(Consistency::Linearizable));
     let mut queue = Queue { own: key.clone(), before: BTreeSet::new() };
-    // The watch begins at the first page, so that it reports a key that vanishes between two pages.
+    // The watch starts at the revision of the first page, so that it reports a key that is deleted between two pages.
     let mut seen_at = None;
     while let Some(item) = scan.next().await? {
         seen_at = seen_at.or(Some(scan.revision()));
@@ -138,8 +145,8 @@ async fn acquire(prefix: &Bytes, session: &HttpSession, context: &CommandContext
             queue.follow(&watch.next().await?)?;
         }
     }
-    // A process that was paused for longer than the time to live has lost its place. So the last check before the command
-    // starts is a linearizable read.
+    // A process that was paused for longer than the time to live has lost its place. So the last check before the
+    // command starts is a linearizable read.
     let found = context.client.get(&key, context.read(Consistency::Linearizable)).await?;
     if found.is_some_and(|found| found.mod_revision == own) { Ok(own) } else { Err(place_lost()) }
 }
@@ -152,7 +159,7 @@ struct Queue {
 }
 
 impl Queue {
-    /// Fails if this process's key is gone.
+    /// Removes a deleted key from the queue. Fails if the deleted key is this process's own.
     fn follow(&mut self, change: &Change) -> Result<(), Ended> {
         if change.item.is_some() {
             return Ok(());
@@ -166,7 +173,7 @@ fn place_lost() -> Ended {
     Ended::Lost("this client lost its place in the queue, so the command was not started".to_owned())
 }
 
-/// Returns `locks/NAME/`. With a slash in the name, two locks could share keys.
+/// Returns `locks/NAME/`. Rejects a name with a slash, because the prefix of one lock could then cover another lock.
 fn prefix_of(name: &OsStr) -> Result<Bytes, CliError> {
     if name.is_empty() || name.as_bytes().contains(&b'/') {
         return Err(CliError::Usage("a lock's name has at least one byte and no '/'; choose another".to_owned()));

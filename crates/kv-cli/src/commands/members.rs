@@ -1,7 +1,8 @@
 //! `members`: lists the members of the cluster, or changes them.
 //!
-//! A change is a loop: read the members, request the next step towards the goal (see `steps`), wait. Steps are idempotent and
-//! the loop has no other state, so an interrupted command continues when it is run again.
+//! A change runs in a loop that reads the members, requests the next step towards the goal (see `steps`), and waits.
+//! The steps are idempotent and follow from the current members, so an interrupted command continues when it is run
+//! again.
 
 mod steps;
 
@@ -19,11 +20,12 @@ use super::output::{BAD, GOOD, PLAIN, paint, table};
 use crate::error::CliError;
 use steps::{MemberChange, Next, Request, Step, Waits};
 
-/// How often the members are read.
+/// The interval at which a change polls the members.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The minimum timeout of a request, so that a second node can respond after the first node has timed out.
+/// The timeout of a step's request, unless `--timeout-ms` is longer or the deadline of the change is sooner. It leaves
+/// time for a second node to respond after the first node has timed out.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(20);
-/// How often the reason of a wait is repeated in a pipe.
+/// How often the reason for waiting is printed again if standard error is not a terminal.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Args, Clone, Debug)]
@@ -75,12 +77,12 @@ fn role(member: &MemberReply) -> &'static str {
     }
 }
 
-/// Requests steps until the members are as wanted.
+/// Requests one step after another until the change is complete, or until `allowed` has passed.
 async fn apply(change: &MemberChange, allowed: Duration, context: &CommandContext) -> Result<(), CliError> {
     let deadline = Instant::now() + allowed;
     let mut progress = Progress::new();
     let mut members = context.client.members(context.timeout()).await?;
-    // The last finished step, with the version of the members after it, if known.
+    // This holds the last finished step, and the membership version after that step if it is known.
     let mut done: Option<(Step, Option<u64>)> = None;
     let mut trouble = None;
     loop {
@@ -92,7 +94,7 @@ async fn apply(change: &MemberChange, allowed: Duration, context: &CommandContex
             Next::Done => break,
             Next::Wait(waits) => waits,
             Next::Request(step) => match &done {
-                // A node that shows the old members has not applied the change yet.
+                // The same step is needed again: the responding node lags, or another client has undone the step.
                 Some((last, version)) if last.request == step.request => match version {
                     Some(version) if members.version > *version => return Err(undone(last, *version, members.version)),
                     _ => Waits::Change,
@@ -135,8 +137,8 @@ async fn apply(change: &MemberChange, allowed: Duration, context: &CommandContex
     context.print(&members, || format!("{}; {}", change.result(done.is_some()), summary(&members)))
 }
 
-/// Sends a step. Returns the version by which the step was done, and the members after it as the leader knows them:
-/// only the leader knows when a removed node may stop.
+/// Sends a step's request. Returns the membership version after the step, if it is known, and then reads the members
+/// again. That read prefers the leader, because only the leader knows when a removed node may stop.
 async fn request(
     request: &Request,
     context: &CommandContext,
@@ -160,7 +162,7 @@ fn undone(step: &Step, done: u64, now: u64) -> CliError {
     ))
 }
 
-/// Voters and learners in one line.
+/// Describes the membership version, the voters and the learners in one line.
 fn summary(reply: &MembersReply) -> String {
     let ids = |wanted: &str| {
         let ids = reply.members.iter().filter(|member| role(member) == wanted).map(|member| member.id.to_string());
@@ -191,10 +193,10 @@ impl Waits {
     }
 }
 
-/// Progress on standard error: on a terminal one line that changes, in a pipe a line per step and reminder.
+/// Reports progress on standard error. A terminal shows a spinner, and a pipe gets a line for each step and reminder.
 struct Progress {
     bar: ProgressBar,
-    /// The last reason that was printed in a pipe, and when.
+    /// The last reason for waiting that was printed to a pipe, and the time at which it was printed.
     waits: Option<(Discriminant<Waits>, Instant)>,
 }
 

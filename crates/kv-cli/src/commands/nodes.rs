@@ -132,7 +132,7 @@ pub(crate) async fn transfer(arguments: NodeArgs, context: &CommandContext) -> R
 async fn ask_all(context: &CommandContext) -> Result<Vec<Answer<'_>>, CliError> {
     let ask = async |endpoint, client: HttpClient| {
         let mut status = client.status(context.timeout()).await;
-        // The second request does not include the connection setup.
+        // Time a second request, so that the round trip excludes the connection setup.
         let asked = Instant::now();
         if status.is_ok() {
             status = client.status(context.timeout()).await;
@@ -154,7 +154,7 @@ fn show(
 ) -> Result<(), CliError> {
     let found = answers.iter().filter(|answer| answer.status.is_ok()).count();
     let has_all = |status: &StatusReply| status.members.len() <= found;
-    // A small cluster has only some of the default endpoints.
+    // A cluster of one or two nodes does not use all default endpoints, so hide the unused endpoints.
     if context.connection.endpoints.join(",") == DEFAULT_ENDPOINTS
         && answers.iter().any(|answer| answer.status.as_ref().is_ok_and(has_all))
     {

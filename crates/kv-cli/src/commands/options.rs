@@ -9,7 +9,7 @@ use super::context::CommandContext;
 use super::output::table;
 use crate::error::CliError;
 
-/// Lists the options that a node with this engine accepts, or those of all engines of this program.
+/// Lists the options that a node with `engine` accepts, or the options of all engines if `engine` is `None`.
 pub(super) fn list(engine: Option<&str>, catalog: &EngineCatalog, context: &CommandContext) -> Result<(), CliError> {
     let engines: Vec<EngineName> = match engine.map(|name| catalog.parse(name)).transpose()? {
         Some(engine) => [Some(engine), catalog.switches_to(engine)].into_iter().flatten().collect(),
@@ -73,7 +73,7 @@ pub(super) fn summary(statuses: &[&StatusReply]) -> Vec<String> {
     lines
 }
 
-/// Returns `None` if there are no options.
+/// Formats the options as `NAME=VALUE`, separated by spaces. Returns `None` if there are no options.
 fn assignments<'a>(options: impl Iterator<Item = &'a EngineOptionReply>) -> Option<String> {
     let words: Vec<String> = options.map(|option| format!("{}={}", option.name, option.value)).collect();
     (!words.is_empty()).then(|| words.join(" "))

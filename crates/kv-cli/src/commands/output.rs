@@ -16,29 +16,36 @@ pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
 pub(crate) const BAD: Style = AnsiColor::Red.on_default();
 pub(crate) const PLAIN: Style = Style::new();
 
+/// Wraps `text` in the ANSI escape sequences of `style`. [`line()`] removes them if standard output has no colours.
 pub fn paint(style: Style, text: impl Display) -> String {
     format!("{style}{text}{style:#}")
 }
 
-/// Writes bytes as they are.
+/// Writes bytes unchanged to standard output, and flushes it.
+///
+/// # Errors
+/// [`CliError::Io`] if the write fails. A closed pipe is not an error.
 pub fn write(bytes: &[u8]) -> Result<(), CliError> {
     let mut stdout = io::stdout().lock();
     is_read(stdout.write_all(bytes).and_then(|()| stdout.flush())).map(drop)
 }
 
-/// Writes text, with a line feed at the end.
+/// Writes text to standard output, and adds a line feed unless the text ends with one.
+///
+/// # Errors
+/// [`CliError::Io`] if the write fails. A closed pipe is not an error.
 pub fn line(text: &str) -> Result<(), CliError> {
     stream_line(text).map(drop)
 }
 
-/// As [`line`]; returns false if the reader has closed the pipe.
+/// Works like [`line()`], but returns false if the reader has closed the pipe.
 pub(crate) fn stream_line(text: &str) -> Result<bool, CliError> {
     let end = if text.ends_with('\n') { "" } else { "\n" };
     let mut stdout = anstream::stdout().lock();
     is_read(write!(stdout, "{text}{end}").and_then(|()| stdout.flush()))
 }
 
-/// A closed pipe (`| head`) is not an error.
+/// Converts the result of a write. A closed pipe (`| head`) is not an error, and gives `Ok(false)`.
 fn is_read(outcome: io::Result<()>) -> Result<bool, CliError> {
     match outcome {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
@@ -50,7 +57,7 @@ pub(crate) fn is_terminal() -> bool {
     io::stdout().is_terminal()
 }
 
-/// Aligns the cells of rows, which are separated by tabs. The first row is the header.
+/// Formats rows as a table with aligned columns. Tabs separate the cells of a row, and the first row is the header.
 pub(crate) fn table(rows: impl IntoIterator<Item = String>) -> String {
     let mut aligned = TabWriter::new(Vec::new()).ansi(true);
     for row in rows {

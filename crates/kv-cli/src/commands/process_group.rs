@@ -6,9 +6,9 @@
 //!                                         └─ lost: SIGTERM, 2 s later SIGKILL ──▶   └ gzip
 //! ```
 //!
-//! The kernel stops a background group that reads from the terminal, so instead of a terminal the command gets an empty
-//! standard input. Signals do not reach a process that has left the group (`setsid`). If this process gets SIGKILL, the
-//! command runs on: to prevent that would take unsafe code between fork and exec.
+//! The kernel stops a background group that reads from the terminal, so if standard input is a terminal, the command
+//! gets an empty input instead. Signals do not reach a process that has left the group (`setsid`). If this process gets
+//! SIGKILL, the command keeps running; preventing that would need unsafe code between fork and exec.
 
 use std::io::{self, IsTerminal};
 use std::process::{ExitStatus, Stdio};
@@ -19,9 +19,9 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{self, SignalKind, signal};
 
-/// How long a group may take to end after SIGTERM.
+/// How long a group may take to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(2);
-/// How often to check whether a group has ended: the kernel reports only the end of a direct child.
+/// How often to check whether a group has exited. The kernel reports only the exit of a direct child.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl ProcessGroup {
         Ok(status)
     }
 
-    /// Sends a signal to the whole group. A group that has ended is no error.
+    /// Sends a signal to the whole group. It is not an error if the group has already exited.
     pub(super) fn signal(&self, signal: Signal) -> io::Result<()> {
         match kill_process_group(self.id, signal) {
             Err(Errno::SRCH) => Ok(()),
@@ -58,7 +58,7 @@ impl ProcessGroup {
         }
     }
 
-    /// Ends the whole group: by SIGTERM, and after [`GRACE`] by SIGKILL.
+    /// Stops the whole group with SIGTERM, followed by SIGKILL if the group is still running after [`GRACE`].
     pub(super) async fn stop(mut self) -> io::Result<()> {
         self.signal(Signal::TERM)?;
         let id = self.id;

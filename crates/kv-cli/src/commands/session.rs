@@ -73,6 +73,11 @@ pub struct Lifetime {
     pub(crate) ttl: Duration,
 }
 
+/// Runs a `session` command and prints its result. Without `--once`, `session keep` runs until Ctrl-C or SIGTERM.
+///
+/// # Errors
+/// The errors of [`CommandContext::new`], and the error of a failed request after [`CommandContext::explain`]. `session
+/// keep` also fails if the session has expired or was closed.
 pub async fn run(command: SessionCommand) -> Result<(), CliError> {
     let (SessionCommand::Open { connection, .. }
     | SessionCommand::Keep { connection, .. }

@@ -1,17 +1,17 @@
-//! `txn`: comparisons, and the operations for either result, in one atomic step.
+//! `txn`: evaluates comparisons and then executes one of two lists of operations, in one atomic step.
 //!
 //! ```text
 //!   kv-service txn --if 'stock/7 != 0' --then 'put order/1 open' --then 'del cart/1' --else 'get stock/7'
 //!
 //!   if    KEY = VALUE                 also !=, <, >, in the order of the bytes
-//!         KEY version = NUMBER        also revision (of the last change) and created (the revision of the first)
+//!         KEY version = NUMBER        also revision (of the last change) and created (the creation revision)
 //!         KEY exists | KEY missing
 //!   then  get KEY | put KEY VALUE | append KEY VALUE | del KEY
 //!   else  the same, if a comparison does not hold
 //! ```
 //!
-//! Without flags the same lines come from standard input, each beginning with `if`, `then` or `else`. Words are separated
-//! and quoted as at the prompt (see `words`).
+//! Without flags, the same lines come from standard input, each beginning with `if`, `then` or `else`. Words are
+//! separated and quoted as at the prompt (see `words`).
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -27,7 +27,7 @@ use super::keys::InSession;
 use super::words::words;
 use crate::error::CliError;
 
-/// The limit for standard input, which is more than a node accepts as a transaction.
+/// The maximum number of bytes read from standard input. It exceeds the largest transaction that a node accepts.
 const STDIN_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Args, Clone, Debug)]
@@ -158,7 +158,7 @@ fn data(bytes: &[u8]) -> Data {
     bytes.to_vec().into()
 }
 
-/// Returns which operations were executed, and a line for each with its result.
+/// Describes the reply: the branch that was executed, and a line with the result of each operation.
 fn text(request: &Txn, reply: &TxnReply) -> String {
     let (branch, operations) = if reply.succeeded { ("then", &request.then) } else { ("else", &request.otherwise) };
     let mut text = format!("{branch}, revision {}\n", reply.revision);

@@ -89,6 +89,11 @@ enum AuthCommand {
     Status,
 }
 
+/// Runs a `user` command and prints its result. It may prompt for passwords.
+///
+/// # Errors
+/// [`CliError::Usage`] if an argument is invalid, the errors of [`CommandContext::new`] and [`new_password`], and the
+/// error of a failed request.
 pub async fn user(arguments: UserArgs) -> Result<(), CliError> {
     let context = CommandContext::new(arguments.connection)?;
     let request = match arguments.command {
@@ -113,6 +118,10 @@ pub async fn user(arguments: UserArgs) -> Result<(), CliError> {
     change(&context, &request, "").await
 }
 
+/// Runs an `auth` command and prints its result.
+///
+/// # Errors
+/// The errors of [`CommandContext::new`], and the error of a failed request.
 pub async fn auth(arguments: AuthArgs) -> Result<(), CliError> {
     let context = CommandContext::new(arguments.connection)?;
     match arguments.command {
@@ -127,7 +136,7 @@ pub async fn auth(arguments: AuthArgs) -> Result<(), CliError> {
     }
 }
 
-/// Prints the new token if there is one, otherwise `done`.
+/// Sends the request. Prints the new token if the reply has a token, and otherwise prints `done`.
 async fn change(context: &CommandContext, request: &AuthRequest, done: &str) -> Result<(), CliError> {
     match context.client.change_auth(request, context.timeout()).await {
         Ok(reply) => context.print(&reply, || reply.token.as_ref().map_or(done, |token| &token.0).to_owned()),

@@ -6,8 +6,8 @@
 //!   put bytes \x00\xff"\n"           put│bytes│two bytes and a line feed
 //! ```
 //!
-//! Outside of quotes and within `"…"`, a backslash begins `\n`, `\r`, `\t` or `\xNN`, or quotes the next character. Within
-//! `'…'` it has no meaning. A `#` at the beginning of a word begins a comment.
+//! Outside of quotes and within `"…"`, a backslash begins `\n`, `\r`, `\t` or `\xNN`, or quotes the next character.
+//! Within `'…'` it has no meaning. A `#` at the beginning of a word begins a comment.
 
 use std::iter::Peekable;
 use std::str::CharIndices;
@@ -54,7 +54,7 @@ fn escape(column: usize, chars: &mut Peekable<CharIndices<'_>>, word: &mut Vec<u
             let (Some(high), Some(low)) = (digit(), digit()) else {
                 return Err(format!("\\x at column {column} needs two hexadecimal digits, as in \\xff"));
             };
-            // The cast is exact: two digits.
+            // The cast is exact: two hexadecimal digits fit in a byte.
             word.push((high * 16 + low) as u8);
         }
         Some(char) => push(word, char),

@@ -1,4 +1,4 @@
-//! The commands of the prompt: those of the command line for a cluster, `help` and `exit`.
+//! The commands of the prompt: the command line's commands for a running cluster, plus `help` and `exit`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -33,7 +33,7 @@ pub(super) enum PromptCommand {
     Exit,
 }
 
-/// Parses a line. Returns `None` if the line is empty or asks for help.
+/// Parses a line. Returns `None` if the line is empty, or after printing the help that the line asks for.
 pub(super) fn parse(line: &str) -> Result<Option<PromptCommand>, CliError> {
     let words = words(line).map_err(CliError::Usage)?;
     if words.is_empty() {
@@ -75,7 +75,7 @@ fn usage(command: &clap::Command) -> String {
 
 pub(super) fn help(of: &[String]) -> Result<(), CliError> {
     if !of.is_empty() {
-        // The parser suggests the right name.
+        // Go through the parser, which suggests the right name if the command is misspelt.
         return parse(&format!("{} --help", of.join(" "))).map(drop);
     }
     let rows = every_command().into_iter().map(|(name, command)| {

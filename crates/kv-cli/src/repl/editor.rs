@@ -31,7 +31,7 @@ use crate::error::CliError;
 const HISTORY_LINES_MAX: usize = 1000;
 /// The maximum number of keys that a completion lists.
 const KEYS_MAX: u32 = 50;
-/// Completion must not make the user wait.
+/// The timeout for completing keys. It is short, because the user waits for it.
 const KEYS_TIMEOUT: Duration = Duration::from_millis(300);
 /// The timeout for completing members. The client spends half of it on the leader, then asks any node.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(600);
@@ -66,7 +66,7 @@ impl LineEditor {
     pub(super) fn read(&mut self, plain: &str, styled: &str) -> Result<Option<String>, CliError> {
         match self.editor.readline(&(plain, styled)) {
             Ok(line) => {
-                // A line that cannot be stored is still executed.
+                // Execute the line even if it cannot be added to the history.
                 let _ = self.editor.add_history_entry(line.as_str());
                 Ok(Some(line))
             }
@@ -90,7 +90,7 @@ fn terminal_failed(error: ReadlineError) -> CliError {
     CliError::io("cannot use the terminal")(std::io::Error::other(error))
 }
 
-/// `history` in the user's state directory, which is created if necessary.
+/// Returns the path of the history file in the user's state directory, and creates that directory if necessary.
 fn history_file() -> Option<PathBuf> {
     let dir = transport_quic::dev_certs::default_dir().ok()?;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).ok()?;
@@ -119,7 +119,7 @@ impl Assistant {
         ids.filter(|id| id.starts_with(typed)).collect()
     }
 
-    /// Names of commands, or of the subcommands of the command in `before`.
+    /// Completes `typed` to the names of commands, or to the names of subcommands if `before` names a command.
     fn names(&self, before: &str, typed: &str) -> Vec<String> {
         let within = before.strip_prefix("help").unwrap_or(before).trim();
         let names = self.usages.iter().filter_map(|(name, _)| match within {
@@ -130,7 +130,7 @@ impl Assistant {
     }
 }
 
-/// Returns which members the next word may name, or `None` if it is not a member.
+/// Returns a filter for the members that the next word may name, or `None` if the next word is not a node id.
 fn accepted_members(before: &str) -> Option<fn(&MemberReply) -> bool> {
     match before.split_whitespace().collect::<Vec<_>>()[..] {
         ["transfer"] | ["members", "demote" | "priority"] => Some(|member| member.voter),
@@ -162,7 +162,7 @@ impl Hinter for Assistant {
         if at < line.len() {
             return None;
         }
-        // The longest matching name: `members add`, not `members`.
+        // Use the longest matching name: `members add`, not `members`.
         let known =
             self.usages.iter().filter_map(|(name, usage)| Some((line.strip_prefix(name)?.strip_prefix(' ')?, usage)));
         let (rest, usage) = known.min_by_key(|(rest, _)| rest.len())?;

@@ -1,7 +1,7 @@
 //! `kv-service repl`: reads commands from a prompt or a pipe.
 //!
-//! Ctrl-C interrupts a command or discards the line, Ctrl-D leaves. In a pipe, a failed line is reported with its number, the
-//! lines after it are executed, and the exit status is 1.
+//! Ctrl-C interrupts a command or discards the line, and Ctrl-D exits. In a pipe, a failed line is reported with its
+//! number, the following lines are still executed, and the exit status is 1.
 
 mod command;
 mod editor;
@@ -23,9 +23,17 @@ use crate::error::CliError;
 use command::{PromptCommand, help, parse};
 use editor::LineEditor;
 
-/// The prompt does not wait longer for a node's status.
+/// The timeout of the status request that is sent before each prompt.
 const PROMPT_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// Executes commands from standard input until `exit` or the end of the input, and then closes the prompt's session.
+///
+/// # Errors
+/// [`CliError::Failed`] if any line from a pipe failed, [`CliError::Io`] if the input or the terminal cannot be used,
+/// and the errors of [`CommandContext::new`]. On a terminal, a failed command is only printed.
+///
+/// # Panics
+/// If standard input is a terminal and the Tokio runtime is not multi-threaded.
 pub async fn run(connection: Connection, engines: &EngineCatalog) -> Result<(), CliError> {
     let context = CommandContext::for_prompt(connection)?;
     let outcome = if io::stdin().is_terminal() {
@@ -37,7 +45,7 @@ pub async fn run(connection: Connection, engines: &EngineCatalog) -> Result<(), 
     outcome
 }
 
-/// Executes a line; returns false when it leaves the prompt.
+/// Executes a line. Returns false if the line is `exit`.
 async fn execute(
     line: &str,
     context: &CommandContext,
@@ -147,7 +155,7 @@ fn banner(context: &CommandContext, status: Result<StatusReply, HttpError>) -> S
     format!("{cluster}\n'help' lists the commands, Tab completes them, Ctrl-D leaves")
 }
 
-/// Shows the engine, the responding node, and the leader.
+/// Returns the prompt, which shows the engine, the responding node and the leader.
 fn prompt(status: Result<StatusReply, HttpError>) -> String {
     let Ok(StatusReply { engine, node_id, leader_id, .. }) = status else { return "no answer> ".to_owned() };
     match leader_id {

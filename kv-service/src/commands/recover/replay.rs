@@ -1,6 +1,7 @@
 //! Applies a log without a quorum.
 //!
-//! The commit index is ignored: a follower stores an entry before it learns that the client has its acknowledgement.
+//! The commit index is ignored: a follower can hold an entry that was acknowledged to a client without knowing yet that
+//! the entry is committed.
 
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use crate::error::ServiceError;
 
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// Applies the entries up to `through` that the machine lacks, and returns the last applied index. A missing entry becomes
-/// a no-op, as it would under a new Multi-Paxos leader.
+/// Applies the entries up to `through` that the machine lacks, and returns the last applied index. A missing entry
+/// becomes a no-op, as it would under a new Multi-Paxos leader.
 pub(super) fn apply_log(
     log: &impl LogStore,
     machine: &mut impl StateMachine<Error = KvError>,
@@ -31,8 +32,8 @@ pub(super) fn apply_log(
             let (ballot, log_time) = (entry.ballot, LogTime::default());
             while last < entry.index {
                 last = last.next();
-                // A StopSign may not be committed. If it were applied, it would make the remaining entries void for a
-                // retry after a crash.
+                // Skip a StopSign, which may be uncommitted. If it were applied, a retry after a crash would treat the
+                // remaining entries as void.
                 let is_noop = last < entry.index || matches!(entry.payload, Payload::StopSign { .. });
                 let noop = || Arc::new(Entry { index: last, ballot, log_time, payload: Payload::Noop });
                 machine.apply(&[if is_noop { noop() } else { entry.clone() }])?;
@@ -58,7 +59,8 @@ mod tests {
         Arc::new(Entry { index: LogIndex(index), ballot, log_time: LogTime { millis: index }, payload })
     }
 
-    /// The log time, which is the index of the last entry that was not replaced, and the era after the replay.
+    /// Replays the entries up to `through`. Returns the resulting log time and era. In these tests, the log time is the
+    /// index of the last entry that was not replaced with a no-op.
     fn replay(entries: &[Arc<Entry>], through: u64) -> (u64, u32) {
         let store = MemoryStore::new(StoreId(1), StoreOwner::new(NodeId(1), ENGINE), read_applied);
         store.log().write(&[Write { entries: entries.to_vec().into(), ..Write::default() }]).unwrap();

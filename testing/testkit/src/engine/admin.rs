@@ -13,6 +13,7 @@ fn assert_unsupported<E: Engine>(cluster: &mut Cluster<E>, id: RequestId) {
     assert!(matches!(reason, Some(Rejection::Unsupported { .. })), "{reason:?}");
 }
 
+/// Checks that the requested follower becomes the leader, or that an engine without transfers rejects the request.
 pub fn leadership_is_transferred_on_request<E: Engine>(capabilities: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     let leader = cluster.await_leader();
@@ -29,7 +30,8 @@ pub fn leadership_is_transferred_on_request<E: Engine>(capabilities: Capabilitie
     cluster.assert_progress();
 }
 
-/// Voter changes depend on the protocol, so each engine tests them separately.
+/// Checks that a new learner catches up, or that an engine without membership changes rejects the request. Changes of
+/// voters depend on the protocol, so each engine tests them separately.
 pub fn an_added_learner_receives_the_log<E: Engine>(capabilities: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     let leader = cluster.await_leader();

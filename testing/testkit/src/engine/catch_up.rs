@@ -1,4 +1,4 @@
-//! Tests of followers that restart after a long time. The limits are small, so the leader must read from its log store.
+//! Tests of followers that restart after a long time. The cache is small, so the leader must read from its log store.
 
 use consensus_api::{Engine, Limits};
 
@@ -9,7 +9,7 @@ fn small() -> Limits {
     Limits { message_bytes_max: 300, cache_bytes_max: 400, unapplied_bytes_max: 1_000, ..Limits::default() }
 }
 
-/// Creates a cluster in which a follower was down for a while.
+/// Creates a cluster in which a stopped follower has missed 60 commands. Returns the cluster and the follower.
 fn with_stopped_follower<E: Engine>() -> (Cluster<E>, consensus_api::NodeId) {
     let mut cluster = Cluster::<E>::seeded(0, 3, small());
     let leader = cluster.await_leader();
@@ -20,6 +20,7 @@ fn with_stopped_follower<E: Engine>() -> (Cluster<E>, consensus_api::NodeId) {
     (cluster, follower)
 }
 
+/// Checks that a follower that has missed 60 commands applies all of them after its restart.
 pub fn a_restarted_node_catches_up<E: Engine>(_: Capabilities) {
     let (mut cluster, follower) = with_stopped_follower::<E>();
     cluster.start(follower);
@@ -27,6 +28,8 @@ pub fn a_restarted_node_catches_up<E: Engine>(_: Capabilities) {
     assert_eq!(cluster.node(follower).tables.applied, cluster.last_committed());
 }
 
+/// Checks that a follower catches up from a snapshot if its peers have trimmed the entries that it lacks, and that it
+/// can restart afterwards.
 pub fn a_node_behind_the_trimmed_log_gets_a_snapshot<E: Engine>(_: Capabilities) {
     let (mut cluster, follower) = with_stopped_follower::<E>();
     cluster.running().into_iter().for_each(|node| cluster.trim(node));

@@ -42,7 +42,8 @@ pub(crate) struct Cluster<E: Engine> {
     pub(crate) duplicates_messages: bool,
     /// Whether tables are flushed whenever entries are applied.
     pub(crate) flushes_tables: bool,
-    /// The percentage of steps whose effects are left to be taken after a later step.
+    /// The percentage of steps after which the effects are not taken, so that they are batched with a later step's
+    /// effects.
     pub(crate) batched_percent: u64,
     pub(crate) founders: Membership,
     /// The committed entries.
@@ -50,7 +51,7 @@ pub(crate) struct Cluster<E: Engine> {
     /// The index of each completed request.
     pub(crate) completed: BTreeMap<RequestId, LogIndex>,
     pub(crate) rejected: BTreeMap<RequestId, Rejection>,
-    /// The minimum index for each read.
+    /// The lowest valid read index of each read, which is the last committed index when the read began.
     pub(crate) reads: BTreeMap<RequestId, LogIndex>,
     pub(crate) ready: BTreeMap<RequestId, LogIndex>,
     /// A hash of all effects so far.
@@ -349,7 +350,7 @@ impl<E: Engine> Cluster<E> {
         panic!("the engines never become idle");
     }
 
-    /// Lets time pass until the condition holds.
+    /// Advances virtual time until the condition holds. Panics after [`TIMEOUT`] with a message that names `what`.
     pub(crate) fn run_until(&mut self, what: &str, mut is_so: impl FnMut(&Cluster<E>) -> bool) {
         let end = self.now + TIMEOUT;
         loop {

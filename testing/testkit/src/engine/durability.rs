@@ -5,7 +5,7 @@ use consensus_api::Engine;
 use super::Capabilities;
 use super::cluster::{Cluster, ELECTION_TIMEOUT};
 
-/// A follower whose disk hangs must not help to commit an entry.
+/// Checks that a follower whose disk hangs does not help to commit an entry.
 pub fn an_unsynced_write_does_not_count_towards_a_quorum<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     let leader = cluster.await_leader();
@@ -21,6 +21,7 @@ pub fn an_unsynced_write_does_not_count_towards_a_quorum<E: Engine>(_: Capabilit
     cluster.assert_progress();
 }
 
+/// Checks that each node has the same last index before and after a restart.
 pub fn a_restart_keeps_the_log<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     for round in 0..6 {
@@ -35,7 +36,8 @@ pub fn a_restart_keeps_the_log<E: Engine>(_: Capabilities) {
     cluster.assert_progress();
 }
 
-/// All nodes crash at the same time, after any number of steps. Unsynced writes and messages in flight are lost.
+/// Checks that no committed entry is lost if all nodes crash at the same time, after each of 0 to 299 random steps.
+/// Unsynced writes and messages in flight are lost in the crash.
 pub fn a_crash_of_all_nodes_loses_no_committed_entry<E: Engine>(_: Capabilities) {
     let mut commits = 0;
     for point in 0..300 {

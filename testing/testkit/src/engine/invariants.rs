@@ -8,7 +8,7 @@ use consensus_api::{Ballot, Effects, Engine, LogIndex, NodeId, ReadReady, Reject
 use super::cluster::Cluster;
 
 impl<E: Engine> Cluster<E> {
-    /// Takes and checks a node's effects, and passes them on.
+    /// Takes a node's effects, checks them, and queues them for the disk, the network and the tables.
     pub(crate) fn take_effects(&mut self, node: NodeId) {
         let Some(engine) = &mut self.node_mut(node).engine else { return };
         let effects = engine.take_effects();
@@ -89,7 +89,7 @@ impl<E: Engine> Cluster<E> {
         self.committed.insert(entry.index, entry);
     }
 
-    /// A read must see every entry that was committed before the read began.
+    /// Checks that a read sees every entry that was committed before the read began.
     fn check_read(&mut self, ready: ReadReady) {
         let least = self.reads.get(&ready.id).copied().unwrap_or(LogIndex(u64::MAX));
         assert!(ready.index >= least, "read {} has index {}, but {least} was committed before", ready.id, ready.index);

@@ -5,8 +5,8 @@ use consensus_api::Engine;
 use super::Capabilities;
 use super::cluster::{Cluster, ELECTION_TIMEOUT};
 
-/// Another node takes over if the engine elects leaders. Otherwise the cluster rejects proposals until the leader is
-/// back.
+/// Checks that another node takes over after a leader crashes. An engine without elections must instead reject
+/// proposals until the leader is back.
 pub fn the_cluster_handles_a_leader_crash<E: Engine>(capabilities: Capabilities) {
     let mut cluster = Cluster::<E>::of(5);
     let first = cluster.await_leader();
@@ -32,6 +32,7 @@ pub fn the_cluster_handles_a_leader_crash<E: Engine>(capabilities: Capabilities)
     cluster.assert_progress();
 }
 
+/// Checks that the cluster makes progress after its leader crashes with proposals in flight and restarts, ten times.
 pub fn a_restarted_leader_rejoins<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     for _ in 0..10 {

@@ -4,9 +4,9 @@
 //!   test ──▶ cluster: virtual time, network, disks ──▶ step, take_effects ──▶ checks of every effect
 //! ```
 //!
-//! [`engine_conformance!`](crate::engine_conformance) generates all tests for an engine. If the engine lacks
-//! one of the [`Capabilities`], the tests check that it rejects such requests. Properties that depend on the protocol,
-//! such as one leader per term, need separate tests.
+//! [`engine_conformance!`](crate::engine_conformance) generates all tests for an engine. Each test panics if the engine
+//! fails it. If the engine lacks one of the [`Capabilities`], the tests check that it rejects such requests. Properties
+//! that depend on the protocol, such as one leader per term, need separate tests.
 
 pub mod admin;
 pub mod catch_up;
@@ -19,16 +19,19 @@ pub mod normal_operation;
 pub mod reads;
 pub mod schedules;
 
-/// What an engine supports. Every engine must pass all tests within these limits.
+/// The optional features that an engine supports. The tests adapt their expectations to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capabilities {
-    /// Another node takes over when the leader fails.
+    /// Whether another node takes over when the leader fails.
     pub elects_leaders: bool,
+    /// Whether the engine accepts membership changes.
     pub changes_members: bool,
+    /// Whether the engine accepts leadership transfers.
     pub transfers_leadership: bool,
 }
 
 impl Capabilities {
+    /// The capabilities of an engine that supports every optional feature.
     pub const ALL: Capabilities =
         Capabilities { elects_leaders: true, changes_members: true, transfers_leadership: true };
 }

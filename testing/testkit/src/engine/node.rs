@@ -39,7 +39,7 @@ impl Disk {
 
 pub(crate) struct Node<E: Engine> {
     pub(crate) config: EngineConfig,
-    /// `None` while the node is down.
+    /// The engine, or `None` while the node is down.
     pub(crate) engine: Option<E>,
     pub(crate) disk: Disk,
     /// Whether the disk has stopped completing writes.
@@ -81,7 +81,7 @@ impl<E: Engine> Node<E> {
         self.config.node
     }
 
-    /// Loses everything that is not durable.
+    /// Stops the engine and discards everything that is not durable.
     pub(crate) fn crash(&mut self) {
         let mut config = self.config.clone();
         config.boot += 1;

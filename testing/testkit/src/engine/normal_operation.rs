@@ -7,6 +7,7 @@ use consensus_api::{Data, Engine, Input, Limits, LogTime, Payload, Rejection};
 use super::Capabilities;
 use super::cluster::{Cluster, ELECTION_TIMEOUT};
 
+/// Checks that a cluster of one node elects itself and commits a command.
 pub fn a_single_node_commits<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(1);
     let leader = cluster.await_leader();
@@ -14,6 +15,7 @@ pub fn a_single_node_commits<E: Engine>(_: Capabilities) {
     cluster.run_until("the command is committed", |cluster| cluster.completed.contains_key(&id));
 }
 
+/// Checks that clusters of three and five nodes apply 100 commands in the same order at every node, and reject none.
 pub fn all_nodes_apply_the_same_entries_in_order<E: Engine>(_: Capabilities) {
     for count in [3, 5] {
         let mut cluster = Cluster::<E>::of(count);
@@ -26,6 +28,7 @@ pub fn all_nodes_apply_the_same_entries_in_order<E: Engine>(_: Capabilities) {
     }
 }
 
+/// Checks that no command is executed twice if the network delivers every message twice.
 pub fn duplicated_messages_do_not_duplicate_commands<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     cluster.duplicates_messages = true;
@@ -44,6 +47,7 @@ pub fn duplicated_messages_do_not_duplicate_commands<E: Engine>(_: Capabilities)
     assert!(ids.iter().any(|id| cluster.completed.contains_key(id)));
 }
 
+/// Checks that a proposal at a follower is either committed, or rejected with the id of the leader.
 pub fn a_follower_forwards_a_proposal_or_names_the_leader<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     let leader = cluster.await_leader();
@@ -58,6 +62,7 @@ pub fn a_follower_forwards_a_proposal_or_names_the_leader<E: Engine>(_: Capabili
     }
 }
 
+/// Checks that a command that is too large is rejected, as are proposals beyond the limit of uncommitted entries.
 pub fn proposals_over_a_limit_are_rejected<E: Engine>(_: Capabilities) {
     const UNCOMMITTED_MAX: usize = 8;
     let limits = Limits { uncommitted_entries_max: UNCOMMITTED_MAX, command_bytes_max: 1000, ..Limits::default() };
@@ -82,6 +87,7 @@ pub fn proposals_over_a_limit_are_rejected<E: Engine>(_: Capabilities) {
     cluster.assert_progress();
 }
 
+/// Checks that a leader commits nothing while both of its followers are down, and that the cluster recovers afterwards.
 pub fn a_minority_commits_nothing<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     let leader = cluster.await_leader();
@@ -96,6 +102,8 @@ pub fn a_minority_commits_nothing<E: Engine>(_: Capabilities) {
     cluster.assert_progress();
 }
 
+/// Checks that an idle leader appends ticks at the requested interval, that they advance the log time, and that they
+/// can be turned off.
 pub fn an_idle_leader_appends_ticks<E: Engine>(_: Capabilities) {
     let every = Some(Duration::from_millis(20));
     let mut cluster = Cluster::<E>::of(3);

@@ -27,6 +27,7 @@ fn read_at_every_node<E: Engine>(cluster: &mut Cluster<E>) {
     }
 }
 
+/// Checks that a read in each supported mode at each node sees all committed writes, and that other modes are rejected.
 pub fn a_read_sees_acknowledged_writes<E: Engine>(_: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     let leader = cluster.await_leader();
@@ -37,7 +38,8 @@ pub fn a_read_sees_acknowledged_writes<E: Engine>(_: Capabilities) {
     }
 }
 
-/// Stored commit indexes and unflushed tables are lost. No client writes after the restart.
+/// Checks that reads see all committed writes after all nodes have restarted and lost their stored commit indexes and
+/// unflushed tables. No client writes after the restart.
 pub fn a_read_after_a_full_restart_sees_acknowledged_writes<E: Engine>(_: Capabilities) {
     for count in [1, 3] {
         let mut cluster = Cluster::<E>::of(count);
@@ -58,7 +60,7 @@ pub fn a_read_after_a_full_restart_sees_acknowledged_writes<E: Engine>(_: Capabi
     }
 }
 
-/// A partitioned leader may not know that another node leads.
+/// Checks that a partitioned leader serves no stale read, although it may not know that another node leads.
 pub fn a_partitioned_leader_serves_no_stale_reads<E: Engine>(capabilities: Capabilities) {
     let mut cluster = Cluster::<E>::of(3);
     let old = cluster.await_leader();

@@ -94,7 +94,7 @@ impl<E: Engine> Cluster<E> {
         self.step(node, consensus_api::Input::Tick);
     }
 
-    /// Ends all faults and restarts all nodes.
+    /// Removes all partitions and starts the nodes that are down.
     fn heal(&mut self) {
         self.partitioned.clear();
         self.batched_percent = 0;
@@ -122,6 +122,7 @@ fn run_with_random_faults<E: Engine>(seed: u64) -> Cluster<E> {
     cluster
 }
 
+/// Checks that the invariants hold under random faults with 120 seeds, and that the cluster then makes progress again.
 pub fn committed_entries_survive_random_faults<E: Engine>(_: Capabilities) {
     let (mut commits, mut reads) = (0, 0);
     for seed in 0..SEEDS {
@@ -138,6 +139,7 @@ pub fn committed_entries_survive_random_faults<E: Engine>(_: Capabilities) {
     assert!(reads > SEEDS, "only {reads} reads were answered with {SEEDS} seeds");
 }
 
+/// Checks that an engine is deterministic: two runs with the same seed must have the same effects and final state.
 pub fn the_same_inputs_give_the_same_effects<E: Engine>(_: Capabilities) {
     for seed in 0..10 {
         let (one, other) = (run_with_random_faults::<E>(seed), run_with_random_faults::<E>(seed));

@@ -9,6 +9,7 @@ fn promise(id: u64, text: &'static str) -> Write {
     Write { hard_state: Some(Bytes::from_static(text.as_bytes())), ..put(id, []) }
 }
 
+/// Checks that writes, trims and resets that have returned survive a power loss.
 pub fn completed_writes_survive_a_crash<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     let promise = Write { commit: Some(LogIndex(2)), ..promise(1, "promised") };
@@ -32,6 +33,7 @@ pub fn completed_writes_survive_a_crash<F: LogStoreFactory>(factory: &mut F) {
     assert_eq!(recovered(&store).hard_state.as_deref(), Some(&b"promised"[..]));
 }
 
+/// Checks that a power loss during a call with several writes leaves either all of those writes or none.
 pub fn a_write_is_atomic<F: LogStoreFactory>(factory: &mut F) {
     for (boot, reached) in (1..).zip(WrittenPart::ALL) {
         let store = factory.open().expect("opens");
@@ -53,6 +55,7 @@ pub fn a_write_is_atomic<F: LogStoreFactory>(factory: &mut F) {
     }
 }
 
+/// Checks that a store opens after repeated partial or corrupt writes, and discards only those writes.
 pub fn torn_writes_are_discarded<F: LogStoreFactory>(factory: &mut F) {
     let mut expected = Vec::new();
     for boot in 1..=6 {

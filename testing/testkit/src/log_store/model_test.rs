@@ -65,6 +65,8 @@ fn random_write(random: &mut SeededRandom, id: u64, base: LogIndex) -> Write {
     }
 }
 
+/// Checks that the store matches a map after each of 80 random writes, trims, resets, restarts and crashes. `seed`
+/// determines the steps.
 pub fn agrees_with_a_plain_map<F: LogStoreFactory>(factory: &mut F, seed: u64) {
     let mut random = SeededRandom::new(seed);
     let mut model = Model::default();

@@ -1,4 +1,5 @@
-//! A store may keep a run of no-ops as one [record](consensus_api::record), but must treat each no-op as an entry.
+//! Tests with runs of no-ops. A store may keep such a run as one [record](consensus_api::record), but must treat each
+//! no-op as an entry.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ pub(super) fn noops(indexes: RangeInclusive<u64>, round: u64) -> Vec<SharedEntry
     indexes.map(|index| Arc::new(Entry { index: LogIndex(index), ballot, log_time, payload: Payload::Noop })).collect()
 }
 
+/// Checks that any part of a run of no-ops can be read, and that byte limits count each no-op as an entry.
 pub fn each_no_op_of_a_run_is_read_by_itself<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     store.write(&[put(1, noops(3..=5000, 1))]).expect("writes");
@@ -26,6 +28,7 @@ pub fn each_no_op_of_a_run_is_read_by_itself<F: LogStoreFactory>(factory: &mut F
     assert_eq!(indexes(&store.recover(two_entries).expect("recovers").tail), [4999, 5000]);
 }
 
+/// Checks that replacing, removing or trimming a part of a run of no-ops leaves the rest of the run intact.
 pub fn a_part_of_a_run_can_be_replaced_removed_or_trimmed<F: LogStoreFactory>(factory: &mut F) {
     let store = factory.open().expect("opens");
     store.write(&[put(1, noops(1..=3000, 1))]).expect("writes");

@@ -7,6 +7,8 @@ use super::{PIECE_BYTES, SnapshotDisk, pair};
 /// An upper bound on the number of crash points in an installation.
 const POINTS_MAX: u32 = 500;
 
+/// Checks that a power loss at any point of an installation leaves either the old or the new tables, and no orphaned
+/// files.
 pub fn an_installation_is_atomic<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, _) = pair(blank, 50);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -43,6 +45,7 @@ pub fn an_installation_is_atomic<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) 
     panic!("the installation had more than {POINTS_MAX} points");
 }
 
+/// Checks that installed tables and their snapshots survive a power loss without a flush.
 pub fn an_installed_snapshot_survives_a_crash<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, first, mut disk) = pair(blank, 30);
     let mut target = disk.open();

@@ -38,6 +38,8 @@ fn try_install<D: SnapshotDisk>(
     target.store.install(manifest.id).map_err(describe)
 }
 
+/// Checks that a snapshot with a bit flipped in transit is rejected and deleted, that the error names the file, and
+/// that the tables stay unchanged.
 pub fn corruption_in_transit_is_detected<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 60);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -56,6 +58,7 @@ pub fn corruption_in_transit_is_detected<D: SnapshotDisk>(blank: &mut dyn FnMut(
     assert_eq!(target.batch(), 60);
 }
 
+/// Checks that a snapshot that is corrupted on the receiver's disk before its installation is rejected and deleted.
 pub fn corruption_of_a_received_snapshot_is_detected<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 60);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -74,7 +77,7 @@ pub fn corruption_of_a_received_snapshot_is_detected<D: SnapshotDisk>(blank: &mu
     assert_eq!(target.batch(), 60);
 }
 
-/// Either the sender or the receiver must detect the corruption.
+/// Checks that either the sender or the receiver detects a snapshot that is corrupted on the sender's disk.
 pub fn corruption_of_a_stored_snapshot_is_detected<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let mut source_disk = blank();
     let source = source_disk.open();
@@ -96,6 +99,7 @@ pub fn corruption_of_a_stored_snapshot_is_detected<D: SnapshotDisk>(blank: &mut 
     assert_eq!((target.batch(), target.list().len()), (0, 0));
 }
 
+/// Checks that a snapshot is rejected if its manifest has another position, membership, file name, checksum or id.
 pub fn a_changed_manifest_is_rejected<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 30);
     let stream = source.stream(&manifest, PIECE_BYTES);

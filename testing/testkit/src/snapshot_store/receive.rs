@@ -4,6 +4,7 @@ use consensus_api::{LogIndex, SnapshotStore};
 
 use super::{PIECE_BYTES, SnapshotDisk, pair};
 
+/// Checks that an interrupted transfer resumes at the number of bytes already received.
 pub fn a_transfer_continues_after_an_interruption<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 80);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -17,6 +18,7 @@ pub fn a_transfer_continues_after_an_interruption<D: SnapshotDisk>(blank: &mut d
     assert_eq!(target.batch(), 80);
 }
 
+/// Checks that a transfer completes despite power losses, and never resumes beyond the bytes that were received.
 pub fn a_transfer_continues_after_a_restart<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 80);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -34,6 +36,7 @@ pub fn a_transfer_continues_after_a_restart<D: SnapshotDisk>(blank: &mut dyn FnM
     assert_eq!(target.batch(), 80);
 }
 
+/// Checks that a store ignores a piece at an unexpected offset, and returns the offset that it expects.
 pub fn bytes_at_another_offset_are_ignored<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 60);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -49,6 +52,7 @@ pub fn bytes_at_another_offset_are_ignored<D: SnapshotDisk>(blank: &mut dyn FnMu
     assert_eq!(target.batch(), 60);
 }
 
+/// Checks that starting to receive another snapshot cancels the current transfer.
 pub fn a_new_transfer_replaces_the_present_one<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, first, mut disk) = pair(blank, 40);
     let stream = source.stream(&first, PIECE_BYTES);
@@ -63,7 +67,7 @@ pub fn a_new_transfer_replaces_the_present_one<D: SnapshotDisk>(blank: &mut dyn 
     assert_eq!(target.batch(), 70);
 }
 
-/// Also tests that cancelling without a transfer does nothing.
+/// Checks that a cancelled transfer starts again at offset zero, and that cancelling without a transfer does nothing.
 pub fn a_cancelled_transfer_starts_again<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 60);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -84,6 +88,8 @@ pub fn a_cancelled_transfer_starts_again<D: SnapshotDisk>(blank: &mut dyn FnMut(
     assert_eq!((target.batch(), target.list()), (60, vec![manifest]));
 }
 
+/// Checks that installing an incomplete snapshot fails with an error that is not fatal, and leaves the tables
+/// unchanged.
 pub fn an_incomplete_snapshot_is_not_installed<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 40);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -99,6 +105,8 @@ pub fn an_incomplete_snapshot_is_not_installed<D: SnapshotDisk>(blank: &mut dyn 
     assert_eq!(target.batch(), 40);
 }
 
+/// Checks that installing a snapshot older than the tables fails with an error that is not fatal, and leaves the tables
+/// unchanged.
 pub fn an_outdated_snapshot_is_rejected<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 20);
     let stream = source.stream(&manifest, PIECE_BYTES);
@@ -113,6 +121,7 @@ pub fn an_outdated_snapshot_is_rejected<D: SnapshotDisk>(blank: &mut dyn FnMut()
     assert_eq!(target.take().position.index, LogIndex(25));
 }
 
+/// Checks that installing the same snapshot again succeeds and changes nothing, also after a restart.
 pub fn installing_a_snapshot_twice_changes_nothing<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, manifest, mut disk) = pair(blank, 20);
     let target = disk.open();
@@ -126,6 +135,7 @@ pub fn installing_a_snapshot_twice_changes_nothing<D: SnapshotDisk>(blank: &mut 
     assert_eq!(disk.orphans(), [""; 0]);
 }
 
+/// Checks that after two installations the tables match the second snapshot, and that both snapshots are kept.
 pub fn the_last_installed_snapshot_wins<D: SnapshotDisk>(blank: &mut dyn FnMut() -> D) {
     let (source, first, mut disk) = pair(blank, 20);
     source.write(21..=40);

@@ -15,7 +15,7 @@ fn link(change: &Change) -> Link {
     link
 }
 
-/// Returns the actions of `count` packets, one every `every`.
+/// Offers `count` packets at intervals of `every`, and returns their actions.
 fn actions(link: &mut Link, count: u32, every: Duration) -> Vec<PacketAction> {
     (0..count).map(|number| link.offer(every * number, LEN)).collect()
 }

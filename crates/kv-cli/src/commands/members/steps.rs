@@ -1,4 +1,4 @@
-//! The changes of members, and the next step towards each, as a function of the current members.
+//! Defines the membership changes, and derives the next step of each change from the current members.
 //!
 //! ```text
 //!   add       unknown ─▶ learner ─ has caught up ─▶ voter
@@ -75,7 +75,7 @@ pub(super) enum Next {
     Request(Step),
 }
 
-/// What is waited for.
+/// The reason why a change has to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Waits {
     CatchUp {
@@ -86,10 +86,10 @@ pub(super) enum Waits {
     Silent {
         id: u64,
     },
-    /// The change is not in force yet.
+    /// The requested change has not taken effect yet.
     Change,
     OtherChange,
-    /// An error that may be transient.
+    /// A request failed with an error that may be transient.
     Trouble(String),
 }
 
@@ -97,7 +97,7 @@ impl fmt::Display for Waits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Waits::CatchUp { id, behind } => write!(f, "node {id} catches up, {behind} entries behind"),
-            Waits::Silent { id } => write!(f, "node {id} does not answer; check that it runs at its address"),
+            Waits::Silent { id } => write!(f, "node {id} does not respond; check that it runs at its address"),
             Waits::Change => write!(f, "the change takes effect"),
             Waits::OtherChange => write!(f, "another change of the members is in progress"),
             Waits::Trouble(reason) => write!(f, "{reason}"),
@@ -115,7 +115,7 @@ pub(super) enum Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) request: Request,
-    /// What is true once it is done.
+    /// A description of the step's result, for progress and error messages.
     pub(super) outcome: String,
     pub(super) removes_voter: Option<u64>,
 }
@@ -147,7 +147,7 @@ impl MemberChange {
         let member = |id: u64| now.members.iter().find(|member| member.id == id);
         Ok(match self {
             MemberChange::Add { id, address, store, learner } => match member(*id) {
-                // A member with another data directory: the cluster refuses that, and says why.
+                // If the member has another data directory, send the request anyway: the cluster's rejection says why.
                 found if found.is_none_or(|found| Some(&found.store) != store.as_ref()) => {
                     add_learner(*id, Some(address), store.as_ref())
                 }
@@ -216,7 +216,7 @@ fn no_member(id: u64) -> CliError {
     CliError::Failed(format!("node {id} is not a member; list the members with 'members'"))
 }
 
-/// The members are as wanted, once their last change is in force.
+/// Returns `Done` for a change that needs no further request, or `Wait` while the membership is still changing.
 fn in_effect(now: &MembersReply) -> Next {
     if now.changing { Next::Wait(Waits::Change) } else { Next::Done }
 }
@@ -232,8 +232,8 @@ fn add_learner(id: u64, address: Option<&String>, store: Option<&String>) -> Nex
 }
 
 /// Returns the next step of a promotion. It waits for a learner that is far behind, or that the leader has not heard
-/// from: such a voter would count for every majority and help none. Only the leader knows the learner's progress; if
-/// another node was asked, the leader decides.
+/// from: as a voter, that node could raise the quorum size without helping to reach it. Only the leader knows the
+/// learner's progress, so if another node sent `now`, the promotion is requested and the leader decides.
 fn promote(now: &MembersReply, found: &MemberReply, replaces: Option<u64>) -> Next {
     let id = found.id;
     let is_from_leader =
@@ -287,7 +287,7 @@ mod tests {
         MemberReply { id, address, http: None, store, voter, outgoing: false, priority: 0, matched_index, behind }
     }
 
-    /// Nodes 1 to 3 vote, node 1 leads and answers.
+    /// Returns the response of leader 1 in a cluster of voters 1 to 3 and `fourth`.
     fn with(fourth: MemberReply) -> MembersReply {
         let members = (1..=3).map(|id| member(id, true, Some(9000))).chain([fourth]).collect();
         MembersReply { version: 3, changing: false, leader_id: Some(1), cluster_id: "c".into(), members }
@@ -302,7 +302,7 @@ mod tests {
         step.request
     }
 
-    // tests/command_line tests each change from begin to end.
+    // The tests in kv-service/tests/command_line run each change end to end.
 
     #[test]
     fn if_another_node_than_the_leader_answers_the_leader_decides() {
