@@ -78,7 +78,8 @@ impl CertificateName {
     /// Fails unless the certificate parses and contains exactly one name in this format; with several, its holder would
     /// be ambiguous.
     pub fn of_certificate(der: &[u8]) -> Result<CertificateName, CertificateNameError> {
-        let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|_| CertificateNameError::Unreadable)?;
+        let (_, certificate) =
+            x509_parser::parse_x509_certificate(der).map_err(|_| CertificateNameError::Unreadable)?;
         let names = certificate.subject_alternative_name().map_err(|_| CertificateNameError::Unreadable)?;
         let mut valid_names =
             names.iter().flat_map(|extension| &extension.value.general_names).filter_map(|name| match name {

@@ -43,7 +43,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const CHUNKS_MAX: usize = 64;
 /// The maximum number of batches in progress.
 const BATCHES_MAX: usize = 8;
-/// The maximum number of read barriers in progress.
+/// The maximum number of read barriers in progress, for each consistency. Stale gets must not wait behind barriers
+/// that find no quorum.
 const BARRIERS_MAX: usize = 4;
 /// The maximum number of scans in progress.
 const SCANS_MAX: usize = 2;
@@ -157,7 +158,7 @@ async fn serve_connection(shared: Shared, connection: &ClientConnection) -> Resu
 /// Work that has finished.
 enum Done {
     Writes { answered: Vec<ClientAnswer>, bytes: usize, result_bytes: usize, reservation: Reservation },
-    Barrier { gets: Vec<(u64, Data)>, outcome: Result<(), Failure> },
+    Barrier { consistency: Consistency, gets: Vec<(u64, Data)>, outcome: Result<(), Failure> },
     Scan { answered: ClientAnswer, bytes: usize, reservation: Reservation },
 }
 
@@ -172,7 +173,7 @@ struct ConnectionState {
     batches: usize,
     /// The memory that the batches in progress reserve for their results.
     result_bytes: usize,
-    barriers: usize,
+    barriers: [usize; 3],
     scans: usize,
     /// Gets whose read barrier has passed.
     readable: VecDeque<(u64, Data)>,
@@ -194,7 +195,7 @@ impl ConnectionState {
             work: FuturesUnordered::new(),
             batches: 0,
             result_bytes: 0,
-            barriers: 0,
+            barriers: [0; 3],
             scans: 0,
             readable: VecDeque::new(),
             answers: Vec::new(),
@@ -237,12 +238,12 @@ impl ConnectionState {
             self.work.push(write(self.service.clone(), self.principal.clone(), batch).boxed());
         }
         for consistency in [Consistency::Linearizable, Consistency::Lease, Consistency::Stale] {
-            if self.barriers >= BARRIERS_MAX {
-                break;
+            if self.barriers[consistency as usize] >= BARRIERS_MAX {
+                continue;
             }
             let gets = self.backlog.take_gets(consistency);
             if !gets.gets.is_empty() {
-                self.barriers += 1;
+                self.barriers[consistency as usize] += 1;
                 self.work
                     .push(wait_for_barrier(self.service.clone(), self.principal.clone(), consistency, gets).boxed());
             }
@@ -263,8 +264,8 @@ impl ConnectionState {
                 self.backlog.complete(answered.len(), bytes);
                 self.answers.extend(answered);
             }
-            Done::Barrier { gets, outcome } => {
-                self.barriers -= 1;
+            Done::Barrier { consistency, gets, outcome } => {
+                self.barriers[consistency as usize] -= 1;
                 match outcome {
                     Ok(()) => self.readable.extend(gets),
                     Err(failure) => {
@@ -401,7 +402,7 @@ async fn wait_for_barrier(
         Ok(()) => service.auth().permissions_for(&principal, &check).await.map(drop).map_err(failure),
         Err(error) => Err(failure(error)),
     };
-    Done::Barrier { gets, outcome }
+    Done::Barrier { consistency, gets, outcome }
 }
 
 async fn scan(service: Arc<Service>, principal: Arc<Principal>, scan: Scan) -> Done {

@@ -1,9 +1,11 @@
 //! The server and a client over real QUIC, with a log in memory.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use consensus_api::{ClusterId, EngineName, Member, Membership, NodeId, Rejection, RequestError, StoreId};
+use kv_api::protocol::Consistency;
 use kv_api::wire::ALPN;
 use kv_client::{Client, ClientError, KeyRange, Operation, TlsFiles, Txn};
 use kv_core::testing::{FakeLog, Outcome};
@@ -166,4 +168,21 @@ async fn a_transaction_larger_than_a_frame_can_be_watched() {
     assert_eq!(revisions, [vec![1; 5], vec![2; 5], vec![3; 10]].concat());
     let long = client.watch(vec![b'k'; 4098], None).await.unwrap_err();
     assert!(matches!(long, ClientError::TooLarge { .. }), "{long}");
+}
+
+#[tokio::test]
+async fn a_stale_get_does_not_wait_behind_read_barriers() {
+    let served = Served::start().await;
+    let client = served.client(10 * PATIENCE).await;
+    client.put("k", "v").await.unwrap();
+    *served.log.barrier_delay.lock() = 10 * PATIENCE;
+    for _ in 0..4 {
+        let (client, before) = (client.clone(), served.log.barriers.load(Ordering::Relaxed));
+        tokio::spawn(async move { client.get("k").await });
+        while served.log.barriers.load(Ordering::Relaxed) == before {
+            tokio::task::yield_now().await;
+        }
+    }
+    let stale = tokio::time::timeout(PATIENCE, client.get_as("k", Consistency::Stale)).await;
+    assert_eq!(stale.unwrap().unwrap().unwrap().value.0, "v");
 }
