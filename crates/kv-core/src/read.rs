@@ -148,6 +148,14 @@ impl Reader {
         Ok(found.into_iter().map(check).collect())
     }
 
+    /// Checks a key that is to be read. `--key-bytes-max` does not apply, because keys may be older than its value.
+    ///
+    /// # Errors
+    /// [`CommandError`] if no key of this length can exist.
+    pub fn check_key(&self, key: &[u8]) -> Result<(), CommandError> {
+        KvLimits::APPLIED.check_key(key)
+    }
+
     /// Checks the length of a range's bounds. A bound may be one byte longer than the longest key, because appending a
     /// zero byte to a key gives the next key.
     ///
@@ -155,8 +163,7 @@ impl Reader {
     /// [`CommandError::TooLarge`] if a bound is longer.
     pub fn check_range(&self, range: &KeyRange) -> Result<(), CommandError> {
         let longest = range.start.len().max(range.end.as_ref().map_or(0, |end| end.len()));
-        Quantity::KeyBytes
-            .check(longest, self.backend.settings.limits.key_bytes_max.min(KvLimits::APPLIED.key_bytes_max) + 1)
+        Quantity::KeyBytes.check(longest, KvLimits::APPLIED.key_bytes_max + 1)
     }
 
     /// Returns the maximum total size of the items in a page of a scan, in bytes.

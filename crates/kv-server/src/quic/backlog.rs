@@ -110,7 +110,7 @@ impl Backlog {
                 bytes
             }
             Request::Get { key, consistency } => {
-                service.settings().limits.check_key(&key)?;
+                service.read().check_key(&key)?;
                 let (bytes, group) = (key.len(), &mut self.gets[consistency as usize]);
                 group.gets.push((id, key));
                 group.timeout = group.timeout.max(timeout);

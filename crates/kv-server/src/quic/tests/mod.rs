@@ -147,3 +147,12 @@ fn ranges_have_a_length_limit_and_count_towards_the_backlog() {
     assert_eq!(connection.backlog.reject_all().len(), taken as usize);
     assert!(connection.backlog.is_empty() && connection.backlog.may_read());
 }
+
+#[test]
+fn a_lowered_key_limit_does_not_hide_longer_keys() {
+    let service = FakeLog::alone().service_with(|parts| parts.settings.limits.key_bytes_max = 2);
+    let mut connection = Connection::to(&service);
+    let scan = Request::Scan { range: KeyRange::prefix("longer"), limit: 1, consistency: Consistency::Stale };
+    assert_eq!(connection.push(get(1, "longer", Consistency::Stale)), Ok(()));
+    assert_eq!(connection.push(ClientRequest { id: 2, request: scan }), Ok(()));
+}
