@@ -87,9 +87,10 @@ impl MemberChange {
     fn target(&self, current: &Membership, applied: &AppliedMembership) -> Result<Membership, Error> {
         let node = self.node;
         let member = self.member(current, applied)?;
-        // A new address or a priority does not make a learner a voter.
+        // A new address or a priority does not make a learner a voter. In a retry, the address is no longer new.
+        let is_move = self.address.is_some() && self.store.is_none() && self.replaces.is_none();
         let has_moved = current.members.get(&node).is_some_and(|known| known.address != member.address);
-        let stays_learner = (has_moved || self.priority.is_some()) && current.learners.contains(&node);
+        let stays_learner = (is_move || has_moved || self.priority.is_some()) && current.learners.contains(&node);
         let mut target = current.clone();
         target.members.insert(node, member);
         let (joined, left) = match self.learner || stays_learner {

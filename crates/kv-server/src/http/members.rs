@@ -1,7 +1,6 @@
 //! Reads and changes the membership.
 //!
-//! A request describes the wanted membership, not a step, so it can be retried if the response is lost. A request that
-//! moves a learner must set `learner` for that, or its retry promotes the learner.
+//! A request describes the wanted membership, not a step, so it can be retried if the response is lost.
 
 use std::sync::Arc;
 use std::time::Duration;

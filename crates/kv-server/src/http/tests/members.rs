@@ -189,6 +189,16 @@ async fn a_priority_changes_no_role_and_stays_when_the_member_moves() {
 }
 
 #[tokio::test]
+async fn the_retry_of_a_move_does_not_promote_a_learner() {
+    let node = cluster(&[]);
+    node.post("/v1/members", r#"{"id":4,"address":"127.0.0.1:7004","store":"2c","learner":true}"#).await.ok();
+    for _ in 0..2 {
+        node.post("/v1/members", r#"{"id":4,"address":"127.0.0.1:9004"}"#).await.ok();
+        assert_eq!(ids_by_role(&node), (vec![1, 2, 3], vec![4]));
+    }
+}
+
+#[tokio::test]
 async fn a_member_with_a_new_address_keeps_its_vote_and_store() {
     let node = cluster(&[]);
     node.post("/v1/members", r#"{"id":2,"address":"127.0.0.1:9002"}"#).await.ok();
