@@ -200,7 +200,7 @@ impl ConnectionState {
         if !server::is_grpc(request) || request.headers().contains_key(ORIGIN) {
             self.context.names.check(request).map_err(|error| Status::permission_denied(error.to_string()))?;
         }
-        self.counted.begin_request(request.uri().path() == "/health").map_err(|_| Error::Busy.into())
+        self.counted.begin_request(is_health_check(request)).map_err(|_| Error::Busy.into())
     }
 
     fn sender(&self, header: Option<&HeaderValue>) -> Arc<Client> {
@@ -227,6 +227,12 @@ impl ConnectionState {
     }
 }
 
+/// Returns whether the request is exempt from the limits on requests. A request with a body is not exempt, because the
+/// node would wait for that body.
+fn is_health_check(request: &Request<impl hyper::body::Body>) -> bool {
+    request.uri().path() == "/health" && request.body().is_end_stream()
+}
+
 /// Finds the token in the headers. gRPC clients use the first header name, and JSON clients one of the others.
 fn token_in(headers: &HeaderMap) -> Option<&HeaderValue> {
     static NAMES: [HeaderName; 3] =
@@ -238,4 +244,17 @@ fn token_in(headers: &HeaderMap) -> Option<&HeaderValue> {
 fn is_same_token(known: Option<&[u8]>, sent: Option<&[u8]>) -> bool {
     let (Some(known), Some(sent)) = (known, sent) else { return known == sent };
     known.len() == sent.len() && known.iter().zip(sent).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_health_check_without_a_body_is_exempt_from_the_limits() {
+        for (path, body, is_exempt) in [("/health", "", true), ("/health", "x", false), ("/version", "", false)] {
+            let request = Request::get(path).body(body.to_owned());
+            assert!(request.is_ok_and(|request| is_health_check(&request) == is_exempt), "{path} {body}");
+        }
+    }
 }
