@@ -153,6 +153,7 @@ fn the_prompt_executes_the_lines_after_a_failed_one(cluster: &Cluster) {
     let said = well.ok();
     assert!(said.ends_with("x y\n") && said.contains("version 3") && !said.contains('>'), "{said}");
 
+    assert!(cluster.repl("put dash -\nappend dash -\nget dash\n", &[]).ok().ends_with("--\n"));
     let ill = cluster.repl("gte p\nget nothing\ncas p no y\nput b \\x00\\xff\nget \"b\n", &[]);
     assert_eq!(ill.status, Some(1), "{ill:?}");
     for word in ["line 1: ", "'get'", "line 2: ", "nothing", "line 3: ", "x y", "line 5: ", "4 of 5 lines"] {

@@ -27,7 +27,11 @@ pub fn hex(bytes: &[u8]) -> String {
 
 /// Works like [`readable`], but truncates the text to [`SHOWN_MAX`] characters and then appends the length in bytes.
 pub(crate) fn shown(bytes: &[u8]) -> String {
-    let text = readable(&bytes[..bytes.len().min(SHOWN_MAX * 4)]);
+    let start = &bytes[..bytes.len().min(SHOWN_MAX * 4)];
+    // The cut may split a character, which must not make the text count as binary.
+    let is_split = |error: &std::str::Utf8Error| error.error_len().is_none() && start.len() < bytes.len();
+    let end = std::str::from_utf8(start).err().filter(is_split).map_or(start.len(), |error| error.valid_up_to());
+    let text = readable(&start[..end]);
     let short: String = text.chars().take(SHOWN_MAX).collect();
     if short.len() == text.len() && bytes.len() <= SHOWN_MAX * 4 {
         text
@@ -49,6 +53,7 @@ mod tests {
     #[test]
     fn a_long_value_is_cut_and_its_length_shown() {
         assert_eq!(shown(b"short"), "short");
+        assert!(shown(format!("a{}", "ü".repeat(200)).as_bytes()).starts_with("aüü"));
         assert_eq!(shown(&[b'a'; 1000]), format!("{}… (1000 bytes)", "a".repeat(SHOWN_MAX)));
     }
 }

@@ -153,7 +153,7 @@ pub(crate) async fn put(arguments: PutArgs, context: &CommandContext) -> Result<
         let message = "ephemeral keys that are written at the prompt last until you leave it, so --ttl has no effect; leave it out";
         return Err(CliError::Usage(message.to_owned()));
     }
-    let (key, value) = (key_of(write.key)?, value_of(write.value)?);
+    let (key, value) = (key_of(write.key)?, value_of(write.value, context)?);
     let options = WriteOptions { ephemeral, ..write.condition.options() };
     let put = async |session: &HttpSession, timeout: Duration| {
         session.put(&key, value.clone(), WriteOptions { timeout, ..options }).await
@@ -176,7 +176,7 @@ pub(crate) async fn put(arguments: PutArgs, context: &CommandContext) -> Result<
 
 pub(crate) async fn append(arguments: WriteArgs, context: &CommandContext) -> Result<(), CliError> {
     let WriteArgs { key, value, condition, place } = arguments;
-    let (key, suffix, options) = (key_of(key)?, value_of(value)?, condition.options());
+    let (key, suffix, options) = (key_of(key)?, value_of(value, context)?, condition.options());
     let append = async |session: &HttpSession, timeout: Duration| {
         session.append(&key, suffix.clone(), WriteOptions { timeout, ..options }).await
     };
@@ -334,8 +334,9 @@ fn key_of(key: OsString) -> Result<Bytes, CliError> {
     Ok(key.into_vec().into())
 }
 
-fn value_of(value: OsString) -> Result<Bytes, CliError> {
-    if value != "-" {
+/// Returns the value, or standard input for `-`. At the prompt, standard input holds the commands, and `-` is a value.
+fn value_of(value: OsString, context: &CommandContext) -> Result<Bytes, CliError> {
+    if value != "-" || context.is_prompt() {
         return Ok(value.into_vec().into());
     }
     let mut bytes = Vec::new();

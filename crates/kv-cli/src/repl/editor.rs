@@ -144,7 +144,7 @@ impl Completer for Assistant {
     type Candidate = Pair;
 
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
-        let start = line[..at].rfind(char::is_whitespace).map_or(0, |space| space + 1);
+        let start = line[..at].trim_end_matches(|char: char| !char.is_whitespace()).len();
         let (before, typed) = (line[..start].trim(), &line[start..at]);
         let found = match accepted_members(before) {
             Some(accepts) => self.members(accepts, typed),
@@ -198,6 +198,7 @@ mod tests {
             ("members re", 8, &["remove ", "replace "]),
             ("help members ad", 13, &["add "]),
             ("help pu", 5, &["put "]),
+            ("help\u{a0}pu", 6, &["put "]),
         ] {
             let (at, found) = assistant.complete(line, line.len(), &Context::new(&history)).unwrap();
             let found: Vec<_> = found.into_iter().map(|pair| pair.replacement).collect();
