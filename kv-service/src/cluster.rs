@@ -164,6 +164,8 @@ fn spawn(program: &Path, arguments: &ClusterArgs, node: &Node) -> Result<Child, 
         "QUORATE_JOIN",
         "QUORATE_LEARNER",
         "QUORATE_ETCD",
+        "QUORATE_ADVERTISE",
+        "QUORATE_ADVERTISE_HTTP",
         "QUORATE_ADVERTISE_ETCD",
     ] {
         command.env_remove(variable);

@@ -38,6 +38,8 @@ impl ClusterCommand {
         let mut command = program(self.directory.path());
         command.args(["cluster", "--engine", "raft", "--base-port", &self.base.to_string(), "--dir"]);
         command.arg(self.directory.path().join("data")).args(flags);
+        // The nodes must not inherit a setting that is meant for one node.
+        command.env("QUORATE_ADVERTISE", "127.0.0.1:1");
         let output = File::create(self.output()).unwrap();
         self.children.push(command.stdin(Stdio::null()).stdout(output).stderr(Stdio::null()).spawn().unwrap());
         let greeting = self.printed("Ctrl-C stops every node").await;
