@@ -42,20 +42,26 @@ TEST = $(if $(NEXTEST),$(CARGO) nextest run --release,$(CARGO) test --release --
 FIND_SKIPPED_TESTS = mkdir -p target && \
 	$(CARGO) test --release --workspace --lib --bins --tests --quiet -- --list --ignored >target/ignored-tests && \
 	scripts/skipped-tests <target/ignored-tests >target/skipped-tests
-# Selects all other tests, ignored or not. nextest 0.9.143 accepts `--exact --skip NAME` too, but then skips nothing.
-UNLESS_SKIPPED = $(if $(NEXTEST),--run-ignored all -E "all() $$(awk '{ printf " - test(=%s)", $$1 }' target/skipped-tests)",\
-	-- --include-ignored --exact $$(awk '{ print "--skip", $$1 }' target/skipped-tests))
+# The names of the tests that cannot run here, and of the tests that belong to `make test-long`.
+SKIPPED = $$(cut -d ' ' -f 1 target/skipped-tests)
+LONG = $$(sed '/^\#/d' testing/long-tests)
+# $(call SELECT,ONLY,EXCEPT) selects the tests, ignored or not, whose names contain a word of ONLY, if any, and no word of EXCEPT.
+SELECT = $(if $(NEXTEST),--run-ignored all -E "all() $$(printf ' - test(%s)' $(2))" $(1),\
+	-- --include-ignored $$(printf ' --skip %s' $(2)) $(1))
+# The short tests mostly wait for timers and processes, so several share a core.
+THREADS = $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 
 # What `make check` tests: the protocols, the driver, the state machine, the service core and the simulator. None needs RocksDB.
 PURE = consensus-api engine-core engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine \
 	kv-core testkit linearizability simulator
 
-.PHONY: help cluster test check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
+.PHONY: help cluster test test-long check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
 
 help:
 	@echo "make cluster [ENGINE=raft|paxos] [NODES=3]   build and run a local cluster in the foreground"
 	@echo "make check     test the engines, the simulator, the state machine and the service core; needs no RocksDB"
-	@echo "make test      build and run every test"
+	@echo "make test      test every feature with both engines"
+	@echo "make test-long   the long tests: many seeds, model checking, faults at every step, a sample of the mutants"
 	@echo "make test-upgrade [PREVIOUS=git-ref]   roll this build into a cluster of an earlier one, and back"
 	@echo "make test-old-format  check that data and peers of the earlier format are refused, and its backups restored"
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
@@ -90,13 +96,17 @@ cluster: deps
 check:
 	$(TEST) $(PURE:%=--package %)
 
-# The mutants and the documentation tests go first, so that the screen ends with the runner's summary and the skipped tests.
+# The documentation tests go first, so that the screen ends with the runner's summary and the skipped tests.
 test: deps
 	$(CARGO) test --release --workspace --doc
+	$(FIND_SKIPPED_TESTS)
+	NEXTEST_TEST_THREADS=$(THREADS) RUST_TEST_THREADS=$(THREADS) $(TEST) --workspace --no-fail-fast $(call SELECT,,$(SKIPPED) $(LONG))
+	@sed -n '/ is skipped; /p' target/skipped-tests
+
+test-long: deps
 	$(CARGO) run --release --package mutants -- --sample
 	$(FIND_SKIPPED_TESTS)
-	$(TEST) --workspace --no-fail-fast $(UNLESS_SKIPPED)
-	@sed -n '/ is skipped; /p' target/skipped-tests
+	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG),$(SKIPPED))
 
 .PHONY: test-upgrade test-old-format test-recovery test-etcd deb
 

@@ -218,11 +218,14 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
 }
 
 fn block_on<R, E: Into<ServiceError>>(
-    mut builder: Builder,
+    builder: Builder,
     task: impl Future<Output = Result<R, E>>,
 ) -> Result<R, ServiceError> {
-    let runtime = builder.enable_all().build().map_err(ServiceError::io("cannot start the runtime"))?;
-    runtime.block_on(task).map_err(Into::into)
+    let mut outcome = None;
+    let task = Box::pin(async { outcome = Some(task.await) });
+    kv_cli::runtime::block_on(builder, task).map_err(ServiceError::io("cannot start the runtime"))?;
+    let Some(outcome) = outcome else { unreachable!("the runtime has run the task") };
+    outcome.map_err(Into::into)
 }
 
 /// Runs a command for a running cluster. Ctrl-C makes `watch` exit successfully, and kills any other command.

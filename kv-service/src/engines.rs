@@ -1,10 +1,10 @@
-//! The registry of consensus engines. To build in another engine, add its crate, and an entry to `BUILT_IN` at the end
-//! of this file.
+//! The engines of this process: the [built-in engines](builtin_engines), and those that a program has added.
 //!
 //! A separate program can [`add`] an engine without changing this crate; see `examples/kv-engines`.
 
+pub use builtin_engines::has_independent_slots;
+pub(crate) use builtin_engines::switches_to;
 use consensus_api::{Engine, EngineName, Era, ReadMode};
-use engine_core::{ProtocolEngine, Switchable};
 use kv_api::{EngineCatalog, EngineInfo, UnknownEngine};
 use parking_lot::Mutex;
 use quorate::EngineFactory;
@@ -25,7 +25,7 @@ pub fn add<E: Engine>() {
 
 fn all() -> impl Iterator<Item = EngineFactory> {
     let added = ADDED.lock().clone();
-    BUILT_IN.iter().copied().chain(added)
+    builtin_engines::ALL.iter().copied().chain(added)
 }
 
 fn find(name: EngineName) -> Option<EngineFactory> {
@@ -78,21 +78,3 @@ pub fn catalog() -> EngineCatalog {
 pub(crate) fn none_chosen() -> ServiceError {
     ServiceError::Usage(format!("no engine is chosen; add --engine with one of: {}", known()))
 }
-
-/// Returns the engine that a running cluster can switch to from `name`, if any.
-pub(crate) fn switches_to(name: EngineName) -> Option<EngineName> {
-    let pair = [RaftFirst::NAME, PaxosFirst::NAME];
-    pair.iter().position(|engine| *engine == name).map(|place| pair[1 - place])
-}
-
-/// Returns whether the engine accepts each slot independently of the slots before it, so that its log can mix the
-/// values of several leaders. Engines that another program has added are assumed to keep a prefix of one leader's log,
-/// as Raft does.
-pub fn has_independent_slots(name: EngineName) -> bool {
-    name == PaxosFirst::NAME
-}
-
-type RaftFirst = ProtocolEngine<Switchable<engine_raft::RaftProtocol, engine_multipaxos::MultiPaxosProtocol>>;
-type PaxosFirst = ProtocolEngine<Switchable<engine_multipaxos::MultiPaxosProtocol, engine_raft::RaftProtocol>>;
-
-static BUILT_IN: &[EngineFactory] = &[EngineFactory::of::<RaftFirst>(), EngineFactory::of::<PaxosFirst>()];

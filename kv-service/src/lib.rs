@@ -8,6 +8,9 @@
 //!        ├▶ commands     inspect, recover, snapshot: they open data directories and backups
 //!        └▶ kv-cli       the commands for a running cluster, the prompt, the load generator
 //! ```
+//!
+//! This crate is compiled without optimisation, and so is every generic function or unboxed future that it uses. Code
+//! that runs for each request belongs in another crate, behind a function that is not generic.
 
 mod bootstrap;
 mod certificates;

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::identity::StoreStart;
 use consensus_api::{ClusterId, Incoming, Lane, Membership, NodeId, Transport};
+use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rustls::crypto::SecureRandom;
 use tokio::sync::watch;
@@ -62,7 +63,12 @@ impl QuicTransport {
     /// # Errors
     /// Fails if the address is not available, the service address is too long, or the certificate is unusable or
     /// belongs to another node.
-    pub async fn bind(config: TransportConfig) -> Result<QuicTransport, TransportError> {
+    pub fn bind(config: TransportConfig) -> BoxFuture<'static, Result<QuicTransport, TransportError>> {
+        // An unboxed future, and every task that it spawns, would be compiled again in each caller's crate.
+        Box::pin(QuicTransport::listen(config))
+    }
+
+    async fn listen(config: TransportConfig) -> Result<QuicTransport, TransportError> {
         let TransportConfig {
             node,
             store,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Either};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue, ORIGIN};
@@ -75,7 +76,7 @@ impl EtcdPort {
 
     /// Spawns a task that serves the port until `stop` completes. The task then ends all streams, and waits up to five
     /// seconds for the other calls to finish.
-    pub fn spawn(self, service: Arc<Service>, stop: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    pub fn spawn(self, service: Arc<Service>, stop: BoxFuture<'static, ()>) -> JoinHandle<()> {
         tracing::info!(address = %self.local_addr(), "etcd's API is on");
         let EtcdPort { listener, threads } = self;
         threads.first().clone().spawn(async move {

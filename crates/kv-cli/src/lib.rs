@@ -10,6 +10,7 @@ pub mod bench;
 pub mod commands;
 mod error;
 pub mod repl;
+pub mod runtime;
 pub mod stop;
 pub mod usage;
 

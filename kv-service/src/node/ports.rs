@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use etcd_api::EtcdPort;
+use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use kv_cli::stop::Stop;
 use kv_core::Service;
@@ -66,7 +67,7 @@ impl Ports {
         let mut temporary_server = JoinSet::new();
         let serving = async {
             let (listener, router) = (self.http.clone(), http::waiting_router(progress.subscribe()));
-            let serving = async move { http::serve(&listener, router, std::future::pending()).await };
+            let serving = async move { http::serve(&listener, router, Box::pin(std::future::pending())).await };
             temporary_server.spawn_on(serving, self.http_threads.handle());
             temporary_server.join_next().await
         };
@@ -93,7 +94,7 @@ impl Ports {
         stop: impl Future<Output = ()>,
     ) {
         let (stopping, runtime) = (watch::Sender::new(false), self.http_threads.handle());
-        let stopped = || is_set(stopping.subscribe());
+        let stopped = || is_set(stopping.subscribe()).boxed();
         let quic = quic::serve(service.clone(), connections, runtime.clone(), stopped());
         let etcd = OptionFuture::from(self.etcd.take().map(|etcd| etcd.spawn(service.clone(), stopped())));
         let (listener, router, http_stopped) = (self.http.clone(), http::router(service.clone()), stopped());

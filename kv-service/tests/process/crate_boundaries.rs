@@ -53,6 +53,11 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         ],
         &["kv-api", "axum", "hyper", "tikv-jemallocator"],
     ),
+    (
+        "builtin-engines",
+        &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "replica"],
+        &["rocksdb", "quinn"],
+    ),
     // Shows that one dependency is enough.
     ("embedding", &["quorate"], &["kv-api", "axum", "hyper", "tikv-jemallocator"]),
     ("kv-api", &["consensus-api"], &["tokio", "rocksdb", "quinn"]),
@@ -108,9 +113,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         "kv-service",
         &[
             "consensus-api",
-            "engine-core",
-            "engine-raft",
-            "engine-multipaxos",
+            "builtin-engines",
             "storage-memory",
             "storage-rocks",
             "transport-quic",
@@ -186,14 +189,12 @@ fn linked_crates<'a>(metadata: &'a Metadata, package: &'a Package) -> BTreeSet<&
 
 /// Asserts that no source file of these crates has any of these words, except in tests.
 #[track_caller]
-fn assert_no_words(folders: &[&str], words: &[&str], except: Option<&str>) {
+fn assert_no_words(folders: &[&str], words: &[&str]) {
     let mut waiting: Vec<PathBuf> = folders.iter().map(|folder| root().join(folder).join("src")).collect();
     while let Some(path) = waiting.pop() {
         if path.is_dir() {
             waiting.extend(std::fs::read_dir(path).unwrap().map(|item| item.unwrap().path()));
-        } else if path.extension().is_some_and(|extension| extension == "rs")
-            && except.is_none_or(|name| !path.ends_with(name))
-        {
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = std::fs::read_to_string(&path).unwrap();
             let code = text.split("#[cfg(test)]").next().unwrap();
             let found = words.iter().find(|word| code.contains(**word));
@@ -205,18 +206,13 @@ fn assert_no_words(folders: &[&str], words: &[&str], except: Option<&str>) {
 #[test]
 fn shared_crates_name_no_protocol() {
     let words = ["raft", "paxos", "Raft", "Paxos", "RAFT", "PAXOS"];
-    assert_no_words(&["crates/replica", "storage-rocks", "transport-quic"], &words, None);
+    assert_no_words(&["crates/replica", "storage-rocks", "transport-quic"], &words);
 }
 
 #[test]
 fn engines_use_no_clock_disk_socket_or_randomness() {
     let words =
         ["std::time::Instant", "SystemTime", "std::fs", "std::net", "std::thread", "HashMap", "HashSet", "tokio::"];
-    assert_no_words(&["crates/engine-core", "engine-raft", "engine-multipaxos", "examples/engine-fixed"], &words, None);
-    assert_no_words(&["examples/engine-raft-rs", "examples/engine-omnipaxos"], &words, None);
-}
-
-#[test]
-fn the_service_names_the_engines_only_in_engines_rs() {
-    assert_no_words(&["kv-service"], &["engine_raft", "engine_multipaxos", "engine_fixed"], Some("engines.rs"));
+    assert_no_words(&["crates/engine-core", "engine-raft", "engine-multipaxos", "examples/engine-fixed"], &words);
+    assert_no_words(&["examples/engine-raft-rs", "examples/engine-omnipaxos"], &words);
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -57,7 +58,12 @@ impl Relay {
     /// # Errors
     /// [`RelayError::Listen`] if a port cannot be bound. [`RelayError::NotOnLoopback`], [`RelayError::Count`] or
     /// [`RelayError::DuplicateRoute`] if the configuration is invalid.
-    pub async fn start(config: RelayConfig) -> Result<Relay, RelayError> {
+    pub fn start(config: RelayConfig) -> Pin<Box<dyn Future<Output = Result<Relay, RelayError>> + Send>> {
+        // An unboxed future, and every task that it spawns, would be compiled again in each caller's crate.
+        Box::pin(Relay::open(config))
+    }
+
+    async fn open(config: RelayConfig) -> Result<Relay, RelayError> {
         check(&config)?;
         let control = control_port(config.control).await?;
         let control_address = control.local_addr().map_err(listen_error(config.control, "control"))?;

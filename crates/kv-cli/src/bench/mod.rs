@@ -29,6 +29,7 @@ use std::io::IsTerminal;
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
 
+use futures_util::future::LocalBoxFuture;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 
@@ -50,7 +51,12 @@ const VALUES_RNG: u64 = u32::MAX as u64;
 const ARRIVALS_RNG: u64 = VALUES_RNG - 1;
 
 /// Runs the load and prints the report.
-pub async fn run(arguments: BenchArgs) -> Result<(), CliError> {
+pub fn run(arguments: BenchArgs) -> LocalBoxFuture<'static, Result<(), CliError>> {
+    // The caller's crate may be unoptimised, and an unboxed future would be compiled there.
+    Box::pin(execute(arguments))
+}
+
+async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
     arguments.check()?;
     let cluster = Cluster::discover(&arguments).await?;
     let keys = Keys::new(arguments.keys.into(), arguments.distribution());

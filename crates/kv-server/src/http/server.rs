@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
+use futures_util::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -21,9 +22,9 @@ use super::errors::ApiError;
 const MONITORING_PATHS: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
 
 /// Serves `router` over HTTP/1.1 until `stop` completes; see [`Listener::serve`].
-pub async fn serve(listener: &Listener, router: Router, stop: impl Future<Output = ()>) {
+pub fn serve<'a>(listener: &'a Listener, router: Router, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
     let router = router.layer(Extension(listener.names().clone()));
-    listener.serve(Arc::new(move |accepted| Box::pin(serve_connection(router.clone(), accepted))), stop).await;
+    Box::pin(listener.serve(Arc::new(move |accepted| Box::pin(serve_connection(router.clone(), accepted))), stop))
 }
 
 async fn serve_connection(router: Router, Accepted { stream, caller, counted, mut stopped }: Accepted) {

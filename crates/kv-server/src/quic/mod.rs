@@ -19,13 +19,12 @@ mod tests;
 mod timing;
 mod watch;
 
-use std::future::Future;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::Event;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use kv_api::wire::{Failure, Leader, close};
 use kv_core::{Error, Service};
 use tokio::runtime::Handle;
@@ -55,18 +54,26 @@ fn failure(error: impl Into<Error>) -> Failure {
 ///
 /// Requests run on the current runtime, which is usually the engine's thread. Watches run on `watch_runtime`, because
 /// the feed handles a whole revision at once, and a range delete may have half a million events.
-pub async fn serve(
+pub fn serve(
+    service: Arc<Service>,
+    connections: ClientConnections,
+    watch_runtime: Handle,
+    stop: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(accept(service, connections, watch_runtime, stop))
+}
+
+async fn accept(
     service: Arc<Service>,
     mut connections: ClientConnections,
     watch_runtime: Handle,
-    stop: impl Future<Output = ()>,
+    mut stop: BoxFuture<'static, ()>,
 ) {
     let mut events = service.status().events();
     let (leader, leaders) = sync::watch::channel(hello::leader(&service));
     let (stopping, stopped) = sync::watch::channel(false);
     let shared = Shared { service, leader: leaders, stopping: stopped, watch_runtime };
     let mut connections_open = JoinSet::new();
-    let mut stop = pin!(stop);
     let mut has_events = true;
     loop {
         tokio::select! {

@@ -61,7 +61,7 @@ async fn served(node: &Node) -> (SocketAddr, oneshot::Sender<()>, tokio::task::J
     let address = server.local_addr();
     let (stop, stopped) = oneshot::channel::<()>();
     let router = node.router.clone();
-    let serving = tokio::spawn(async move { serve(&server, router, async { drop(stopped.await) }).await });
+    let serving = tokio::spawn(async move { serve(&server, router, Box::pin(async { drop(stopped.await) })).await });
     (address, stop, serving)
 }
 

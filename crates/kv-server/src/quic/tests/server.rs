@@ -59,9 +59,12 @@ impl Served {
         let log = FakeLog::new(Membership::of_voters([(NodeId(1), member)]));
         let service = log.service_with(|parts| parts.settings.quota_bytes = quota_bytes);
         let (stop, stopped) = oneshot::channel();
-        let server = quic::serve(service, transport.clients(), tokio::runtime::Handle::current(), async {
-            let _ = stopped.await;
-        });
+        let server = quic::serve(
+            service,
+            transport.clients(),
+            tokio::runtime::Handle::current(),
+            Box::pin(async { drop(stopped.await) }),
+        );
         Served { certificates, log, transport, stop, server: tokio::spawn(server) }
     }
 
