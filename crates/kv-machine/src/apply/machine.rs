@@ -98,8 +98,12 @@ impl KvMachine {
     /// # Errors
     /// If the tables cannot be read or are damaged.
     pub fn open(tables: Arc<impl Tables>) -> Result<KvMachine, KvError> {
+        KvMachine::open_erased(any_tables::erase(tables))
+    }
+
+    pub(crate) fn open_erased(tables: Box<any_tables::AnyTables>) -> Result<KvMachine, KvError> {
         let applied = applied_state(&*tables)?;
-        let store = Store::open(any_tables::erase(tables))?;
+        let store = Store::open(tables)?;
         let sessions = session_store::load(&*store.tables, &store.read())?;
         let merged_at_bytes = store.read().change_log.end_bytes();
         let written_mvcc = store.read().mvcc.clone();

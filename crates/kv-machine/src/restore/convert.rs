@@ -6,12 +6,13 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use consensus_api::{Table, TableBatch, Tables, codec};
+use consensus_api::{Table, TableBatch, codec};
 use kv_api::Change;
 
 use crate::error::KvError;
 use crate::state::State;
 use crate::state::change_log::Segment;
+use crate::tables::any_tables::AnyTables;
 use crate::tables::old_format::{old_progress, parse};
 use crate::tables::read;
 use crate::tables::record::ChangeWriter;
@@ -22,7 +23,7 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// Converts tables of earlier builds to the current format; tables of version 0.1 lose their sessions. Current tables
 /// stay unchanged. The caller must have exclusive access to the tables, and must discard them after an error.
-pub(super) fn to_current_format(tables: &impl Tables) -> Result<(), KvError> {
+pub(super) fn to_current_format(tables: &AnyTables) -> Result<(), KvError> {
     let Some(progress) = old_progress(tables)? else { return move_items(tables) };
     for table in [CHANGES, SESSIONS] {
         clear(tables, table)?;
@@ -59,7 +60,7 @@ pub(super) fn to_current_format(tables: &impl Tables) -> Result<(), KvError> {
 }
 
 /// Moves the items that have left the change log into their own table.
-fn move_items(tables: &impl Tables) -> Result<(), KvError> {
+fn move_items(tables: &AnyTables) -> Result<(), KvError> {
     let Some(start) = read::meta::<Segment>(tables, OLD_LOG_START_KEY)? else { return Ok(()) };
     let (mut batch, mut batch_bytes) = (TableBatch::default(), 0);
     read::scan(tables, CHANGES, &[], Some(&start.number.to_be_bytes()), |key, stored| {
@@ -78,7 +79,7 @@ fn move_items(tables: &impl Tables) -> Result<(), KvError> {
     tables.write(batch).map_err(KvError::tables)
 }
 
-fn clear(tables: &impl Tables, table: Table) -> Result<(), KvError> {
+fn clear(tables: &AnyTables, table: Table) -> Result<(), KvError> {
     let mut batch = TableBatch::default();
     read::scan(tables, table, &[], None, |key, _| {
         batch.delete(table, Bytes::copy_from_slice(key));
