@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use consensus_api::random::SeededRandom;
 use power_loss::UnsyncedData;
@@ -12,6 +13,7 @@ use crate::observe::{Mark, log_field};
 use crate::power_cluster::PowerCluster;
 use crate::writers::{Journal, Writers, check};
 
+const ELECTION_TIMEOUT_MS: u64 = 300;
 const VALUES: u64 = 48;
 const VALUE_BYTES: usize = 64 << 10;
 
@@ -47,7 +49,8 @@ impl Step {
 
 impl SnapshotTest {
     pub async fn start(engine: &'static str) -> SnapshotTest {
-        let quick = ["--election-timeout-ms", "300", "--snapshot-entries", "3000", "--log-tail-entries", "10"];
+        let timeout = ELECTION_TIMEOUT_MS.to_string();
+        let quick = ["--election-timeout-ms", &timeout, "--snapshot-entries", "3000", "--log-tail-entries", "10"];
         let slow = ["--snapshot-bytes-per-second", "6000000", "--log-level", "info,replica=trace"];
         let cluster = PowerCluster::start(engine, 3, &[&quick[..], &slow].concat()).await;
         let follower = cluster.others(cluster.leader().await)[0];
@@ -76,6 +79,9 @@ impl SnapshotTest {
             self.cluster.run(id);
         }
         self.cluster.ensure_leader().await;
+        // For one election timeout a new leader takes every peer to be active. If it trimmed its log in that time, it
+        // would offer a snapshot to the stopped follower, and the test would miss the start of the transfer.
+        tokio::time::sleep(2 * Duration::from_millis(ELECTION_TIMEOUT_MS)).await;
         self.write_and_take_snapshots().await;
     }
 
