@@ -15,7 +15,7 @@ fn every_mutant_applies_to_the_current_source() {
     source::mutated_files(&here().join("../.."), &mutants).unwrap_or_else(|error| panic!("{error}"));
     let names: BTreeSet<_> = mutants.iter().map(|mutant| &mutant.name).collect();
     assert_eq!(names.len(), mutants.len(), "two mutants have one name");
-    assert!(mutants.iter().any(|mutant| mutant.sample), "the sample of `make test` is empty");
+    assert!(mutants.iter().any(|mutant| mutant.sample), "the sample of `make test-long` is empty");
 }
 
 #[test]
