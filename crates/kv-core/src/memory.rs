@@ -24,6 +24,9 @@ pub enum Share {
     Writes,
     /// Lease renewals. They have their own share, so that leases do not expire behind a backlog of writes.
     Renewals,
+    /// The values of gets, from their read from the tables until their response. They have their own share, so that
+    /// gets do not wait for slow clients.
+    Reads,
     /// The results of scans and transactions over HTTP and QUIC, which are reserved in advance at their maximum size.
     Results,
     /// Large responses that wait for their clients.
@@ -34,19 +37,21 @@ pub enum Share {
     Other,
 }
 
-/// For each share: its name in the metrics, the MiB that it gets from the first GiB, and the MiB that it gets from each
-/// further GiB. The caches get most of the further memory, because only they benefit from any amount.
-const SHARES: [(Share, &str, usize, usize); 10] = [
-    (Share::Store, "store", 32, 384),
-    (Share::EntryCache, "entry_cache", 8, 64),
-    (Share::RecentChanges, "recent_changes", 16, 128),
-    (Share::Requests, "requests", 128, 64),
-    (Share::Writes, "writes", 64, 32),
-    (Share::Renewals, "renewals", 32, 0),
-    (Share::Results, "results", 256, 96),
-    (Share::Responses, "responses", 160, 64),
-    (Share::Watches, "watches", 128, 64),
-    (Share::Other, "other", 200, 128),
+/// For each share: its name in the metrics, and its MiB of the smallest limit, of 1 GiB, and of each further GiB. The
+/// program itself takes most of the smallest limit. The caches get most of the further memory, because only they
+/// benefit from any amount.
+const SHARES: [(Share, &str, [usize; 3]); 11] = [
+    (Share::Store, "store", [8, 32, 384]),
+    (Share::EntryCache, "entry_cache", [2, 8, 64]),
+    (Share::RecentChanges, "recent_changes", [4, 16, 128]),
+    (Share::Requests, "requests", [16, 128, 64]),
+    (Share::Writes, "writes", [8, 64, 32]),
+    (Share::Renewals, "renewals", [4, 32, 0]),
+    (Share::Reads, "reads", [4, 32, 16]),
+    (Share::Results, "results", [24, 224, 80]),
+    (Share::Responses, "responses", [16, 160, 64]),
+    (Share::Watches, "watches", [12, 128, 64]),
+    (Share::Other, "other", [158, 200, 128]),
 ];
 
 /// The memory limits of a node.
@@ -71,8 +76,10 @@ impl MemoryBudget {
 
     /// Returns the size of a share in bytes.
     pub fn bytes(self, share: Share) -> usize {
-        let (_, _, first, further) = SHARES[share as usize];
-        (first * self.mb.min(1024) + further * self.mb.saturating_sub(1024)) << 10
+        const MB_MIN: usize = MemoryBudget::MB_MIN as usize;
+        let (_, _, [smallest, of_gib, further]) = SHARES[share as usize];
+        let up_to_gib_kb = ((of_gib - smallest) << 10) * (self.mb.clamp(MB_MIN, 1024) - MB_MIN) / (1024 - MB_MIN);
+        ((smallest << 10) + up_to_gib_kb + further * self.mb.saturating_sub(1024)) << 10
     }
 
     /// Returns the size of the key index, in bytes, beyond which new keys are rejected.
@@ -99,6 +106,7 @@ pub struct Memory {
     pub responses: MemoryPool,
     pub(crate) writes: MemoryPool,
     pub(crate) renewals: MemoryPool,
+    pub(crate) reads: MemoryPool,
     pub(crate) watches: MemoryPool,
 }
 
@@ -121,6 +129,7 @@ impl Memory {
                 Share::Requests,
                 "the node's request buffers are full; retry later, or send smaller requests",
             ),
+            reads: pool(Share::Reads, "too many large values wait for the disk; retry later"),
             results: pool(Share::Results, "the node's result buffers are full; retry later"),
             responses: pool(Share::Responses, "the node's response buffers are full; retry later"),
             writes: pool(Share::Writes, "too many writes are waiting; retry later"),
@@ -138,6 +147,7 @@ impl Memory {
                 Share::Requests => Some(&self.requests),
                 Share::Writes => Some(&self.writes),
                 Share::Renewals => Some(&self.renewals),
+                Share::Reads => Some(&self.reads),
                 Share::Results => Some(&self.results),
                 Share::Responses => Some(&self.responses),
                 Share::Watches => Some(&self.watches),
@@ -162,7 +172,9 @@ mod tests {
         assert!(SHARES.iter().enumerate().all(|(row, (share, ..))| *share as usize == row));
         for mb in [MemoryBudget::MB_MIN, 1000, 1024, 1025, 1 << 20] {
             let usage = Memory::new(MemoryBudget::from_mb(mb, 1)).usage();
-            assert_eq!(usage.iter().map(|share| share.limit_bytes).sum::<usize>(), (mb as usize) << 20);
+            // Each share is rounded down to a KiB.
+            let unused_bytes = ((mb as usize) << 20) - usage.iter().map(|share| share.limit_bytes).sum::<usize>();
+            assert!(unused_bytes < SHARES.len() << 10, "{unused_bytes} bytes of {mb} MiB belong to no share");
         }
     }
 
@@ -170,8 +182,8 @@ mod tests {
     fn the_documentation_has_the_same_shares() {
         let document =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations.md")).unwrap();
-        for (_, name, first, further) in SHARES {
-            assert!(document.contains(&format!("| `{name}` | {first} | {further} |")), "{name}");
+        for (_, name, [smallest, of_gib, further]) in SHARES {
+            assert!(document.contains(&format!("| `{name}` | {smallest} | {of_gib} | {further} |")), "{name}");
         }
     }
 }

@@ -25,6 +25,7 @@ use kv_machine::{KvError, KvReader, ScanLimits};
 use crate::auth::{Auth, Need, Permissions, Principal};
 use crate::backend::{Backend, SharedBarrier};
 use crate::error::Error;
+use crate::memory::{MemoryPool, Reservation};
 use queue::ReadQueue;
 
 /// The maximum number of items in a page of a scan, or of the list of sessions.
@@ -41,6 +42,7 @@ const KEY_BATCH_MAX: usize = 32;
 pub struct Reader {
     backend: Arc<Backend>,
     auth: Arc<Auth>,
+    memory: MemoryPool,
     keys: ReadQueue,
     /// The queue for scans, whose pages are small. Multi-version ranges may visit every key, so they have a separate
     /// queue.
@@ -72,11 +74,22 @@ pub struct PendingGet {
 }
 
 impl Reader {
-    pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>) -> Reader {
+    pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, memory: MemoryPool) -> Reader {
         let [keys, scans, ranges, events, state] =
             [KEY_BATCH_MAX, 1, 1, 1, 1].map(|batch_max| ReadQueue::new(backend.kv.clone(), batch_max));
         let barrier = SharedBarrier::new(backend.clone(), backend.settings.request_timeout);
-        Reader { backend, auth, barrier, keys, scans, ranges, events, state, live_event_reads: AtomicU64::new(0) }
+        Reader {
+            backend,
+            auth,
+            memory,
+            barrier,
+            keys,
+            scans,
+            ranges,
+            events,
+            state,
+            live_event_reads: AtomicU64::new(0),
+        }
     }
 
     /// Waits until a following read has the given consistency. Returns immediately for a stale read.
@@ -138,6 +151,7 @@ impl Reader {
         principal: &Principal,
         gets: Vec<PendingGet>,
     ) -> Result<Vec<Result<Option<Item>, Error>>, Error> {
+        let _reservation = self.reserve_values(gets.iter().map(|get| get.value_bytes).sum()).await?;
         let found: Vec<_> =
             self.keys.run(move |kv| gets.into_iter().map(|get| (kv.get(&get.key), get.key)).collect()).await?;
         let permissions = self.auth.permissions(principal);
@@ -146,6 +160,12 @@ impl Reader {
             item.map_err(|error| self.backend.machine_error(error))
         };
         Ok(found.into_iter().map(check).collect())
+    }
+
+    /// Waits for memory for values that are about to be read. The reservation may end when the values are returned,
+    /// because the caller then counts them as its response.
+    async fn reserve_values(&self, bytes: usize) -> Result<Reservation, Error> {
+        self.memory.reserve(bytes, self.backend.settings.request_timeout).await
     }
 
     /// Checks a key that is to be read. `--key-bytes-max` does not apply, because keys may be older than its value.
@@ -203,10 +223,19 @@ impl Reader {
         if let Some(reply) = self.backend.kv.read_recent(op) {
             return Ok(reply);
         }
-        let is_key = matches!(op, Op::Range(range) if range.revision == 0 && range.keys.single_key().is_some());
-        let (queue, op) = (if is_key { &self.keys } else { &self.ranges }, op.clone());
         // Box this future, to keep the futures of reads from memory small.
-        Box::pin(self.run(queue, move |kv| kv.read(&op))).await
+        Box::pin(self.execute_on_thread(op.clone())).await
+    }
+
+    async fn execute_on_thread(&self, op: Op) -> Result<Reply, Error> {
+        let key = match &op {
+            Op::Range(range) if range.revision == 0 => range.keys.single_key(),
+            _ => None,
+        };
+        let Some(key) = key else { return self.run(&self.ranges, move |kv| kv.read(&op)).await };
+        let value_bytes = self.backend.kv.try_value_bytes(key).unwrap_or(Some(KvLimits::APPLIED.value_bytes_max));
+        let _reservation = self.reserve_values(value_bytes.unwrap_or(0)).await?;
+        self.run(&self.keys, move |kv| kv.read(&op)).await
     }
 
     /// Returns a page of events.

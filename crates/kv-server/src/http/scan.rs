@@ -33,8 +33,8 @@ pub(super) async fn scan(State(context): SharedContext, request: Request) -> Api
     context.barrier(&query).await?;
 
     let (reader, principal) = (context.service.read(), access::principal()?);
-    // Base64 encodes three bytes as four.
-    let reservation = context.memory.wait(reader.page_bytes_max() / 3 * 4, context.timeout()).await?;
+    // The page and its JSON exist at the same time, and Base64 encodes three bytes as four.
+    let reservation = context.memory.wait(reader.page_bytes_max() / 3 * 7, context.timeout()).await?;
     Ok(hold(read_response(&reader.scan(&principal, range, limit).await?)?, reservation))
 }
 
