@@ -85,12 +85,14 @@ pub(crate) struct Network {
     faults: LinkFaults,
     /// Temporary link faults, by the number of the planned fault. The last one applies.
     temporary_faults: Vec<(u64, LinkFaults)>,
+    /// The time by which all packets that were sent so far have arrived.
+    pub(crate) last_arrival: MonoTime,
 }
 
 impl Network {
     pub(crate) fn new(nodes: u64, faults: LinkFaults) -> Network {
         let links = vec![Link::default(); usize::try_from(nodes * nodes).unwrap_or(0)];
-        Network { nodes, links, faults, temporary_faults: Vec::new() }
+        Network { nodes, links, faults, temporary_faults: Vec::new(), last_arrival: MonoTime::default() }
     }
 
     fn place(&self, (from, to): (NodeId, NodeId)) -> usize {
@@ -229,6 +231,7 @@ impl Network {
         let first = lane.add_packet(sent, &faults, random);
         let second =
             (duplicated && lane.in_flight < faults.in_flight_max).then(|| lane.add_packet(sent, &faults, random));
+        self.last_arrival = self.last_arrival.max(first).max(second.unwrap_or(first));
         SendOutcome::Arrives(first, second)
     }
 

@@ -333,6 +333,8 @@ impl<P: Protocol> Run<P> {
         if self.knobs.operator.is_none() || !self.world.tolerates_disruptive_nodes() {
             return Ok(());
         }
+        // A request for a transfer may still be delayed by a spike from before the repair, and its election is wanted.
+        self.run_until(self.world.network.last_arrival.max(self.world.now()))?;
         self.refresh_disk_latencies(member)?;
         let priority = |world: &World<P>| world.leader().map_or(0, |leader| world.chosen_membership().priority(leader));
         let (before, priority_before) = (self.world.counts().elections, priority(&self.world));
