@@ -14,6 +14,11 @@ SEED ?=
 # `make soak-long` divides its load by about this.
 THROTTLE ?= 1
 
+# For `make bench`: short measurements, a regular expression for the names of cases, and the subject that the ratios refer to.
+QUICK ?=
+FILTER ?=
+BASELINE ?= raft
+
 # For `make compare`: a plan or a directory of plans, and the URL or file of other results to show beside the new ones.
 PLAN ?= benches/experiments
 AGAINST ?=
@@ -77,7 +82,7 @@ help:
 	@echo "make soak-long [MINUTES=30] [THROTTLE=1]   five nodes per engine with random faults; memory must stay flat"
 	@echo "make overload  latency beside 5,000 idle connections, slow clients and garbage"
 	@echo "make switch    puts per second and latency while a cluster switches its engine, and back"
-	@echo "make bench     criterion benches"
+	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
 	@echo "make compare [PLAN=benches/experiments/1-loss.toml] [AGAINST=URL-or-FILE]   the engines side by side, with a report"
 	@echo "make compare-etcd [API=etcd|native] [ROUNDS=5] [BASE=/path/to/older/kv-service] [INSTALL=1]   this project beside etcd"
 
@@ -144,7 +149,7 @@ lint: deps
 	$(CARGO) fmt --all --check
 	$(CARGO) fetch --locked --quiet
 	scripts/cargo-deny --offline check licenses bans sources
-	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
+	$(CARGO) clippy --release --workspace --all-targets --features criterion-benches/openraft -- --deny warnings
 	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --no-deps
 
 # Downloads the RustSec database.
@@ -155,8 +160,10 @@ advisories:
 mutants:
 	$(CARGO) run --release --package mutants
 
+# benches/README.md. Criterion warns about 1,000 resamples or fewer.
 bench: deps
-	$(CARGO) bench --package benches
+	BASELINE='$(BASELINE)' $(CARGO) bench --workspace --bench parts --features criterion-benches/openraft -- $(if $(FILTER),'$(FILTER)') \
+		$(if $(QUICK),--sample-size 10 --warm-up-time 0.03 --measurement-time 0.1 --nresamples 1001)
 
 # What has been measured already is not measured again; --fresh begins anew.
 compare: deps

@@ -1,14 +1,11 @@
-//! Shared parts of the benches: engines without I/O, whole replicas, and the comparison.
+//! Shared parts of the benches: whole replicas, the table of ratios, and the comparison.
 
-#![allow(missing_docs, reason = "only the benches and programs of this package use it")]
+#![allow(missing_docs, reason = "only the benches and the programs of this package use it")]
 
 pub mod comparison;
-pub mod engines;
-pub mod entries;
 pub mod puts;
+pub mod ratios;
 pub mod replicas;
 pub mod transport_pair;
-
-pub use engines::Cluster;
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -3,17 +3,14 @@
 //!
 //! `entries` applies N entries in one step, each with one request. `requests` applies one entry with N requests.
 
-#![allow(missing_docs, clippy::unwrap_used)]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use benches::entries::command;
 use bytes::Bytes;
 use consensus_api::{Data, EngineName, NodeId, SharedEntry, StateMachine, Store, StoreOwner};
 use criterion::measurement::WallTime;
-use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput};
 use kv_api::{
     Batch, Command, Compare, Expect, Operation, Relation, Replies, Reply, Request, SessionId, SessionTag, Target, Txn,
 };
@@ -22,9 +19,7 @@ use storage_memory::MemoryTables;
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use tempfile::TempDir;
 
-/// The measurements use the allocator of `kv-service`.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+use crate::entries::command;
 
 const KEYS: u64 = 10_000;
 const VALUE_BYTES: usize = 256;
@@ -162,17 +157,7 @@ fn over(criterion: &mut Criterion, tables: &str, blank: fn() -> World) {
     group.finish();
 }
 
-fn machines(criterion: &mut Criterion) {
+pub(crate) fn run(criterion: &mut Criterion) {
     over(criterion, "memory", World::in_memory);
     over(criterion, "rocksdb", World::on_disk);
 }
-
-criterion_group! {
-    name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(1));
-    targets = machines
-}
-criterion_main!(benches);

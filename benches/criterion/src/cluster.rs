@@ -6,24 +6,35 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use consensus_api::{
-    Data, Engine, EngineConfig, EngineError, EngineOptions, Input, Limits, LogIndex, Member, Membership, MonoTime,
-    NodeId, Payload, Recovered, RequestId, Role, SharedEntry, StoreId, Timing, WriteQuorum,
+    Data, Engine, EngineConfig, EngineOptions, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId,
+    OptionValue, Payload, Recovered, Rejection, RequestId, Role, SharedEntry, StoreId, Timing, WriteQuorum, codec,
 };
+use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 use replica::core::Core;
+
+use crate::replicas::{Failover, Replicas};
 
 /// The leader that a cluster begins with.
 const FIRST: NodeId = NodeId(1);
+/// The node that replaces the first leader.
+const SECOND: NodeId = NodeId(2);
+/// Time does not pass.
+const NOW: MonoTime = MonoTime::from_micros(1);
+/// The maximum length of an open tail. In production a leader has at most 4,096 open entries.
+const OPEN_ENTRIES_MAX: u64 = 1 << 18;
+/// An open tail is proposed in parts of this length, because an engine may send only one message for each part while
+/// it gets no replies.
+const OPEN_ENTRIES_PER_PART: u64 = 1_000;
 
-/// Engines in one thread, in virtual time.
-pub struct Cluster<E: Engine> {
+/// Engines in one thread.
+pub(crate) struct Cluster<E: Engine> {
     nodes: Vec<Node<E>>,
     in_flight: VecDeque<(NodeId, NodeId, E::Message)>,
-    now: MonoTime,
     sequence: u64,
     /// Messages to this node are lost.
     isolated: Option<NodeId>,
-    /// Messages delivered so far.
-    pub messages: u64,
+    /// The number of commands that were rejected as busy and must be proposed again.
+    rejected: u64,
 }
 
 struct Node<E: Engine> {
@@ -31,105 +42,131 @@ struct Node<E: Engine> {
     applied_bytes: u64,
 }
 
-/// Returns the configuration with the voters 1 to `voters`.
-pub fn founders(voters: u64) -> Membership {
+/// Returns the membership with the voters 1 to `voters`.
+pub(crate) fn initial_members(voters: u64) -> Membership {
     let member =
         |node| (NodeId(node), Member { address: format!("node{node}:1"), store: StoreId(node.into()), priority: 0 });
     Membership::of_voters((1..=voters).map(member))
 }
 
-pub fn config(node: NodeId, limits: Limits) -> EngineConfig {
+/// Returns a node's configuration, with the default limits and options.
+pub(crate) fn config(node: NodeId) -> EngineConfig {
     EngineConfig {
         node,
         store: None,
         boot: 1,
         seed: node.0,
         timing: Timing::default(),
-        limits,
+        limits: Limits::default(),
         write_quorum: WriteQuorum::Majority,
-        options: Default::default(),
+        options: EngineOptions::default(),
+    }
+}
+
+impl<E: Engine> Replicas for Cluster<E> {
+    fn elected(voters: u64) -> Cluster<E> {
+        Cluster::elected_with(voters, config)
+    }
+
+    /// Commands that exceed a limit of the engine are proposed again after the other commands are applied.
+    fn commit(&mut self, mut count: u64, data: &[u8]) {
+        while count > 0 {
+            self.propose(count, data);
+            self.settle();
+            assert!(self.rejected < count, "{} rejects every command as busy", E::NAME);
+            count = std::mem::take(&mut self.rejected);
+        }
+    }
+
+    fn applied_bytes(&self) -> Vec<u64> {
+        self.nodes.iter().map(|node| node.applied_bytes).collect()
+    }
+}
+
+impl<E: Engine> Failover for Cluster<E> {
+    fn with_open_tail(entries: u64, data: &[u8]) -> Cluster<E> {
+        let mut cluster = Cluster::<E>::elected_with(3, |node| {
+            let mut config = config(node);
+            config.limits.uncommitted_entries_max = OPEN_ENTRIES_MAX as usize;
+            config.options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(OPEN_ENTRIES_MAX));
+            config
+        });
+        cluster.isolated = Some(FIRST);
+        for proposed in (0..entries).step_by(OPEN_ENTRIES_PER_PART as usize) {
+            cluster.propose(OPEN_ENTRIES_PER_PART.min(entries - proposed), data);
+            cluster.settle();
+        }
+        let name = E::NAME;
+        assert_eq!(cluster.rejected, 0, "{name} rejects {entries} open entries; list it with `with_open_entries_max`");
+        let last = cluster.node(FIRST).core.engine().status().last_index;
+        for node in &cluster.nodes {
+            let status = node.core.engine().status();
+            assert_eq!((status.last_index, node.applied_bytes), (last, 0), "accepted everywhere, and not committed");
+        }
+        cluster
+    }
+
+    fn elect(&mut self) {
+        self.step(SECOND, Input::Campaign);
+        self.settle_until(|cluster| cluster.leads(SECOND));
+        assert!(self.leads(SECOND), "{} elects no new leader; list it with `without_elections`", E::NAME);
+    }
+
+    fn settle(&mut self) {
+        self.settle_until(|_| false);
     }
 }
 
 impl<E: Engine> Cluster<E> {
-    /// Creates `voters` engines. The first one leads.
-    pub fn elected(voters: u64) -> Result<Cluster<E>, EngineError> {
-        Cluster::elected_within(voters, &Limits::default(), &EngineOptions::default())
-    }
-
-    /// Like [`elected`](Self::elected), with other limits and options.
-    pub fn elected_within(voters: u64, limits: &Limits, options: &EngineOptions) -> Result<Cluster<E>, EngineError> {
-        let (membership, now) = (founders(voters), MonoTime::from_micros(1));
-        let nodes = (1..=voters).map(NodeId).map(|node| {
-            let config = EngineConfig { options: options.clone(), ..config(node, limits.clone()) };
-            let engine = E::recover(config, Recovered::blank(membership.clone()), now)?;
-            Ok(Node { core: Core::new(engine, LogIndex::ZERO), applied_bytes: 0 })
-        });
-        let mut cluster = Cluster {
-            nodes: nodes.collect::<Result<_, EngineError>>()?,
-            in_flight: VecDeque::new(),
-            now,
-            sequence: 0,
-            isolated: None,
-            messages: 0,
-        };
-        cluster.campaign(FIRST);
-        cluster.settle();
-        assert!(cluster.leads(FIRST), "the first engine leads");
-        Ok(cluster)
-    }
-
-    /// Proposes `count` copies of `data` at once, and runs until every node has applied them.
-    pub fn commit(&mut self, count: u64, data: &[u8]) {
+    /// Proposes `count` copies of `data`. Returns the leader's largest message to a follower, which has the entries,
+    /// and that follower's first reply.
+    pub(crate) fn append_and_reply(mut self, count: u64, data: &[u8]) -> (E::Message, E::Message) {
         self.propose(count, data);
-        self.settle();
-    }
-
-    /// Like [`commit`](Self::commit), but no message reaches the leader from now on, so nothing is committed.
-    pub fn leave_open(&mut self, count: u64, data: &[u8]) {
-        self.isolated = Some(FIRST);
-        self.propose(count, data);
-        self.settle();
-        let last = self.node(FIRST).core.engine().status().last_index;
-        for node in &self.nodes {
-            let status = node.core.engine().status();
-            assert_eq!((status.last_index, node.applied_bytes), (last, 0), "accepted everywhere, and not committed");
+        let sent = self.take_sent(FIRST, SECOND);
+        let encoded = sent.iter().map(|message| codec::encode(message).unwrap()).max_by_key(Bytes::len);
+        let encoded = encoded.unwrap_or_default();
+        assert!(encoded.len() > count as usize * data.len(), "{} sends the entries in no single message", E::NAME);
+        for message in sent {
+            self.step(SECOND, Input::Message { from: FIRST, message });
         }
+        (codec::decode(&encoded).unwrap(), self.take_sent(SECOND, FIRST).remove(0))
     }
 
-    /// Starts an election. Call [`settle`](Self::settle) or [`settle_until`](Self::settle_until) to complete it.
-    pub fn campaign(&mut self, node: NodeId) {
-        let now = self.now;
-        self.node_mut(node).core.step(now, Input::Campaign);
+    /// Runs one node until it is idle. Returns its messages to `to`, and drops all other messages.
+    fn take_sent(&mut self, from: NodeId, to: NodeId) -> Vec<E::Message> {
+        while self.perform(from) {}
+        self.in_flight.drain(..).filter(|(_, receiver, _)| *receiver == to).map(|(.., message)| message).collect()
     }
 
-    pub fn leads(&self, node: NodeId) -> bool {
+    fn elected_with(voters: u64, config: fn(NodeId) -> EngineConfig) -> Cluster<E> {
+        let membership = initial_members(voters);
+        let nodes = (1..=voters).map(NodeId).map(|node| {
+            let engine = E::recover(config(node), Recovered::blank(membership.clone()), NOW).unwrap();
+            Node { core: Core::new(engine, LogIndex::ZERO), applied_bytes: 0 }
+        });
+        let mut cluster =
+            Cluster { nodes: nodes.collect(), in_flight: VecDeque::new(), sequence: 0, isolated: None, rejected: 0 };
+        cluster.step(FIRST, Input::Campaign);
+        cluster.settle();
+        assert!(cluster.leads(FIRST), "the first node of {} leads after its campaign", E::NAME);
+        cluster
+    }
+
+    fn leads(&self, node: NodeId) -> bool {
         self.node(node).core.engine().status().role == Role::Leader
     }
 
-    /// Returns the bytes of commands that each node has applied.
-    pub fn applied_bytes(&self) -> Vec<u64> {
-        self.nodes.iter().map(|node| node.applied_bytes).collect()
-    }
-
-    /// Executes actions and delivers messages until none is left. No time passes.
-    pub fn settle(&mut self) {
-        self.settle_until(|_| false);
-    }
-
-    /// Like [`settle`](Self::settle), but stops when the condition holds.
-    pub fn settle_until(&mut self, is_enough: impl Fn(&Self) -> bool) {
+    /// Executes actions and delivers messages until none is left or the condition holds.
+    fn settle_until(&mut self, is_enough: impl Fn(&Self) -> bool) {
         loop {
             let mut busy = false;
-            for place in 0..self.nodes.len() {
-                busy |= self.perform(place);
+            for node in 1..=self.nodes.len() as u64 {
+                busy |= self.perform(NodeId(node));
             }
             while let Some((from, to, message)) = self.in_flight.pop_front() {
                 busy = true;
                 if Some(to) != self.isolated {
-                    self.messages += 1;
-                    let now = self.now;
-                    self.node_mut(to).core.step(now, Input::Message { from, message });
+                    self.step(to, Input::Message { from, message });
                 }
             }
             if !busy || is_enough(self) {
@@ -143,42 +180,40 @@ impl<E: Engine> Cluster<E> {
             self.sequence += 1;
             // The request comes from a client of another node, so that all nodes learn of the commit at once: no time
             // passes here.
-            let id = RequestId { origin: NodeId(2), boot: 1, sequence: self.sequence };
-            let (now, data) = (self.now, Data(Bytes::copy_from_slice(data)));
-            self.node_mut(FIRST).core.step(now, Input::Propose { id, data });
+            let id = RequestId { origin: SECOND, boot: 1, sequence: self.sequence };
+            self.step(FIRST, Input::Propose { id, data: Data(Bytes::copy_from_slice(data)) });
         }
     }
 
-    fn perform(&mut self, place: usize) -> bool {
-        let node = &mut self.nodes[place];
+    /// Executes a node's actions. Returns whether the node got new inputs.
+    fn perform(&mut self, id: NodeId) -> bool {
+        let node = &mut self.nodes[id.0 as usize - 1];
         let actions = node.core.take();
-        assert!(actions.rejected.is_empty(), "within the limits nothing is refused: {:?}", actions.rejected.first());
-        assert!(actions.log_read.is_empty() && actions.snapshots.is_empty(), "everything is in the window");
-        let from = NodeId(place as u64 + 1);
+        for rejected in &actions.rejected {
+            assert_eq!(rejected.reason, Rejection::Busy, "{} rejects a command", E::NAME);
+            self.rejected += 1;
+        }
+        assert!(actions.log_read.is_empty() && actions.snapshots.is_empty(), "every entry is cached");
         let mut busy = false;
-        self.in_flight.extend(actions.messages.into_iter().map(|outgoing| (from, outgoing.to, outgoing.message)));
+        self.in_flight.extend(actions.messages.into_iter().map(|outgoing| (id, outgoing.to, outgoing.message)));
         if let Some(write) = actions.write {
-            node.core.step(self.now, Input::Persisted { write: write.id });
+            node.core.step(NOW, Input::Persisted { write: write.id });
             busy = true;
         }
         if let Some(last) = actions.apply.last() {
             node.applied_bytes += actions.apply.iter().map(|record| command_bytes(record.first())).sum::<u64>();
-            node.core.step(self.now, Input::Applied { through: last.last_index() });
+            node.core.step(NOW, Input::Applied { through: last.last_index() });
             busy = true;
         }
         busy
     }
 
+    fn step(&mut self, node: NodeId, input: Input<E::Message>) {
+        self.nodes[node.0 as usize - 1].core.step(NOW, input);
+    }
+
     fn node(&self, node: NodeId) -> &Node<E> {
-        &self.nodes[Self::place(node)]
-    }
-
-    fn node_mut(&mut self, node: NodeId) -> &mut Node<E> {
-        &mut self.nodes[Self::place(node)]
-    }
-
-    fn place(node: NodeId) -> usize {
-        usize::try_from(node.0 - 1).unwrap_or(usize::MAX)
+        &self.nodes[node.0 as usize - 1]
     }
 }
 

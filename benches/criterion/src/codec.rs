@@ -1,40 +1,38 @@
-//! Encoding and decoding of entries, of the engines' largest messages, and of the client protocol's frames.
-
-#![allow(missing_docs, clippy::unwrap_used)]
+//! Measures encoding and decoding of entries, of the engines' replication messages, and of the client protocol's
+//! frames.
 
 use std::hint::black_box;
-use std::time::Duration;
 
-use benches::entries::commands;
 use bincode::{Decode, Encode};
-use consensus_api::{Ballot, Data, LogId, LogIndex, NodeId, codec};
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use engine_multipaxos::message as paxos;
-use engine_raft::message as raft;
+use consensus_api::Data;
+use criterion::measurement::WallTime;
+use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput};
 use kv_api::{Command, Expect, Reply, SessionId, SessionTag};
 use kv_client::wire::{
     Answer, ClientAnswer, ClientRequest, FrameReader, Request, Requests, ServerMessage, append_frame,
 };
 
-/// The measurements use the allocator of `kv-service`.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+use crate::encodable::Encodable;
+use crate::entries::commands;
+use crate::subject::{Subject, engines};
 
-const BALLOT: Ballot = Ballot { round: 3, node: NodeId(1) };
 /// The number of entries or requests in one message.
 const TOGETHER: u64 = 64;
 const VALUE_BYTES: usize = 256;
 
-fn both_ways<T: Encode + Decode<()>>(criterion: &mut Criterion, name: &str, value: &T) {
-    let mut group = criterion.benchmark_group(format!("codec/{name}"));
-    let encoded = codec::encode(value).unwrap();
+pub(crate) fn run(criterion: &mut Criterion, subjects: &[Subject]) {
+    entries(criterion);
+    messages(criterion, subjects);
+    client_frames(criterion);
+}
+
+/// Measures encoding and both kinds of decoding. `id` turns the name of an operation into the name of its case.
+fn both_ways(group: &mut BenchmarkGroup<'_, WallTime>, value: &dyn Encodable, id: impl Fn(&str) -> BenchmarkId) {
+    let encoded = value.encoded();
     group.throughput(Throughput::Bytes(encoded.len() as u64));
-    group.bench_function("encode", |bencher| bencher.iter(|| codec::encode(black_box(value)).unwrap()));
-    group.bench_function("decode", |bencher| bencher.iter(|| codec::decode::<T>(black_box(&encoded)).unwrap()));
-    group.bench_function("decode-shared", |bencher| {
-        bencher.iter(|| codec::decode_shared::<T>(black_box(&encoded)).unwrap())
-    });
-    group.finish();
+    group.bench_function(id("encode"), |bencher| bencher.iter(|| black_box(value).encoded()));
+    group.bench_function(id("decode"), |bencher| bencher.iter(|| value.decode_copied(black_box(&encoded))));
+    group.bench_function(id("decode-shared"), |bencher| bencher.iter(|| value.decode_shared(black_box(&encoded))));
 }
 
 /// Measures a value in a frame of the client protocol, read from a stream.
@@ -61,28 +59,28 @@ fn framed<T: Encode + Decode<()>>(criterion: &mut Criterion, name: &str, value: 
 }
 
 fn entries(criterion: &mut Criterion) {
-    both_ways(criterion, "one-entry-16-bytes", &commands(1, 1, 16));
-    both_ways(criterion, "64-entries-256-bytes", &commands(1, TOGETHER, VALUE_BYTES));
-    both_ways(criterion, "one-entry-1-MiB", &commands(1, 1, 1 << 20));
-    both_ways(criterion, "16-entries-64-KiB", &commands(1, 16, 64 << 10));
+    for (name, count, value_bytes) in [
+        ("one-entry-16-bytes", 1, 16),
+        ("64-entries-256-bytes", TOGETHER, VALUE_BYTES),
+        ("one-entry-1-MiB", 1, 1 << 20),
+        ("16-entries-64-KiB", 16, 64 << 10),
+    ] {
+        let mut group = criterion.benchmark_group(format!("codec/{name}"));
+        both_ways(&mut group, &commands(1, count, value_bytes), |operation| BenchmarkId::from_parameter(operation));
+        group.finish();
+    }
 }
 
-fn messages(criterion: &mut Criterion) {
-    let (entries, through) = (commands(1, TOGETHER, VALUE_BYTES), LogIndex(TOGETHER));
-    let prev = LogId::default();
-    let append = raft::Append { ballot: BALLOT, prev, entries: entries.clone().into(), commit: LogIndex::ZERO };
-    both_ways(criterion, "raft-append", &raft::Message::Append(append));
-    let outcome = raft::AppendOutcome::Matched { through };
-    both_ways(
-        criterion,
-        "raft-append-reply",
-        &raft::Message::AppendReply(raft::AppendReply { ballot: BALLOT, outcome }),
-    );
-    let accept = paxos::Accept { ballot: BALLOT, entries: entries.into(), chosen_through: LogIndex::ZERO };
-    both_ways(criterion, "paxos-accept", &paxos::Message::Accept(accept));
-    let slots = vec![(LogIndex(1), through)];
-    let accepted = paxos::Accepted { ballot: BALLOT, slots, chosen_through: LogIndex::ZERO };
-    both_ways(criterion, "paxos-accepted", &paxos::Message::Accepted(accepted));
+/// Measures the message in which each engine sends entries to a follower, and the follower's reply.
+fn messages(criterion: &mut Criterion, subjects: &[Subject]) {
+    for (position, message) in ["append", "append-reply"].into_iter().enumerate() {
+        let mut group = criterion.benchmark_group(format!("codec/{message}"));
+        for (name, engine) in engines(subjects) {
+            let messages = (engine.append_and_reply)(TOGETHER, &[7; VALUE_BYTES]);
+            both_ways(&mut group, &*messages[position], |operation| BenchmarkId::new(name, operation));
+        }
+        group.finish();
+    }
 }
 
 fn client_frames(criterion: &mut Criterion) {
@@ -97,13 +95,3 @@ fn client_frames(criterion: &mut Criterion) {
     let written = |id| ClientAnswer { id, answer: Answer::Reply(Reply::Written { version: 1, revision: id }) };
     framed(criterion, "client-64-answers", &ServerMessage::Answers((1..=TOGETHER).map(written).collect()));
 }
-
-criterion_group! {
-    name = benches;
-    config = Criterion::default()
-        .sample_size(30)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(1));
-    targets = entries, messages, client_frames
-}
-criterion_main!(benches);

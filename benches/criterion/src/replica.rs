@@ -1,24 +1,20 @@
 //! Measures whole replicas, three per engine in this process, with QUIC and mutual TLS between them, RocksDB with
 //! synced logs, and the state machine. HTTP and the client protocol are not included.
 
-#![allow(missing_docs, clippy::unwrap_used)]
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use benches::puts::Puts;
 use benches::replicas::{Replicas, Settings};
 use consensus_api::{NodeId, ReadMode, ReplicatedLog};
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::measurement::WallTime;
+use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput};
 use futures_util::future::join_all;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-/// The measurements use the allocator of `kv-service`.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+use crate::subject::{Subject, engines};
 
-const ENGINES: [&str; 2] = ["raft", "paxos"];
 const NODES: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -55,65 +51,50 @@ impl Setup {
     }
 }
 
-fn puts(criterion: &mut Criterion) {
+pub(crate) fn run(criterion: &mut Criterion, subjects: &[Subject]) {
     let mut group = criterion.benchmark_group("replica/puts-256-B");
-    for engine in ENGINES {
-        for in_flight in [1, 64, 512] {
-            group.throughput(Throughput::Elements(in_flight));
-            let mut setup = None;
-            group.bench_function(BenchmarkId::new(engine, in_flight), |bencher| {
-                let setup = setup.get_or_insert_with(|| Setup::bootstrap(engine));
-                let puts = Puts { keys: 10_000, value_bytes: 256, in_flight };
-                bencher.iter_custom(|iterations| {
-                    setup.runtime.block_on(puts.write(&setup.log(), iterations * in_flight)).unwrap().took
-                });
-            });
-            if let Some(setup) = setup {
-                setup.end();
-            }
-        }
+    for in_flight in [1, 64, 512] {
+        engines(subjects).for_each(|(engine, _)| measure(&mut group, engine, in_flight, puts));
     }
     group.finish();
+    let mut group = criterion.benchmark_group("replica/read-barriers");
+    for in_flight in [1, 64] {
+        engines(subjects).for_each(|(engine, _)| measure(&mut group, engine, in_flight, reads));
+    }
+    group.finish();
+}
+
+/// Runs a number of iterations with a number of operations in flight, and returns the time that they took.
+type Workload = fn(&Setup, u64, u64) -> Duration;
+
+/// Measures one case on a new cluster, which starts only if the filter selects the case.
+fn measure(group: &mut BenchmarkGroup<'_, WallTime>, engine: &str, in_flight: u64, workload: Workload) {
+    group.throughput(Throughput::Elements(in_flight));
+    let mut setup = None;
+    group.bench_function(BenchmarkId::new(engine, in_flight), |bencher| {
+        let setup = setup.get_or_insert_with(|| Setup::bootstrap(engine));
+        bencher.iter_custom(|iterations| workload(setup, iterations, in_flight));
+    });
+    if let Some(setup) = setup {
+        setup.end();
+    }
+}
+
+fn puts(setup: &Setup, iterations: u64, in_flight: u64) -> Duration {
+    let puts = Puts { keys: 10_000, value_bytes: 256, in_flight };
+    setup.runtime.block_on(puts.write(&setup.log(), iterations * in_flight)).unwrap().took
 }
 
 /// Concurrent reads share a round of heartbeats.
-fn reads(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("replica/read-barriers");
-    for engine in ENGINES {
-        for at_once in [1, 64] {
-            group.throughput(Throughput::Elements(at_once));
-            let mut setup = None;
-            group.bench_function(BenchmarkId::new(engine, at_once), |bencher| {
-                let setup = setup.get_or_insert_with(|| Setup::bootstrap(engine));
-                bencher.iter_custom(|iterations| {
-                    let log = setup.log();
-                    setup.runtime.block_on(async {
-                        let since = Instant::now();
-                        for _ in 0..iterations {
-                            let read = |_| log.read_barrier(ReadMode::Index, TIMEOUT);
-                            join_all((0..at_once).map(read))
-                                .await
-                                .into_iter()
-                                .for_each(|read| assert!(read.is_ok(), "{read:?}"));
-                        }
-                        since.elapsed()
-                    })
-                });
-            });
-            if let Some(setup) = setup {
-                setup.end();
+fn reads(setup: &Setup, iterations: u64, in_flight: u64) -> Duration {
+    let log = setup.log();
+    setup.runtime.block_on(async {
+        let since = Instant::now();
+        for _ in 0..iterations {
+            for read in join_all((0..in_flight).map(|_| log.read_barrier(ReadMode::Index, TIMEOUT))).await {
+                read.unwrap();
             }
         }
-    }
-    group.finish();
+        since.elapsed()
+    })
 }
-
-criterion_group! {
-    name = benches;
-    config = Criterion::default()
-        .sample_size(15)
-        .warm_up_time(Duration::from_millis(500))
-        .measurement_time(Duration::from_secs(3));
-    targets = puts, reads
-}
-criterion_main!(benches);

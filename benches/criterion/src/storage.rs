@@ -1,20 +1,15 @@
 //! Measures the log on the disk that holds the target folder: appending batches with and without a sync each, reading
 //! back, and trimming.
 
-#![allow(missing_docs, clippy::unwrap_used)]
-
 use std::time::{Duration, Instant};
 
-use benches::entries::commands;
 use consensus_api::{EngineName, LogId, LogIndex, LogStore, NodeId, SharedEntry, Store, StoreOwner, Write, WriteId};
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BenchmarkId, Criterion, Throughput};
 use kv_machine::{read_applied, schema};
 use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksStore, StoreOptions};
 use tempfile::TempDir;
 
-/// The measurements use the allocator of `kv-service`.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+use crate::entries::commands;
 
 const VALUE_BYTES: usize = 256;
 /// The log is trimmed after this many entries, outside the measured time.
@@ -53,6 +48,12 @@ impl Log {
         let ballot = commands(1, 1, 0)[0].ballot;
         self.store.log().trim(LogId { index: self.next.previous(), ballot }).unwrap();
     }
+}
+
+pub(crate) fn run(criterion: &mut Criterion) {
+    append(criterion);
+    log_read(criterion);
+    trim(criterion);
 }
 
 fn append(criterion: &mut Criterion) {
@@ -121,13 +122,3 @@ fn trim(criterion: &mut Criterion) {
     });
     group.finish();
 }
-
-criterion_group! {
-    name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(2));
-    targets = append, log_read, trim
-}
-criterion_main!(benches);

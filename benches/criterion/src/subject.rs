@@ -1,50 +1,93 @@
-//! The engines of this project, in a [`Cluster`].
+//! [`Subject`]: an engine or a library as a value, so that the benches can loop over all of them.
 
-use benches::Cluster;
-use consensus_api::{Engine, EngineOptions, Limits, NodeId, OptionValue};
-use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+use std::any::Any;
 
-use super::{Failover, Replicas};
+use consensus_api::{Engine, EngineConfig, MonoTime, Recovered};
 
-const SECOND: NodeId = NodeId(2);
-/// The maximum length of the open tail. In production a leader has at most 4,096 open entries.
-const OPEN_MAX: u64 = 1 << 18;
+use crate::cluster::Cluster;
+use crate::encodable::Encodable;
+use crate::replicas::{Failover, Replicas};
 
-impl<E: Engine> Replicas for Cluster<E> {
-    fn name() -> String {
-        E::NAME.to_string()
+/// An implementation of consensus that the benches measure.
+pub(crate) struct Subject {
+    /// The name in the names of cases and in the table.
+    pub(crate) name: String,
+    /// Calls [`Replicas::elected`].
+    pub(crate) elected: fn(u64) -> Box<dyn Replicas>,
+    /// This is `None` if the bench `election` cannot replace the subject's leader.
+    pub(crate) elections: Option<Elections>,
+    /// This is `None` for a library that does not implement [`Engine`].
+    pub(crate) engine: Option<EngineFunctions>,
+}
+
+/// What the bench `election` needs.
+#[derive(Clone, Copy)]
+pub(crate) struct Elections {
+    /// Calls [`Failover::with_open_tail`].
+    pub(crate) with_open_tail: fn(u64, &[u8]) -> Box<dyn Failover>,
+    /// Cases with a longer open tail are skipped.
+    pub(crate) open_entries_max: u64,
+}
+
+/// What the benches `recovery` and `codec` need.
+#[derive(Clone, Copy)]
+pub(crate) struct EngineFunctions {
+    /// Calls [`Engine::recover`], and returns the engine so that it is dropped outside the measured time.
+    pub(crate) recover: fn(EngineConfig, Recovered) -> Box<dyn Any>,
+    /// Calls [`Cluster::append_and_reply`] on a new cluster.
+    pub(crate) append_and_reply: fn(u64, &[u8]) -> AppendAndReply,
+}
+
+/// A leader's message with entries, and a follower's reply.
+pub(crate) type AppendAndReply = [Box<dyn Encodable>; 2];
+
+impl Subject {
+    /// Returns an engine that runs in every bench, and adds it to the service's engines for the bench `replica`.
+    pub(crate) fn engine<E: Engine>() -> Subject {
+        kv_service::engines::add::<E>();
+        Subject::built_in::<E>()
     }
 
-    fn elected(voters: u64) -> Cluster<E> {
-        Cluster::elected(voters).unwrap()
+    /// Like [`engine`](Self::engine), for an engine that `kv-service` already has.
+    pub(crate) fn built_in<E: Engine>() -> Subject {
+        let engine = EngineFunctions {
+            recover: |config, recovered| Box::new(E::recover(config, recovered, MonoTime::from_micros(1)).unwrap()),
+            append_and_reply: |count, data| {
+                let (append, reply) = Cluster::<E>::elected(3).append_and_reply(count, data);
+                [Box::new(append), Box::new(reply)]
+            },
+        };
+        let subject = Subject::library::<Cluster<E>>(E::NAME.as_str()).with_elections::<Cluster<E>>();
+        Subject { engine: Some(engine), ..subject }
     }
 
-    fn commit(&mut self, count: u64, data: &[u8]) {
-        Cluster::commit(self, count, data);
+    /// Returns a library that is driven through its own interface. It runs in the bench `engine`.
+    pub(crate) fn library<R: Replicas + 'static>(name: &str) -> Subject {
+        Subject { name: name.to_owned(), elected: |voters| Box::new(R::elected(voters)), elections: None, engine: None }
     }
 
-    fn applied_bytes(&self) -> Vec<u64> {
-        Cluster::applied_bytes(self)
+    /// Adds a library to the bench `election`.
+    pub(crate) fn with_elections<F: Failover + 'static>(self) -> Subject {
+        let elections = Elections {
+            with_open_tail: |entries, data| Box::new(F::with_open_tail(entries, data)),
+            open_entries_max: u64::MAX,
+        };
+        Subject { elections: Some(elections), ..self }
+    }
+
+    /// Skips the cases of the bench `election` that have more open entries.
+    pub(crate) fn with_open_entries_max(self, open_entries_max: u64) -> Subject {
+        Subject { elections: self.elections.map(|elections| Elections { open_entries_max, ..elections }), ..self }
+    }
+
+    /// Skips the bench `election`, for an engine whose leader never changes.
+    #[allow(dead_code, reason = "every engine in the list elects leaders, but an added engine may not")]
+    pub(crate) fn without_elections(self) -> Subject {
+        Subject { elections: None, ..self }
     }
 }
 
-impl<E: Engine> Failover for Cluster<E> {
-    fn with_open_tail(entries: u64, data: &[u8]) -> Cluster<E> {
-        let limits = Limits { uncommitted_entries_max: OPEN_MAX as usize, ..Limits::default() };
-        let mut options = EngineOptions::default();
-        options.set(&RECONFIGURATION_WINDOW, OptionValue::Number(OPEN_MAX));
-        let mut cluster = Cluster::elected_within(3, &limits, &options).unwrap();
-        cluster.leave_open(entries, data);
-        cluster
-    }
-
-    fn elect(&mut self) {
-        self.campaign(SECOND);
-        self.settle_until(|cluster| cluster.leads(SECOND));
-        assert!(self.leads(SECOND), "the second engine leads");
-    }
-
-    fn settle(&mut self) {
-        Cluster::settle(self);
-    }
+/// Returns the subjects that implement [`Engine`], each with its name.
+pub(crate) fn engines(subjects: &[Subject]) -> impl Iterator<Item = (&str, EngineFunctions)> {
+    subjects.iter().filter_map(|subject| Some((subject.name.as_str(), subject.engine?)))
 }

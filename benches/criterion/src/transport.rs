@@ -1,6 +1,4 @@
-//! Two QUIC transports on loopback with mutual TLS: round trip and throughput on each lane.
-
-#![allow(missing_docs, clippy::unwrap_used)]
+//! Measures two QUIC transports on loopback with mutual TLS: round trip and throughput on each lane.
 
 use std::time::{Duration, Instant};
 
@@ -8,12 +6,8 @@ use benches::replicas::transport_pair;
 use benches::transport_pair::{Echo, OneWay};
 use bytes::Bytes;
 use consensus_api::Lane;
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BenchmarkId, Criterion, Throughput};
 use tokio::runtime::Runtime;
-
-/// The measurements use the allocator of `kv-service`.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// The bytes sent in one iteration.
 const BURST_BYTES: usize = 1 << 20;
@@ -80,18 +74,8 @@ fn throughput(criterion: &mut Criterion, runtime: &Runtime) {
     }
 }
 
-fn lanes(criterion: &mut Criterion) {
+pub(crate) fn run(criterion: &mut Criterion) {
     let runtime = Runtime::new().unwrap();
     round_trip(criterion, &runtime);
     throughput(criterion, &runtime);
 }
-
-criterion_group! {
-    name = benches;
-    config = Criterion::default()
-        .sample_size(20)
-        .warm_up_time(Duration::from_millis(300))
-        .measurement_time(Duration::from_secs(2));
-    targets = lanes
-}
-criterion_main!(benches);

@@ -42,7 +42,6 @@ impl OmniPaxosNode {
 }
 
 impl Node for OmniPaxosNode {
-    const NAME: &'static str = "omnipaxos";
     type Message = Message<Command>;
 
     fn new(id: u64, voters: u64) -> OmniPaxosNode {

@@ -10,39 +10,50 @@
 //! ticks and no heartbeats, and only the first election.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
-use std::io::Cursor;
+use std::fmt::{self, Debug};
+use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use openraft::error::{InstallSnapshotError, RPCError, RaftError};
+use futures_util::{Stream, TryStreamExt};
+use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
+use openraft::impls::ProgressResponder;
 use openraft::network::RPCOption;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
-};
-use openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::{
-    BasicNode, Config, Entry, EntryPayload, LogId, LogState, Raft, RaftLogReader, RaftNetwork, RaftNetworkFactory,
-    RaftSnapshotBuilder, Snapshot, SnapshotMeta, SnapshotPolicy, StorageError, StoredMembership, Vote,
+    BasicNode, Config, EntryPayload, LogState, Raft, RaftLogReader, RaftNetworkFactory, RaftNetworkV2,
+    RaftSnapshotBuilder, SnapshotPolicy, StoredMembership,
 };
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
-use super::Replicas;
+use crate::replicas::Replicas;
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 openraft::declare_raft_types!(
     /// Commands are bytes, and have no reply.
-    pub Types:
-        D = Bytes,
+    Types:
+        D = Command,
         R = (),
 );
 
-type Peers = Arc<OnceLock<Vec<Raft<Types>>>>;
-type Storage<T> = Result<T, StorageError<u64>>;
-type Rpc<T, E> = Result<T, RPCError<u64, BasicNode, E>>;
+/// An opaque command.
+#[derive(Clone, Debug)]
+struct Command(Bytes);
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.0.len())
+    }
+}
+
+type Peers = Arc<OnceLock<Vec<Raft<Types, Machine>>>>;
 
 /// Nodes on a runtime of their own.
 pub(crate) struct OpenRaft {
@@ -53,10 +64,6 @@ pub(crate) struct OpenRaft {
 }
 
 impl Replicas for OpenRaft {
-    fn name() -> String {
-        "openraft".to_owned()
-    }
-
     fn elected(voters: u64) -> OpenRaft {
         let runtime = Builder::new_current_thread().enable_time().build().unwrap();
         let applied_bytes: Vec<Arc<AtomicU64>> = (0..voters).map(|_| Arc::default()).collect();
@@ -71,7 +78,8 @@ impl Replicas for OpenRaft {
             assert!(peers.set(nodes).is_ok(), "set once");
             let members: BTreeMap<_, _> = (1..=voters).map(|id| (id, BasicNode::default())).collect();
             first.initialize(members).await.unwrap();
-            first.wait(Some(Duration::from_secs(60))).current_leader(1, "the first node leads").await.unwrap();
+            // The membership has index 0, and the leader's no-op has index 1.
+            first.wait(Some(WAIT_MAX)).applied_index_at_least(Some(1), "the first node leads").await.unwrap();
         });
         OpenRaft { runtime, peers, applied_bytes, proposed_bytes: 0 }
     }
@@ -80,15 +88,19 @@ impl Replicas for OpenRaft {
         self.proposed_bytes += count * data.len() as u64;
         let (leader, wanted) = (&self.peers.get().unwrap()[0], self.proposed_bytes);
         self.runtime.block_on(async {
-            let mut answers = Vec::new();
+            let mut replies = Vec::new();
             for _ in 0..count {
-                answers.push(leader.client_write_ff(Bytes::copy_from_slice(data)).await.unwrap());
+                let (responder, reply) = ProgressResponder::complete_only();
+                leader.client_write_ff(Command(Bytes::copy_from_slice(data)), Some(responder)).await.unwrap();
+                replies.push(reply);
             }
-            for answer in answers {
-                answer.await.unwrap().unwrap();
+            for reply in replies {
+                reply.await.unwrap().unwrap();
             }
-            // Only the leader has applied it so far.
+            // Only the leader has applied the commands so far.
+            let since = Instant::now();
             while self.applied_bytes.iter().any(|bytes| bytes.load(Ordering::Relaxed) < wanted) {
+                assert!(since.elapsed() < WAIT_MAX, "a follower does not apply the commands");
                 tokio::task::yield_now().await;
             }
         });
@@ -104,6 +116,10 @@ fn config() -> Arc<Config> {
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,
+        // These times also limit each RPC and the leader's lease, which must not expire on a busy machine.
+        heartbeat_interval: 10_000,
+        election_timeout_min: 60_000,
+        election_timeout_max: 120_000,
         max_payload_entries: 4096,
         snapshot_policy: SnapshotPolicy::Never,
         ..Config::default()
@@ -119,7 +135,7 @@ struct Link {
 }
 
 impl Link {
-    fn raft(&self) -> &Raft<Types> {
+    fn raft(&self) -> &Raft<Types, Machine> {
         &self.peers.get().unwrap()[self.target as usize - 1]
     }
 }
@@ -133,25 +149,29 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 // No node is ever unreachable or stopped while it is measured.
-impl RaftNetwork<Types> for Link {
+impl RaftNetworkV2<Types> for Link {
+    type SnapshotData = ();
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<u64>, RaftError<u64>> {
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         Ok(self.raft().append_entries(rpc).await.unwrap())
     }
 
-    async fn install_snapshot(
-        &mut self,
-        _: InstallSnapshotRequest<Types>,
-        _: RPCOption,
-    ) -> Rpc<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>> {
-        unreachable!("no node lags")
+    async fn vote(&mut self, rpc: VoteRequest<Types>, _: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        Ok(self.raft().vote(rpc).await.unwrap())
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<u64>, _: RPCOption) -> Rpc<VoteResponse<u64>, RaftError<u64>> {
-        Ok(self.raft().vote(rpc).await.unwrap())
+    async fn full_snapshot(
+        &mut self,
+        _: VoteOf<Types>,
+        _: SnapshotOf<Types, ()>,
+        _: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        unreachable!("no node lags")
     }
 }
 
@@ -161,16 +181,16 @@ struct Log(Arc<Mutex<StoredLog>>);
 
 #[derive(Default)]
 struct StoredLog {
-    entries: Vec<Entry<Types>>,
-    vote: Option<Vote<u64>>,
+    entries: Vec<EntryOf<Types>>,
+    vote: Option<VoteOf<Types>>,
 }
 
 impl RaftLogReader<Types> for Log {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
-    ) -> Storage<Vec<Entry<Types>>> {
-        let state = self.0.lock().unwrap();
+    ) -> io::Result<Vec<EntryOf<Types>>> {
+        let state = self.0.lock();
         let length = state.entries.len();
         let end = match range.end_bound() {
             Bound::Included(end) => *end as usize + 1,
@@ -185,13 +205,17 @@ impl RaftLogReader<Types> for Log {
         let end = end.min(length);
         Ok(state.entries[start.min(end)..end].to_vec())
     }
+
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
+        Ok(self.0.lock().vote)
+    }
 }
 
 impl RaftLogStorage<Types> for Log {
     type LogReader = Log;
 
-    async fn get_log_state(&mut self) -> Storage<LogState<Types>> {
-        let last_log_id = self.0.lock().unwrap().entries.last().map(|entry| entry.log_id);
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+        let last_log_id = self.0.lock().entries.last().map(|entry| entry.log_id);
         Ok(LogState { last_purged_log_id: None, last_log_id })
     }
 
@@ -199,31 +223,27 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Storage<()> {
-        self.0.lock().unwrap().vote = Some(*vote);
+    async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
+        self.0.lock().vote = Some(*vote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Storage<Option<Vote<u64>>> {
-        Ok(self.0.lock().unwrap().vote)
-    }
-
-    async fn append<I>(&mut self, entries: I, flushed: LogFlushed<Types>) -> Storage<()>
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + Send,
+        I: IntoIterator<Item = EntryOf<Types>> + Send,
         I::IntoIter: Send,
     {
-        self.0.lock().unwrap().entries.extend(entries);
-        flushed.log_io_completed(Ok(()));
+        self.0.lock().entries.extend(entries);
+        flushed.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<u64>) -> Storage<()> {
-        self.0.lock().unwrap().entries.truncate(from.index as usize);
+    async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
+        self.0.lock().entries.truncate(last.map_or(0, |last| last.index as usize + 1));
         Ok(())
     }
 
-    async fn purge(&mut self, _: LogId<u64>) -> Storage<()> {
+    async fn purge(&mut self, _: LogIdOf<Types>) -> io::Result<()> {
         unreachable!("nothing is purged without snapshots")
     }
 }
@@ -232,56 +252,55 @@ impl RaftLogStorage<Types> for Log {
 #[derive(Clone, Default)]
 struct Machine {
     applied_bytes: Arc<AtomicU64>,
-    last: Option<LogId<u64>>,
-    members: StoredMembership<u64, BasicNode>,
+    last: Option<LogIdOf<Types>>,
+    members: StoredMembershipOf<Types>,
 }
 
 impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = ();
     type SnapshotBuilder = Machine;
 
-    async fn applied_state(&mut self) -> Storage<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
         Ok((self.last, self.members.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Storage<Vec<()>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + Send,
-        I::IntoIter: Send,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        let mut answers = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
             self.last = Some(entry.log_id);
             match entry.payload {
                 EntryPayload::Blank => {}
-                EntryPayload::Normal(data) => {
+                EntryPayload::Normal(Command(data)) => {
                     self.applied_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
                 }
                 EntryPayload::Membership(members) => self.members = StoredMembership::new(self.last, members),
             }
-            answers.push(());
+            if let Some(responder) = responder {
+                responder.send(());
+            }
         }
-        Ok(answers)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Machine {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Storage<Box<Cursor<Vec<u8>>>> {
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, _: ()) -> io::Result<()> {
         unreachable!("no snapshots")
     }
 
-    async fn install_snapshot(&mut self, _: &SnapshotMeta<u64, BasicNode>, _: Box<Cursor<Vec<u8>>>) -> Storage<()> {
-        unreachable!("no snapshots")
-    }
-
-    async fn get_current_snapshot(&mut self) -> Storage<Option<Snapshot<Types>>> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, ()>>> {
         Ok(None)
     }
 }
 
 impl RaftSnapshotBuilder<Types> for Machine {
-    async fn build_snapshot(&mut self) -> Storage<Snapshot<Types>> {
+    type SnapshotData = ();
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, ()>> {
         unreachable!("no snapshots")
     }
 }

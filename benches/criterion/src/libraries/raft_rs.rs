@@ -30,7 +30,6 @@ impl RaftRsNode {
 }
 
 impl Node for RaftRsNode {
-    const NAME: &'static str = "raft-rs";
     type Message = Message;
 
     fn new(id: u64, voters: u64) -> RaftRsNode {

@@ -1,11 +1,9 @@
 //! Replicas of a library that is driven by hand: all in this thread, with messages delivered at once.
 
-use super::{Failover, Replicas};
+use crate::replicas::{Failover, Replicas};
 
 /// One replica.
 pub(crate) trait Node: Sized {
-    /// The name in the figures.
-    const NAME: &'static str;
     type Message;
 
     /// Creates replica `id` of a cluster with the voters 1 to `voters`.
@@ -69,10 +67,6 @@ impl<N: Node> SingleThread<N> {
 }
 
 impl<N: Node> Replicas for SingleThread<N> {
-    fn name() -> String {
-        N::NAME.to_owned()
-    }
-
     fn elected(voters: u64) -> SingleThread<N> {
         let nodes = (1..=voters).map(|id| N::new(id, voters)).collect();
         let mut replicas = SingleThread { nodes, in_flight: Vec::new(), isolated: None };
