@@ -56,7 +56,7 @@ pub struct Node {
 }
 
 impl Replicas {
-    /// Starts a new cluster in a directory, and waits until one replica leads.
+    /// Starts a new cluster in a directory, and waits until all replicas are connected and one of them leads.
     pub async fn bootstrap(settings: Settings, directory: &Path, count: u64) -> Result<Replicas, BoxError> {
         let mut members = BTreeMap::new();
         for node in (1..=count).map(NodeId) {
@@ -68,6 +68,12 @@ impl Replicas {
         for node in (1..=count).map(NodeId) {
             replicas.start(node).await?;
         }
+        let is_connected = |node: &Node| {
+            node.transport.peers().values().filter(|peer| peer.sending && peer.receiving).count() as u64 + 1 == count
+        };
+        wait("the replicas do not connect", || replicas.nodes.values().all(is_connected).then_some(())).await?;
+        // This saves waiting for an election timeout.
+        replicas.nodes[&NodeId(1)].replica.campaign().await?;
         replicas.leader().await?;
         Ok(replicas)
     }

@@ -17,6 +17,8 @@ use crate::subject::{Subject, engines};
 
 const NODES: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Much longer than the default: an election after a pause of the machine would fail the puts in flight, and end the run.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Setup {
     runtime: Runtime,
@@ -28,9 +30,11 @@ struct Setup {
 impl Setup {
     fn bootstrap(engine: &str) -> Setup {
         let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let mut settings = Settings::of(engine).unwrap();
+        settings.timing.election_timeout = ELECTION_TIMEOUT;
         let runtime = Runtime::new().unwrap();
         let (group, leader) = runtime.block_on(async {
-            let group = Replicas::bootstrap(Settings::of(engine).unwrap(), directory.path(), NODES).await.unwrap();
+            let group = Replicas::bootstrap(settings, directory.path(), NODES).await.unwrap();
             let leader = group.leader().await.unwrap();
             (group, leader)
         });
