@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    EngineConfig, EngineName, InitialCluster, Limits, Member, Membership, NodeId, ReplicatedLog, Role, StateMachine,
-    Store, StoreId, StoreOwner, Timing, Transport, WriteQuorum,
+    EngineConfig, EngineName, InitialCluster, Limits, Member, Membership, NodeId, ReadMode, ReplicatedLog, Role,
+    StateMachine, Store, StoreId, StoreOwner, Timing, Transport, WriteQuorum,
 };
 use kv_machine::{KvMachine, KvReader, read_applied, schema};
 use local_cluster::free_port;
@@ -72,8 +72,11 @@ impl Replicas {
             node.transport.peers().values().filter(|peer| peer.sending && peer.receiving).count() as u64 + 1 == count
         };
         wait("the replicas do not connect", || replicas.nodes.values().all(is_connected).then_some(())).await?;
-        // This saves waiting for an election timeout.
-        replicas.nodes[&NodeId(1)].replica.campaign().await?;
+        // The campaign saves waiting for an election timeout. It also ends the contest of OmniPaxos, in which a node
+        // that starts late replaces the first leader. The read completes only after the campaign.
+        let first = &replicas.nodes[&NodeId(1)].replica;
+        first.campaign().await?;
+        first.read_barrier(ReadMode::Index, WAIT_MAX).await?;
         replicas.leader().await?;
         Ok(replicas)
     }

@@ -18,8 +18,8 @@ use crate::replicas::{Failover, Replicas};
 const FIRST: NodeId = NodeId(1);
 /// The node that replaces the first leader.
 const SECOND: NodeId = NodeId(2);
-/// Time does not pass.
-const NOW: MonoTime = MonoTime::from_micros(1);
+/// The time at which a cluster starts.
+const START: MonoTime = MonoTime::from_micros(1);
 /// The maximum length of an open tail. In production a leader has at most 4,096 open entries.
 const OPEN_ENTRIES_MAX: u64 = 1 << 18;
 /// An open tail is proposed in parts of this length, because an engine may send only one message for each part while
@@ -30,6 +30,8 @@ const OPEN_ENTRIES_PER_PART: u64 = 1_000;
 pub(crate) struct Cluster<E: Engine> {
     nodes: Vec<Node<E>>,
     in_flight: VecDeque<(NodeId, NodeId, E::Message)>,
+    /// Time passes only in [`send_heartbeat`](Self::send_heartbeat).
+    now: MonoTime,
     sequence: u64,
     /// Messages to this node are lost.
     isolated: Option<NodeId>,
@@ -75,6 +77,9 @@ impl<E: Engine> Replicas for Cluster<E> {
             self.settle();
             assert!(self.rejected < count, "{} rejects every command as busy", E::NAME);
             count = std::mem::take(&mut self.rejected);
+        }
+        if self.nodes.iter().any(|node| node.applied_bytes < self.node(FIRST).applied_bytes) {
+            self.send_heartbeat();
         }
     }
 
@@ -132,6 +137,13 @@ impl<E: Engine> Cluster<E> {
         (codec::decode(&encoded).unwrap(), self.take_sent(SECOND, FIRST).remove(0))
     }
 
+    /// Advances the time to the leader's deadline, for an engine whose followers learn of a commit by a heartbeat.
+    fn send_heartbeat(&mut self) {
+        self.now = self.now.max(self.node(FIRST).core.engine().deadline());
+        self.step(FIRST, Input::Tick);
+        self.settle();
+    }
+
     /// Runs one node until it is idle. Returns its messages to `to`, and drops all other messages.
     fn take_sent(&mut self, from: NodeId, to: NodeId) -> Vec<E::Message> {
         while self.perform(from) {}
@@ -141,11 +153,17 @@ impl<E: Engine> Cluster<E> {
     fn elected_with(voters: u64, config: fn(NodeId) -> EngineConfig) -> Cluster<E> {
         let membership = initial_members(voters);
         let nodes = (1..=voters).map(NodeId).map(|node| {
-            let engine = E::recover(config(node), Recovered::blank(membership.clone()), NOW).unwrap();
+            let engine = E::recover(config(node), Recovered::blank(membership.clone()), START).unwrap();
             Node { core: Core::new(engine, LogIndex::ZERO), applied_bytes: 0 }
         });
-        let mut cluster =
-            Cluster { nodes: nodes.collect(), in_flight: VecDeque::new(), sequence: 0, isolated: None, rejected: 0 };
+        let mut cluster = Cluster {
+            nodes: nodes.collect(),
+            in_flight: VecDeque::new(),
+            now: START,
+            sequence: 0,
+            isolated: None,
+            rejected: 0,
+        };
         cluster.step(FIRST, Input::Campaign);
         cluster.settle();
         assert!(cluster.leads(FIRST), "the first node of {} leads after its campaign", E::NAME);
@@ -178,8 +196,7 @@ impl<E: Engine> Cluster<E> {
     fn propose(&mut self, count: u64, data: &[u8]) {
         for _ in 0..count {
             self.sequence += 1;
-            // The request comes from a client of another node, so that all nodes learn of the commit at once: no time
-            // passes here.
+            // The request comes from a client of another node, so that all nodes learn of the commit at once.
             let id = RequestId { origin: SECOND, boot: 1, sequence: self.sequence };
             self.step(FIRST, Input::Propose { id, data: Data(Bytes::copy_from_slice(data)) });
         }
@@ -197,19 +214,19 @@ impl<E: Engine> Cluster<E> {
         let mut busy = false;
         self.in_flight.extend(actions.messages.into_iter().map(|outgoing| (id, outgoing.to, outgoing.message)));
         if let Some(write) = actions.write {
-            node.core.step(NOW, Input::Persisted { write: write.id });
+            node.core.step(self.now, Input::Persisted { write: write.id });
             busy = true;
         }
         if let Some(last) = actions.apply.last() {
             node.applied_bytes += actions.apply.iter().map(|record| command_bytes(record.first())).sum::<u64>();
-            node.core.step(NOW, Input::Applied { through: last.last_index() });
+            node.core.step(self.now, Input::Applied { through: last.last_index() });
             busy = true;
         }
         busy
     }
 
     fn step(&mut self, node: NodeId, input: Input<E::Message>) {
-        self.nodes[node.0 as usize - 1].core.step(NOW, input);
+        self.nodes[node.0 as usize - 1].core.step(self.now, input);
     }
 
     fn node(&self, node: NodeId) -> &Node<E> {

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Every command is a separate copy of the bench's bytes. All commands are proposed before the first message is
-//! delivered. There are no ticks, and no log is trimmed.
+//! delivered. No log is trimmed. A leader gets a tick only if its followers need one to learn of a commit.
 
 /// Replicas without I/O.
 pub(crate) trait Replicas {
