@@ -10,29 +10,31 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 
 use crate::cluster::{config, initial_members};
 use crate::entries::commands;
-use crate::subject::{Subject, engines};
+use crate::subject::Subject;
 
 /// The number of entries at the end of the log that are not applied.
 const UNAPPLIED: u64 = 64;
 
-/// Returns a log with this many entries of 256 B, written by one leader.
-fn recovered(entries: u64) -> Recovered {
+/// Returns a log with this many entries of 256 B, written by one leader. An engine without elections has no ballot to
+/// store, and may reject a hard state.
+fn recovered(entries: u64, has_elections: bool) -> Recovered {
     let ballot = Ballot::new(3, NodeId(1));
     let (tail, applied) = (commands(1, entries, 256), LogIndex(entries - UNAPPLIED));
     let mut ballots = BallotIndex::default();
     tail.iter().for_each(|entry| ballots.set(entry.index, entry.ballot));
-    let hard_state = HardState { ballot, lease_grant: Duration::ZERO }.encode();
-    let log = RecoveredLog { hard_state: Some(hard_state), commit: applied, ballots, tail, ..RecoveredLog::default() };
+    let hard_state = has_elections.then(|| HardState { ballot, lease_grant: Duration::ZERO }.encode());
+    let log = RecoveredLog { hard_state, commit: applied, ballots, tail, ..RecoveredLog::default() };
     Recovered { applied: LogId { index: applied, ballot }, log, ..Recovered::blank(initial_members(3)) }
 }
 
 pub(crate) fn run(criterion: &mut Criterion, subjects: &[Subject]) {
     let mut group = criterion.benchmark_group("recovery");
     for entries in [1_000, 100_000] {
-        let log = LazyCell::new(|| recovered(entries));
         group.throughput(Throughput::Elements(entries));
-        for (name, engine) in engines(subjects) {
-            group.bench_function(BenchmarkId::new(name, entries), |bencher| {
+        for subject in subjects {
+            let Some(engine) = subject.engine else { continue };
+            let log = LazyCell::new(|| recovered(entries, subject.elections.is_some()));
+            group.bench_function(BenchmarkId::new(&subject.name, entries), |bencher| {
                 let (log, start) = (&*log, |log| (engine.recover)(config(NodeId(2)), log));
                 bencher.iter_batched(|| log.clone(), start, BatchSize::LargeInput);
             });
