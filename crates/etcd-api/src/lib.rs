@@ -19,7 +19,6 @@ mod lease;
 mod maintenance;
 mod port;
 mod server;
-pub mod socket;
 #[cfg(test)]
 mod test_node;
 mod watch;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_proto::socket::CoalescingSocket;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Either};
 use hyper::body::{Frame, Incoming};
@@ -32,7 +33,6 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::server::{self, Server};
-use crate::socket::CoalescingSocket;
 use crate::{Client, Error, Store};
 use authority::AuthorityRepair;
 use threads::EtcdThreads;

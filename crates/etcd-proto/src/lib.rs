@@ -4,6 +4,7 @@
 //! fields and of enum values. The files have only the calls and fields that `etcd-api` serves.
 
 mod codec;
+pub mod socket;
 
 pub use etcdserverpb::*;
 

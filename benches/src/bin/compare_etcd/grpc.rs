@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use benches::BoxError;
 use bytes::{Buf, BufMut, Bytes};
-use etcd_api::socket::{COALESCED_BYTES_MAX, CoalescingSocket};
+use etcd_proto::socket::{COALESCED_BYTES_MAX, CoalescingSocket};
 use etcd_proto::{
     PutRequest, PutResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse, WatchCreateRequest,
     WatchRequest, WatchResponse, watch_request,
