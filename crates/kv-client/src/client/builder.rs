@@ -50,6 +50,7 @@ pub struct ClientBuilder {
     request_timeout: Duration,
     window: usize,
     session_ttl: Duration,
+    follows_leader: bool,
 }
 
 impl ClientBuilder {
@@ -61,6 +62,7 @@ impl ClientBuilder {
             request_timeout: REQUEST_TIMEOUT,
             window: WINDOW,
             session_ttl: SESSION_TTL,
+            follows_leader: true,
         }
     }
 
@@ -116,6 +118,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets whether the client moves to the leader, and learns the addresses of the other members. The default is true.
+    /// Otherwise it connects only to its endpoints, which forward writes to the leader.
+    #[must_use]
+    pub fn follow_leader(mut self, follows_leader: bool) -> ClientBuilder {
+        self.follows_leader = follows_leader;
+        self
+    }
+
     /// Connects to one of the endpoints. Must be called within a tokio runtime.
     ///
     /// # Errors
@@ -129,7 +139,7 @@ impl ClientBuilder {
         let dialer = Arc::new(Dialer::new(ClientTls::load(files)?, self.credentials.clone()));
         let seed = random();
         let tracker = RequestTracker::new(self.session_ttl, seed);
-        let (driver, events, mut status) = Driver::new(dialer, self.endpoints.clone(), tracker, seed);
+        let (driver, events, mut status) = Driver::new(dialer, self.endpoints.clone(), self.follows_leader, tracker, seed);
         let (submissions, submitted) = mpsc::unbounded_channel();
         tokio::spawn(driver.run(submitted, events));
         let client = Client {

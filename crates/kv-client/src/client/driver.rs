@@ -91,6 +91,8 @@ pub(super) struct Driver {
     endpoints: Vec<String>,
     /// Index of the next endpoint to dial, modulo their number.
     endpoint_index: usize,
+    /// Whether the client dials the leader and other members, and not only the endpoints that it was given.
+    follows_leader: bool,
     tracker: RequestTracker<Caller>,
     active: Option<Link>,
     /// The links that still have unanswered requests, each with the time when it last received data or began to drain.
@@ -118,6 +120,7 @@ impl Driver {
     pub(super) fn new(
         dialer: Arc<Dialer>,
         endpoints: Vec<String>,
+        follows_leader: bool,
         tracker: RequestTracker<Caller>,
         seed: u64,
     ) -> (Driver, mpsc::Receiver<(LinkId, LinkEvent)>, watch::Receiver<DriverStatus>) {
@@ -128,6 +131,7 @@ impl Driver {
             dialer,
             endpoint_index: (seed % endpoints.len().max(1) as u64) as usize,
             endpoints,
+            follows_leader,
             tracker,
             active: None,
             draining: Vec::new(),
@@ -300,7 +304,7 @@ impl Driver {
     }
 
     fn add_endpoint(&mut self, address: &String) {
-        if self.endpoints.len() < ENDPOINTS_MAX && !self.endpoints.contains(address) {
+        if self.follows_leader && self.endpoints.len() < ENDPOINTS_MAX && !self.endpoints.contains(address) {
             self.endpoints.push(address.clone());
         }
     }
@@ -346,7 +350,7 @@ impl Driver {
         {
             active.unhealthy = Some(Unhealthy::Unresponsive);
         }
-        let leader = self.leader.address.clone();
+        let leader = self.leader.address.clone().filter(|_| self.follows_leader);
         let (address, is_leader) = match &self.active {
             None if now < self.dial_due => return,
             // Try the leader once. If that fails, go through the endpoints.
