@@ -33,7 +33,8 @@ impl Cluster {
 async fn a_short_run_is_linearizable(engine: &'static str, protocol: &str, loop_flags: &str) {
     const OPERATIONS: u64 = 2000;
     let cluster = Cluster::start(engine, 3).await;
-    let flags = format!("--protocol {protocol} {loop_flags} --workload f --keys 40 --count {OPERATIONS} --warmup 0");
+    let flags =
+        format!("--protocol {protocol} {loop_flags} --workload f --keys 40 --count {OPERATIONS} --warmup 0 --check");
     let report = run(cluster.bench(&flags).arg("--history").arg(cluster.history_file())).json();
     assert_eq!((report["engine"].as_str(), report["protocol"].as_str()), (Some(engine), Some(protocol)));
     let is_open = loop_flags.contains("--rate");
@@ -73,6 +74,43 @@ async fn open_and_closed_loops_over_quic_are_linearizable() {
 async fn open_and_closed_loops_over_http_are_linearizable() {
     a_short_run_is_linearizable("paxos", "http", "--clients 8 --spread").await;
     a_short_run_is_linearizable("raft", "http", "--rate 1000 --in-flight-max 32").await;
+}
+
+/// Returns the command that loads etcd's API of all nodes.
+fn etcd_bench(cluster: &Cluster, flags: &str) -> Command {
+    let endpoints: Vec<String> =
+        cluster.nodes.values().map(|node| format!("127.0.0.1:{}", node.etcd.unwrap())).collect();
+    let mut command = cluster.program_command();
+    command.args(["bench", "--json", "--protocol", "etcd", "--warmup", "0", "--endpoints", &endpoints.join(",")]);
+    command.args(flags.split_whitespace());
+    command
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_writes_scans_and_watchers_work_over_etcds_api() {
+    let cluster = Cluster::start_with_etcd("paxos", 3, &[]).await;
+    for (workload, kind) in [("f", "rmw"), ("e", "scan")] {
+        let flags = format!("--workload {workload} --clients 8 --keys 40 --count 400 --spread --check");
+        let report = run(etcd_bench(&cluster, &flags).arg("--history").arg(cluster.history_file())).json();
+        assert!(report["kinds"][kind]["count"].as_u64().unwrap() > 100, "{report}");
+        check_history(&format!("bench-etcd-{workload}"), &cluster.history());
+    }
+    let report = run(&mut etcd_bench(&cluster, "--watchers 20 --duration 0.5")).json();
+    assert_eq!(report["kinds"]["event"]["count"], report["completed"], "{report}");
+    assert_eq!(cluster.output_of("scan"), "", "the keys are removed at the end");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pinned_load_over_quic_stays_at_a_follower() {
+    let cluster = Cluster::start_with("raft", 3, &["--election-timeout-ms=60000"]).await;
+    let leader = cluster.leader().await;
+    let flags = "bench --pin --clients 4 --keys 20 --count 400 --warmup 0";
+    run(&mut cluster.kv_at(&[cluster.others(leader)[0], leader], &flags.split(' ').collect::<Vec<_>>())).ok();
+    for (id, has_requests) in [(cluster.others(leader)[0], true), (leader, false)] {
+        let metrics = cluster.fetch(id, "/metrics").await.unwrap();
+        let is_count = |line: &&str| line.starts_with("quorate_request_duration_seconds_count{interface=\"quic\"");
+        assert_eq!(metrics.lines().filter(is_count).any(|line| !line.ends_with(" 0")), has_requests, "node {id}");
+    }
 }
 
 /// An open loop counts the operations that should have started during the stall.

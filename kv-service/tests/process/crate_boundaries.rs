@@ -82,7 +82,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "kv-cli",
-        &["consensus-api", "kv-api", "kv-client", "linearizability", "transport-quic", "udp-fault-proxy"],
+        &["consensus-api", "etcd-proto", "kv-api", "kv-client", "linearizability", "transport-quic", "udp-fault-proxy"],
         &["rocksdb", "axum", "kv-core", "kv-machine"],
     ),
     ("udp-fault-proxy", &[], &["rocksdb", "quinn"]),

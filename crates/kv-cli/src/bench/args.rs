@@ -1,16 +1,18 @@
 //! The flags of `kv-service bench`.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use kv_client::protocol::Consistency;
 
+use super::etcd::{CLIENTS_PER_CONNECTION, EtcdSettings};
 use super::keys::Distribution;
 use super::pacing::{Arrivals, Measured};
 use super::workload::{Mix, Sizes, Ycsb};
 use crate::commands::context::Connection;
-use crate::commands::flags::{Freshness, seconds};
+use crate::commands::flags::{Freshness, millis};
 use crate::error::CliError;
 
 /// The maximum rate, in operations per second.
@@ -26,6 +28,8 @@ pub(crate) enum Protocol {
     Quic,
     /// One operation at a time per connection
     Http,
+    /// etcd's v3 API over gRPC, also of etcd itself; --endpoints are the addresses of that API
+    Etcd,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -50,16 +54,30 @@ pub struct BenchArgs {
     /// Open loop: the maximum number of operations in flight; others start late, and the delay counts as latency [default: 1024]
     #[arg(long, value_name = "OPERATIONS", requires = "rate", value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX)))]
     in_flight_max: Option<u32>,
-    /// The number of connections [default: quic 1, http one per operation in flight]
+    /// The number of connections [default: quic 1, http one per operation in flight, etcd one per ten]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
-    /// Spread http requests over all endpoints instead of sending them only to the leader
+    /// Spread http or etcd requests over all endpoints instead of sending them only to the leader
     #[arg(long)]
     pub(super) spread: bool,
+    /// Send all requests to the node at the first endpoint, even if another node leads
+    #[arg(long, conflicts_with = "spread")]
+    pub(super) pin: bool,
+    /// With --protocol etcd: measure the events that this many watchers get from one writer, on one key
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        conflicts_with_all = ["clients", "window", "rate", "reads", "workload", "count", "history", "check"],
+        value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX))
+    )]
+    pub(super) watchers: Option<u32>,
     /// The number of different keys
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
-    pub(super) keys: u32,
-    /// Leave the keys (bench-…) in the cluster instead of removing them at the end
+    keys: u32,
+    /// The text before each key's number; give each generator on a cluster its own
+    #[arg(long, value_name = "TEXT", default_value = "bench-", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(super) key_prefix: String,
+    /// Leave the keys in the cluster instead of removing them at the end
     #[arg(long)]
     pub(super) keep_keys: bool,
     /// How keys are chosen: uniform, zipfian[:theta], sequential, hot[:percent:percent] or latest [default: uniform, or the workload's]
@@ -78,13 +96,13 @@ pub struct BenchArgs {
     #[arg(long, value_enum, default_value_t)]
     consistency: Freshness,
     /// Seconds of ramp-up to the full load: the rate rises, or clients start one after another
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = seconds(0..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = seconds(0.0..=3600.0))]
     pub(super) ramp_up: Duration,
     /// Seconds at full load before the measurement begins
-    #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = seconds(0..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = seconds(0.0..=3600.0))]
     pub(super) warmup: Duration,
     /// The duration of the measurement, in seconds [default: 10]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds(0.001..=86_400.0))]
     duration: Option<Duration>,
     /// Measure this many operations instead of a fixed duration
     #[arg(long, value_name = "OPERATIONS", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000))]
@@ -104,22 +122,46 @@ pub struct BenchArgs {
     /// The number of keys that are recorded
     #[arg(long, value_name = "KEYS", requires = "history", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) history_keys: u32,
+    /// Check every response against the acknowledged puts; no other program may write the keys
+    #[arg(long)]
+    pub(super) check: bool,
+    /// With --json: also report the operations and their latency in intervals of this many milliseconds
+    #[arg(long = "timeline-ms", value_name = "MS", value_parser = millis(1..=3_600_000))]
+    pub(super) timeline: Option<Duration>,
+    /// With --json: also report the whole histogram of each kind of operation
+    #[arg(long)]
+    pub(super) histograms: bool,
+    /// Wait for a line of input before the load, and print the phases; for the program that started this process
+    #[arg(long, hide = true, conflicts_with = "count")]
+    pub(super) supervised: bool,
 }
 
 impl BenchArgs {
     /// Rejects combinations of flags that the parser cannot check.
     pub(super) fn check(&self) -> Result<(), CliError> {
-        let is_http = self.protocol == Protocol::Http;
+        let (is_quic, is_etcd) = (self.protocol == Protocol::Quic, self.protocol == Protocol::Etcd);
+        let has_credentials = is_etcd && self.connection.credentials.read()?.is_some();
         let contradictions = [
-            (!is_http && self.spread, "--spread needs --protocol http; a client over QUIC always goes to the leader"),
+            (is_quic && self.spread, "--spread needs --protocol http or etcd; over QUIC, choose a node with --pin"),
             (
-                self.history.is_some() && self.consistency() == Consistency::Stale,
-                "stale reads are not linearizable, so there is nothing to check; leave out --history or --consistency stale",
+                (self.history.is_some() || self.check) && self.consistency() == Consistency::Stale,
+                "stale reads are not linearizable, so there is nothing to check; leave out --history and --check, or \
+                 --consistency stale",
             ),
             (
-                !is_http && self.mix().scans > 0 && self.consistency() != Consistency::Linearizable,
+                is_quic && self.mix().scans > 0 && self.consistency() != Consistency::Linearizable,
                 "scans over QUIC are linearizable; leave out --consistency, or add --protocol http",
             ),
+            (
+                is_etcd && self.consistency() == Consistency::Lease,
+                "etcd's API has no reads under a lease; leave out --consistency, and start the nodes with --reads lease",
+            ),
+            (
+                is_etcd && (has_credentials || self.connection.tls_dir.is_some()),
+                "--protocol etcd supports neither TLS nor users; leave out --tls-dir, --user and --token",
+            ),
+            (self.watchers.is_some() && !is_etcd, "--watchers needs etcd's API; add --protocol etcd"),
+            (self.watchers.is_some() && self.value_bytes.max == 0, "--watchers needs values; raise --value-bytes"),
             (
                 self.in_flight() > IN_FLIGHT_MAX as usize,
                 "--clients times --window is more than 65536 operations in flight; lower one of them",
@@ -137,15 +179,32 @@ impl BenchArgs {
 
     /// Returns the maximum number of operations in flight.
     pub(super) fn in_flight(&self) -> usize {
-        match self.rate {
-            Some(_) => self.in_flight_max.unwrap_or(IN_FLIGHT) as usize,
-            None => (self.clients * self.window()) as usize,
+        match (self.watchers, self.rate) {
+            (Some(watchers), _) => watchers as usize,
+            (None, Some(_)) => self.in_flight_max.unwrap_or(IN_FLIGHT) as usize,
+            (None, None) => (self.clients * self.window()) as usize,
         }
     }
 
     pub(super) fn connections(&self) -> usize {
-        let default = if self.protocol == Protocol::Http { self.in_flight() } else { 1 };
+        let default = match self.protocol {
+            Protocol::Quic => 1,
+            Protocol::Http => self.in_flight(),
+            Protocol::Etcd => self.in_flight().div_ceil(CLIENTS_PER_CONNECTION),
+        };
         self.connections.map_or(default, |given| given as usize).min(self.in_flight())
+    }
+
+    pub(super) fn keys(&self) -> u64 {
+        if self.watchers.is_some() { 1 } else { self.keys.into() }
+    }
+
+    pub(super) fn etcd_settings(&self) -> EtcdSettings {
+        EtcdSettings {
+            timeout: self.connection.timeout,
+            serializable: self.consistency() == Consistency::Stale,
+            value_bytes: self.value_bytes.max.into(),
+        }
     }
 
     pub(super) fn mix(&self) -> Mix {
@@ -166,6 +225,14 @@ impl BenchArgs {
             Some(count) => Measured::Count(count),
             None => Measured::For(self.duration.unwrap_or(Duration::from_secs(10))),
         }
+    }
+}
+
+/// Returns a parser of seconds, which may have a fraction.
+fn seconds(range: RangeInclusive<f64>) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {
+    move |text| {
+        let seconds = text.parse().ok().filter(|seconds| range.contains(seconds)).map(Duration::from_secs_f64);
+        seconds.ok_or_else(|| format!("'{text}' is not a time; give {} to {} seconds", range.start(), range.end()))
     }
 }
 
@@ -203,6 +270,8 @@ mod tests {
             ("--protocol http --clients 4 --window 3", 12, 12),
             ("--protocol http --clients 4 --connections 2", 4, 2),
             ("--protocol http --rate 100 --in-flight-max 7", 7, 7),
+            ("--protocol etcd", 64, 7),
+            ("--protocol etcd --watchers 1000", 1000, 100),
         ] {
             let arguments = parse(line).unwrap();
             assert_eq!((arguments.in_flight(), arguments.connections()), (in_flight, connections), "{line}");
@@ -235,7 +304,13 @@ mod tests {
             ("--reads 101", "--reads"),
             ("--history-keys 4", "--history"),
             ("--history h --consistency stale", "not linearizable"),
+            ("--check --consistency stale", "not linearizable"),
+            ("--duration 0", "seconds"),
             ("--spread", "--protocol http"),
+            ("--watchers 5", "--protocol etcd"),
+            ("--protocol etcd --watchers 5 --rate 5", "--rate"),
+            ("--protocol etcd --consistency lease", "--reads lease"),
+            ("--protocol etcd --tls-dir certs", "TLS"),
             ("--workload e --consistency stale", "scans"),
             ("--clients 10000 --window 100", "65536"),
         ] {

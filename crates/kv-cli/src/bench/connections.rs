@@ -1,70 +1,19 @@
-//! One client interface over both protocols.
-
-use std::borrow::Cow;
+//! One client interface over all three protocols.
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use kv_client::protocol::{Consistency, ErrorCode};
-use kv_client::{Client, ClientError, Expect, HttpClient, HttpError, KeyRange, ReadOptions, ScanRequest, WriteOptions};
-use serde_json::json;
+use kv_client::protocol::Consistency;
+use kv_client::{Client, ClientError, Expect, HttpClient, KeyRange, ReadOptions, ScanRequest, WriteOptions};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::args::{BenchArgs, Protocol};
-use super::worker::KEY_WORKERS;
-use crate::commands::diagnosis;
+use super::cluster::Cluster;
+use super::etcd::EtcdClient;
+use super::outcome::{Failure, Found, Stored};
 use crate::error::CliError;
 
-/// The cluster at the endpoints. Lists have the leader first.
-pub(super) struct Cluster {
-    pub(super) engine: String,
-    /// The leader's endpoint, if it is among them.
-    leader: Option<String>,
-    endpoints: Vec<String>,
-    /// Where the voters listen for clients over QUIC.
-    quic_addresses: Vec<String>,
-}
-
-impl Cluster {
-    /// Asks every endpoint for its status.
-    pub(super) async fn discover(arguments: &BenchArgs) -> Result<Cluster, CliError> {
-        let mut endpoints = arguments.connection.endpoints.clone();
-        let clients = endpoints
-            .iter()
-            .map(|endpoint| arguments.connection.client_of(&[endpoint]))
-            .collect::<Result<Vec<_>, _>>()?;
-        let statuses = join_all(clients.iter().map(|client| client.status(arguments.connection.timeout))).await;
-        let answers: Vec<_> =
-            statuses.iter().enumerate().filter_map(|(at, status)| Some((at, status.as_ref().ok()?))).collect();
-        let leader = answers.iter().find(|(_, status)| status.leader_id == Some(status.node_id));
-        let Some((_, status)) = leader.or(answers.first()) else {
-            return match statuses.into_iter().find_map(Result::err) {
-                Some(error) => Err(diagnosis::explain(error, &arguments.connection).await),
-                None => Err(CliError::Usage("there is no endpoint; add --endpoints HOST:PORT".to_owned())),
-            };
-        };
-        let mut voters: Vec<_> = status.members.iter().filter(|member| member.voter).collect();
-        voters.sort_by_key(|member| status.leader_id != Some(member.id));
-        if let Some((at, _)) = leader {
-            endpoints.swap(0, *at);
-        }
-        Ok(Cluster {
-            engine: status.engine.clone(),
-            leader: leader.map(|_| endpoints[0].clone()),
-            quic_addresses: voters.into_iter().map(|member| member.address.clone()).collect(),
-            endpoints,
-        })
-    }
-
-    /// Returns the target of the load, for the report.
-    pub(super) fn describe(&self, arguments: &BenchArgs) -> String {
-        match &self.leader {
-            _ if arguments.spread => "all endpoints".to_owned(),
-            Some(leader) => format!("the leader, {leader}"),
-            None if arguments.protocol == Protocol::Http => "endpoints without the leader".to_owned(),
-            None => "the leader".to_owned(),
-        }
-    }
-}
+/// The minimum number of workers that write, read or remove the keys before and after the load.
+pub(super) const KEY_WORKERS: usize = 256;
 
 /// The connections of a run, shared by all workers.
 pub(super) enum Connections {
@@ -72,28 +21,39 @@ pub(super) enum Connections {
     Quic(Vec<Client>, Consistency),
     /// Each HTTP connection carries one operation at a time. There are as many connections as permits.
     Http { clients: Vec<HttpClient>, permits: Semaphore, read: ReadOptions },
+    /// Each gRPC connection carries many operations at a time.
+    Etcd(Vec<EtcdClient>),
 }
 
 impl Connections {
     pub(super) async fn open(arguments: &BenchArgs, cluster: &Cluster) -> Result<Connections, CliError> {
-        let (count, consistency, timeout) =
-            (arguments.connections(), arguments.consistency(), arguments.connection.timeout);
-        if arguments.protocol == Protocol::Http {
-            // A client uses its first endpoint as long as that endpoint responds.
-            let first = if arguments.spread { cluster.endpoints.len() } else { 1 };
-            let client = |first| {
-                let mut endpoints = cluster.endpoints.clone();
-                endpoints.rotate_left(first);
-                arguments.connection.client_of(&endpoints)
-            };
-            let clients = (0..first).map(client).collect::<Result<_, _>>()?;
-            let read = ReadOptions { consistency, timeout };
-            return Ok(Connections::Http { clients, permits: Semaphore::new(count), read });
+        let (count, targets) = (arguments.connections(), cluster.targets(arguments));
+        let endpoints = |connection| cluster.endpoints_of(connection, arguments);
+        match arguments.protocol {
+            Protocol::Quic => Connections::open_quic(arguments, cluster).await,
+            Protocol::Http => {
+                let clients = (0..targets).map(|number| arguments.connection.client_of(&endpoints(number)));
+                let read = ReadOptions { consistency: arguments.consistency(), timeout: arguments.connection.timeout };
+                Ok(Connections::Http {
+                    clients: clients.collect::<Result<_, _>>()?,
+                    permits: Semaphore::new(count),
+                    read,
+                })
+            }
+            Protocol::Etcd => {
+                let client = |number| EtcdClient::new(endpoints(number), arguments.etcd_settings());
+                Ok(Connections::Etcd((0..count.next_multiple_of(targets)).map(client).collect()))
+            }
         }
+    }
+
+    async fn open_quic(arguments: &BenchArgs, cluster: &Cluster) -> Result<Connections, CliError> {
+        let count = arguments.connections();
         let mut builder = Client::builder()
             .endpoints(cluster.quic_addresses.iter().cloned())
             .credentials(arguments.connection.credentials.read()?)
-            .request_timeout(timeout)
+            .follow_leader(!arguments.pin)
+            .request_timeout(arguments.connection.timeout)
             .window(arguments.in_flight().max(KEY_WORKERS).div_ceil(count));
         if let Some(files) = arguments.connection.tls_files() {
             builder = builder.tls(files);
@@ -104,7 +64,7 @@ impl Connections {
             )),
             error => error.into(),
         })?;
-        Ok(Connections::Quic(clients, consistency))
+        Ok(Connections::Quic(clients, arguments.consistency()))
     }
 
     /// Returns a connection for one operation of this worker; waits while all are in use.
@@ -116,10 +76,11 @@ impl Connections {
                 let (client, read) = (&clients[worker % clients.len()], *read);
                 Connection::Http { client, read, _permit: permits.acquire().await.ok() }
             }
+            Connections::Etcd(clients) => Connection::Etcd(&clients[worker % clients.len()]),
         }
     }
 
-    /// Allows `more` additional operations in flight over HTTP. Over QUIC the window always allows them.
+    /// Allows `more` additional operations in flight over HTTP. The other protocols always allow them.
     pub(super) fn add_permits(&self, more: usize) {
         if let Connections::Http { permits, .. } = self {
             permits.add_permits(more);
@@ -145,13 +106,7 @@ impl Connections {
 pub(super) enum Connection<'a> {
     Quic(&'a Client, Consistency),
     Http { client: &'a HttpClient, read: ReadOptions, _permit: Option<SemaphorePermit<'a>> },
-}
-
-/// A key that was read.
-#[derive(Clone, Debug)]
-pub(super) struct Found {
-    pub(super) value: Bytes,
-    pub(super) mod_revision: u64,
+    Etcd(&'a EtcdClient),
 }
 
 impl Connection<'_> {
@@ -159,24 +114,25 @@ impl Connection<'_> {
         Ok(match self {
             Connection::Quic(client, consistency) => {
                 let item = client.get_as(key, *consistency).await?;
-                item.map(|item| Found { value: item.value.0, mod_revision: item.mod_revision })
+                item.map(|item| Found { value: item.value.0, mod_revision: item.mod_revision, version: item.version })
             }
             Connection::Http { client, read, .. } => {
                 let item = client.get(key.as_bytes(), *read).await?;
-                item.map(|item| Found { value: item.value, mod_revision: item.mod_revision })
+                item.map(|item| Found { value: item.value, mod_revision: item.mod_revision, version: item.version })
             }
+            Connection::Etcd(client) => client.get(key).await?,
         })
     }
 
-    pub(super) async fn put(&self, key: String, value: Bytes, expect: Expect) -> Result<(), Failure> {
-        match self {
-            Connection::Quic(client, _) => client.put_if(key, value, expect).await.map(drop)?,
+    pub(super) async fn put(&self, key: String, value: Bytes, expect: Expect) -> Result<Stored, Failure> {
+        Ok(match self {
+            Connection::Quic(client, _) => client.put_if(key, value, expect).await?.into(),
             Connection::Http { client, read, .. } => {
                 let options = WriteOptions { expect, ephemeral: false, timeout: read.timeout };
-                client.put(key.as_bytes(), value, options).await.map(drop)?;
+                client.put(key.as_bytes(), value, options).await?.into()
             }
-        }
-        Ok(())
+            Connection::Etcd(client) => client.put(key, value, expect).await?,
+        })
     }
 
     pub(super) async fn delete(&self, key: String) -> Result<(), Failure> {
@@ -186,6 +142,7 @@ impl Connection<'_> {
                 let options = WriteOptions { timeout: read.timeout, ..WriteOptions::default() };
                 client.delete(key.as_bytes(), options).await.map(drop)?;
             }
+            Connection::Etcd(client) => client.delete(key).await?,
         }
         Ok(())
     }
@@ -204,63 +161,8 @@ impl Connection<'_> {
                 let request = ScanRequest { start, end, limit: u32::try_from(limit).ok(), prefix: None };
                 client.scan(&request, *read).await.map(drop)?;
             }
+            Connection::Etcd(client) => client.scan(start, end, limit).await?,
         }
         Ok(())
-    }
-}
-
-/// Why an operation failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
-    /// The condition did not hold; nothing was changed.
-    Conflict,
-    /// The operation did not and will not take effect. The text is the kind under which reports count it.
-    Rejected(Cow<'static, str>),
-    /// The operation may have taken effect, or may do so later.
-    Unknown,
-}
-
-impl Failure {
-    pub(super) fn kind(self) -> Cow<'static, str> {
-        match self {
-            Failure::Conflict => "conflict".into(),
-            Failure::Rejected(kind) => kind,
-            Failure::Unknown => "unknown".into(),
-        }
-    }
-}
-
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Failure {
-        let kind = match error {
-            ClientError::VersionMismatch { .. } => return Failure::Conflict,
-            ClientError::Unknown { .. } => return Failure::Unknown,
-            ClientError::NotApplied { .. } => "not applied",
-            ClientError::NoAnswer { .. } => "no answer in time",
-            ClientError::SessionExpired => "session expired",
-            ClientError::TooLarge { .. } => "too large",
-            ClientError::Denied { .. } => "denied",
-            ClientError::BadInput { .. } => "bad input",
-            ClientError::NoSpace { .. } => "no_space",
-            ClientError::Unsupported { .. } => "unsupported",
-            _ => "other",
-        };
-        Failure::Rejected(kind.into())
-    }
-}
-
-impl From<HttpError> for Failure {
-    fn from(error: HttpError) -> Failure {
-        Failure::Rejected(match error {
-            HttpError::Api { code: ErrorCode::VersionMismatch, .. } => return Failure::Conflict,
-            // A write with an invalid reply has probably taken effect.
-            HttpError::Unknown { .. } | HttpError::InvalidReply { .. } => return Failure::Unknown,
-            HttpError::Api { status, code, .. } => {
-                format!("{status} {}", json!(code).as_str().unwrap_or_default()).into()
-            }
-            HttpError::Timeout { .. } => "no answer in time".into(),
-            HttpError::Unreachable { .. } => "cannot connect".into(),
-            _ => "other".into(),
-        })
     }
 }

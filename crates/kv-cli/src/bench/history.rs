@@ -19,8 +19,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use serde_json::json;
 
-use super::connections::Failure;
 use super::keys::key_name;
+use super::outcome::Failure;
 use super::stats::OutputFile;
 use crate::commands::display::hex;
 use crate::error::CliError;
@@ -53,6 +53,7 @@ pub(super) struct History {
     began: Instant,
     /// Distinguishes the values of this run from those of others.
     run: u32,
+    key_prefix: String,
     sampled: BTreeSet<u64>,
     values: u64,
     begun: u64,
@@ -62,9 +63,19 @@ pub(super) struct History {
 
 impl History {
     /// Records the operations on the `sampled` keys in a file. An existing file is replaced.
-    pub(super) fn create(path: &Path, sampled: BTreeSet<u64>, run: u32) -> Result<History, CliError> {
-        let (file, began) = (OutputFile::create(path)?, Instant::now());
-        Ok(History { file, began, run, sampled, values: 0, begun: 0, operations_max: OPERATIONS_MAX, written: 0 })
+    pub(super) fn create(path: &Path, key_prefix: &str, sampled: BTreeSet<u64>, run: u32) -> Result<History, CliError> {
+        let (file, began, key_prefix) = (OutputFile::create(path)?, Instant::now(), key_prefix.to_owned());
+        Ok(History {
+            file,
+            began,
+            run,
+            key_prefix,
+            sampled,
+            values: 0,
+            begun: 0,
+            operations_max: OPERATIONS_MAX,
+            written: 0,
+        })
     }
 
     pub(super) fn samples(&self, key: u64) -> bool {
@@ -109,7 +120,7 @@ impl History {
         };
         let since = |at: Instant| u64::try_from(at.duration_since(self.began).as_nanos()).unwrap_or(u64::MAX);
         line["client"] = call.client.into();
-        line["key"] = key_name(call.key).into();
+        line["key"] = key_name(&self.key_prefix, call.key).into();
         line["call"] = since(call.at).into();
         line["return"] = (outcome != "unknown").then(|| since(Instant::now())).into();
         line["outcome"] = outcome.into();
@@ -150,7 +161,7 @@ mod tests {
     fn recorded(record: impl FnOnce(&mut History)) -> (Vec<Operation>, CheckResult) {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("history.jsonl");
-        let mut history = History::create(&path, [4, 7].into(), 0x1f3c).unwrap();
+        let mut history = History::create(&path, "bench-", [4, 7].into(), 0x1f3c).unwrap();
         record(&mut history);
         history.finish().unwrap();
         let operations = read_history(BufReader::new(File::open(&path).unwrap())).unwrap();

@@ -158,8 +158,8 @@ impl Keys {
     }
 }
 
-pub(super) fn key_name(key: u64) -> String {
-    format!("bench-{key:08}")
+pub(super) fn key_name(prefix: &str, key: u64) -> String {
+    format!("{prefix}{key:08}")
 }
 
 /// Draws a rank below `ranks`; rank r has a share in proportion to 1 / (r + 1)^theta.

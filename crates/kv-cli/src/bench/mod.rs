@@ -1,10 +1,11 @@
 //! `kv-service bench`: a load generator for a running cluster.
 //!
 //! ```text
-//!   pacer ── start ──▶ worker × N ── operation ──▶ connections (QUIC or HTTP) ──▶ cluster
-//!                        ▲    │                                                     │
-//!   workload ── mix, ────┘    └── outcome ──▶ stats ──▶ progress, report, --hdr ◀───┘
+//!   pacer ── start ──▶ worker × N ── operation ──▶ connections (QUIC, HTTP or gRPC) ──▶ cluster
+//!                        ▲    │                                                           │
+//!   workload ── mix, ────┘    └── outcome ──▶ stats, timeline ──▶ report, --hdr ◀─────────┘
 //!               keys, values                  history ──▶ --history
+//!                                             expected ──▶ --check
 //! ```
 //!
 //! In a *closed loop* a worker starts its next operation when the last one has ended. So a cluster that stalls gets fewer
@@ -14,12 +15,19 @@
 //! One thread runs all workers, because the cluster usually shares the machine.
 
 mod args;
+mod cluster;
 mod connections;
+mod etcd;
+mod expected;
 mod history;
 mod keys;
+mod latencies;
+mod outcome;
 mod pacing;
 mod report;
 mod stats;
+mod supervised;
+mod timeline;
 mod worker;
 mod workload;
 
@@ -31,16 +39,20 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::LocalBoxFuture;
 use rustix::time::{ClockId, clock_gettime};
+use tokio::task::coop::unconstrained;
 use tokio::time::{MissedTickBehavior, interval_at, sleep_until};
 
 use crate::error::CliError;
 use crate::stop::Stop;
-use connections::{Cluster, Connections};
+use cluster::Cluster;
+use connections::Connections;
+use etcd::watchers::Watchers;
 use history::History;
 use keys::Keys;
 use pacing::{Measured, Pacer, Phases, Schedule};
 use report::Run;
 use stats::{OutputFile, Stats};
+use timeline::Timeline;
 use worker::{WorkerPool, rng};
 use workload::{Operation, Workload};
 
@@ -51,6 +63,9 @@ const VALUES_RNG: u64 = u32::MAX as u64;
 const ARRIVALS_RNG: u64 = VALUES_RNG - 1;
 
 /// Runs the load and prints the report.
+///
+/// # Errors
+/// Fails if the flags contradict each other, if no operation succeeds, or if a check finds a wrong response.
 pub fn run(arguments: BenchArgs) -> LocalBoxFuture<'static, Result<(), CliError>> {
     // The caller's crate may be unoptimised, and an unboxed future would be compiled there.
     Box::pin(execute(arguments))
@@ -59,12 +74,13 @@ pub fn run(arguments: BenchArgs) -> LocalBoxFuture<'static, Result<(), CliError>
 async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
     arguments.check()?;
     let cluster = Cluster::discover(&arguments).await?;
-    let keys = Keys::new(arguments.keys.into(), arguments.distribution());
+    let keys = Keys::new(arguments.keys(), arguments.distribution());
     let sampled = match arguments.history {
         Some(_) => keys.sample(arguments.history_keys.into()),
         None => BTreeSet::new(),
     };
-    let history = arguments.history.as_deref().map(|path| History::create(path, sampled.clone(), rand::random()));
+    let create_history = |path| History::create(path, &arguments.key_prefix, sampled.clone(), rand::random());
+    let history = arguments.history.as_deref().map(create_history);
     let log = arguments.hdr.as_deref().map(OutputFile::create).transpose()?;
     let mut values_rng = rng(arguments.seed, VALUES_RNG);
     let pool = WorkerPool {
@@ -73,7 +89,9 @@ async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
         seed: arguments.seed,
         connections: Connections::open(&arguments, &cluster).await?,
         workload: Workload::new(arguments.mix(), keys, arguments.value_bytes, &mut values_rng),
+        key_prefix: arguments.key_prefix.clone(),
         history: history.transpose()?.map(RefCell::new),
+        expected: arguments.check.then(RefCell::default),
         retry_for: arguments.connection.timeout,
         conflicts: Cell::new(0),
     };
@@ -93,19 +111,22 @@ async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
     stats.finish()?;
     let recorded = pool.history.map(|history| history.into_inner().finish()).transpose()?;
     let measured_from = pacer.phases.measured_from;
+    let measured = match arguments.measured() {
+        Measured::For(time) => time,
+        Measured::Count(_) => stats.last_end.duration_since(measured_from).max(Duration::from_micros(1)),
+    };
+    stats.timeline.finish(measured);
     let run = Run {
         arguments: &arguments,
-        engine: &cluster.engine,
+        engine: cluster.engine.as_deref(),
         targets: cluster.describe(&arguments),
         measured_from_unix_us: unix_us(measured_from),
-        seconds: match arguments.measured() {
-            Measured::For(time) => time.as_secs_f64(),
-            Measured::Count(_) => stats.last_end.duration_since(measured_from).as_secs_f64().max(1e-6),
-        },
+        seconds: measured.as_secs_f64(),
         cpu_s,
         not_started: pacer.missed_starts().await,
         conflicts: pool.conflicts.get(),
         history: recorded.map(|operations| (sampled.len(), operations)),
+        wrong_response: pool.expected.and_then(|expected| expected.into_inner().wrong_response),
         stats,
     };
     run.print()
@@ -127,9 +148,16 @@ async fn run_load(
 ) -> Result<Load, CliError> {
     // Reads must find every key, and the history needs the first value of each recorded key.
     if arguments.mix().reads() {
-        pool.for_each("keys written", numbers(0..arguments.keys.into()), Operation::Put).await?;
+        pool.for_each("keys written", numbers(0..arguments.keys()), Operation::Put).await?;
     } else {
         pool.for_each("keys written", sampled.iter().copied(), Operation::Put).await?;
+    }
+    let watchers = match (&pool.connections, arguments.watchers) {
+        (Connections::Etcd(clients), Some(_)) => Some(Watchers::open(clients, pool.size, pool.key_name(0)).await?),
+        _ => None,
+    };
+    if arguments.supervised {
+        supervised::wait_for_start().await?;
     }
 
     let phases = Phases::new(Instant::now(), arguments.ramp_up, arguments.warmup, arguments.measured());
@@ -137,8 +165,17 @@ async fn run_load(
         Schedule::new(rate_per_s, arguments.ramp_up, arguments.arrivals, rng(arguments.seed, ARRIVALS_RNG))
     });
     let pacer = Pacer::new(phases, schedule);
-    let stats = RefCell::new(Stats::new(pacer.phases.measured_from, log));
-    let cpu_s = measure(arguments, pool, &pacer, &stats).await;
+    let from = pacer.phases.measured_from;
+    let stats = RefCell::new(Stats::new(from, Timeline::new(from, arguments.timeline, arguments.mix().writes()), log));
+    let load = async {
+        if let Some(watchers) = watchers {
+            return watchers.run(&pool.workload, &pacer.phases, &stats).await;
+        }
+        let stagger = if arguments.rate.is_some() { Duration::ZERO } else { arguments.ramp_up };
+        pool.run(&pacer, stagger, &stats).await;
+        Ok(())
+    };
+    let cpu_s = measure(arguments, load, &pacer.phases, &stats).await?;
     // A last read of each recorded key shows the loss of an acknowledged write.
     pool.for_each("keys read", sampled.iter().copied(), Operation::Get).await?;
     Ok(Load { pacer, stats: stats.into_inner(), cpu_s })
@@ -153,7 +190,8 @@ async fn remove_keys(pool: &WorkerPool, stop: &mut Stop) {
         _ = stop.requested() => Err("interrupted".to_owned()),
     };
     if let Err(reason) = removed {
-        eprintln!("kv-service: {reason}; remove the remaining keys with 'kv-service del --prefix bench-'");
+        let prefix = &pool.key_prefix;
+        eprintln!("kv-service: {reason}; remove the remaining keys with 'kv-service del --prefix {prefix}'");
     }
 }
 
@@ -163,17 +201,23 @@ fn numbers(range: Range<u64>) -> impl ExactSizeIterator<Item = u64> {
 }
 
 /// Runs the load; returns this process's CPU time within the measured time, in seconds.
-async fn measure(arguments: &BenchArgs, pool: &WorkerPool, pacer: &Pacer, stats: &RefCell<Stats>) -> f64 {
-    let stagger = if arguments.rate.is_some() { Duration::ZERO } else { arguments.ramp_up };
+async fn measure(
+    arguments: &BenchArgs,
+    load: impl Future<Output = Result<(), CliError>>,
+    phases: &Phases,
+    stats: &RefCell<Stats>,
+) -> Result<f64, CliError> {
     let cpu_at_start = async {
-        sleep_until(pacer.phases.measured_from.into()).await;
-        cpu_s()
+        sleep_until(phases.measured_from.into()).await;
+        Ok(cpu_s())
     };
-    let load = async { tokio::join!(pool.run(pacer, stagger, stats), cpu_at_start).1 };
+    let announce = async { if arguments.supervised { supervised::announce(phases).await } else { Ok(()) } };
+    // All workers are one task. With the runtime's budget for a task, most of 1,000 ready workers would be polled in vain.
+    let load = async { tokio::try_join!(cpu_at_start, announce, unconstrained(load)) };
     let shows_progress = arguments.progress || std::io::stderr().is_terminal();
     tokio::select! {
-        cpu_at_start = load => cpu_s() - cpu_at_start,
-        () = show_progress(&pacer.phases, stats), if shows_progress => 0.0,
+        outcome = load => outcome.map(|(cpu_at_start, (), ())| cpu_s() - cpu_at_start),
+        () = show_progress(phases, stats), if shows_progress => Ok(0.0),
     }
 }
 

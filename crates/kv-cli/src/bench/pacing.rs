@@ -47,14 +47,14 @@ impl Phases {
     }
 
     /// Returns when the last operation may start, if that is known before.
-    fn until(&self) -> Option<Instant> {
+    pub(super) fn until(&self) -> Option<Instant> {
         match self.measured {
             Measured::For(time) => Some(self.measured_from + time),
             Measured::Count(_) => None,
         }
     }
 
-    fn is_over(&self, now: Instant) -> bool {
+    pub(super) fn is_over(&self, now: Instant) -> bool {
         now >= self.measured_from && self.until().map_or(self.left.get() == 0, |until| now >= until)
     }
 

@@ -4,7 +4,8 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use super::args::{BenchArgs, Protocol};
-use super::stats::{Latencies, Stats, quantile_us};
+use super::latencies::{Latencies, micros, quantile_us};
+use super::stats::Stats;
 use crate::commands::output::{self, table};
 use crate::error::CliError;
 
@@ -14,7 +15,7 @@ const POINTS_MAX: usize = 200;
 /// A run that has ended.
 pub(super) struct Run<'a> {
     pub(super) arguments: &'a BenchArgs,
-    pub(super) engine: &'a str,
+    pub(super) engine: Option<&'a str>,
     pub(super) targets: String,
     /// The start of the measured time in microseconds since 1970, to align other measurements with it.
     pub(super) measured_from_unix_us: u64,
@@ -27,17 +28,25 @@ pub(super) struct Run<'a> {
     pub(super) conflicts: u64,
     /// How many keys and operations were recorded.
     pub(super) history: Option<(usize, u64)>,
+    /// The first response that failed the checks of `--check`.
+    pub(super) wrong_response: Option<String>,
     pub(super) stats: Stats,
 }
 
 impl Run<'_> {
-    /// Fails if no operation succeeded.
+    /// Prints the report. Fails if a response was wrong, or if no operation succeeded. A supervisor may have caused
+    /// that with a fault, so it gets the report anyway.
     pub(super) fn print(&self) -> Result<(), CliError> {
         let all = self.stats.all();
-        if all.is_empty() {
+        if all.is_empty() && !self.arguments.supervised {
             return Err(self.stats.nothing_measured());
         }
-        output::line(&if self.arguments.connection.json { self.json(&all).to_string() } else { self.text(&all) })
+        output::line(&if self.arguments.connection.json { self.json(&all).to_string() } else { self.text(&all) })?;
+        self.wrong_response.as_ref().map_or(Ok(()), |problem| {
+            Err(CliError::Failed(format!(
+                "a response was wrong ({problem}); report this bug, unless another program has written the keys"
+            )))
+        })
     }
 
     fn protocol(&self) -> String {
@@ -47,9 +56,10 @@ impl Run<'_> {
 
     fn text(&self, all: &Latencies) -> String {
         let Run { arguments, stats, seconds, .. } = self;
-        let load = match arguments.rate {
-            Some(rate) => format!("open loop, {rate} operations/s"),
-            None => format!("closed loop, {} clients × {}", arguments.clients, arguments.window()),
+        let load = match (arguments.watchers, arguments.rate) {
+            (Some(watchers), _) => format!("{watchers} watchers"),
+            (None, Some(rate)) => format!("open loop, {rate} operations/s"),
+            (None, None) => format!("closed loop, {} clients × {}", arguments.clients, arguments.window()),
         };
         let mut rows: Vec<(&str, &Latencies)> =
             stats.total.iter().map(|(kind, latencies)| (*kind, latencies)).collect();
@@ -67,12 +77,12 @@ impl Run<'_> {
         };
         let head = "\tops/s\tmean ms\tp50 ms\tp90 ms\tp99 ms\tp99.9 ms\tmax ms".to_owned();
         let mut text = format!(
-            "{load}, over {} for {seconds:.1} s against {} ({}); {} B values, {} keys, {}\n\n{}",
+            "{load}, over {} for {seconds:.1} s against {}{}; {} B values, {} keys, {}\n\n{}",
             self.protocol(),
             self.targets,
-            self.engine,
+            self.engine.map(|engine| format!(" ({engine})")).unwrap_or_default(),
             arguments.value_bytes,
-            arguments.keys,
+            arguments.keys(),
             arguments.distribution(),
             table(std::iter::once(head).chain(rows.into_iter().map(row))),
         );
@@ -103,7 +113,7 @@ impl Run<'_> {
         let history = self.history.zip(arguments.history.as_ref()).map(|((keys, operations), path)| {
             json!({ "keys": keys, "operations": operations, "file": path.display().to_string() })
         });
-        json!({
+        let mut report = json!({
             "engine": self.engine,
             "protocol": self.protocol(),
             "loop": if arguments.rate.is_some() { "open" } else { "closed" },
@@ -113,7 +123,7 @@ impl Run<'_> {
             "connections": arguments.connections(),
             "in_flight_max": arguments.in_flight(),
             "targets": self.targets,
-            "keys": arguments.keys,
+            "keys": arguments.keys(),
             "distribution": arguments.distribution().to_string(),
             "value_bytes": arguments.value_bytes.to_string(),
             "consistency": arguments.consistency().as_str(),
@@ -122,12 +132,12 @@ impl Run<'_> {
             // The operations that began within the measured time. The latencies refer to them.
             "operations": all.len(),
             // The operations that finished within the measured time. The rate refers to them.
-            "completed": stats.completed,
-            "rate_per_s": stats.completed as f64 / self.seconds,
+            "completed": stats.timeline.completed,
+            "rate_per_s": stats.timeline.completed as f64 / self.seconds,
             "errors": stats.errors,
             "errors_total": stats.errors_total(),
             "cpu_s": self.cpu_s,
-            "lag_us_max": u64::try_from(stats.lag_max.as_micros()).unwrap_or(u64::MAX),
+            "lag_us_max": micros(stats.lag_max),
             "not_started": self.not_started,
             "conflicts": self.conflicts,
             "kinds": kinds,
@@ -136,7 +146,25 @@ impl Run<'_> {
             "failed": row(&stats.failed),
             "per_second": per_second.collect::<Vec<_>>(),
             "history": history,
-        })
+        });
+        self.add_details(&mut report);
+        report
+    }
+
+    /// Adds the pauses, the failures, and what `--timeline-ms` and `--histograms` ask for.
+    fn add_details(&self, report: &mut Value) {
+        let Run { arguments, stats, .. } = self;
+        report["pause_us_max"] = micros(stats.timeline.pause_max).into();
+        report["pauses"] = json!(stats.timeline.pauses);
+        report["failed_kinds"] = json!(stats.failed_kinds);
+        report["wrong_response"] = json!(self.wrong_response);
+        if arguments.timeline.is_some() {
+            report["timeline"] = json!(stats.timeline.intervals);
+        }
+        if arguments.histograms {
+            let histograms = stats.total.iter().map(|(kind, latencies)| ((*kind).to_owned(), buckets(latencies)));
+            report["histograms"] = Value::Object(histograms.collect());
+        }
     }
 }
 
@@ -156,6 +184,11 @@ fn row(latencies: &Latencies, seconds: f64) -> Value {
         "max_us": quantile_us(latencies, 1.0),
         "cdf": cdf(latencies),
     })
+}
+
+/// Returns the buckets that are not empty, each as its upper bound in microseconds and its count.
+fn buckets(latencies: &Latencies) -> Value {
+    latencies.iter_recorded().map(|bucket| json!([bucket.value_iterated_to(), bucket.count_at_value()])).collect()
 }
 
 /// Points of the distribution function: microseconds, and the share of operations that took no longer. They are denser

@@ -15,11 +15,12 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 
-use super::connections::Failure;
+use super::latencies::{Ended, Latencies, latencies, micros, quantile_us};
+use super::outcome::Failure;
+use super::timeline::Timeline;
 use crate::error::CliError;
 
 /// Later operations count for the last second.
@@ -27,32 +28,12 @@ const SECONDS_MAX: u64 = 100_000;
 /// The maximum number of kinds of errors that are distinguished. A node has fewer.
 const ERRORS_MAX: usize = 100;
 
-/// Latencies in microseconds, with three significant digits. The maximum is an hour.
-pub(super) type Latencies = Histogram<u64>;
-
-#[allow(clippy::expect_used)]
-fn latencies() -> Latencies {
-    const HOUR_US: u64 = 3_600_000_000;
-    Histogram::new_with_bounds(1, HOUR_US, 3).expect("these bounds are within those of the library")
-}
-
 /// Operations that ended within one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Second {
     pub(super) operations: u64,
     pub(super) p99_us: u64,
     pub(super) errors: u64,
-}
-
-/// An operation that has ended.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Ended {
-    pub(super) kind: &'static str,
-    /// The time since the operation's intended start.
-    pub(super) latency: Duration,
-    /// The time since the operation was sent.
-    pub(super) service: Duration,
-    pub(super) at: Instant,
 }
 
 pub(super) struct Stats {
@@ -65,21 +46,23 @@ pub(super) struct Stats {
     pub(super) service: Latencies,
     /// The latencies of failed operations.
     pub(super) failed: Latencies,
+    /// The number of failed operations, by kind of operation.
+    pub(super) failed_kinds: BTreeMap<&'static str, u64>,
     pub(super) errors: BTreeMap<Cow<'static, str>, u64>,
     pub(super) seconds: Vec<Second>,
     errors_current: u64,
     last_error: Cow<'static, str>,
     /// The longest delay caused by the generator.
     pub(super) lag_max: Duration,
-    /// Operations that finished successfully within the measured time, for the rate.
-    pub(super) completed: u64,
+    /// The operations that ended within the measured time, whenever they began.
+    pub(super) timeline: Timeline,
     pub(super) last_end: Instant,
     log: Option<OutputFile>,
 }
 
 impl Stats {
     /// Creates statistics whose first second begins at `from`. Histograms go into the interval log, if there is one.
-    pub(super) fn new(from: Instant, mut log: Option<OutputFile>) -> Stats {
+    pub(super) fn new(from: Instant, timeline: Timeline, mut log: Option<OutputFile>) -> Stats {
         if let Some(log) = &mut log {
             let at = SystemTime::now() + from.saturating_duration_since(Instant::now());
             log.write(|out| {
@@ -98,19 +81,19 @@ impl Stats {
             total: BTreeMap::new(),
             service: latencies(),
             failed: latencies(),
+            failed_kinds: BTreeMap::new(),
             errors: BTreeMap::new(),
             seconds: Vec::new(),
             errors_current: 0,
             last_error: "none was sent".into(),
             lag_max: Duration::ZERO,
-            completed: 0,
+            timeline,
             last_end: from,
             log,
         }
     }
 
     pub(super) fn record(&mut self, ended: Ended, outcome: Result<(), Failure>) {
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         self.close_seconds(ended.at);
         self.last_end = ended.at;
         match outcome {
@@ -121,6 +104,7 @@ impl Stats {
             Err(failure) => {
                 let kind = failure.kind();
                 self.failed.saturating_record(micros(ended.latency));
+                *self.failed_kinds.entry(ended.kind).or_default() += 1;
                 self.errors_current += 1;
                 let is_known = self.errors.contains_key(&kind) || self.errors.len() < ERRORS_MAX;
                 *self.errors.entry(if is_known { kind.clone() } else { "others".into() }).or_default() += 1;
@@ -186,11 +170,6 @@ fn add(sum: &mut Latencies, other: &Latencies) {
     let _ = sum.add(other);
 }
 
-/// Returns the latency that this share of the operations did not exceed.
-pub(super) fn quantile_us(latencies: &Latencies, quantile: f64) -> u64 {
-    latencies.value_at_quantile(quantile).min(latencies.max())
-}
-
 /// Writes a line of the interval log: the histogram of one second and one kind of operation.
 fn log_interval(out: &mut BufWriter<File>, kind: &str, latencies: &Latencies, second: Duration) -> io::Result<()> {
     let mut serializer = V2DeflateSerializer::new();
@@ -250,7 +229,7 @@ mod tests {
     #[test]
     fn quantiles_are_those_of_the_latencies_recorded() {
         let from = Instant::now();
-        let mut stats = Stats::new(from, None);
+        let mut stats = Stats::new(from, Timeline::new(from, None, true), None);
         (1..=1000).for_each(|millis| stats.record(put(from, millis, millis), Ok(())));
         stats.finish().unwrap();
         let puts = &stats.total["put"];
@@ -263,7 +242,7 @@ mod tests {
     fn each_second_has_a_row_and_a_histogram_per_kind_in_the_log() {
         let (from, directory) = (Instant::now(), tempfile::tempdir().unwrap());
         let path = directory.path().join("run.hlog");
-        let mut stats = Stats::new(from, Some(OutputFile::create(&path).unwrap()));
+        let mut stats = Stats::new(from, Timeline::new(from, None, true), Some(OutputFile::create(&path).unwrap()));
         stats.record(put(from, 100, 5), Ok(()));
         stats.record(put(from, 900, 5), Ok(()));
         stats.record(Ended { kind: "get", ..put(from, 2500, 1500) }, Ok(()));
@@ -289,7 +268,7 @@ mod tests {
     #[test]
     fn failures_are_counted_by_a_bounded_number_of_kinds_and_the_last_is_named() {
         let from = Instant::now();
-        let mut stats = Stats::new(from, None);
+        let mut stats = Stats::new(from, Timeline::new(from, None, true), None);
         for kind in ["timeout", "503 no_leader", "timeout"] {
             stats.record(put(from, 1, 1), rejected(kind));
         }

@@ -11,11 +11,14 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::time::{sleep, sleep_until};
 
-use super::connections::{Connection, Connections, Failure, Found};
+use super::connections::{Connection, Connections, KEY_WORKERS};
+use super::expected::Expected;
 use super::history::{Action, Call, History};
 use super::keys::key_name;
+use super::latencies::Ended;
+use super::outcome::{Failure, Found};
 use super::pacing::Pacer;
-use super::stats::{Ended, Stats};
+use super::stats::Stats;
 use super::workload::{Operation, Workload};
 use crate::error::CliError;
 
@@ -23,8 +26,6 @@ use crate::error::CliError;
 const PAUSE: Duration = Duration::from_millis(20);
 /// The run ends if one worker fails so often before or after the load.
 const FAILURES_MAX: u32 = 100;
-/// The minimum number of workers that write, read or remove the keys before and after the load.
-pub(super) const KEY_WORKERS: usize = 256;
 
 /// What all workers share.
 pub(super) struct WorkerPool {
@@ -35,7 +36,9 @@ pub(super) struct WorkerPool {
     pub(super) seed: u64,
     pub(super) connections: Connections,
     pub(super) workload: Workload,
+    pub(super) key_prefix: String,
     pub(super) history: Option<RefCell<History>>,
+    pub(super) expected: Option<RefCell<Expected>>,
     /// How long a read-modify-write is repeated after conflicts.
     pub(super) retry_for: Duration,
     /// Writes of read-modify-writes that failed because the key had changed.
@@ -48,6 +51,10 @@ pub(super) fn rng(seed: u64, user: u64) -> SmallRng {
 }
 
 impl WorkerPool {
+    pub(super) fn key_name(&self, key: u64) -> String {
+        key_name(&self.key_prefix, key)
+    }
+
     fn worker(&self, number: usize) -> Worker<'_> {
         Worker { pool: self, number, rng: rng(self.seed, number as u64) }
     }
@@ -124,14 +131,15 @@ impl Worker<'_> {
             let has_failed = outcome.is_err();
             {
                 let mut stats = stats.borrow_mut();
-                if !has_failed && pacer.phases.covers_end(free, start.is_measured) {
-                    stats.completed += 1;
+                let latency = free.saturating_duration_since(start.intended);
+                let service = free.saturating_duration_since(sent);
+                let ended = Ended { kind: operation.kind(), latency, service, at: free };
+                if pacer.phases.covers_end(free, start.is_measured) {
+                    stats.timeline.record(ended, !has_failed);
                 }
                 if start.is_measured {
                     stats.lag_max = stats.lag_max.max(start.lag);
-                    let latency = free.saturating_duration_since(start.intended);
-                    let service = free.saturating_duration_since(sent);
-                    stats.record(Ended { kind: operation.kind(), latency, service, at: free }, outcome);
+                    stats.record(ended, outcome);
                 }
             }
             if has_failed {
@@ -154,8 +162,10 @@ impl Worker<'_> {
                 outcome
             }
             Operation::Get(key) => self.get(&connection, key).await.map(drop),
-            Operation::Delete(key) => connection.delete(key_name(key)).await,
-            Operation::Scan(first, count) => connection.scan(key_name(first), key_name(first + count), count).await,
+            Operation::Delete(key) => connection.delete(pool.key_name(key)).await,
+            Operation::Scan(first, count) => {
+                connection.scan(pool.key_name(first), pool.key_name(first + count), count).await
+            }
             Operation::ReadModifyWrite(key) => self.read_modify_write(&connection, key).await,
         };
         (sent, outcome)
@@ -176,7 +186,11 @@ impl Worker<'_> {
 
     async fn get(&self, connection: &Connection<'_>, key: u64) -> Result<Option<Found>, Failure> {
         let call = self.recorded_call(key);
-        let outcome = connection.get(key_name(key)).await;
+        let expected = self.pool.expected.as_ref().map(|expected| (expected, expected.borrow_mut().begin(key, false)));
+        let outcome = connection.get(self.pool.key_name(key)).await;
+        if let (Some((expected, before)), Ok(found)) = (expected, &outcome) {
+            expected.borrow_mut().end_get(before, found.as_ref());
+        }
         if let (Some(history), Some(call)) = (&self.pool.history, call) {
             let value = outcome.as_ref().ok().and_then(|found| found.as_ref()).map(|found| &found.value[..]);
             history.borrow_mut().end(call, Action::Get(value), outcome.as_ref().err());
@@ -194,13 +208,17 @@ impl Worker<'_> {
     ) -> Result<(), Failure> {
         let value = self.value(key);
         let call = self.recorded_call(key);
-        let outcome = connection.put(key_name(key), value.clone(), expect).await;
+        let expected = self.pool.expected.as_ref().map(|expected| (expected, expected.borrow_mut().begin(key, true)));
+        let outcome = connection.put(self.pool.key_name(key), value.clone(), expect).await;
         if let (Some(history), Some(call)) = (&self.pool.history, call) {
             let from = before.as_ref().map(|found| &found.value[..]);
             let action = if expect == Expect::Any { Action::Put(&value) } else { Action::Cas { from, to: &value } };
             history.borrow_mut().end(call, action, outcome.as_ref().err());
         }
-        outcome
+        if let Some((expected, before)) = expected {
+            expected.borrow_mut().end_put(before, value, &outcome);
+        }
+        outcome.map(drop)
     }
 
     fn recorded_call(&self, key: u64) -> Option<Call> {

@@ -68,6 +68,10 @@ impl Mix {
     pub(super) fn reads(self) -> bool {
         self.gets + self.scans + self.rmws > 0
     }
+
+    pub(super) fn writes(self) -> bool {
+        self.gets + self.scans < 100
+    }
 }
 
 /// One operation, on keys by number.
@@ -102,7 +106,7 @@ impl Operation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
     min: u32,
-    max: u32,
+    pub(super) max: u32,
     /// Small values are frequent; otherwise every size is equally likely.
     zipfian: bool,
 }
@@ -174,6 +178,12 @@ impl Workload {
     pub(super) fn value(&self, rng: &mut SmallRng) -> Bytes {
         let (size, start) = (self.value_size(rng), rng.random_range(0..NOISE_BYTES));
         self.noise.slice(start..start + size)
+    }
+
+    /// Returns the value with this number. It has the largest size.
+    pub(super) fn nth_value(&self, number: usize) -> Bytes {
+        let start = number % NOISE_BYTES;
+        self.noise.slice(start..start + self.sizes.max as usize)
     }
 }
 

@@ -139,7 +139,8 @@ impl ClientBuilder {
         let dialer = Arc::new(Dialer::new(ClientTls::load(files)?, self.credentials.clone()));
         let seed = random();
         let tracker = RequestTracker::new(self.session_ttl, seed);
-        let (driver, events, mut status) = Driver::new(dialer, self.endpoints.clone(), self.follows_leader, tracker, seed);
+        let (driver, events, mut status) =
+            Driver::new(dialer, self.endpoints.clone(), self.follows_leader, tracker, seed);
         let (submissions, submitted) = mpsc::unbounded_channel();
         tokio::spawn(driver.run(submitted, events));
         let client = Client {

@@ -1,0 +1,100 @@
+//! Finds the leader among the endpoints, and decides where the load goes.
+
+use futures_util::future::join_all;
+
+use super::args::{BenchArgs, Protocol};
+use super::etcd::EtcdClient;
+use crate::commands::diagnosis;
+use crate::error::CliError;
+
+/// The cluster at the endpoints. Lists have the leader first; with `--pin` they have only the first endpoint's node.
+pub(super) struct Cluster {
+    /// The name of the engine, unless the protocol does not tell it.
+    pub(super) engine: Option<String>,
+    /// The leader's endpoint, if it is among them.
+    leader: Option<String>,
+    endpoints: Vec<String>,
+    /// Where the nodes listen for clients over QUIC.
+    pub(super) quic_addresses: Vec<String>,
+}
+
+impl Cluster {
+    /// Asks every endpoint for its status.
+    pub(super) async fn discover(arguments: &BenchArgs) -> Result<Cluster, CliError> {
+        let mut endpoints = arguments.connection.endpoints.clone();
+        if endpoints.is_empty() {
+            return Err(CliError::Usage("there is no endpoint; add --endpoints HOST:PORT".to_owned()));
+        }
+        if arguments.pin {
+            endpoints.truncate(1);
+        }
+        let mut cluster = Cluster { engine: None, leader: None, endpoints, quic_addresses: Vec::new() };
+        let leader = match arguments.protocol {
+            Protocol::Etcd => cluster.ask_etcd_api(arguments).await?,
+            Protocol::Quic | Protocol::Http => cluster.ask_http_api(arguments).await?,
+        };
+        if let Some(at) = leader {
+            cluster.endpoints.swap(0, at);
+            cluster.leader = Some(cluster.endpoints[0].clone());
+        }
+        Ok(cluster)
+    }
+
+    /// Learns the engine and the members, and returns the position of the leader's endpoint.
+    async fn ask_http_api(&mut self, arguments: &BenchArgs) -> Result<Option<usize>, CliError> {
+        let connection = &arguments.connection;
+        let clients = self.endpoints.iter().map(|endpoint| connection.client_of(&[endpoint]));
+        let clients = clients.collect::<Result<Vec<_>, _>>()?;
+        let mut statuses = join_all(clients.iter().map(|client| client.status(connection.timeout))).await;
+        let leader = statuses.iter().position(|it| it.as_ref().is_ok_and(|it| it.leader_id == Some(it.node_id)));
+        let status = match statuses.swap_remove(leader.or(statuses.iter().position(Result::is_ok)).unwrap_or(0)) {
+            Ok(status) => status,
+            Err(error) => return Err(diagnosis::explain(error, connection).await),
+        };
+        let mut members = status.members;
+        members.retain(|member| if arguments.pin { member.id == status.node_id } else { member.voter });
+        members.sort_by_key(|member| status.leader_id != Some(member.id));
+        self.quic_addresses = members.into_iter().map(|member| member.address).collect();
+        self.engine = Some(status.engine);
+        Ok(leader)
+    }
+
+    /// Returns the position of the leader's endpoint.
+    async fn ask_etcd_api(&self, arguments: &BenchArgs) -> Result<Option<usize>, CliError> {
+        let ask = async |endpoint: &String| {
+            EtcdClient::new(vec![endpoint.clone()], arguments.etcd_settings()).is_leader().await
+        };
+        let leads = join_all(self.endpoints.iter().map(ask)).await;
+        match &leads[0] {
+            Err(error) if leads.iter().all(Result::is_err) => Err(CliError::Failed(format!(
+                "{} does not serve etcd's API ({error}); give --endpoints the addresses of that API, such as 127.0.0.1:2379",
+                self.endpoints[0]
+            ))),
+            _ => Ok(leads.iter().position(|leads| matches!(leads, Ok(true)))),
+        }
+    }
+
+    /// Returns the endpoints in the order in which a connection tries them. A connection stays at an endpoint as long
+    /// as that endpoint responds.
+    pub(super) fn endpoints_of(&self, connection: usize, arguments: &BenchArgs) -> Vec<String> {
+        let mut endpoints = self.endpoints.clone();
+        endpoints.rotate_left(connection % self.targets(arguments));
+        endpoints
+    }
+
+    /// Returns the number of endpoints that receive the load.
+    pub(super) fn targets(&self, arguments: &BenchArgs) -> usize {
+        if arguments.spread { self.endpoints.len() } else { 1 }
+    }
+
+    /// Returns the target of the load, for the report.
+    pub(super) fn describe(&self, arguments: &BenchArgs) -> String {
+        match &self.leader {
+            _ if arguments.spread => "all endpoints".to_owned(),
+            Some(leader) => format!("the leader, {leader}"),
+            None if arguments.pin => format!("a follower, {}", self.endpoints[0]),
+            None if arguments.protocol == Protocol::Quic => "the leader".to_owned(),
+            None => "endpoints without the leader".to_owned(),
+        }
+    }
+}
