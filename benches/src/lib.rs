@@ -1,8 +1,7 @@
-//! Shared parts of the benches: whole replicas, the table of ratios, and the comparison.
+//! Shared parts of the benches: whole replicas, and the table of ratios.
 
 #![allow(missing_docs, reason = "only the benches and the programs of this package use it")]
 
-pub mod comparison;
 pub mod puts;
 pub mod ratios;
 pub mod replicas;

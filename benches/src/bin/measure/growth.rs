@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use benches::BoxError;
-use benches::comparison::stats::Spread;
-use benches::comparison::units::{Unit, ratio, whole};
+use measurements::stats::Spread;
+use measurements::units::{Unit, ratio, whole};
 use benches::puts::Puts;
 use benches::replicas::{Replicas, Settings};
 use clap::Args;

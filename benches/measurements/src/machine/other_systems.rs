@@ -15,18 +15,18 @@ pub(super) fn process_use(_pid: u32) -> Result<ProcessUse, BoxError> {
     Err(NEEDS_LINUX.into())
 }
 
-pub(crate) fn processor() -> Option<String> {
+pub fn processor() -> Option<String> {
     None
 }
 
-pub(crate) fn memory_bytes() -> Option<u64> {
+pub fn memory_bytes() -> Option<u64> {
     None
 }
 
-pub(crate) fn kernel() -> Option<String> {
+pub fn kernel() -> Option<String> {
     None
 }
 
-pub(crate) fn disk(_directory: &Path) -> Option<String> {
+pub fn disk(_directory: &Path) -> Option<String> {
     None
 }

@@ -5,20 +5,24 @@
 #[cfg_attr(not(target_os = "linux"), path = "machine/other_systems.rs")]
 mod system;
 
-use std::time::Duration;
+use serde::{Deserialize, Serialize};
 
 use crate::BoxError;
 
-pub(super) use system::{disk, kernel, memory_bytes, processor};
+pub use system::{disk, kernel, memory_bytes, processor};
 
 /// Ticks of all cores since the machine started.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineTime {
     pub busy: u64,
     pub total: u64,
 }
 
 impl MachineTime {
+    /// Reads the ticks so far.
+    ///
+    /// # Errors
+    /// Fails without `/proc`.
     pub fn read() -> Result<MachineTime, BoxError> {
         system::machine_time()
     }
@@ -28,15 +32,10 @@ impl MachineTime {
         let total = self.total.saturating_sub(earlier.total);
         if total == 0 { 0.0 } else { self.busy.saturating_sub(earlier.busy) as f64 / total as f64 }
     }
-
-    pub async fn share_over(span: Duration) -> Result<f64, BoxError> {
-        let earlier = MachineTime::read()?;
-        tokio::time::sleep(span).await;
-        Ok(MachineTime::read()?.share_since(earlier))
-    }
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+/// What a process has used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProcessUse {
     /// The CPU time since the process started, in seconds.
     pub cpu_s: f64,
@@ -48,6 +47,9 @@ pub struct ProcessUse {
 
 impl ProcessUse {
     /// Reads the usage of a process.
+    ///
+    /// # Errors
+    /// Fails without `/proc`, or if the process does not exist.
     pub fn read(pid: u32) -> Result<ProcessUse, BoxError> {
         system::process_use(pid)
     }

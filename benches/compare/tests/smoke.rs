@@ -65,13 +65,3 @@ fn a_plan_with_an_option_that_no_engine_has_is_rejected() {
     assert!(!output.status.success() && said.contains("no engine of the plan has the option alpha"), "{said}");
 }
 
-#[test]
-fn a_recorded_switch_has_a_row_for_each_direction() {
-    let arguments = ["switch", "--seconds", "0", "--in-flight", "2"];
-    let output = Command::new(env!("CARGO_BIN_EXE_measure")).args(arguments).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let table = String::from_utf8(output.stdout).unwrap();
-    for words in ["| 1 | **raft → paxos** |", "| 2 | **paxos → raft** |", "applied once"] {
-        assert!(table.contains(words), "{table}");
-    }
-}

@@ -32,22 +32,22 @@ pub(super) fn process_use(pid: u32) -> Result<ProcessUse, BoxError> {
 }
 
 /// Returns the model of the CPU.
-pub(crate) fn processor() -> Option<String> {
+pub fn processor() -> Option<String> {
     CpuInfo::current().ok()?.model_name(0).map(str::to_owned)
 }
 
 /// Returns the size of the machine's memory.
-pub(crate) fn memory_bytes() -> Option<u64> {
+pub fn memory_bytes() -> Option<u64> {
     Some(Meminfo::current().ok()?.mem_total)
 }
 
 /// Returns the kernel's whole release, such as `6.1.0-18-amd64`. `procfs` would drop the part after the version.
-pub(crate) fn kernel() -> Option<String> {
+pub fn kernel() -> Option<String> {
     Some(fs::read_to_string("/proc/sys/kernel/osrelease").ok()?.trim().to_owned())
 }
 
 /// Returns the file system and the device of a directory.
-pub(crate) fn disk(directory: &Path) -> Option<String> {
+pub fn disk(directory: &Path) -> Option<String> {
     let directory = fs::canonicalize(directory).unwrap_or_else(|_| directory.to_owned());
     mount_of(&procfs::mounts().ok()?, &directory)
 }
