@@ -19,16 +19,12 @@ QUICK ?=
 FILTER ?=
 BASELINE ?= raft
 
-# For `make compare`: a plan or a directory of plans, and the URL or file of other results to show beside the new ones.
-PLAN ?= benches/experiments
+# For `make compare`: plans, directories of plans or `all`; a file with hosts; the URL or file of other results to show beside the
+# new ones; and further flags of the program. docs/plans.md explains them.
+PLAN ?= benches/experiments/0-quick.toml
+HOSTS ?=
 AGAINST ?=
-
-# For `make compare-etcd`: the only table to measure (etcd or native), how often each system is measured, an older kv-service to
-# compare with, and whether to install etcd.
-API ?=
-ROUNDS ?= 5
-BASE ?=
-INSTALL ?=
+FLAGS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
 PREVIOUS ?= 95c0335
@@ -83,8 +79,8 @@ help:
 	@echo "make overload  latency beside 5,000 idle connections, slow clients and garbage"
 	@echo "make switch    puts per second and latency while a cluster switches its engine, and back"
 	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
-	@echo "make compare [PLAN=benches/experiments/1-loss.toml] [AGAINST=URL-or-FILE]   the engines side by side, with a report"
-	@echo "make compare-etcd [API=etcd|native] [ROUNDS=5] [BASE=/path/to/older/kv-service] [INSTALL=1]   this project beside etcd"
+	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh]   the engines side by side, with a report"
+	@echo "make compare-etcd [HOSTS=FILE]   fetch etcd 3.5, and compare both engines with it"
 
 deps:
 	@scripts/install-deps
@@ -165,18 +161,15 @@ bench: deps
 	BASELINE='$(BASELINE)' $(CARGO) bench --workspace --bench parts --features criterion-benches/openraft -- $(if $(FILTER),'$(FILTER)') \
 		$(if $(QUICK),--sample-size 10 --warm-up-time 0.03 --measurement-time 0.1 --nresamples 1001)
 
-# What has been measured already is not measured again; --fresh begins anew.
+# What has been measured already is not measured again; FLAGS=--fresh begins anew. etcd is fetched first, because the first build
+# takes minutes.
 compare: deps
+	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN)),scripts/get-etcd)
 	$(BUILD) --bin kv-engines --bin compare
-	target/release/compare --plan $(PLAN) $(AGAINST:%=--against '%')
+	target/release/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)
 
-# Looks for etcd first, because the first build takes minutes.
-compare-etcd:
-	$(if $(INSTALL),scripts/install-deps etcd-server)
-	@command -v etcd >/dev/null || { echo "etcd is not installed; run: make compare-etcd INSTALL=1" >&2; exit 1; }
-	@$(MAKE) --no-print-directory deps
-	$(BUILD) --bin kv-service --bin compare-etcd
-	target/release/compare-etcd --rounds $(ROUNDS) $(API:%=--api %) $(BASE:%=--base %)
+compare-etcd: PLAN = $(wildcard benches/experiments/*-etcd-*.toml)
+compare-etcd: compare
 
 switch: deps
 	$(BUILD) --bin kv-service --bin measure

@@ -1,8 +1,8 @@
-//! The figures that can be measured.
+//! The figures that can be measured, each with its unit and its direction. `docs/plans.md` defines them.
 
 use std::collections::BTreeMap;
 
-use benches::comparison::units::Unit;
+use measurements::units::Unit;
 use serde::{Deserialize, Serialize};
 
 pub(crate) type Figures = BTreeMap<Figure, f64>;
@@ -11,10 +11,17 @@ pub(crate) type Figures = BTreeMap<Figure, f64>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Figure {
+    ThroughputPerS,
     MeanUs,
     P50Us,
     P99Us,
+    P999Us,
+    MaxUs,
+    PutMeanUs,
+    PutP50Us,
+    PutP99Us,
     GetP50Us,
+    GetP99Us,
     PauseUs,
     Unrecovered,
     ChangeUs,
@@ -23,45 +30,94 @@ pub(crate) enum Figure {
     RewrittenEntries,
     WrittenEntries,
     NewLeaders,
-    CpuPerPutUs,
-    SyncsPerPut,
-    MessagesPerPut,
-    BytesPerPut,
+    NodesWithSnapshot,
+    CpuPerOperationUs,
+    GeneratorCpuPerOperationUs,
+    SyncsPerOperation,
+    MessagesPerOperation,
+    BytesPerOperation,
+    DiskBytesPerOperation,
+    MemoryBytes,
     Operations,
     FailedOperations,
     BusyShare,
 }
 
+/// The values of a figure that are better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Direction {
+    Lower,
+    Higher,
+    /// The figure only explains other figures.
+    Neither,
+}
+
 impl Figure {
+    /// Returns the name that plans and results use.
+    pub(crate) fn name(self) -> String {
+        serde_json::json!(self).as_str().unwrap_or_default().to_owned()
+    }
+
+    /// Returns the name in words, as it appears within a sentence.
     pub(crate) fn label(self) -> &'static str {
         self.describe().0
     }
 
-    pub(crate) fn show(self, value: f64) -> String {
-        self.describe().1.show(value)
+    pub(crate) fn unit(self) -> Unit {
+        self.describe().1
     }
 
-    fn describe(self) -> (&'static str, Unit) {
+    pub(crate) fn direction(self) -> Direction {
+        self.describe().2
+    }
+
+    pub(crate) fn show(self, value: f64) -> String {
+        self.unit().show(value)
+    }
+
+    /// Returns whether the figure is the maximum of a round. A mean of such figures would hide the worst round.
+    pub(crate) fn is_maximum(self) -> bool {
+        matches!(self, Figure::MaxUs | Figure::PauseUs)
+    }
+
+    /// Returns whether the window, and not the subject, decides the figure in a round without recovery.
+    pub(crate) fn needs_recovery(self) -> bool {
+        matches!(self.unit(), Unit::Time | Unit::Rate) || matches!(self, Figure::Operations | Figure::FailedOperations)
+    }
+
+    fn describe(self) -> (&'static str, Unit, Direction) {
+        use Direction::{Higher, Lower, Neither};
         match self {
-            Figure::MeanUs => ("Mean latency of a put", Unit::Time),
-            Figure::P50Us => ("Median latency of a put", Unit::Time),
-            Figure::P99Us => ("p99 of puts", Unit::Time),
-            Figure::GetP50Us => ("Median latency of a get", Unit::Time),
-            Figure::PauseUs => ("Longest pause between puts", Unit::Time),
-            Figure::Unrecovered => ("Share of trials without recovery", Unit::Count),
-            Figure::ChangeUs => ("Duration of the change", Unit::Time),
-            Figure::FirstPutUs => ("Time to the first put", Unit::Time),
-            Figure::MovedBytes => ("Bytes moved", Unit::Bytes),
-            Figure::RewrittenEntries => ("Entries rewritten", Unit::Count),
-            Figure::WrittenEntries => ("Entries written by all nodes", Unit::Count),
-            Figure::NewLeaders => ("New leaders", Unit::Count),
-            Figure::CpuPerPutUs => ("Processor time per put", Unit::Time),
-            Figure::SyncsPerPut => ("Syncs per put", Unit::Count),
-            Figure::MessagesPerPut => ("Messages per put", Unit::Count),
-            Figure::BytesPerPut => ("Message bytes per put", Unit::Bytes),
-            Figure::Operations => ("Operations", Unit::Count),
-            Figure::FailedOperations => ("Failed operations", Unit::Count),
-            Figure::BusyShare => ("Busy share of all processors", Unit::Count),
+            Figure::ThroughputPerS => ("throughput", Unit::Rate, Higher),
+            Figure::MeanUs => ("mean latency", Unit::Time, Lower),
+            Figure::P50Us => ("median latency", Unit::Time, Lower),
+            Figure::P99Us => ("p99 latency", Unit::Time, Lower),
+            Figure::P999Us => ("p99.9 latency", Unit::Time, Lower),
+            Figure::MaxUs => ("highest latency", Unit::Time, Lower),
+            Figure::PutMeanUs => ("mean latency of a put", Unit::Time, Lower),
+            Figure::PutP50Us => ("median latency of a put", Unit::Time, Lower),
+            Figure::PutP99Us => ("p99 latency of a put", Unit::Time, Lower),
+            Figure::GetP50Us => ("median latency of a get", Unit::Time, Lower),
+            Figure::GetP99Us => ("p99 latency of a get", Unit::Time, Lower),
+            Figure::PauseUs => ("longest time without service", Unit::Time, Lower),
+            Figure::Unrecovered => ("share of rounds without recovery", Unit::Count, Lower),
+            Figure::ChangeUs => ("duration of the change", Unit::Time, Lower),
+            Figure::FirstPutUs => ("time to the first put", Unit::Time, Lower),
+            Figure::MovedBytes => ("traffic between the nodes", Unit::Bytes, Lower),
+            Figure::RewrittenEntries => ("number of rewritten entries", Unit::Count, Lower),
+            Figure::WrittenEntries => ("number of entries written", Unit::Count, Neither),
+            Figure::NewLeaders => ("number of new leaders", Unit::Count, Neither),
+            Figure::NodesWithSnapshot => ("number of nodes that took a snapshot", Unit::Count, Neither),
+            Figure::CpuPerOperationUs => ("CPU time per operation", Unit::Time, Lower),
+            Figure::GeneratorCpuPerOperationUs => ("generator's CPU time per operation", Unit::Time, Neither),
+            Figure::SyncsPerOperation => ("number of syncs per operation", Unit::Count, Lower),
+            Figure::MessagesPerOperation => ("number of messages per operation", Unit::Count, Lower),
+            Figure::BytesPerOperation => ("traffic per operation", Unit::Bytes, Lower),
+            Figure::DiskBytesPerOperation => ("disk output per operation", Unit::Bytes, Lower),
+            Figure::MemoryBytes => ("memory of all nodes", Unit::Bytes, Lower),
+            Figure::Operations => ("number of successful operations", Unit::Count, Higher),
+            Figure::FailedOperations => ("number of failed operations", Unit::Count, Lower),
+            Figure::BusyShare => ("busy share of the CPUs", Unit::Count, Neither),
         }
     }
 }

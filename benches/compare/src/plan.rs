@@ -1,115 +1,86 @@
-//! A plan: one question, the cases that answer it, and what is expected. `benches/experiments` has examples.
+//! A plan: the subjects to compare, the cases to measure them in, and what is expected. `docs/plans.md` explains every
+//! field.
+//!
+//! A file may abbreviate: [`expand`] writes out defaults, sweeps and short subjects. So the types here, which the
+//! results store too, describe exactly what is measured.
+
+mod case;
+mod expand;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use benches::BoxError;
 use kv_client::protocol::OptionValueReply;
+use measurements::BoxError;
 use serde::{Deserialize, Serialize};
-use udp_fault_proxy::Change;
 
+pub(crate) use self::case::{Backlog, Case, Event, LinkFaults, OpenTail, Protocol};
 use crate::estimate;
-use crate::event::Event;
-use crate::failover::Failover;
 use crate::figure::Figure;
-use crate::open_tail::OpenTail;
 
-pub(crate) const RAFT: &str = "raft";
-pub(crate) const PAXOS: &str = "paxos";
-/// The name of the A/A control, which is a second run of Raft.
-pub(crate) const CONTROL: &str = "raft-again";
-/// The size of every value, except the large ones of a [`Failover`].
-pub(crate) const VALUE_BYTES: usize = 256;
+const ROUNDS_DEFAULT: usize = 5;
+const ROUNDS_MAX: usize = 1000;
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
 pub(crate) struct Plan {
+    /// The file that the plan was read from.
+    pub path: PathBuf,
     pub question: String,
     pub method: String,
-    /// A remark that is shown in the table of answers.
-    #[serde(default)]
+    /// A remark that is shown with the results.
     pub remark: String,
-    /// The engines to measure in addition to Raft, Multi-Paxos and the control.
-    #[serde(default)]
-    pub engines: Vec<String>,
+    /// The subjects, without the control.
+    pub subjects: Vec<Subject>,
+    /// The name of the subject that the others are compared with.
+    pub baseline: String,
+    pub rounds: Option<usize>,
     /// Whether all subjects run at the same time. Use this only for light loads, whose times come from timers and
     /// links.
-    #[serde(default)]
     pub concurrent: bool,
     /// The figures to report. Each figure gets a plot and a table.
     pub figures: Vec<Figure>,
     pub primary: Primary,
-    /// In a file, a case takes missing fields from the table `defaults`.
     pub cases: Vec<Case>,
-    #[serde(default)]
     pub predictions: Vec<Claim>,
-    #[serde(default)]
-    pub guesses: Vec<Claim>,
 }
 
-/// The comparison of Multi-Paxos with Raft that the table of answers shows, and that sets the number of rounds.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Primary {
-    pub figure: Figure,
-    pub case: String,
-    /// The ratio that must be detected; above 1.
-    pub effect: f64,
-    /// The assumed standard deviation of the logarithm of one round's ratio.
-    pub deviation: f64,
-}
-
-/// One measurement: an open loop, unless `batch`, `open_tail` or `failover` is set.
+/// A system with its settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct Case {
+pub(crate) struct Subject {
     pub name: String,
-    pub nodes: u64,
-    /// Engine options of all nodes. Each engine gets the options that it accepts, and runs without the others.
+    /// An engine of the program, or `etcd`.
+    pub engine: String,
+    pub program: Option<PathBuf>,
     pub options: BTreeMap<String, OptionValueReply>,
-    /// The flags of all nodes. Further flags can be set by engine and by node id.
     pub flags: Vec<String>,
-    pub engine_flags: BTreeMap<String, Vec<String>>,
-    pub node_flags: BTreeMap<String, Vec<String>>,
-    /// The link faults, applied in order. If there are none, no relay is used.
-    pub links: Vec<LinkFaults>,
-    /// The node that must lead. If unset, the nodes elect a leader, and `client`, `links` and `event` number the nodes
-    /// from that leader, which is 1.
-    pub leader: Option<u64>,
-    /// The node that receives the open loop.
-    pub client: u64,
-    pub rate_per_s: u32,
-    /// One in `get_every` operations is a linearizable get; the others are puts.
-    pub get_every: u32,
-    pub warmup_ms: u64,
-    pub window_ms: u64,
-    /// The event that happens when the window begins.
-    pub event: Option<Event>,
-    /// Runs a closed loop with this many puts at once.
-    pub batch: Option<usize>,
-    pub open_tail: Option<OpenTail>,
-    pub failover: Option<Failover>,
+    /// The protocol of the load, in place of the case's protocol.
+    pub protocol: Option<Protocol>,
 }
 
-const CASE_DEFAULTS: &str = "nodes = 3\nclient = 1\nrate_per_s = 100\nget_every = 10\nwindow_ms = 1000";
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct LinkFaults {
-    /// Selects both directions between two groups of nodes. By default all links are selected.
-    pub between: Option<[Vec<u64>; 2]>,
-    /// Selects only the direction towards this node.
-    pub into: Option<u64>,
-    pub faults: Change,
+/// The figure and the case that the summary shows.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Primary {
+    figure: Option<Figure>,
+    case: Option<String>,
+    /// The ratio that must be detected; above 1.
+    effect: Option<f64>,
+    /// The assumed standard deviation of the logarithm of one round's ratio.
+    deviation: Option<f64>,
 }
 
-/// A claim, which holds if all its checks hold.
+/// A prediction, which holds if all its checks hold.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Claim {
     pub text: String,
-    /// The source of a prediction, or the reason for a guess.
+    /// The source of the prediction, or the reason for it.
+    #[serde(default)]
     pub basis: String,
     pub url: Option<String>,
     pub checks: Vec<Check>,
@@ -128,18 +99,18 @@ pub(crate) struct Check {
 }
 
 impl Plan {
-    /// Reads a plan, or all plans in a directory. A plan has the name of its file.
-    pub(crate) fn read_all(path: &Path) -> Result<BTreeMap<String, Plan>, BoxError> {
+    /// Reads a plan, or all plans in a directory, and adds these engines as subjects. A plan has the name of its file.
+    pub(crate) fn read_all(path: &Path, engines: &[String]) -> Result<BTreeMap<String, Plan>, BoxError> {
         let mut files = vec![path.to_owned()];
         if path.is_dir() {
             files = fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.path())).collect::<Result<_, _>>()?;
             files.retain(|file| file.extension().is_some_and(|extension| extension == "toml"));
         }
         let mut plans = BTreeMap::new();
-        for file in files {
-            let plan = fs::read_to_string(&file).map_err(BoxError::from).and_then(|text| Plan::parse(&text));
-            let name = file.file_stem().unwrap_or_default().display().to_string();
-            plans.insert(name, plan.map_err(|error| format!("{}: {error}", file.display()))?);
+        for path in files {
+            let plan = fs::read_to_string(&path).map_err(BoxError::from).and_then(|text| Plan::parse(&text, engines));
+            let plan = plan.map_err(|error| format!("{}: {}", path.display(), error.to_string().trim_end()))?;
+            plans.insert(path.file_stem().unwrap_or_default().display().to_string(), Plan { path, ..plan });
         }
         Ok(plans)
     }
@@ -160,38 +131,80 @@ impl Plan {
         Ok(plans)
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Plan, BoxError> {
-        let (mut table, mut defaults): (toml::Table, toml::Table) = (text.parse()?, CASE_DEFAULTS.parse()?);
-        if let Some(more) = table.remove("defaults") {
-            defaults.extend(more.try_into::<toml::Table>()?);
+    pub(crate) fn parse(text: &str, engines: &[String]) -> Result<Plan, BoxError> {
+        let mut plan: Plan = expand::expand(text.parse()?)?.try_into()?;
+        for engine in engines {
+            if !plan.subjects.iter().any(|subject| subject.name == *engine) {
+                plan.subjects.push(Subject { name: engine.clone(), engine: engine.clone(), ..Subject::default() });
+            }
         }
-        let cases = table.get_mut("cases").and_then(toml::Value::as_array_mut).into_iter().flatten();
-        for case in cases.filter_map(toml::Value::as_table_mut) {
-            *case = defaults.clone().into_iter().chain(case.clone()).collect();
+        let first = plan.subjects.first().ok_or("there is no subject; add subjects = [\"raft\", \"paxos\"]")?;
+        if plan.baseline.is_empty() {
+            plan.baseline = first.name.clone();
         }
-        let plan: Plan = table.try_into()?;
-        plan.check()?;
+        if plan.figures.is_empty() {
+            plan.figures = plan.primary_case().default_figures();
+        }
+        if !plan.figures.contains(&plan.primary_figure()) {
+            plan.figures.insert(0, plan.primary_figure());
+        }
+        plan.check_subjects()?;
+        plan.check_cases()?;
+        plan.check_expectations()?;
         Ok(plan)
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check_subjects(&self) -> Result<(), String> {
+        if self.subject(&self.baseline).is_none() {
+            return Err(format!("the baseline \"{}\" is not a subject; correct its name", self.baseline));
+        }
+        let mut names = BTreeSet::new();
+        for subject in self.subjects_and_control() {
+            let Subject { name, engine, options, protocol, .. } = &subject;
+            if engine.is_empty() {
+                return Err(format!("the subject \"{name}\" has no engine; add one"));
+            }
+            if subject.is_etcd() && (!options.is_empty() || protocol.is_some_and(|it| it != Protocol::Etcd)) {
+                return Err(format!("\"{name}\" is etcd, which has only flags; leave out options and protocol"));
+            }
+            if !names.insert(name.clone()) {
+                return Err(format!("two subjects are named \"{name}\"; give each its own name"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_cases(&self) -> Result<(), String> {
         let mut names = BTreeSet::new();
         for case in &self.cases {
-            case.check().map_err(|remedy| format!("case \"{}\": {remedy}", case.name))?;
+            let problem = self.subjects.iter().find_map(|subject| case.check(subject).err());
+            problem.map_or(Ok(()), |remedy| Err(format!("case \"{}\": {remedy}", case.name)))?;
             if !names.insert(&case.name) {
                 return Err(format!("two cases are named \"{}\"; rename one", case.name));
             }
         }
+        Ok(())
+    }
+
+    fn check_expectations(&self) -> Result<(), String> {
+        let is_case = |name: &String| self.cases.iter().any(|case| case.name == *name);
         let Primary { case, effect, deviation, .. } = &self.primary;
-        if !(names.contains(case) && *effect > 1.0 && *deviation > 0.0) {
-            return Err("give primary one of the cases, an effect above 1, and a deviation above 0".to_owned());
+        if !case.as_ref().is_none_or(is_case) {
+            let names: Vec<&String> = self.cases.iter().map(|case| &case.name).collect();
+            return Err(format!("the primary case does not exist; choose from {names:?}"));
         }
-        for Claim { text, checks, .. } in self.predictions.iter().chain(&self.guesses) {
+        if effect.or(*deviation).is_some() && !(*effect > Some(1.0) && *deviation > Some(0.0)) {
+            return Err("give primary an effect above 1 and a deviation above 0, or neither".to_owned());
+        }
+        if !(1..=ROUNDS_MAX).contains(&self.rounds()) {
+            return Err(format!("set rounds to 1 to {ROUNDS_MAX}"));
+        }
+        for Claim { text, checks, .. } in &self.predictions {
             if checks.is_empty() || checks.iter().any(|check| check.min.or(check.max).is_none()) {
                 return Err(format!("\"{text}\" cannot be refuted; give it checks with min or max"));
             }
             for (subject, case) in checks.iter().flat_map(|check| check.over.iter().chain([&check.of])) {
-                if !self.subjects().contains(&subject.as_str()) || !names.contains(case) {
+                if self.subject(subject).is_none() || !is_case(case) {
                     return Err(format!("the plan does not measure {subject} in \"{case}\"; correct the check"));
                 }
             }
@@ -199,55 +212,54 @@ impl Plan {
         Ok(())
     }
 
-    pub(crate) fn subjects(&self) -> Vec<&str> {
-        [RAFT, PAXOS, CONTROL].into_iter().chain(self.engines.iter().map(String::as_str)).collect()
+    pub(crate) fn subject(&self, name: &str) -> Option<&Subject> {
+        self.subjects.iter().find(|subject| subject.name == name)
+    }
+
+    /// Returns the name of the A/A control, which is a second run of the baseline.
+    pub(crate) fn control(&self) -> String {
+        format!("{} again", self.baseline)
+    }
+
+    pub(crate) fn subjects_and_control(&self) -> Vec<Subject> {
+        let control = self.subject(&self.baseline).map(|baseline| Subject { name: self.control(), ..baseline.clone() });
+        self.subjects.iter().cloned().chain(control).collect()
+    }
+
+    pub(crate) fn primary_figure(&self) -> Figure {
+        self.primary.figure.or(self.figures.first().copied()).unwrap_or(Figure::ThroughputPerS)
+    }
+
+    /// Returns the primary case, which is the last case unless the plan names another. Every plan has a case.
+    pub(crate) fn primary_case(&self) -> &Case {
+        let named = self.cases.iter().find(|case| self.primary.case.as_ref() == Some(&case.name));
+        named.unwrap_or(&self.cases[self.cases.len() - 1])
+    }
+
+    /// Returns the effect to detect and the assumed deviation, if the plan has a power analysis.
+    pub(crate) fn power_analysis(&self) -> Option<(f64, f64)> {
+        self.primary.effect.zip(self.primary.deviation)
     }
 
     pub(crate) fn rounds(&self) -> usize {
-        estimate::rounds_needed(self.primary.effect, self.primary.deviation)
+        let needed = || self.power_analysis().map(|(effect, deviation)| estimate::rounds_needed(effect, deviation));
+        self.rounds.or_else(needed).unwrap_or(ROUNDS_DEFAULT)
     }
 
-    /// Returns whether the figures of both plans are comparable. Texts and claims may differ.
-    pub(crate) fn has_same_cases(&self, other: &Plan) -> bool {
-        (&self.cases, self.concurrent) == (&other.cases, other.concurrent)
+    /// Returns whether the figures of both plans are comparable. Texts and predictions may differ.
+    pub(crate) fn measures_the_same(&self, other: &Plan) -> bool {
+        (&self.subjects, &self.baseline, &self.cases, self.concurrent)
+            == (&other.subjects, &other.baseline, &other.cases, other.concurrent)
     }
 }
 
-impl Case {
-    fn check(&self) -> Result<(), &'static str> {
-        let is_node = |id: u64| (1..=self.nodes).contains(&id);
-        let kinds = [self.event.is_some(), self.batch.is_some(), self.open_tail.is_some(), self.failover.is_some()];
-        let needs_relay = self.open_tail.is_some() || matches!(self.event, Some(Event::Partition { .. }));
-        let needs_leader = self.open_tail.is_some() || self.event == Some(Event::HangDisk);
-        let rules = [
-            ((3..=9).contains(&self.nodes), "set nodes to 3 to 9"),
-            (is_node(self.client) && self.leader.is_none_or(is_node), "set client and leader to one of the nodes"),
-            ((1..=5_000).contains(&self.rate_per_s), "set rate_per_s to 1 to 5000"),
-            (self.get_every > 1, "set get_every to 2 or more"),
-            (self.window_ms > 0 && self.window_ms.max(self.warmup_ms) <= 600_000, "use times from 1 to 600000 ms"),
-            (self.batch.is_none_or(|batch| (1..=4096).contains(&batch)), "set batch to 1 to 4096"),
-            (self.open_tail.is_none_or(|tail| tail.is_possible()), "open at most 16384 entries, of 1 to 16 puts"),
-            (kinds.iter().filter(|is_set| **is_set).count() <= 1, "choose one of event, batch, open_tail and failover"),
-            (
-                self.failover.is_none_or(|failover| failover.is_possible(self)),
-                "fail over after 1 to 10000 puts of at most 1 MiB, with a pause shorter than window_ms",
-            ),
-            (self.failover.is_none() || self.client != self.leader.unwrap_or(1), "set client to a follower"),
-            (!needs_relay || !self.links.is_empty(), "set links, so that there is a relay"),
-            (!needs_leader || self.leader == Some(1), "set leader to 1"),
-        ];
-        rules.into_iter().try_for_each(|(holds, remedy)| if holds { Ok(()) } else { Err(remedy) })
+impl Subject {
+    pub(crate) fn is_etcd(&self) -> bool {
+        self.engine == "etcd"
     }
 
-    /// Returns whether this case leaves a cluster unchanged, and the next case would start the same processes.
-    pub(crate) fn shares_cluster(&self, next: &Case) -> bool {
-        self.event.is_none()
-            && self.open_tail.is_none()
-            && self.failover.is_none()
-            && self.options == next.options
-            && next.event != Some(Event::HangDisk)
-            && (self.nodes, self.links.is_empty()) == (next.nodes, next.links.is_empty())
-            && (&self.flags, &self.engine_flags, &self.node_flags)
-                == (&next.flags, &next.engine_flags, &next.node_flags)
+    /// Returns the protocol with which this subject gets the load of a case.
+    pub(crate) fn protocol_in(&self, case: &Case) -> Protocol {
+        if self.is_etcd() { Protocol::Etcd } else { self.protocol.unwrap_or(case.protocol) }
     }
 }

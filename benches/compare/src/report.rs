@@ -1,143 +1,82 @@
-//! Writes `index.html`, a page without scripts, and `summary.md`, which has the answers and verdicts only.
+//! Writes `index.html`, a page without scripts; `summary.md`, which has the findings only; and each plot as a file in
+//! `plots`.
+//!
+//! ```text
+//!   section ─┬─ sentences ── words        what a plan found, in three sentences
+//!            ├─ plots ────── svg, axis
+//!            └─ tables ───── words
+//! ```
 
+mod axis;
 mod document;
-mod plot;
+mod plots;
 mod section;
+mod sentences;
+mod svg;
+mod tables;
+mod words;
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 use std::fs;
 use std::path::Path;
 
-use benches::BoxError;
-use benches::comparison::results::Conditions;
-use benches::comparison::units::{Unit, ratio};
+use measurements::BoxError;
 
 use self::document::{Document, Text};
-use crate::analysis::Outcome;
-use crate::estimate::Estimate;
-use crate::figure::Figure;
-use crate::plan::{CONTROL, Claim, PAXOS, Plan, Primary, RAFT};
+use self::section::Section;
 use crate::results::{Experiment, Results};
 
-const HOW_TO_READ: &str = "Figures are geometric means over rounds, or arithmetic ones where a round has a zero. \
-    Brackets are 95 % bootstrap intervals, which need three rounds. A ratio (×) is against Raft in the same round, unless \
-    stated otherwise. A/A is Raft against Raft: it shows the noise. Detectable is the smallest ratio of Multi-Paxos and \
-    Raft that these rounds find with a probability of 80 %. A claim is confirmed if all its intervals are within their \
-    bounds, and refuted if one is wholly outside. The bounds are ours, not the sources'.";
+const HOW_TO_READ: [&str; 4] = [
+    "A figure is the geometric mean over the rounds, or the arithmetic mean if a round has a zero. Brackets are 95 % \
+     bootstrap intervals, which need three rounds. A figure that is a maximum in each round has its median and its \
+     maximum over the rounds.",
+    "A ratio (×) is against the baseline in the same round. The baseline runs twice: this A/A comparison shows the \
+     noise. A subject is better or worse if its interval excludes 1, and its ratio is further from 1 than the A/A ratio. \
+     About one interval in twenty misses the true value.",
+    "A subject did not recover if it did not serve steadily in the last 500 ms of the window. Its times then depend on \
+     the window, so they have no ratio. A failed operation counts with its timeout.",
+    "A prediction is confirmed if all its intervals are within their bounds, and refuted if one interval is wholly \
+     outside. The bounds are the plan's, not the source's.",
+];
 
-/// A plan with its results, and the results to compare with.
-struct Question<'a> {
-    name: &'a str,
-    plan: &'a Plan,
-    /// The runs, each with the prefix of its rows.
-    runs: Vec<(&'static str, &'a Experiment)>,
-}
+/// Writes the report. It begins with one of the plans that this run has `named`.
+pub(crate) fn write(results: &Results, other: Option<&Results>, named: &[String], out: &Path) -> Result<(), BoxError> {
+    let mut experiments: Vec<(&String, &Experiment)> = results.experiments.iter().collect();
+    let number = |name: &str| name.split('-').next().and_then(|digits| digits.parse::<u64>().ok());
+    experiments.sort_by_key(|(name, _)| (!named.contains(name), number(name)));
+    // The most thorough curve of latency against throughput comes first.
+    let curve_ms = |experiment: &Experiment| {
+        let case = experiment.plan.primary_case();
+        if case.is_on_curve() && !experiment.rounds.is_empty() { case.window_ms } else { 0 }
+    };
+    let first = (0..experiments.len())
+        .min_by_key(|at| (!named.contains(experiments[*at].0), Reverse(curve_ms(experiments[*at].1))));
+    experiments[..first.map_or(0, |at| at + 1)].rotate_right(usize::from(first.is_some()));
 
-pub(crate) fn write(results: &Results, other: Option<&Results>, directory: &Path) -> Result<(), BoxError> {
-    let (mut questions, mut notes) = (Vec::new(), BTreeSet::new());
-    for (name, experiment) in &results.experiments {
-        let plan = &experiment.plan;
-        let mut runs = vec![("", experiment)];
-        match other.map(|other| other.experiments.get(name).filter(|other| other.plan.has_same_cases(plan))) {
-            Some(Some(other)) => runs = vec![("This run: ", experiment), ("Other run: ", other)],
-            Some(None) => notes.extend([format!("The other run lacks {name}, or has other cases in it.")]),
-            None => {}
-        }
-        let measured = runs.iter().filter(|(_, run)| !run.rounds.is_empty());
-        notes.extend(measured.map(|(prefix, run)| format!("{prefix}{}", machine(&run.conditions))));
-        questions.push(Question { name, plan, runs });
+    let mut document = Document::default();
+    for (name, experiment) in experiments {
+        Section::new(name, experiment, other).write(&mut document);
     }
-    let mut document = Document::new("Where Raft and Multi-Paxos differ");
-    let rows =
-        questions.iter().flat_map(|question| question.runs.iter().map(|(prefix, run)| question.answer(prefix, run)));
-    document.table(&["question", "Raft", "Multi-Paxos", "verdict", "predictions", "our guesses"], rows.collect());
-    for text in notes.iter().map(String::as_str).chain([HOW_TO_READ]) {
-        document.paragraph(Text::new(text));
+    document.heading("data", "The data");
+    let links = ["points.csv", "results.json"].map(|file| Text::link(file, file));
+    let others =
+        Text::new(". The folder histograms has the latencies of every point, and the folder plots has every plot.");
+    document.paragraph(Text::new("The figures of every round: ").then(Text::list(links.into_iter())).then(others));
+    document.details("How to read this", true, |document| {
+        HOW_TO_READ.iter().for_each(|text| document.paragraph(Text::new(text)));
+    });
+    save(document, out)
+}
+
+fn save(document: Document, out: &Path) -> Result<(), BoxError> {
+    let plots = out.join("plots");
+    if plots.exists() {
+        fs::remove_dir_all(&plots)?;
     }
-    document.paragraph(Text::link("Raw data", "results.json"));
-    questions.iter().for_each(|question| question.section(&mut document));
-    fs::write(directory.join("index.html"), document.html)?;
-    Ok(fs::write(directory.join("summary.md"), document.markdown)?)
-}
-
-impl Question<'_> {
-    fn answer(&self, prefix: &str, run: &Experiment) -> Vec<Text> {
-        let Primary { figure, case, .. } = &self.plan.primary;
-        let mean = |subject| mean_text(*figure, run.mean(*figure, (subject, case)));
-        let [effect, control] = [PAXOS, CONTROL].map(|subject| run.ratio(*figure, (subject, case), (RAFT, case)));
-        let verdict = match effect.and_then(|effect| effect.interval) {
-            None => "too few rounds",
-            Some((low, _)) if low > 1.0 => "Raft is better",
-            Some((_, high)) if high < 1.0 => "Multi-Paxos is better",
-            Some(_) => "no difference seen",
-        };
-        let outcomes = |claims: &[Claim], is_guess| {
-            Text::list(claims.iter().map(|claim| outcome_text(run.judge(claim), is_guess)))
-        };
-        vec![
-            Text::link(&self.plan.question, &format!("#{}", self.name))
-                .note(&format!("{prefix}{}: {case}", figure.label()))
-                .note(&self.plan.remark),
-            mean(RAFT),
-            mean(PAXOS),
-            Text::new(verdict).note(&show_ratio(effect)).note(&show_control(control)).note(&show_detectable(effect)),
-            outcomes(&self.plan.predictions, false),
-            outcomes(&self.plan.guesses, true),
-        ]
+    fs::create_dir(&plots)?;
+    for plot in &document.plots {
+        fs::write(plots.join(&plot.file), &plot.svg)?;
     }
-}
-
-fn machine(conditions: &Conditions) -> String {
-    let Conditions { began, commit, processor, cores, kernel, disk, fsync_us, .. } = conditions;
-    let fsync = Unit::Time.show(*fsync_us as f64);
-    format!("{began}, commit {commit}, {cores} cores of {processor}, Linux {kernel}, {disk}, {fsync} per fsync.")
-}
-
-fn title(subject: &str) -> &str {
-    match subject {
-        RAFT => "Raft",
-        PAXOS => "Multi-Paxos",
-        CONTROL => "Raft again (A/A)",
-        "omni" => "OmniPaxos",
-        other => other,
-    }
-}
-
-fn outcome_text(outcome: Outcome, is_guess: bool) -> Text {
-    match outcome {
-        Outcome::Confirmed => Text::new(if is_guess { "right" } else { "confirmed" }),
-        Outcome::Undecided => Text::new("undecided"),
-        Outcome::Refuted => Text::strong(if is_guess { "wrong" } else { "refuted" }),
-    }
-}
-
-fn mean_text(figure: Figure, estimate: Option<Estimate>) -> Text {
-    let Some(Estimate { mean, interval, .. }) = estimate else { return Text::new("–") };
-    let interval = interval.map(|(low, high)| format!("[{}, {}]", figure.show(low), figure.show(high)));
-    Text::new(&figure.show(mean)).note(&interval.unwrap_or_default())
-}
-
-/// Formats a ratio. Like the next two functions, returns an empty string without an estimate.
-fn show_ratio(estimate: Option<Estimate>) -> String {
-    let digits = |value| Unit::Count.show(value);
-    match estimate {
-        Some(Estimate { mean, interval: Some((low, high)), .. }) => {
-            format!("{} × [{},\u{a0}{}]", digits(mean), digits(low), digits(high))
-        }
-        Some(Estimate { mean, .. }) => format!("{} ×", digits(mean)),
-        None => String::new(),
-    }
-}
-
-fn show_control(estimate: Option<Estimate>) -> String {
-    let Some(Estimate { interval, .. }) = estimate else { return String::new() };
-    let differs = interval.is_some_and(|(low, high)| low > 1.0 || high < 1.0);
-    format!("A/A {}{}", if differs { "differs: " } else { "" }, show_ratio(estimate))
-}
-
-fn show_detectable(estimate: Option<Estimate>) -> String {
-    estimate
-        .and_then(|estimate| estimate.detectable())
-        .map(|by| format!("detectable {}", ratio(by)))
-        .unwrap_or_default()
+    fs::write(out.join("index.html"), include_str!("report/head.html").to_owned() + &document.html)?;
+    Ok(fs::write(out.join("summary.md"), document.markdown.trim_start())?)
 }

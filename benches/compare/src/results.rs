@@ -1,108 +1,176 @@
-//! The raw data, `results.json`: for each plan the machine, and the points of each complete round.
+//! The raw data of a run.
+//!
+//! ```text
+//!   results.json                  for each plan its conditions, and the points of each complete round
+//!   points.csv                    the same points, one in each row
+//!   histograms/PLAN/round-N.csv   the latencies of every point of a round
+//! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::SystemTime;
 
-use benches::BoxError;
-use benches::comparison::results::Conditions;
+use measurements::BoxError;
 use serde::{Deserialize, Serialize};
 
-use crate::figure::Figures;
+use crate::figure::{Figure, Figures};
+use crate::hosts::Machine;
 use crate::plan::Plan;
+use crate::programs::{Program, Programs, output_of};
 
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 const FILE: &str = "results.json";
+/// The length of an interval of a timeline.
+pub(crate) const INTERVAL_MS: u64 = 100;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Results {
     format: u32,
     /// The experiments, by the name of their plan.
-    #[serde(default)]
     pub experiments: BTreeMap<String, Experiment>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+/// The part of the results that every format has.
+#[derive(Deserialize)]
+struct Head {
+    format: u32,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Experiment {
     pub plan: Plan,
     /// The conditions at the time of the first round.
     pub conditions: Conditions,
     pub rounds: Vec<Vec<Point>>,
+    /// Every point that has failed, also in a round that was measured again.
+    pub failures: Vec<FailedPoint>,
 }
 
-/// One subject in one case. A point with an error has no figures.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Conditions {
+    /// RFC 3339, in UTC.
+    pub began: String,
+    /// The commit of the default program, with `+` if there were uncommitted changes; `unknown` outside a checkout.
+    pub commit: String,
+    pub programs: BTreeSet<Program>,
+    pub machines: Vec<Machine>,
+}
+
+/// The number of operations with each latency in microseconds. A latency has three significant digits.
+pub(crate) type Histogram = BTreeMap<u64, u64>;
+
+/// One subject in one case.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(crate) struct Point {
     pub subject: String,
     pub case: String,
     pub figures: Figures,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-    /// Whether the error is a [`Violation`].
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_violation: bool,
+    /// The course of the window, if the case has an event.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub timeline: Vec<Interval>,
+    /// The latencies of the successful operations, by kind. They are saved in files of their own.
+    #[serde(skip)]
+    pub histograms: BTreeMap<String, Histogram>,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("the history is not linearizable: {0}")]
-pub(crate) struct Violation(pub String);
+/// The successful operations that ended within [`INTERVAL_MS`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Interval {
+    pub operations: u64,
+    /// With several load generators, this is the highest of their values.
+    pub p99_us: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FailedPoint {
+    pub round: usize,
+    pub subject: String,
+    pub case: String,
+    pub error: String,
+    /// Whether the cluster gave a wrong response.
+    pub is_violation: bool,
+}
 
 impl Results {
     /// Opens the results in a directory, which is created if it is missing.
     pub(crate) fn open(directory: &Path) -> Result<Results, BoxError> {
         fs::create_dir_all(directory)?;
         let file = directory.join(FILE);
-        if file.exists() {
-            return Results::fetch(&file.to_string_lossy());
+        if !file.exists() {
+            return Ok(Results { format: FORMAT, experiments: BTreeMap::new() });
         }
-        Ok(Results { format: FORMAT, experiments: BTreeMap::new() })
+        Results::read(&file.to_string_lossy(), "delete it, or choose another --out")
     }
 
-    /// Reads a file or a URL.
+    /// Reads the results of `--against`, from a file or a URL.
     pub(crate) fn fetch(source: &str) -> Result<Results, BoxError> {
-        let read = || -> Result<Results, BoxError> {
-            let bytes = if source.contains("://") { download(source)? } else { fs::read(source)? };
-            Ok(serde_json::from_slice(&bytes)?)
-        };
-        let results = read().map_err(|error| format!("cannot read {source} as a {FILE}: {error}"))?;
-        if results.format != FORMAT {
-            return Err(format!(
-                "{source} has format {}, not {FORMAT}; measure again, with another --out",
-                results.format
-            )
-            .into());
-        }
-        Ok(results)
+        Results::read(source, "give --against the results of a build like this one")
     }
 
-    /// Replaces the file atomically.
+    fn read(source: &str, remedy: &str) -> Result<Results, BoxError> {
+        let read = || -> Result<Results, BoxError> {
+            let text = if source.contains("://") { download(source)? } else { fs::read_to_string(source)? };
+            match serde_json::from_str::<Head>(&text)?.format {
+                FORMAT => Ok(serde_json::from_str(&text)?),
+                format => Err(format!("it has format {format}, and this build reads format {FORMAT}").into()),
+            }
+        };
+        let results = read().map_err(|error| format!("cannot read {source}: {error}; {remedy}"))?;
+        match results.experiments.values().any(|experiment| experiment.plan.cases.is_empty()) {
+            true => Err(format!("{source} has a plan without cases; {remedy}").into()),
+            false => Ok(results),
+        }
+    }
+
+    /// Replaces `results.json` atomically, and writes `points.csv`.
     pub(crate) fn save(&self, directory: &Path) -> Result<(), BoxError> {
         let partial = directory.join("results.partial");
         fs::write(&partial, serde_json::to_vec(self)?)?;
-        Ok(fs::rename(partial, directory.join(FILE))?)
+        fs::rename(partial, directory.join(FILE))?;
+        Ok(fs::write(directory.join("points.csv"), self.points_csv())?)
     }
 
-    /// Adds a plan, or updates its texts and claims. Fails if its rounds were measured differently.
-    pub(crate) fn set_plan(&mut self, name: &str, plan: Plan, fresh: bool) -> Result<(), BoxError> {
-        match self.experiments.get_mut(name).filter(|earlier| !fresh && !earlier.rounds.is_empty()) {
-            Some(earlier) if earlier.plan.has_same_cases(&plan) && earlier.plan.engines == plan.engines => {
-                earlier.plan = plan
-            }
-            Some(_) => {
-                return Err(
-                    format!("{name} was measured with other cases or engines; use --fresh or another --out").into()
-                );
-            }
-            None => {
-                self.experiments.insert(
-                    name.to_owned(),
-                    Experiment { plan, conditions: Conditions::default(), rounds: Vec::new() },
-                );
+    fn points_csv(&self) -> String {
+        let figures: BTreeSet<Figure> = self.points().flat_map(|point| point.figures.keys().copied()).collect();
+        let columns = ["plan", "round", "subject", "case", "x"].map(String::from);
+        let mut text = csv_row(columns.into_iter().chain(figures.iter().map(|figure| figure.name())));
+        let cell = |value: Option<f64>| value.map(|value| value.to_string()).unwrap_or_default();
+        for (name, Experiment { plan, rounds, .. }) in &self.experiments {
+            for (number, point) in
+                (1_usize..).zip(rounds).flat_map(|(number, it)| it.iter().map(move |it| (number, it)))
+            {
+                let x =
+                    plan.cases.iter().find(|case| case.name == point.case).and_then(|case| case.swept.as_ref()?.value);
+                let names = [name.clone(), number.to_string(), point.subject.clone(), point.case.clone(), cell(x)];
+                text +=
+                    &csv_row(names.into_iter().chain(figures.iter().map(|it| cell(point.figures.get(it).copied()))));
             }
         }
+        text
+    }
+
+    /// Adds a plan, or updates its texts and predictions. Fails if its rounds were measured differently.
+    pub(crate) fn set_plan(&mut self, name: &str, plan: Plan, fresh: bool) -> Result<(), BoxError> {
+        match self.experiments.get_mut(name).filter(|_| !fresh) {
+            Some(earlier) if earlier.plan.measures_the_same(&plan) => earlier.plan = plan,
+            Some(earlier) if !earlier.rounds.is_empty() => {
+                return Err(
+                    format!("{name} was measured with other cases or subjects; use --fresh or another --out").into()
+                );
+            }
+            _ => drop(self.experiments.insert(name.to_owned(), Experiment { plan, ..Experiment::default() })),
+        }
         Ok(())
+    }
+
+    pub(crate) fn points(&self) -> impl Iterator<Item = &Point> {
+        self.experiments.values().flat_map(Experiment::points)
+    }
+
+    pub(crate) fn failures(&self) -> impl Iterator<Item = &FailedPoint> {
+        self.experiments.values().flat_map(|experiment| &experiment.failures)
     }
 }
 
@@ -111,13 +179,21 @@ impl Experiment {
         self.rounds.iter().flatten()
     }
 
-    /// Fails if earlier rounds are from another program or machine.
-    pub(crate) fn set_conditions(&mut self, now: &Conditions) -> Result<(), BoxError> {
+    /// Adds a round whose histograms have been saved.
+    pub(crate) fn add_round(&mut self, mut points: Vec<Point>) {
+        points.iter_mut().for_each(|point| point.histograms.clear());
+        self.rounds.push(points);
+    }
+
+    /// Fails if earlier rounds are from other programs or machines.
+    pub(crate) fn set_conditions(&mut self, now: Conditions) -> Result<(), BoxError> {
+        let hardware = |conditions: &Conditions| -> Vec<_> {
+            conditions.machines.iter().map(|it| (it.name.clone(), it.processor.clone(), it.cores)).collect()
+        };
         if self.rounds.is_empty() {
-            self.conditions = now.clone();
-        }
-        let Conditions { program_digest, processor, cores, commit, .. } = &self.conditions;
-        if (program_digest, processor, cores) != (&now.program_digest, &now.processor, &now.cores) {
+            self.conditions = now;
+        } else if self.conditions.programs != now.programs || hardware(&self.conditions) != hardware(&now) {
+            let commit = &self.conditions.commit;
             return Err(format!(
                 "earlier rounds are from another build ({commit}) or machine; use --fresh or another --out"
             )
@@ -127,12 +203,49 @@ impl Experiment {
     }
 }
 
-fn download(url: &str) -> Result<Vec<u8>, BoxError> {
-    let output =
-        Command::new("curl").args(["-fsSL", "--max-time", "60", "--max-filesize", "64M", "--url", url]).output();
-    let output = output.map_err(|error| format!("curl: {error}; install it, or download the file"))?;
-    if !output.status.success() {
-        return Err(String::from_utf8_lossy(&output.stderr).trim().into());
+impl Conditions {
+    pub(crate) fn now(programs: &Programs, plan: &Plan, machines: Vec<Machine>) -> Conditions {
+        let began = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+        Conditions { began, commit: programs.commit(), programs: programs.of_plan(plan), machines }
     }
-    Ok(output.stdout)
+}
+
+impl Point {
+    /// Returns whether the end of the window has decided this figure, because the cluster did not recover.
+    pub(crate) fn is_cut_off(&self, figure: Figure) -> bool {
+        figure.needs_recovery() && self.figures.get(&Figure::Unrecovered).is_some_and(|value| *value > 0.0)
+    }
+}
+
+/// Writes the histograms of a round. The first round deletes the files of an earlier measurement.
+pub(crate) fn save_histograms(out: &Path, plan: &str, round: usize, points: &[Point]) -> Result<(), BoxError> {
+    let directory = out.join("histograms").join(plan);
+    if round == 1 && directory.exists() {
+        fs::remove_dir_all(&directory)?;
+    }
+    fs::create_dir_all(&directory)?;
+    let mut text = csv_row(["subject", "case", "operation", "latency_us", "count"].map(String::from));
+    for Point { subject, case, histograms, .. } in points {
+        for (kind, histogram) in histograms {
+            let row = |(us, count): (&u64, &u64)| {
+                csv_row([subject.clone(), case.clone(), kind.clone(), us.to_string(), count.to_string()])
+            };
+            text.extend(histogram.iter().map(row));
+        }
+    }
+    Ok(fs::write(directory.join(format!("round-{round}.csv")), text)?)
+}
+
+/// Returns a line of CSV, quoted as in RFC 4180.
+fn csv_row(cells: impl IntoIterator<Item = String>) -> String {
+    let quote = |cell: String| match cell.contains([',', '"', '\n', '\r']) {
+        true => format!("\"{}\"", cell.replace('"', "\"\"")),
+        false => cell,
+    };
+    cells.into_iter().map(quote).collect::<Vec<_>>().join(",") + "\n"
+}
+
+fn download(url: &str) -> Result<String, BoxError> {
+    let flags = ["-fsSL", "--max-time", "60", "--max-filesize", "64M", "--url", url];
+    output_of(Command::new("curl").args(flags)).map_err(|error| format!("curl failed ({error})").into())
 }

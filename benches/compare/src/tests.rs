@@ -2,107 +2,137 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::cmp::Ordering;
 use std::fs;
-use std::path::Path;
 
-use benches::comparison::results::Conditions;
 use tempfile::TempDir;
 
-use crate::analysis::Outcome;
-use crate::figure::Figure;
-use crate::plan::{CONTROL, PAXOS, Plan, RAFT};
+use crate::analysis::{Cause, Finding, Outcome};
+use crate::figure::Figure::{self, P50Us, P99Us, PauseUs, RewrittenEntries, ThroughputPerS, Unrecovered};
+use crate::figure::Figures;
+use crate::plan::Plan;
+use crate::programs::Program;
 use crate::report;
-use crate::results::{Point, Results};
+use crate::results::{Conditions, Experiment, FailedPoint, Point, Results};
 
 const PLAN: &str = r#"
 question = "Which is faster?"
-method = ""
+subjects = ["raft", "paxos", { name = "textbook", engine = "paxos", options = { promise-ranges = false } }]
 figures = ["p50_us"]
-primary = { figure = "p50_us", case = "a", effect = 1.1, deviation = 0.1 }
-cases = [{ name = "a" }, { name = "b", nodes = 4 }]
-defaults = { nodes = 5 }
+cases = [{ name = "a" }]
 
-[[guesses]]
+[[predictions]]
 text = "Multi-Paxos."
-basis = ""
 checks = [{ figure = "p50_us", of = ["paxos", "a"], over = ["raft", "a"], max = 1 }]
 "#;
 
-/// Returns one round for each ratio of Multi-Paxos to Raft, on a machine that gets slower. A ratio of zero is a failed
-/// point.
-fn results(ratios: &[f64]) -> Results {
-    let mut results = Results::open(TempDir::new().unwrap().path()).unwrap();
-    results.set_plan("plan", Plan::parse(PLAN).unwrap(), false).unwrap();
-    for (number, ratio) in (1..).zip(ratios) {
-        let round = [(RAFT, 1.0), (CONTROL, 1.0), (PAXOS, *ratio)].map(|(subject, ratio)| Point {
-            subject: subject.to_owned(),
-            case: "a".to_owned(),
-            figures: (ratio > 0.0).then_some((Figure::P50Us, f64::from(number) * ratio)).into_iter().collect(),
-            error: (ratio == 0.0).then(|| "<script>".to_owned()),
-            is_violation: false,
-        });
-        results.experiments.get_mut("plan").unwrap().rounds.push(round.into());
+/// Returns the results of a plan. `figures` gets the number of the round, and the positions of the case and the subject.
+fn results(plan: &str, rounds: usize, figures: impl Fn(usize, usize, usize) -> Figures) -> Results {
+    let (mut results, plan) = (Results::open(TempDir::new().unwrap().path()).unwrap(), Plan::parse(plan, &[]).unwrap());
+    results.set_plan("plan", plan.clone(), false).unwrap();
+    for round in 0..rounds {
+        let mut points = Vec::new();
+        for (number, case) in plan.cases.iter().enumerate() {
+            for (position, subject) in plan.subjects_and_control().into_iter().enumerate() {
+                let figures = figures(round, number, position);
+                points.push(Point { subject: subject.name, case: case.name.clone(), figures, ..Point::default() });
+            }
+        }
+        results.experiments.get_mut("plan").unwrap().add_round(points);
     }
     results
 }
 
-#[test]
-fn each_of_the_nine_plans_has_a_prediction_with_a_source_and_a_guess() {
-    let plans = Plan::read_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("experiments")).unwrap();
-    assert_eq!(plans.len(), 9);
-    for (name, plan) in plans {
-        assert!(!plan.guesses.is_empty() && !plan.predictions.is_empty(), "{name}");
-        assert!(plan.predictions.iter().all(|claim| claim.url.is_some()), "{name}");
-    }
+/// Returns three rounds in which raft, paxos, textbook and the control have these figures, on a machine that gets slower.
+fn steady(figure: Figure, values: [f64; 4]) -> Results {
+    let plan = PLAN.replacen("p50_us", &figure.name(), 1);
+    results(&plan, 3, |round, _, subject| Figures::from([(figure, values[subject] * (round + 1) as f64)]))
+}
+
+fn run(results: &Results) -> &Experiment {
+    &results.experiments["plan"]
+}
+
+/// Writes all files, and returns their directory and the page.
+fn page(results: &Results, other: Option<&Results>) -> (TempDir, String) {
+    let directory = TempDir::new().unwrap();
+    results.save(directory.path()).unwrap();
+    report::write(results, other, &[], directory.path()).unwrap();
+    let page = fs::read_to_string(directory.path().join("index.html")).unwrap().replace('\u{a0}', " ");
+    assert!(!page.contains("NaN") && !page.contains("<details open"), "{page}");
+    (directory, page)
+}
+
+#[track_caller]
+fn assert_says(results: &Results, phrases: &[&str]) {
+    let (_, page) = page(results, None);
+    let opening = page.lines().find(|line| line.starts_with("<p>")).unwrap();
+    assert!(phrases.iter().all(|phrase| opening.contains(phrase)), "{opening}");
 }
 
 #[test]
-fn a_case_overrides_the_defaults() {
-    assert_eq!(Plan::parse(PLAN).unwrap().cases.iter().map(|case| case.nodes).collect::<Vec<_>>(), [5, 4]);
+fn a_higher_throughput_is_better_and_a_higher_latency_is_worse() {
+    let values = [107.0, 340.0, 107.0, 107.0];
+    assert_says(&steady(ThroughputPerS, values), &["3.18 × [3.18, 3.18] for paxos (better", "textbook (no difference"]);
+    assert_says(&steady(P50Us, values), &["for paxos (worse", "(A/A) gave 1.00 × [1.00, 1.00], in 3 rounds"]);
 }
 
 #[test]
-fn chosen_cases_are_kept_and_an_unknown_one_lists_the_names() {
-    let select = |name: &str| {
-        let plans = [PLAN.to_owned(), PLAN.replace("\"b\"", "\"c\"")].map(|text| Plan::parse(&text).unwrap());
-        Plan::select_cases(["1", "2"].map(String::from).into_iter().zip(plans).collect(), &[name.to_owned()])
-    };
-    let chosen = select("c").unwrap();
-    assert_eq!((chosen.len(), chosen["2"].cases.len(), chosen["2"].cases[0].name.as_str()), (1, 1, "c"));
-    assert!(select("d").unwrap_err().to_string().contains("\"b\""));
+fn a_difference_that_is_no_larger_than_the_controls_is_noise() {
+    let finding = |control| run(&steady(P50Us, [100.0, 110.0, 100.0, control])).compare(P50Us, "a", "paxos", "raft");
+    assert_eq!([finding(88.0), finding(95.0)], [Finding::WithinNoise, Finding::Differs(Ordering::Greater)]);
 }
 
 #[test]
-fn the_summary_has_the_median_and_the_maximum_with_trials_that_never_recovered() {
-    let (mut results, directory) = (results(&[1.0; 3]), TempDir::new().unwrap());
-    let rounds = &mut results.experiments.get_mut("plan").unwrap().rounds;
-    for (round, (pause_us, unrecovered)) in rounds.iter_mut().zip([(1e6, 0.0), (1e7, 1.0), (2e6, 0.0)]) {
-        round[2].figures.extend([(Figure::PauseUs, pause_us), (Figure::Unrecovered, unrecovered)]);
-    }
-    report::write(&results, None, directory.path()).unwrap();
-    let summary = fs::read_to_string(directory.path().join("summary.md")).unwrap();
-    let [median, maximum] = [2e6, 1e7].map(|us| Figure::PauseUs.show(us));
-    assert!(summary.contains(&format!("| a | Multi-Paxos | {median} | {maximum} | 1 of 3 |")), "{summary}");
+fn a_figure_that_is_zero_for_the_baseline_has_a_verdict_without_a_ratio() {
+    let results =
+        results(PLAN, 3, |_, _, subject| Figures::from([(RewrittenEntries, [0.0, 0.0, 300.0, 0.0][subject])]));
+    let finding = |subject| run(&results).compare(RewrittenEntries, "a", subject, "raft");
+    assert_eq!([finding("paxos"), finding("textbook")], [Finding::NoDifference, Finding::Differs(Ordering::Greater)]);
 }
 
 #[test]
-fn a_wrong_plan_is_rejected_with_the_remedy() {
-    for (right, wrong, remedy) in [
-        ("nodes = 4", "client = 6", "one of the nodes"),
-        ("nodes = 4", "node = 4", "unknown field"),
-        ("nodes = 4", "open_tail = { entries = 20000, puts_per_entry = 1 }", "at most 16384"),
-        ("nodes = 4", "failover = { puts = 1, value_bytes = 1 }", "client to a follower"),
-        ("\"b\"", "\"a\"", "rename one"),
-        ("\"paxos\"", "\"zab\"", "correct the check"),
-        (", max = 1", "", "cannot be refuted"),
+fn a_pause_that_the_window_cut_off_has_no_ratio() {
+    let results = results(&PLAN.replace("p50_us", "pause_us"), 3, |round, _, subject| {
+        let is_cut_off = subject == 0 || subject == 3 || (subject == 2 && round == 0);
+        Figures::from([(PauseUs, if is_cut_off { 5e6 } else { 7e5 }), (Unrecovered, f64::from(is_cut_off))])
+    });
+    assert_says(
+        &results,
+        &["raft did not recover in 3 of 3 rounds", "textbook did not recover in 1 of 3", "lower for paxos (better"],
+    );
+    let (_, page) = page(&results, None);
+    assert!(!page.contains("0.14 ×") && !page.contains(">5 s"), "{page}");
+    assert_eq!(run(&results).judge(&run(&results).plan.predictions[0]), Outcome::Undecided);
+}
+
+#[test]
+fn the_summary_shows_the_worst_round_of_a_maximum() {
+    let pauses = |round: usize, _, _| Figures::from([(PauseUs, [10e3, 315e3, 20e3][round])]);
+    assert_says(&results(&PLAN.replace("p50_us", "pause_us"), 3, pauses), &["20 ms for paxos (maximum 315 ms)"]);
+}
+
+#[test]
+fn a_cause_is_named_only_if_a_variant_shows_it() {
+    let option = || ["promise-ranges".to_owned()].into();
+    for (values, subject, expected) in [
+        ([1.0, 1.0, 3.0, 1.0], "textbook", Some(Cause::Settings(option()))),
+        ([3.0, 1.0, 3.0, 3.0], "paxos", Some(Cause::Settings(option()))),
+        ([1.0, 2.0, 3.0, 1.0], "paxos", Some(Cause::Protocol(option()))),
+        ([1.0, 1.0, 3.0, 1.0], "paxos", None),
     ] {
-        let error = Plan::parse(&PLAN.replace(right, wrong)).unwrap_err().to_string();
-        assert!(error.contains(remedy), "{error}");
+        let results = steady(P50Us, values);
+        let plan = &run(&results).plan;
+        assert_eq!(run(&results).cause(P50Us, &plan.cases[0], plan.subject(subject).unwrap()), expected, "{values:?}");
     }
+    let second_is_slow = |_, _, subject| Figures::from([(ThroughputPerS, [2.0, 1.0, 2.0][subject])]);
+    assert_says(&results("subjects = ['raft', 'paxos']", 3, second_is_slow), &["(worse; cause not isolated)"]);
+    let variants = "subjects = ['raft', { name = 'b', engine = 'raft', flags = ['--no-sync'] }]";
+    assert_says(&results(variants, 3, second_is_slow), &["(worse; caused by --no-sync)"]);
 }
 
 #[test]
-fn a_verdict_needs_the_whole_interval_of_the_paired_rounds_on_one_side() {
+fn a_prediction_needs_the_whole_interval_of_the_paired_rounds_on_one_side() {
     for (ratios, expected) in [
         (&[0.9, 0.91, 0.0, 0.89, 0.9][..], Outcome::Confirmed),
         (&[1.1, 1.11, 1.09], Outcome::Refuted),
@@ -110,34 +140,76 @@ fn a_verdict_needs_the_whole_interval_of_the_paired_rounds_on_one_side() {
         (&[0.5, 0.5, 0.0], Outcome::Undecided),
         (&[], Outcome::Undecided),
     ] {
-        let experiment = &results(ratios).experiments["plan"];
-        assert_eq!(experiment.judge(&experiment.plan.guesses[0]), expected, "{ratios:?}");
+        // A ratio of zero stands for a point that is missing.
+        let results = results(PLAN, ratios.len(), |round, _, subject| {
+            let value = (round + 1) as f64 * if subject == 1 { ratios[round] } else { 1.0 };
+            (value > 0.0).then_some((P50Us, value)).into_iter().collect()
+        });
+        assert_eq!(run(&results).judge(&run(&results).plan.predictions[0]), expected, "{ratios:?}");
     }
 }
 
 #[test]
-fn rounds_survive_new_texts_and_are_not_mixed_with_other_cases_or_builds() {
-    let (mut results, edited) = (results(&[1.0]), |from, to| Plan::parse(&PLAN.replace(from, to)).unwrap());
+fn the_page_opens_with_the_curve_and_its_data_and_plots_are_files() {
+    let plan = "subjects = ['raft', 'paxos']\nsweep = { clients = [1, 8, 64] }\ncases = [{ name = 'a, \"b\"' }]";
+    let results = results(plan, 3, |_, case, _| {
+        Figures::from([(ThroughputPerS, [1e3, 9e3, 8e3][case]), (P50Us, 1e3), (P99Us, [2e3, 4e3, 9e4][case])])
+    });
+    assert_says(&results, &["was 9,000/s for raft (p99 4 ms) and 9,000/s for paxos"]);
+    let (directory, page) = page(&results, None);
+    let read = |file: &str| fs::read_to_string(directory.path().join(file)).unwrap();
+    let curve = read("plots/plan-curve-p99_us.svg");
+    assert!(page.split("<details>").next().unwrap().contains(&curve) && curve.contains("raft again (A/A)"));
+    let csv = read("points.csv");
+    let rows = [
+        "plan,round,subject,case,x,throughput_per_s,p50_us,p99_us",
+        r#"plan,1,raft,"a, ""b"", clients = 1",1,1000,1000,2000"#,
+    ];
+    assert_eq!((csv.lines().take(2).collect::<Vec<_>>(), csv.lines().count()), (rows.to_vec(), 28));
+}
+
+#[test]
+fn many_rounds_with_an_event_give_a_distribution() {
+    let plan = "subjects = ['raft']\ndefaults = { event = { kill = 1 } }";
+    let (directory, page) =
+        page(&results(plan, 20, |round, _, _| Figures::from([(PauseUs, 5e5 + round as f64)])), None);
+    let plot = fs::read_to_string(directory.path().join("plots/plan-distribution.svg")).unwrap();
+    assert!(page.split("<details>").next().unwrap().contains(&plot));
+}
+
+#[test]
+fn another_run_stands_beside_this_one_and_its_text_is_escaped() {
+    let mut other = steady(P50Us, [2.0, 1.0, 1.0, 2.0]);
+    let experiment = other.experiments.get_mut("plan").unwrap();
+    let [subject, case, error] = ["raft", "a", "<script>"].map(String::from);
+    experiment.failures.push(FailedPoint { round: 1, subject, case, error, is_violation: false });
+    experiment.conditions.began = "<script>".to_owned();
+    let (directory, _) = page(&other, None);
+    let (_, page) = page(&steady(P50Us, [1.0, 2.0, 2.0, 1.0]), Some(&Results::open(directory.path()).unwrap()));
+    let opening = |prefix| page.lines().find(|line| line.starts_with(prefix)).unwrap();
+    assert!(opening("<p>This run").contains("paxos (worse") && opening("<p>Other run").contains("paxos (better"));
+    assert!(opening("<p>Other run").contains("1 failed point") && page.contains("<strong>refuted"));
+    assert!(page.contains("&lt;script>") && !page.contains("<script"));
+}
+
+#[test]
+fn rounds_survive_new_texts_and_are_not_mixed_with_other_subjects_or_builds() {
+    let (mut results, edited) =
+        (steady(P50Us, [1.0; 4]), |from, to| Plan::parse(&PLAN.replace(from, to), &[]).unwrap());
     results.set_plan("plan", edited("faster", "slower"), false).unwrap();
-    let rebuilt = Conditions { program_digest: "new".to_owned(), ..Conditions::default() };
-    assert!(results.experiments.get_mut("plan").unwrap().set_conditions(&rebuilt).is_err());
-    assert!(results.set_plan("plan", edited("nodes = 5", "nodes = 3"), false).is_err());
-    assert_eq!(results.experiments["plan"].rounds.len(), 1);
-    results.set_plan("plan", edited("nodes = 5", "nodes = 3"), true).unwrap();
-    assert!(results.experiments["plan"].rounds.is_empty());
+    let programs = [Program { version: String::new(), digest: "new".to_owned() }].into();
+    let rebuilt = Conditions { programs, ..Conditions::default() };
+    results.experiments.get_mut("plan").unwrap().set_conditions(rebuilt).unwrap_err();
+    results.set_plan("plan", edited("= false", "= true"), false).unwrap_err();
+    assert_eq!(run(&results).rounds.len(), 3);
+    results.set_plan("plan", edited("= false", "= true"), true).unwrap();
+    assert!(run(&results).rounds.is_empty());
 }
 
 #[test]
-fn the_page_opens_with_both_answers_marks_a_wrong_guess_and_escapes_foreign_text() {
-    let directory = TempDir::new().unwrap();
-    results(&[0.5, 0.5, 0.5, 0.0]).save(directory.path()).unwrap();
-    let other = Results::open(directory.path()).unwrap();
-    report::write(&results(&[2.0; 3]), Some(&other), directory.path()).unwrap();
-    let page = fs::read_to_string(directory.path().join("index.html")).unwrap();
-    let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("<tr>")).collect();
-    for words in ["This run", "Raft is better", "2 × [2,\u{a0}2]", "A/A 1 × [1,\u{a0}1]", "<strong>wrong"] {
-        assert!(rows[0].contains(words), "{}", rows[0]);
-    }
-    assert!(["Other run", "Multi-Paxos is better", ">right"].iter().all(|words| rows[1].contains(words)));
-    assert!(page.contains("&lt;script>") && !page.contains("<script") && !page.contains("NaN"));
+fn results_of_an_earlier_format_are_rejected_with_both_formats() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), r#"{"format": 3, "experiments": {"plan": {"plan": {"guesses": []}}}}"#).unwrap();
+    let error = Results::fetch(&file.path().to_string_lossy()).unwrap_err().to_string();
+    assert!(error.contains("it has format 3, and this build reads format 4; give --against"), "{error}");
 }

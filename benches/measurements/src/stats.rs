@@ -1,4 +1,4 @@
-//! Medians, ranges and quantiles.
+//! Medians and ranges.
 
 /// A figure over the valid rounds of one subject. An event that never ends counts as infinite.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -15,13 +15,6 @@ impl Spread {
         let values = sorted(values);
         Some(Spread { median: middle(&values)?, min: *values.first()?, max: *values.last()?, rounds: values.len() })
     }
-}
-
-/// Returns the smallest value that at least this share of all values does not exceed.
-pub fn quantile(values: impl IntoIterator<Item = f64>, share: f64) -> Option<f64> {
-    let values = sorted(values);
-    let rank = (share * values.len() as f64).ceil() as usize;
-    values.get(rank.saturating_sub(1)).copied()
 }
 
 fn sorted(values: impl IntoIterator<Item = f64>) -> Vec<f64> {
@@ -61,12 +54,5 @@ mod tests {
         ] {
             assert_eq!(spread(&values).map(|spread| spread.median), Some(expected));
         }
-    }
-
-    #[test]
-    fn a_quantile_is_one_of_the_values() {
-        assert_eq!(quantile((1..=10).map(f64::from), 0.9), Some(9.0));
-        assert_eq!(quantile([7.0], 0.9), Some(7.0));
-        assert_eq!(quantile([], 0.9), None);
     }
 }

@@ -1,7 +1,5 @@
 //! Formats figures with three significant digits and a unit.
 
-use super::stats::Spread;
-
 /// The unit of a figure. Times are in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
@@ -12,15 +10,10 @@ pub enum Unit {
 }
 
 impl Unit {
+    /// Formats a value in the largest unit that suits it.
     pub fn show(self, value: f64) -> String {
         let (divisor, suffix) = self.scale(value);
         digits(value / divisor) + suffix
-    }
-
-    /// Formats both ends of a range in the unit of the upper end.
-    pub fn range(self, spread: &Spread) -> String {
-        let (divisor, suffix) = self.scale(if spread.max.is_finite() { spread.max } else { spread.min });
-        format!("{}–{}{suffix}", digits(spread.min / divisor), digits(spread.max / divisor))
     }
 
     fn scale(self, value: f64) -> (f64, &'static str) {
@@ -72,11 +65,13 @@ pub fn whole(value: u64) -> String {
     grouped
 }
 
+/// Formats a share of 1 as a percentage.
 pub fn percent(share: f64) -> String {
     let percent = format!("{:.1}", share * 100.0);
     format!("{} %", percent.strip_suffix(".0").unwrap_or(&percent))
 }
 
+/// Formats a ratio with a multiplication sign.
 pub fn ratio(ratio: f64) -> String {
     match ratio {
         ratio if ratio.is_infinite() => "∞ ×".to_owned(),
@@ -108,13 +103,5 @@ mod tests {
         }
         assert_eq!(whole(1_234_567), "1,234,567");
         assert_eq!((percent(0.9512), percent(0.14)), ("95.1 %".to_owned(), "14 %".to_owned()));
-    }
-
-    #[test]
-    fn a_range_has_one_unit() {
-        let spread = Spread { median: 1_200.0, min: 900.0, max: 1_500.0, rounds: 3 };
-        assert_eq!(Unit::Time.range(&spread), "0.900–1.50 ms");
-        let never = Spread { min: 1_100.0, max: f64::INFINITY, ..spread };
-        assert_eq!(Unit::Time.range(&never), "1.10–never ms");
     }
 }

@@ -98,7 +98,15 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     // It knows the service only as a program, so that it can measure any build. Its copies run on other hosts.
     (
         "compare",
-        &["consensus-api", "kv-client", "linearizability", "local-cluster", "measurements", "power-loss", "udp-fault-proxy"],
+        &[
+            "consensus-api",
+            "kv-client",
+            "linearizability",
+            "local-cluster",
+            "measurements",
+            "power-loss",
+            "udp-fault-proxy",
+        ],
         &["rocksdb", "kv-service", "kv-cli", "kv-machine"],
     ),
     ("mutants", &[], &["tokio", "rocksdb", "quinn"]),

@@ -31,5 +31,6 @@ pub use failure::{Failure, FailureKind};
 pub use history::Recorder;
 pub use node::Node;
 pub use ports::{base_port, free_port, loopback};
+pub use probe::get;
 pub use program::{program_at, service_beside_this_program};
 pub use workload::{Worker, Workload};

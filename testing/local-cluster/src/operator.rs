@@ -1,14 +1,11 @@
-//! Operates a healthy cluster through its HTTP API: waits for a leader, transfers leadership, and changes members.
+//! Starts a cluster, and waits until it has a leader or another state.
 //!
 //! Every wait fails at once if a node has exited by itself, and otherwise after ten minutes.
 
 use std::time::{Duration, Instant};
 
-use hyper::Method;
-use kv_client::protocol::{MemberRequest, MembersReply, RoleReply, StatusReply};
-use kv_client::{Client, HttpClient};
-use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use kv_client::Client;
+use kv_client::protocol::{RoleReply, StatusReply};
 
 use crate::cluster::LocalCluster;
 use crate::error::ClusterError;
@@ -17,9 +14,6 @@ use crate::error::ClusterError;
 const WAIT_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The maximum number of attempts to transfer leadership to a node.
-const TRANSFERS_MAX: u32 = 20;
-const NO_BODY: Option<&()> = None;
 
 impl LocalCluster {
     /// Starts every stopped node, and waits until all nodes follow one leader.
@@ -87,80 +81,6 @@ impl LocalCluster {
         is_reached: impl Fn(&StatusReply) -> bool,
     ) -> Result<StatusReply, ClusterError> {
         self.wait("a node does not catch up", async || Ok(self.status(id).await.filter(&is_reached))).await
-    }
-
-    /// Waits until the membership at node `at` satisfies `is_reached`, and no change is in progress.
-    ///
-    /// # Errors
-    /// Fails if a request fails, a node exits or the wait times out.
-    pub async fn wait_members(&self, at: u64, is_reached: impl Fn(&MembersReply) -> bool) -> Result<(), ClusterError> {
-        self.wait("the members do not change", async || {
-            let members: MembersReply = self.request(at, Method::GET, "/v1/members", NO_BODY).await?;
-            Ok((!members.changing && is_reached(&members)).then_some(()))
-        })
-        .await
-    }
-
-    /// Tries to transfer leadership to a node, and waits until all nodes follow one leader. Returns that leader.
-    ///
-    /// # Errors
-    /// Fails if a node exits or a wait times out.
-    pub async fn make_leader(&self, id: u64) -> Result<u64, ClusterError> {
-        for _ in 0..TRANSFERS_MAX {
-            let leader = self.wait_in_sync().await?;
-            if leader == id {
-                break;
-            }
-            // The transfer is refused while the node is behind, so try again.
-            if self.change(leader, Method::POST, &format!("/v1/leader/transfer?to={id}"), NO_BODY).await.is_err() {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }
-        self.wait_in_sync().await
-    }
-
-    /// Makes a node start an election at once.
-    ///
-    /// # Errors
-    /// Fails if the node refuses, for example because it is not connected to a quorum.
-    pub async fn campaign(&self, id: u64) -> Result<(), ClusterError> {
-        self.change(id, Method::POST, "/v1/leader/campaign", NO_BODY).await
-    }
-
-    /// Asks node `at` to make the learner `id` a voter.
-    ///
-    /// # Errors
-    /// Fails if the request fails.
-    pub async fn promote(&self, id: u64, at: u64) -> Result<(), ClusterError> {
-        self.change(at, Method::POST, "/v1/members", Some(&MemberRequest { id, ..MemberRequest::default() })).await
-    }
-
-    /// Asks node `at` to remove the member `id`.
-    ///
-    /// # Errors
-    /// Fails if the request fails.
-    pub async fn remove(&self, id: u64, at: u64) -> Result<(), ClusterError> {
-        self.change(at, Method::DELETE, &format!("/v1/members/{id}"), NO_BODY).await
-    }
-
-    async fn change<B: Serialize>(
-        &self,
-        at: u64,
-        method: Method,
-        path: &str,
-        body: Option<&B>,
-    ) -> Result<(), ClusterError> {
-        self.request::<B, IgnoredAny>(at, method, path, body).await.map(drop)
-    }
-
-    async fn request<B: Serialize, R: DeserializeOwned>(
-        &self,
-        at: u64,
-        method: Method,
-        path: &str,
-        body: Option<&B>,
-    ) -> Result<R, ClusterError> {
-        Ok(HttpClient::new([self.http(at)])?.call(method, path, body, REQUEST_TIMEOUT).await?)
     }
 
     /// Repeats a check until it returns a result.

@@ -2,6 +2,8 @@
 //! moment at which a node starts to respond.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use kv_client::protocol::{DigestReply, StatusReply};
@@ -11,10 +13,28 @@ use tokio::net::TcpStream;
 
 use crate::cluster::LocalCluster;
 use crate::error::ClusterError;
+use crate::ports::loopback;
 
 /// A probe needs a time limit, because a paused node accepts connections and does not respond.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: u64 = 4 << 20;
+
+/// Sends one GET on a new connection, without a time limit. Returns the body of up to 4 MiB if the status is 200, and
+/// otherwise the whole response.
+///
+/// # Errors
+/// Fails if the connection fails.
+pub async fn get(address: SocketAddr, path: &str) -> io::Result<Result<String, String>> {
+    let mut stream = TcpStream::connect(address).await?;
+    // In HTTP 1.0 a body ends with its connection, and has no chunks.
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    let mut response = String::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
+    Ok(match response.split_once("\r\n\r\n") {
+        Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
+        _ => Err(response),
+    })
+}
 
 impl LocalCluster {
     /// Sends one GET on a new connection, without a time limit, and returns the body of up to 4 MiB.
@@ -22,16 +42,8 @@ impl LocalCluster {
     /// # Errors
     /// Fails if the connection fails, or with [`ClusterError::Probe`] if the status is not 200.
     pub async fn fetch(&self, id: u64, path: &str) -> Result<String, ClusterError> {
-        let address = self.http(id);
-        let mut stream = TcpStream::connect(&address).await?;
-        // In HTTP 1.0 a body ends with its connection, and has no chunks.
-        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
-        let mut response = String::new();
-        stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
-        match response.split_once("\r\n\r\n") {
-            Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
-            _ => Err(ClusterError::Probe { id, path: path.to_owned(), response }),
-        }
+        let response = get(loopback(self.nodes[&id].http), path).await?;
+        response.map_err(|response| ClusterError::Probe { id, path: path.to_owned(), response })
     }
 
     /// Sends one GET and parses its JSON body. Returns `None` if that does not succeed within a second.

@@ -34,24 +34,30 @@ pub(super) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;").replace('|', "&#124;").replace('\n', " ")
 }
 
+/// A complete SVG document.
+pub(super) struct Plot {
+    /// The name of its file in `plots`.
+    pub file: String,
+    pub title: String,
+    pub svg: String,
+}
+
+#[derive(Default)]
 pub(super) struct Document {
     pub html: String,
     pub markdown: String,
+    pub plots: Vec<Plot>,
 }
 
 impl Document {
-    pub(super) fn new(title: &'static str) -> Document {
-        let html = format!("{}<title>{title}</title>\n<h1>{title}</h1>\n", include_str!("head.html"));
-        Document {
-            html,
-            markdown: format!("# {title}\n\n[The page](index.html) also has the plots and all figures.\n"),
-        }
-    }
-
+    /// The first heading is the title of the document.
     pub(super) fn heading(&mut self, id: &str, text: &str) {
-        let (id, text) = (escape(id), escape(text));
-        self.html += &format!("<h2 id=\"{id}\">{text}</h2>\n");
-        self.markdown += &format!("\n## <a id=\"{id}\"></a>{text}\n");
+        let (id, text, level) = (escape(id), escape(text), if self.html.is_empty() { 1 } else { 2 });
+        if level == 1 {
+            self.html += &format!("<title>{text}</title>\n");
+        }
+        self.html += &format!("<h{level} id=\"{id}\">{text}</h{level}>\n");
+        self.markdown += &format!("\n{} <a id=\"{id}\"></a>{text}\n", "#".repeat(level));
     }
 
     pub(super) fn paragraph(&mut self, Text(text): Text) {
@@ -63,12 +69,28 @@ impl Document {
         self.paragraph(Text(format!("Repeat it: <code>{}</code>", escape(command))));
     }
 
-    /// A part that the reader can open and close. Markdown leaves it out.
-    pub(super) fn details(&mut self, summary: &str, is_open: bool, fill: impl FnOnce(&mut Document)) {
-        let mut part = Document { html: String::new(), markdown: String::new() };
+    /// Shows plots side by side. The page embeds them, and Markdown refers to their files.
+    pub(super) fn plots(&mut self, plots: Vec<Plot>) {
+        self.html += "<div class=\"plots\">\n";
+        self.markdown += "\n";
+        for plot in plots {
+            let file = escape(&plot.file);
+            self.html += &format!("<a href=\"plots/{file}\">{}</a>\n", plot.svg);
+            self.markdown += &format!("<img src=\"plots/{file}\" alt=\"{}\">\n", escape(&plot.title));
+            self.plots.push(plot);
+        }
+        self.html += "</div>\n";
+    }
+
+    /// Adds a part that is folded until the reader opens it. Markdown has it only if it is `in_summary`.
+    pub(super) fn details(&mut self, summary: &str, in_summary: bool, fill: impl FnOnce(&mut Document)) {
+        let (mut part, summary) = (Document::default(), escape(summary));
         fill(&mut part);
-        let open = if is_open { " open" } else { "" };
-        self.html += &format!("<details{open}><summary>{}</summary>\n{}</details>\n", escape(summary), part.html);
+        self.html += &format!("<details><summary>{summary}</summary>\n{}</details>\n", part.html);
+        if in_summary {
+            self.markdown += &format!("\n<details><summary>{summary}</summary>\n{}\n</details>\n", part.markdown);
+        }
+        self.plots.extend(part.plots);
     }
 
     /// Each cell carries its column's name, which narrow screens show in place of the header.

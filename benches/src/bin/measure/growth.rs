@@ -7,11 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use benches::BoxError;
-use measurements::stats::Spread;
-use measurements::units::{Unit, ratio, whole};
 use benches::puts::Puts;
 use benches::replicas::{Replicas, Settings};
 use clap::Args;
+use measurements::stats::Spread;
+use measurements::units::{Unit, ratio, whole};
 use replica::SnapshotSettings;
 
 use crate::snapshots::Restart;

@@ -1,0 +1,109 @@
+//! The machines that run the nodes and the load generators.
+//!
+//! ```text
+//!   compare ── requests, as lines of JSON ──▶ [ssh] ──▶ compare --supervise ──▶ nodes, kv-service bench
+//! ```
+//!
+//! Each machine has a supervisor, which starts every process there and makes every request to a node. So a run on this
+//! machine and a run on other hosts take the same path, and `ssh` is the only access that a host must allow. A
+//! supervisor kills its processes and deletes their files when its input ends or stays silent.
+
+mod host;
+mod http;
+mod inspect;
+mod protocol;
+mod ssh;
+mod supervisor;
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::{join_all, select_all, try_join_all};
+use measurements::BoxError;
+use tokio::signal::unix::{SignalKind, signal};
+
+pub(crate) use self::host::Host;
+pub(crate) use self::inspect::HISTORY_FILE;
+pub(crate) use self::protocol::{HistoryCheck, Machine, Request, Signal, Start, Usage};
+pub(crate) use self::ssh::HostsFile;
+pub(crate) use self::supervisor::supervise;
+use crate::programs::Programs;
+
+pub(crate) struct Hosts {
+    pub all: Vec<Host>,
+    /// The positions in `all` of the hosts of the nodes, and of the load generators.
+    nodes: Vec<usize>,
+    load: Vec<usize>,
+}
+
+impl Hosts {
+    /// Starts a supervisor on each host of the file. Without a file, starts one on this machine, below `out`.
+    pub(crate) async fn connect(file: Option<HostsFile>, programs: &Programs, out: &Path) -> Result<Hosts, BoxError> {
+        let Some(file) = file else {
+            return Ok(Hosts { all: vec![Host::local(programs, out)?], nodes: vec![0], load: Vec::new() });
+        };
+        let (nodes, load) = file.positions();
+        Ok(Hosts { all: file.connect(programs).await?, nodes, load })
+    }
+
+    /// Returns the host of a node. If there are more nodes than hosts, the nodes take the hosts in turn.
+    pub(crate) fn of_node(&self, id: u64) -> &Host {
+        &self.all[self.nodes[(id as usize - 1) % self.nodes.len()]]
+    }
+
+    /// Returns the host of each load generator. By default one generator runs beside the node that gets the load.
+    pub(crate) fn of_load(&self, node: u64) -> Vec<&Host> {
+        match self.load.is_empty() {
+            true => vec![self.of_node(node)],
+            false => self.load.iter().map(|position| &self.all[*position]).collect(),
+        }
+    }
+
+    pub(crate) async fn describe(&self) -> Result<Vec<Machine>, BoxError> {
+        let mut machines = Vec::new();
+        // One after the other, because hosts may share a disk.
+        for host in &self.all {
+            machines.push(Machine { name: host.name.clone(), ..host.request(Request::Describe).await? });
+        }
+        Ok(machines)
+    }
+
+    /// Returns the usage of each machine, and of its processes in a cluster.
+    pub(crate) async fn usage(&self, cluster: &str) -> Result<Vec<Usage>, BoxError> {
+        try_join_all(self.all.iter().map(|host| host.request(Request::Usage { cluster: cluster.to_owned() }))).await
+    }
+
+    /// Returns the name of the busiest machine during a time, and its busy share.
+    pub(crate) async fn busiest(&self, span: Duration) -> Result<(&str, f64), BoxError> {
+        let before = self.usage("").await?;
+        tokio::time::sleep(span).await;
+        let after = self.usage("").await?;
+        let shares = after.iter().zip(&before).map(|(after, before)| after.machine.share_since(before.machine));
+        let hosts = self.all.iter().map(|host| host.name.as_str()).zip(shares);
+        Ok(hosts.max_by(|one, other| one.1.total_cmp(&other.1)).unwrap_or_default())
+    }
+
+    /// Waits until the connection to any host has ended, and returns the error.
+    pub(crate) async fn lost(&self) -> BoxError {
+        select_all(self.all.iter().map(|host| Box::pin(host.lost()))).await.0
+    }
+
+    /// Ends the supervisors, and waits until they have killed their processes.
+    pub(crate) async fn close(self) {
+        join_all(self.all.into_iter().map(Host::close)).await;
+    }
+}
+
+/// Starts to listen for Ctrl-C, `SIGTERM` and `SIGHUP`, and returns the wait for the first of them.
+pub(crate) fn stop_requested() -> io::Result<impl Future<Output = ()>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let (mut terminate, mut hangup) = (signal(SignalKind::terminate())?, signal(SignalKind::hangup())?);
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    })
+}

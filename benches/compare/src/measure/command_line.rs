@@ -1,0 +1,69 @@
+//! The command lines of the nodes. Each node runs in a directory of its own, which holds its data.
+
+use measurements::BoxError;
+use power_loss::library_beside;
+use udp_fault_proxy::LinkName;
+
+use super::cluster::{Cluster, Node, Setup};
+use crate::hosts::Start;
+use crate::plan::Protocol;
+
+/// The largest quota that etcd recommends. The default of 2 GB can fill up within one point.
+const ETCD_QUOTA_BYTES: u64 = 8 << 30;
+
+impl Cluster<'_> {
+    pub(super) fn command_of(&self, id: u64) -> Result<Start, BoxError> {
+        let Setup { programs, subject, case, .. } = self.setup;
+        let mut arguments = if subject.is_etcd() { self.etcd_flags(id) } else { self.service_flags(id) };
+        arguments.extend(case.engine_flags.get(&subject.engine).into_iter().flatten().chain(&subject.flags).cloned());
+        let mut environment = Vec::new();
+        if let Some((disk, _)) = self.disk.as_ref().filter(|_| id == 1) {
+            arguments.push(format!("--data-dir={}", disk.root().join("data").display()));
+            let variables = disk.environment(&library_beside(&std::env::current_exe()?)?);
+            environment.extend(variables.map(|(name, value)| (name.to_owned(), value.display().to_string())));
+        }
+        let program = self.nodes[&id].host.programs[programs.path_of(subject)].clone();
+        Ok(Start { process: self.process_of(id), program, arguments, environment, is_interactive: false })
+    }
+
+    fn service_flags(&self, id: u64) -> Vec<String> {
+        let (Setup { programs, subject, case, .. }, Node { peer, http, etcd, .. }) = (self.setup, &self.nodes[&id]);
+        let engine = &subject.engine;
+        let mut flags = vec![
+            format!("--engine={engine}"),
+            format!("--id={id}"),
+            format!("--listen={peer}"),
+            format!("--http={http}"),
+        ];
+        flags.extend((subject.protocol_in(case) == Protocol::Etcd).then(|| format!("--etcd={etcd}")));
+        flags.extend((!peer.ip().is_loopback()).then(|| "--insecure".to_owned()));
+        if id > case.nodes {
+            flags.extend([format!("--join={}", self.nodes[&self.leader].http), "--learner".to_owned()]);
+        }
+        for other in (1..=case.nodes).filter(|other| *other != id && id <= case.nodes) {
+            let relayed = self.relay.as_ref().and_then(|relay| relay.port(LinkName::new(id, other)));
+            flags.push(format!("--peer={other}={}", relayed.unwrap_or(self.nodes[&other].peer)));
+        }
+        flags.extend(programs.option_flags(subject, case));
+        flags.extend(case.flags.iter().chain(case.node_flags.get(&id.to_string()).into_iter().flatten()).cloned());
+        flags
+    }
+
+    /// All settings that affect etcd's speed have their default values.
+    fn etcd_flags(&self, id: u64) -> Vec<String> {
+        let Node { peer, etcd, .. } = &self.nodes[&id];
+        let members: Vec<String> =
+            self.nodes.iter().map(|(id, node)| format!("node{id}=http://{}", node.peer)).collect();
+        vec![
+            format!("--name=node{id}"),
+            format!("--initial-cluster={}", members.join(",")),
+            format!("--listen-client-urls=http://{etcd}"),
+            format!("--advertise-client-urls=http://{etcd}"),
+            format!("--listen-peer-urls=http://{peer}"),
+            format!("--initial-advertise-peer-urls=http://{peer}"),
+            format!("--quota-backend-bytes={ETCD_QUOTA_BYTES}"),
+            "--logger=zap".to_owned(),
+            "--log-level=error".to_owned(),
+        ]
+    }
+}

@@ -1,0 +1,124 @@
+//! Faults and changes during a load, and the backlog that prepares them.
+
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use kv_client::protocol::{EngineReply, MemberRequest, MembersReply, StatusReply, SwitchRequest};
+use measurements::BoxError;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use tokio::time::sleep;
+use udp_fault_proxy::Change;
+
+use super::cluster::Cluster;
+use crate::hosts::Signal;
+use crate::plan::{Backlog, Event};
+
+/// With two puts of the backlog in flight, the leader is still sending a value when the event happens.
+const BACKLOG_IN_FLIGHT: usize = 2;
+
+pub(super) async fn write_backlog(backlog: Backlog, cluster: &mut Cluster<'_>) -> Result<(), BoxError> {
+    let Backlog { puts, value_bytes, absent, partitioned } = backlog;
+    let absent = absent.map(|node| cluster.id(node));
+    if let Some(id) = absent {
+        cluster.signal(id, Signal::Kill).await?;
+    }
+    if let Some(node) = partitioned {
+        cluster.change_links(&Change::cut(true), |one, _| one == node)?;
+    }
+    let writes = stream::iter(0_usize..).map(|number| cluster.put(format!("backlog-{number}"), value_bytes));
+    writes.buffer_unordered(BACKLOG_IN_FLIGHT).take(puts).try_collect::<()>().await?;
+    if let Some(id) = absent {
+        cluster.start_node(id).await?;
+        let status = cluster.wait_status(id, |status| status.leader_id == Some(cluster.leader)).await?;
+        if status.commit_index > puts as u64 / 2 {
+            return Err(format!("node {id} has caught up before the event; raise puts").into());
+        }
+    }
+    Ok(())
+}
+
+/// Performs an event. If it is a change that the cluster must complete, waits until the client's node has seen it
+/// complete, and returns its duration.
+pub(super) async fn perform(event: &Event, cluster: &mut Cluster<'_>) -> Result<Option<Duration>, BoxError> {
+    if cluster.setup.case.backlog.is_some_and(|backlog| backlog.partitioned.is_some()) {
+        cluster.heal()?;
+    }
+    match *event {
+        Event::Kill(node) => cluster.signal(cluster.id(node), Signal::Kill).await?,
+        Event::Restart { node, after_ms } => {
+            cluster.signal(cluster.id(node), Signal::Kill).await?;
+            sleep(Duration::from_millis(after_ms)).await;
+            cluster.start_node(cluster.id(node)).await?;
+        }
+        Event::Pause { node, for_ms } => {
+            cluster.signal(cluster.id(node), Signal::Pause).await?;
+            sleep(Duration::from_millis(for_ms)).await;
+            cluster.signal(cluster.id(node), Signal::Resume).await?;
+        }
+        Event::Partition { ref keep, outdated } => {
+            if let Some(node) = outdated {
+                miss_put(node, cluster).await?;
+            }
+            let is_kept = |one, other| keep.contains(&[one, other]) || keep.contains(&[other, one]);
+            cluster.change_links(&Change::cut(true), |one, other| !is_kept(one, other))?;
+        }
+        Event::HangDisk | Event::Handover | Event::Promote | Event::Remove(_) | Event::Switch => {
+            let since = Instant::now();
+            change(event, cluster).await?;
+            return Ok(Some(since.elapsed()));
+        }
+    }
+    Ok(None)
+}
+
+async fn change(event: &Event, cluster: &Cluster<'_>) -> Result<(), BoxError> {
+    let (leader, client) = (cluster.leader, cluster.client());
+    match *event {
+        Event::Promote => {
+            let id = cluster.setup.case.nodes + 1;
+            let request = json!(MemberRequest { id, ..MemberRequest::default() });
+            cluster.call::<IgnoredAny>(client, "POST", "/v1/members", Some(request)).await?;
+            wait_for_vote(cluster, id, true).await
+        }
+        Event::Remove(node) => {
+            let id = cluster.id(node);
+            cluster.call::<IgnoredAny>(client, "DELETE", &format!("/v1/members/{id}"), None).await?;
+            wait_for_vote(cluster, id, false).await
+        }
+        Event::Switch => {
+            let engines: EngineReply = cluster.call(leader, "GET", "/v1/engine", None).await?;
+            let engine = engines.can_switch_to.ok_or("this engine cannot switch")?;
+            let request = json!(SwitchRequest { engine, ..SwitchRequest::default() });
+            cluster.call::<IgnoredAny>(leader, "POST", "/v1/engine", Some(request)).await?;
+            cluster.wait_status(client, |status| status.era > 0 && status.leader_id.is_some()).await.map(drop)
+        }
+        _ => {
+            cluster.disk.as_ref().map(|(disk, _)| disk.hang_syncs()).transpose()?;
+            let has_new_leader = |status: &StatusReply| status.leader_id.is_some_and(|id| id != leader);
+            cluster.wait_status(client, has_new_leader).await.map(drop)
+        }
+    }
+}
+
+/// Waits until the client's node knows whether a node votes, and no change is in progress.
+async fn wait_for_vote(cluster: &Cluster<'_>, id: u64, votes: bool) -> Result<(), BoxError> {
+    let check = async || {
+        let reply: MembersReply = cluster.call(cluster.client(), "GET", "/v1/members", None).await?;
+        let is_voter = reply.members.iter().any(|member| member.id == id && member.voter);
+        Ok((!reply.changing && is_voter == votes).then_some(()))
+    };
+    cluster.wait(check).await
+}
+
+/// Partitions a node from the leader, and waits until all other nodes have a longer log.
+async fn miss_put(node: u64, cluster: &Cluster<'_>) -> Result<(), BoxError> {
+    let (leader, outdated) = (cluster.setup.case.leader.unwrap_or(1), cluster.id(node));
+    cluster.change_links(&Change::cut(true), |one, other| (one, other) == (leader, node))?;
+    cluster.put("missed".to_owned(), 0).await?;
+    let last_index = cluster.wait_status(outdated, |_| true).await?.last_index;
+    for id in cluster.running().into_iter().filter(|id| *id != outdated) {
+        cluster.wait_status(id, |status| status.last_index > last_index).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Measures a point under load.
+//!
+//! ```text
+//!   generators write keys │ backlog │ warm-up │ window ─────── ▼ event ──────────── │ heal │ last reads, checks
+//!                                             ▲ reading of the nodes                ▲ reading
+//! ```
+//!
+//! All times of operations come from the generators' clocks. This process only follows their phases.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use measurements::BoxError;
+use measurements::machine::ProcessUse;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::cluster::Cluster;
+use super::event;
+use super::generator::Generators;
+use super::load_figures::summarize;
+use super::metrics::{Metrics, growth};
+use crate::figure::{Figure, Figures};
+use crate::hosts::Usage;
+use crate::plan::Event;
+use crate::results::Point;
+
+pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError> {
+    let (case, generators) = (cluster.setup.case, Generators::start(cluster).await?);
+    if let Some(backlog) = case.backlog {
+        event::write_backlog(backlog, cluster).await?;
+    }
+    generators.warm_up().await?;
+    let began = Instant::now();
+    let before = Reading::take(cluster, cluster.running()).await?;
+    let event_figures = run_event(cluster, began).await?;
+    generators.wait_for_end_of_window().await?;
+    // A node that the event has killed has lost its counters.
+    let killed = match case.event {
+        Some(Event::Kill(node) | Event::Restart { node, .. }) => Some(cluster.id(node)),
+        _ => None,
+    };
+    let after =
+        Reading::take(cluster, cluster.running().into_iter().filter(|id| Some(*id) != killed).collect()).await?;
+    if case.event.is_none() {
+        check_leader(cluster).await?;
+    }
+    cluster.heal()?;
+    let mut point = summarize(case, generators.finish().await?)?;
+    cluster.check_running().await?;
+    // The costs of the remaining nodes are not those of the cluster.
+    let operations = Some(point.figures[&Figure::Operations]).filter(|count| *count > 0.0 && killed.is_none());
+    point.figures.extend(after.figures_since(&before, operations));
+    point.figures.extend(event_figures);
+    Ok(point)
+}
+
+/// Performs the event of the case, if it has one, in the window that began at `began`.
+async fn run_event(cluster: &mut Cluster<'_>, began: Instant) -> Result<Figures, BoxError> {
+    let case = cluster.setup.case;
+    let Some(event) = &case.event else { return Ok(Figures::new()) };
+    let [at, end] = [case.event_at_ms, case.window_ms].map(|ms| began + Duration::from_millis(ms));
+    sleep_until(at).await;
+    check_leader(cluster).await?;
+    let change = |took: Duration| (Figure::ChangeUs, took.as_micros() as f64);
+    match timeout_at(end, event::perform(event, cluster)).await {
+        Ok(took) => Ok(took?.map(change).into_iter().collect()),
+        Err(_) => Ok(Figures::from([change(end - at), (Figure::Unrecovered, 1.0)])),
+    }
+}
+
+async fn check_leader(cluster: &Cluster<'_>) -> Result<(), BoxError> {
+    match cluster.leads(cluster.leader).await? {
+        true => Ok(()),
+        false => Err("leadership moved by itself; lower the load, or raise the election timeout".into()),
+    }
+}
+
+/// The state of the machines and of some nodes at one moment.
+struct Reading {
+    machines: Vec<Usage>,
+    /// The usage and the metrics of each node, by id.
+    nodes: BTreeMap<u64, (ProcessUse, Metrics)>,
+}
+
+impl Reading {
+    async fn take(cluster: &Cluster<'_>, ids: Vec<u64>) -> Result<Reading, BoxError> {
+        let machines = cluster.setup.hosts.usage(&cluster.name).await?;
+        let usage = |id| machines.iter().find_map(|machine| machine.nodes.get(&cluster.process_of(id)).copied());
+        let metrics = cluster.metrics(&ids).await?;
+        let nodes = ids.iter().zip(metrics).filter_map(|(id, metrics)| Some((*id, (usage(*id)?, metrics)))).collect();
+        Ok(Reading { machines, nodes })
+    }
+
+    /// Returns the figures of the nodes in this reading. A figure is missing if the nodes lack its metric, as etcd does.
+    fn figures_since(&self, earlier: &Reading, operations: Option<f64>) -> Figures {
+        let pairs = || self.nodes.iter().filter_map(|(id, later)| Some((earlier.nodes.get(id)?, later)));
+        let (before, after): (Vec<Metrics>, Vec<Metrics>) =
+            pairs().map(|(one, other)| (one.1.clone(), other.1.clone())).unzip();
+        let grown = |name| growth(&before, &after, name);
+        let used = |of: fn(&ProcessUse) -> f64| Some(pairs().map(|(before, after)| of(&after.0) - of(&before.0)).sum());
+        let per_operation = |total: Option<f64>| Some(total? / operations?);
+        let snapshots = pairs().map(|(before, after)| after.1.since(&before.1, "quorate_snapshot_index"));
+        let machines = self.machines.iter().zip(&earlier.machines);
+        let figures = [
+            (Figure::MovedBytes, grown("sent_bytes")),
+            (Figure::WrittenEntries, grown("log_entries")),
+            (Figure::RewrittenEntries, grown("log_rewritten_entries")),
+            (Figure::NewLeaders, grown("leaderships")),
+            (Figure::NodesWithSnapshot, snapshots.map(|growth| Some(f64::from(growth? > 0.0))).sum()),
+            (Figure::CpuPerOperationUs, per_operation(used(|usage| usage.cpu_s * 1e6))),
+            (Figure::SyncsPerOperation, per_operation(grown("log_syncs"))),
+            (Figure::MessagesPerOperation, per_operation(grown("sent_messages"))),
+            (Figure::BytesPerOperation, per_operation(grown("sent_bytes"))),
+            (Figure::DiskBytesPerOperation, per_operation(used(|usage| usage.written_bytes as f64))),
+            (Figure::MemoryBytes, Some(self.nodes.values().map(|(usage, _)| usage.memory_bytes as f64).sum())),
+            (
+                Figure::BusyShare,
+                machines.map(|(after, before)| after.machine.share_since(before.machine)).reduce(f64::max),
+            ),
+        ];
+        figures.into_iter().filter_map(|(figure, value)| Some((figure, value?))).collect()
+    }
+}

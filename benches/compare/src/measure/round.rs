@@ -1,0 +1,169 @@
+//! One round of a plan: every subject in every case, each on a new cluster.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use measurements::BoxError;
+
+use super::cluster::{Cluster, Setup};
+use super::{Violation, load, open_tail};
+use crate::hosts::{Host, Hosts};
+use crate::plan::{Case, Plan, Subject};
+use crate::programs::Programs;
+use crate::results::{FailedPoint, Point};
+
+/// The time limit for starting a cluster.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time that a point may take beyond its window: for a backlog, the last responses and the check of its history.
+const OVERTIME_MAX: Duration = Duration::from_secs(180);
+/// The time allowed for writing each key before the load.
+const PRELOAD_PER_KEY_MS: u64 = 10;
+
+pub(crate) struct Round<'a> {
+    /// The name of the plan.
+    pub name: &'a str,
+    pub plan: &'a Plan,
+    /// The round's number, starting at 1. It seeds the relay and the load, and sets the order of the subjects.
+    pub number: usize,
+    pub hosts: &'a Hosts,
+    pub programs: &'a Programs,
+    pub out: &'a Path,
+    /// Whether the round goes on after a point has failed.
+    pub keeps_going: bool,
+}
+
+impl Round<'_> {
+    /// Returns the points that were measured, and adds the others to `failures`. Fails at the first failed point,
+    /// unless the round keeps going.
+    pub(crate) async fn measure(&self, failures: &mut Vec<FailedPoint>) -> Result<Vec<Point>, BoxError> {
+        let (subjects, mut points) = (in_order(self.plan.subjects_and_control(), self.number), Vec::new());
+        for case in &self.plan.cases {
+            for together in subjects.chunks(if self.plan.concurrent { subjects.len() } else { 1 }) {
+                let failed_before = failures.len();
+                self.measure_together(together, case, &mut points, failures).await?;
+                if failures.len() > failed_before && !self.keeps_going {
+                    return Err("a point failed; fix the cause and repeat the command, or add --keep-going".into());
+                }
+            }
+        }
+        Ok(points)
+    }
+
+    /// All clusters are ready before the case begins, and no cluster stops before the case has ended on all of them.
+    async fn measure_together(
+        &self,
+        subjects: &[Subject],
+        case: &Case,
+        points: &mut Vec<Point>,
+        failures: &mut Vec<FailedPoint>,
+    ) -> Result<(), BoxError> {
+        let (hosts, programs, seed) = (self.hosts, self.programs, self.number as u64);
+        let new_cluster = |subject| Cluster::new(Setup { hosts, programs, subject, case, seed, out: self.out });
+        let mut clusters: Vec<Cluster<'_>> = subjects.iter().map(new_cluster).collect();
+        let started = clusters.iter_mut().map(|it| within(START_TIMEOUT, "the cluster is not ready", it.start()));
+        let started = join_all(started).await;
+        let limit =
+            OVERTIME_MAX + Duration::from_millis(case.warmup_ms + case.window_ms + case.keys * PRELOAD_PER_KEY_MS);
+        let outcomes = clusters.iter_mut().zip(started).map(async |(cluster, started)| {
+            started?;
+            within(limit, "there is no result", self.measure_point(cluster)).await
+        });
+        let outcomes = join_all(outcomes).await;
+        for (cluster, outcome) in clusters.iter().zip(outcomes) {
+            match outcome {
+                Ok(point) => points.push(point),
+                // A lost host says nothing about the subject.
+                Err(error) if hosts.all.iter().any(Host::is_lost) => return Err(error),
+                Err(error) => failures.push(self.on_failure(cluster, &error).await),
+            }
+            cluster.remove().await?;
+        }
+        Ok(())
+    }
+
+    async fn measure_point(&self, cluster: &mut Cluster<'_>) -> Result<Point, BoxError> {
+        let Setup { subject, case, .. } = cluster.setup;
+        let mut point = match &case.open_tail {
+            Some(tail) => Point { figures: open_tail::measure(tail, cluster).await?, ..Point::default() },
+            None => load::measure(cluster).await?,
+        };
+        (point.subject, point.case) = (subject.name.clone(), case.name.clone());
+        point.figures.values_mut().for_each(|value| *value = (*value * 1e5).round() / 1e5);
+        let figure = self.plan.primary_figure();
+        match point.figures.get(&figure) {
+            _ if point.is_cut_off(figure) => eprintln!("  {}, {}: did not recover", case.name, subject.name),
+            Some(value) => eprintln!("  {}, {}: {} {}", case.name, subject.name, figure.label(), figure.show(*value)),
+            None if case != self.plan.primary_case() => {}
+            None => return Err(format!("this case has no figure {}; choose another primary", figure.name()).into()),
+        }
+        Ok(point)
+    }
+
+    /// Reports a failure, and saves the logs of the cluster.
+    async fn on_failure(&self, cluster: &Cluster<'_>, error: &BoxError) -> FailedPoint {
+        let (subject, case) = (cluster.setup.subject.name.clone(), cluster.setup.case.name.clone());
+        eprintln!("  {subject} failed in \"{case}\": {error}");
+        let directory = self.out.join("failed").join(format!("{}-{}", self.name, cluster.name));
+        let save = async {
+            fs::create_dir_all(&directory)?;
+            for (name, text) in cluster.collect().await? {
+                fs::write(directory.join(Path::new(&name).file_name().unwrap_or_default()), text)?;
+            }
+            Ok::<_, BoxError>(())
+        };
+        match save.await {
+            Ok(()) => eprintln!("  its logs are in {}", directory.display()),
+            Err(error) => eprintln!("  its logs cannot be saved: {error}"),
+        }
+        FailedPoint {
+            round: self.number,
+            subject,
+            case,
+            error: error.to_string(),
+            is_violation: error.is::<Violation>(),
+        }
+    }
+}
+
+async fn within<T>(
+    limit: Duration,
+    problem: &str,
+    work: impl Future<Output = Result<T, BoxError>>,
+) -> Result<T, BoxError> {
+    tokio::time::timeout(limit, work).await.map_err(|_| format!("{problem} after {limit:.0?}"))?
+}
+
+/// Rotates the subjects, and reverses them in every other round: six rounds have all orders of three.
+fn in_order<T>(mut subjects: Vec<T>, round: usize) -> Vec<T> {
+    // With an even number of subjects, one step in every round would put the same half of them first.
+    let steps = if subjects.len().is_multiple_of(2) { (round - 1) / 2 } else { round };
+    let first = steps % subjects.len();
+    subjects.rotate_left(first);
+    if round.is_multiple_of(2) {
+        subjects.reverse();
+    }
+    subjects
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::in_order;
+
+    #[test]
+    fn six_rounds_have_all_orders_of_three_subjects() {
+        let orders = (1..=6).map(|round| in_order(vec!["a", "b", "c"], round));
+        assert_eq!(orders.collect::<BTreeSet<_>>().len(), 6);
+    }
+
+    #[test]
+    fn every_subject_is_first_equally_often() {
+        for count in 2..=6 {
+            let firsts: Vec<usize> = (1..=2 * count).map(|round| in_order((0..count).collect(), round)[0]).collect();
+            assert!((0..count).all(|subject| firsts.iter().filter(|it| **it == subject).count() == 2), "{firsts:?}");
+        }
+    }
+}

@@ -1,0 +1,320 @@
+//! A case: a cluster, its load, and its faults.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use kv_client::protocol::OptionValueReply;
+use serde::{Deserialize, Serialize};
+use udp_fault_proxy::Change;
+
+use super::Subject;
+use crate::figure::Figure;
+
+const TIME_MS_MAX: u64 = 3_600_000;
+/// The maximum length of an open tail.
+const TAIL_ENTRIES_MAX: u64 = 16_384;
+
+/// Unless `leader` is set, the fields that name nodes number them from the elected leader, which is 1.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct Case {
+    pub name: String,
+    pub swept: Option<Swept>,
+
+    pub nodes: u64,
+    /// The node that must lead.
+    pub leader: Option<u64>,
+    /// Engine options of all nodes. Each engine gets the options that it accepts, and runs without the others.
+    pub options: BTreeMap<String, OptionValueReply>,
+    /// The flags of all nodes except etcd's. Further flags can be set by engine and by node id.
+    pub flags: Vec<String>,
+    pub engine_flags: BTreeMap<String, Vec<String>>,
+    pub node_flags: BTreeMap<String, Vec<String>>,
+    /// The link faults, applied in order. If there are none, no relay is used.
+    pub links: Vec<LinkFaults>,
+
+    pub protocol: Protocol,
+    /// The node that receives the load. If unset, the load goes to the leader, and moves on if that node fails.
+    pub client: Option<u64>,
+    /// Whether the load goes to all nodes.
+    pub spread: bool,
+    /// The clients of a closed loop, the rate of an open loop, or the watchers. At most one of them is set.
+    pub clients: Option<u64>,
+    pub rate_per_s: Option<u64>,
+    pub watchers: Option<u64>,
+    /// The next six fields are values of the flags of `kv-service bench`, which checks them.
+    pub arrivals: Option<String>,
+    pub workload: Option<String>,
+    pub reads_percent: Option<u64>,
+    pub distribution: Option<String>,
+    pub consistency: Option<String>,
+    pub value_bytes: Option<Scalar>,
+    pub keys: u64,
+    /// The number of keys whose operations are checked for linearizability.
+    pub history_keys: u64,
+    /// The time after which an operation fails.
+    pub timeout_ms: u64,
+    /// Further flags of `kv-service bench`.
+    pub load_flags: Vec<String>,
+    pub warmup_ms: u64,
+    pub window_ms: u64,
+
+    pub backlog: Option<Backlog>,
+    pub event: Option<Event>,
+    /// The time of the event, counted from the start of the window.
+    pub event_at_ms: u64,
+    /// Measures an election instead of a load.
+    pub open_tail: Option<OpenTail>,
+}
+
+impl Default for Case {
+    fn default() -> Case {
+        Case {
+            name: "default".to_owned(),
+            swept: None,
+            nodes: 3,
+            leader: None,
+            options: BTreeMap::new(),
+            flags: Vec::new(),
+            engine_flags: BTreeMap::new(),
+            node_flags: BTreeMap::new(),
+            links: Vec::new(),
+            protocol: Protocol::Quic,
+            client: None,
+            spread: false,
+            clients: None,
+            rate_per_s: None,
+            watchers: None,
+            arrivals: None,
+            workload: None,
+            reads_percent: None,
+            distribution: None,
+            consistency: None,
+            value_bytes: None,
+            keys: 10_000,
+            history_keys: 16,
+            timeout_ms: 10_000,
+            load_flags: Vec::new(),
+            warmup_ms: 1000,
+            window_ms: 5000,
+            backlog: None,
+            event: None,
+            event_at_ms: 0,
+            open_tail: None,
+        }
+    }
+}
+
+/// The place of a case in a sweep.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Swept {
+    /// The name of the case that was swept, which may be empty.
+    pub series: String,
+    pub parameter: String,
+    /// The parameter's value, if it is a number.
+    pub value: Option<f64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Scalar {
+    Number(u64),
+    Text(String),
+}
+
+impl fmt::Display for Scalar {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Scalar::Number(number) => number.fmt(f),
+            Scalar::Text(text) => text.fmt(f),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Protocol {
+    Quic,
+    Http,
+    Etcd,
+}
+
+impl Protocol {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Protocol::Quic => "quic",
+            Protocol::Http => "http",
+            Protocol::Etcd => "etcd",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LinkFaults {
+    /// Selects both directions between two groups of nodes. By default all links are selected.
+    pub between: Option<[Vec<u64>; 2]>,
+    /// Selects only the direction towards this node.
+    pub into: Option<u64>,
+    pub faults: Change,
+}
+
+/// Puts that the leader receives just before the load, so that followers lag when the event happens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Backlog {
+    /// The number of puts that are acknowledged before the load begins. Each put is one entry.
+    pub puts: usize,
+    pub value_bytes: usize,
+    /// A follower that is down during the puts. The load begins as soon as this follower hears the leader again.
+    pub absent: Option<u64>,
+    /// A follower that is partitioned from all other nodes until the event.
+    pub partitioned: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) enum Event {
+    /// Kills a node with `kill -9`.
+    Kill(u64),
+    /// Kills a node, and starts it again.
+    Restart {
+        node: u64,
+        after_ms: u64,
+    },
+    /// Pauses a node with `SIGSTOP`.
+    Pause {
+        node: u64,
+        for_ms: u64,
+    },
+    /// Cuts all links except those between these pairs of nodes. Before that, `outdated` misses a put.
+    Partition {
+        keep: Vec<[u64; 2]>,
+        outdated: Option<u64>,
+    },
+    /// The leader's syncs hang. Lasts until another node leads.
+    HangDisk,
+    /// The leader transfers its leadership by itself. Lasts until another node leads.
+    Handover,
+    /// A learner that has caught up becomes a voter.
+    Promote,
+    Remove(u64),
+    /// Switches to the other engine.
+    Switch,
+}
+
+/// Entries that the leader has sent, and that no node knows to be committed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OpenTail {
+    pub entries: u64,
+    pub puts_per_entry: u64,
+    /// The followers that receive none of the entries.
+    #[serde(default)]
+    pub missed_by: Vec<u64>,
+}
+
+impl Case {
+    /// Returns whether the case needs the relay or the simulated disk, which run in this process's machine.
+    pub(crate) fn needs_one_machine(&self) -> bool {
+        !self.links.is_empty() || self.event == Some(Event::HangDisk)
+    }
+
+    /// Returns whether the case is part of a sweep over the load, which gives a curve of latency against throughput.
+    pub(crate) fn is_on_curve(&self) -> bool {
+        self.swept.as_ref().is_some_and(|swept| matches!(swept.parameter.as_str(), "clients" | "rate_per_s"))
+    }
+
+    pub(super) fn default_figures(&self) -> Vec<Figure> {
+        match self {
+            Case { open_tail: Some(_), .. } => vec![Figure::FirstPutUs, Figure::MovedBytes, Figure::RewrittenEntries],
+            Case { event: Some(_), .. } => vec![Figure::PauseUs, Figure::P99Us],
+            // Below saturation, an open loop has the same throughput with every subject.
+            Case { rate_per_s: Some(_), .. } => vec![Figure::P50Us, Figure::P99Us, Figure::ThroughputPerS],
+            _ => vec![Figure::ThroughputPerS, Figure::P50Us, Figure::P99Us],
+        }
+    }
+
+    /// Fails with the remedy if this subject cannot be measured in this case.
+    pub(super) fn check(&self, subject: &Subject) -> Result<(), &'static str> {
+        let mut rules =
+            self.cluster_rules().into_iter().chain(self.load_rules(subject)).chain(self.fault_rules(subject));
+        rules.try_for_each(|(holds, remedy)| if holds { Ok(()) } else { Err(remedy) })
+    }
+
+    fn cluster_rules(&self) -> [(bool, &'static str); 3] {
+        let is_node = |id: &u64| (1..=self.nodes).contains(id);
+        let is_id = |id: &String| id.parse().is_ok_and(|id: u64| (1..=self.nodes + 1).contains(&id));
+        [
+            ((1..=9).contains(&self.nodes), "set nodes to 1 to 9"),
+            (self.named_nodes().iter().all(is_node), "name only nodes from 1 to the number of nodes"),
+            (self.node_flags.keys().all(is_id), "give node_flags the ids of nodes"),
+        ]
+    }
+
+    fn load_rules(&self, subject: &Subject) -> [(bool, &'static str); 7] {
+        let (loops, protocol) = ([self.clients, self.rate_per_s, self.watchers], subject.protocol_in(self));
+        [
+            (loops.iter().flatten().count() <= 1, "choose one of clients, rate_per_s and watchers"),
+            (self.workload.is_none() || self.reads_percent.is_none(), "choose one of workload and reads_percent"),
+            (self.arrivals.is_none() || self.rate_per_s.is_some(), "set rate_per_s, or leave out arrivals"),
+            (!self.spread || self.client.is_none(), "choose one of client and spread"),
+            (!self.spread || protocol != Protocol::Quic, "set protocol to \"http\" or \"etcd\" to spread the load"),
+            (self.watchers.is_none() || protocol == Protocol::Etcd, "set protocol to \"etcd\" to measure watchers"),
+            (self.window_ms > 0 && self.window_ms.max(self.warmup_ms) <= TIME_MS_MAX, "use times of 1 ms to an hour"),
+        ]
+    }
+
+    fn fault_rules(&self, subject: &Subject) -> [(bool, &'static str); 9] {
+        let (event, tail, backlog) = (self.event.as_ref(), self.open_tail.as_ref(), self.backlog.as_ref());
+        let (stopped, lasts_ms) = match event {
+            Some(Event::Restart { node, after_ms: ms } | Event::Pause { node, for_ms: ms }) => (Some(*node), *ms),
+            Some(Event::Kill(node)) => (Some(*node), 0),
+            _ => (None, 0),
+        };
+        let is_partition = matches!(event, Some(Event::Partition { .. }));
+        let needs_relay = tail.is_some() || is_partition || backlog.is_some_and(|it| it.partitioned.is_some());
+        let needs_leader = tail.is_some() || event == Some(&Event::HangDisk);
+        let is_tail = |it: &OpenTail| it.entries <= TAIL_ENTRIES_MAX && (1..=16).contains(&it.puts_per_entry);
+        let is_backlog = |it: &Backlog| (1..=100_000).contains(&it.puts) && it.value_bytes <= 1 << 20;
+        let suits_etcd = self.leader.is_none() && self.links.is_empty() && backlog.is_none();
+        [
+            (tail.is_none_or(is_tail), "open at most 16384 entries, of 1 to 16 puts"),
+            (
+                tail.is_none_or(|it| self.nodes >= 3 && it.missed_by.iter().all(|id| *id > 2)),
+                "let nodes 1 and 2 of at least 3 hold the tail",
+            ),
+            (tail.is_none() || (event.is_none() && backlog.is_none()), "leave out event and backlog beside open_tail"),
+            (
+                backlog.is_none_or(|it| is_backlog(it) && event.is_some()),
+                "give a backlog an event, and 1 to 100000 puts of at most 1 MiB",
+            ),
+            (self.event_at_ms.saturating_add(lasts_ms) < self.window_ms, "raise window_ms beyond the end of the event"),
+            (stopped.is_none() || stopped != self.client, "set client to a node that keeps running"),
+            (!needs_relay || !self.links.is_empty(), "set links, so that there is a relay"),
+            (!needs_leader || self.leader == Some(1), "set leader to 1"),
+            (
+                !subject.is_etcd() || (suits_etcd && event.is_some() == stopped.is_some()),
+                "etcd has only the events kill, restart and pause; leave out other events, leader, links and backlog",
+            ),
+        ]
+    }
+
+    /// Returns every node that a field names.
+    fn named_nodes(&self) -> Vec<u64> {
+        let mut nodes: Vec<u64> = self.client.into_iter().chain(self.leader).collect();
+        for LinkFaults { between, into, .. } in &self.links {
+            nodes.extend(between.iter().flatten().flatten().chain(into));
+        }
+        nodes.extend(self.backlog.iter().flat_map(|backlog| [backlog.absent, backlog.partitioned]).flatten());
+        nodes.extend(self.open_tail.iter().flat_map(|tail| &tail.missed_by));
+        match &self.event {
+            Some(Event::Kill(node) | Event::Remove(node) | Event::Restart { node, .. } | Event::Pause { node, .. }) => {
+                nodes.push(*node)
+            }
+            Some(Event::Partition { keep, outdated }) => nodes.extend(keep.iter().flatten().chain(outdated)),
+            _ => {}
+        }
+        nodes
+    }
+}

@@ -1,0 +1,111 @@
+//! Tests the plans that the project ships, the examples of the documentation, and the rules of the format.
+
+#![allow(clippy::unwrap_used)]
+
+use super::*;
+
+const PLAN: &str = r#"
+subjects = ["raft", { name = "other", engine = "paxos" }]
+cases = [{ name = "a" }, { name = "b", nodes = 4 }]
+defaults = { nodes = 5 }
+
+[[predictions]]
+text = "Multi-Paxos is faster."
+checks = [{ figure = "p50_us", of = ["other", "a"], over = ["raft", "a"], max = 1 }]
+"#;
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+fn parse(text: &str) -> Plan {
+    Plan::parse(text, &[]).unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+#[test]
+fn every_plan_of_the_project_has_a_question_a_method_and_sources() {
+    let plans = Plan::read_all(&root().join("benches/experiments"), &[]).unwrap();
+    assert!(plans["0-quick"].primary_case().is_on_curve() && plans["11-leader-kill"].rounds() >= 100);
+    for (name, plan) in plans {
+        assert!(!plan.question.is_empty() && !plan.method.is_empty(), "{name}");
+        assert!(plan.predictions.iter().all(|claim| claim.url.is_some()), "{name}");
+    }
+}
+
+#[test]
+fn the_guide_has_only_valid_plans_and_names_every_field_and_figure() {
+    let guide = fs::read_to_string(root().join("docs/plans.md")).unwrap();
+    let blocks = guide.split("```toml\n").skip(1).map(|block| block.split("```").next().unwrap());
+    let plans: Vec<Plan> = blocks.filter(|block| !block.starts_with("# hosts.toml")).map(parse).collect();
+    let (plan, subject, case) = (&plans[0], &plans[0].subjects[0], &plans[0].cases[0]);
+    let objects = [serde_json::json!(plan), serde_json::json!(subject), serde_json::json!(case)];
+    let fields = objects.iter().flat_map(|object| object.as_object().unwrap().keys().cloned());
+    // The error for an unknown figure lists all figures.
+    let error = serde_json::from_str::<Figure>("\"mean_us \"").unwrap_err().to_string();
+    let figures = error.split('`').skip(3).step_by(2).map(str::to_owned);
+    for name in fields.chain(figures).filter(|name| name != "path" && name != "swept") {
+        assert!(guide.contains(&format!("`{name}`")), "docs/plans.md does not explain {name}");
+    }
+}
+
+#[test]
+fn one_line_is_a_plan() {
+    let plan = Plan::parse("subjects = [\"paxos\", \"raft\"]", &["fixed".to_owned(), "raft".to_owned()]).unwrap();
+    let names: Vec<String> = plan.subjects_and_control().into_iter().map(|subject| subject.name).collect();
+    assert_eq!(names, ["paxos", "raft", "fixed", "paxos again"]);
+    assert_eq!((plan.cases.len(), plan.rounds(), plan.primary_figure()), (1, 5, Figure::ThroughputPerS));
+}
+
+#[test]
+fn a_case_overrides_the_defaults() {
+    assert_eq!(parse(PLAN).cases.iter().map(|case| case.nodes).collect::<Vec<_>>(), [5, 4]);
+}
+
+#[test]
+fn a_sweep_sets_a_field_a_nested_field_or_a_flag() {
+    let swept = |sweep: &str| {
+        let case = "{ name = \"a\", links = [{ faults = { loss = \"1%\" } }] }";
+        parse(&format!("subjects = [\"raft\"]\ncases = [{case}]\nsweep = {{ {sweep} }}")).cases.pop().unwrap()
+    };
+    let case = swept("clients = [1, 8]");
+    assert_eq!((case.name.as_str(), case.clients, case.is_on_curve()), ("a, clients = 8", Some(8), true));
+    assert_eq!(swept("links.0.faults.delay_us = [7]").links[0].faults.delay_us, Some(7));
+    assert_eq!(swept("options.early-appends = [true, false]").options["early-appends"], OptionValueReply::Bool(false));
+    assert_eq!(swept("--store = [\"memory\"]").flags, ["--store=memory"]);
+}
+
+#[test]
+fn chosen_cases_are_kept_and_an_unknown_name_lists_the_cases() {
+    let select = |name: &str| {
+        let plans = [parse(PLAN), parse(&PLAN.replace("\"b\"", "\"c\""))];
+        Plan::select_cases(["1", "2"].map(String::from).into_iter().zip(plans).collect(), &[name.to_owned()])
+    };
+    let chosen = select("c").unwrap();
+    assert_eq!((chosen.len(), chosen["2"].cases.len(), chosen["2"].cases[0].name.as_str()), (1, 1, "c"));
+    assert!(select("d").unwrap_err().to_string().contains("\"b\""));
+}
+
+#[test]
+fn a_wrong_plan_is_rejected_with_the_remedy() {
+    for (right, wrong, remedy) in [
+        ("nodes = 4", "client = 6", "only nodes from 1"),
+        ("nodes = 4", "event = { partition = { keep = [[1, 6]] } }", "only nodes from 1"),
+        ("nodes = 4", "node = 4", "unknown field"),
+        ("nodes = 4", "open_tail = { entries = 20000, puts_per_entry = 1 }", "at most 16384"),
+        ("nodes = 4", "client = 1, event = { kill = 1 }", "keeps running"),
+        ("nodes = 4", "event = { pause = { node = 1, for_ms = 5000 } }", "raise window_ms"),
+        ("nodes = 4", "clients = 1, rate_per_s = 1", "choose one"),
+        ("nodes = 4", "watchers = 1", "protocol to \"etcd\""),
+        ("\"b\"", "\"a\"", "rename one"),
+        ("name = \"other\"", "name = \"raft again\"", "its own name"),
+        ("\"paxos\" }]\n", "\"etcd\", options = { a = 1 } }]\n", "only flags"),
+        ("defaults", "baseline = \"zab\"\ndefaults", "not a subject"),
+        ("defaults", "sweep = { keys = [1], clients = [1] }\ndefaults", "one parameter"),
+        ("defaults", "primary = { effect = 2 }\ndefaults", "or neither"),
+        ("[\"other\"", "[\"zab\"", "correct the check"),
+        (", max = 1", "", "cannot be refuted"),
+    ] {
+        let error = Plan::parse(&PLAN.replace(right, wrong), &[]).unwrap_err().to_string();
+        assert!(error.contains(remedy), "{wrong}: {error}");
+    }
+}

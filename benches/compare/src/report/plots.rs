@@ -1,0 +1,230 @@
+//! Chooses the plots of a plan, and collects their points.
+//!
+//! | the plan has | plot |
+//! | --- | --- |
+//! | a sweep of the load | p50 and p99 against the achieved throughput |
+//! | a sweep of another number | each figure against that number |
+//! | an event | throughput and p99 over time |
+//! | an event and many rounds | the distribution of the time without service |
+//! | anything else | each figure as a dot with its interval |
+
+use measurements::units::Unit;
+
+use super::axis::Axis;
+use super::document::Plot;
+use super::svg::{Line, LineChart, Mark, Style, dot_chart};
+use super::tables::Runs;
+use super::words;
+use crate::analysis::Summary;
+use crate::figure::Figure;
+use crate::plan::{Case, Plan};
+use crate::results::{Experiment, INTERVAL_MS, Interval, Point};
+
+/// The minimum number of rounds for a plot of their distribution.
+const DISTRIBUTION_ROUNDS_MIN: usize = 20;
+
+pub(super) struct Plots<'a> {
+    /// The name of the plan.
+    pub name: &'a str,
+    pub runs: &'a Runs<'a>,
+}
+
+impl Plots<'_> {
+    fn plan(&self) -> &Plan {
+        &self.runs[0].1.plan
+    }
+
+    /// Returns the plots that the section shows at once, and the plots that it folds, apart from those of the figures.
+    pub(super) fn main_and_others(&self) -> (Vec<Plot>, Vec<Plot>) {
+        let (plan, mut main, mut others) = (self.plan(), Vec::new(), Vec::new());
+        let (primary, figure) = (plan.primary_case(), plan.primary_figure());
+        if self.runs.iter().all(|(_, run)| run.rounds.is_empty()) {
+            return (main, others);
+        }
+        for (number, cases) in self.series().enumerate().filter(|(_, cases)| cases[0].is_on_curve()) {
+            let curves = [Figure::P50Us, Figure::P99Us].map(|latency| self.curve(latency, cases, number));
+            if cases.contains(primary) { &mut main } else { &mut others }.extend(curves);
+        }
+        for (number, case) in plan.cases.iter().enumerate().filter(|(_, case)| case.event.is_some()) {
+            let is_main = case == primary && main.is_empty();
+            let distribution =
+                (self.runs[0].1.rounds.len() >= DISTRIBUTION_ROUNDS_MIN).then(|| self.distribution(case, number));
+            let shows_distribution = is_main && figure == Figure::PauseUs && distribution.is_some();
+            if shows_distribution { &mut main } else { &mut others }.extend(distribution);
+            // A fault in the middle of the window is there to be seen over time.
+            let shows_timelines = is_main && !shows_distribution && case.event_at_ms > 0;
+            if shows_timelines { &mut main } else { &mut others }.extend(self.timelines(case, number));
+        }
+        if main.is_empty() {
+            main = plan.figures.iter().filter(|it| **it != figure).take(1).flat_map(|it| self.of_figure(*it)).collect();
+            main.splice(..0, self.of_figure(figure));
+        }
+        (main, others)
+    }
+
+    /// Returns the runs of cases that differ only in the swept parameter.
+    fn series(&self) -> impl Iterator<Item = &[Case]> {
+        let series = |case: &Case| case.swept.as_ref().map(|swept| swept.series.clone());
+        self.plan().cases.chunk_by(move |one, other| series(one) == series(other))
+    }
+
+    /// Returns each subject of each run: how it is drawn, its run, and its name.
+    fn subjects(&self) -> Vec<(Style, &Experiment, String)> {
+        let (mut subjects, count) = (Vec::new(), self.plan().subjects.len());
+        for (number, (_, run)) in self.runs.iter().enumerate() {
+            for (position, subject) in self.plan().subjects_and_control().into_iter().enumerate() {
+                let suffix = [(position == count, " (A/A)"), (number > 0, ", other run")];
+                let name = suffix.iter().filter(|it| it.0).fold(subject.name.clone(), |name, it| name + it.1);
+                let style = Style { name, colour: (position < count).then_some(position), is_other: number > 0 };
+                subjects.push((style, *run, subject.name));
+            }
+        }
+        subjects
+    }
+
+    fn lines(&self, points: impl Fn(&Experiment, &str) -> Vec<(f64, f64)>) -> Vec<Line> {
+        self.subjects().into_iter().map(|(style, run, subject)| Line { style, points: points(run, &subject) }).collect()
+    }
+
+    /// `number` tells apart the files of a plan's cases or series.
+    fn plot(&self, kind: &str, number: usize, title: String, draw: impl FnOnce(&str) -> String) -> Plot {
+        let name = self.name.replace(|character: char| !character.is_alphanumeric(), "-");
+        let number = if number == 0 { String::new() } else { format!("-{}", number + 1) };
+        Plot { file: format!("{name}-{kind}{number}.svg"), svg: draw(&title), title }
+    }
+
+    fn curve(&self, latency: Figure, cases: &[Case], number: usize) -> Plot {
+        let lines = self.lines(|run, subject| {
+            let center = |figure, case: &Case| run.summary(figure, (subject, &case.name))?.center();
+            cases.iter().filter_map(|case| center(Figure::ThroughputPerS, case).zip(center(latency, case))).collect()
+        });
+        let x = Axis::linear("achieved throughput", Unit::Rate, xs(&lines));
+        let y = Axis::fitting(latency.label(), Unit::Time, ys(&lines));
+        let chart = LineChart { x, y, lines, has_dots: true, marker: None };
+        let title = with_series(format!("{} against throughput", words::title(latency)), cases);
+        self.plot(&format!("curve-{}", latency.name()), number, title, |title| chart.draw(title))
+    }
+
+    /// Returns the plots of a figure. There are none if no case has the figure.
+    pub(super) fn of_figure(&self, figure: Figure) -> Vec<Plot> {
+        let summaries = |case: &Case| -> Vec<Option<Summary>> {
+            self.subjects().iter().map(|(_, run, subject)| run.summary(figure, (subject, &case.name))).collect()
+        };
+        let mut cases: Vec<_> = self.plan().cases.iter().map(|case| (case, summaries(case))).collect();
+        cases.retain(|(_, summaries)| summaries.iter().any(Option::is_some));
+        let fits_line = |(case, summaries): &(&Case, Vec<Option<Summary>>)| {
+            case.swept.as_ref().is_some_and(|swept| swept.value.is_some())
+                && summaries.iter().flatten().all(|summary| matches!(summary, Summary::Mean(_)))
+        };
+        match cases.len() {
+            0 => Vec::new(),
+            2.. if cases.iter().all(fits_line) => {
+                self.series().enumerate().map(|(number, cases)| self.sweep(figure, cases, number)).collect()
+            }
+            _ => vec![self.dots(figure, cases)],
+        }
+    }
+
+    fn sweep(&self, figure: Figure, cases: &[Case], number: usize) -> Plot {
+        let x_of = |case: &Case| case.swept.as_ref()?.value;
+        let lines = self.lines(|run, subject| {
+            cases
+                .iter()
+                .filter_map(|case| x_of(case).zip(run.summary(figure, (subject, &case.name))?.center()))
+                .collect()
+        });
+        let parameter = cases[0].swept.as_ref().map_or("", |swept| &swept.parameter);
+        let x = Axis::at_values(parameter, &cases.iter().filter_map(x_of).collect::<Vec<_>>());
+        let y = Axis::fitting(figure.label(), figure.unit(), ys(&lines));
+        let chart = LineChart { x, y, lines, has_dots: true, marker: None };
+        let title = with_series(format!("{} against {parameter}", words::title(figure)), cases);
+        self.plot(&figure.name(), number, title, |title| chart.draw(title))
+    }
+
+    fn dots(&self, figure: Figure, cases: Vec<(&Case, Vec<Option<Summary>>)>) -> Plot {
+        let mark = |summary| match summary {
+            Summary::Mean(it) => {
+                it.interval.map_or(Mark::Dot([it.mean; 3]), |(low, high)| Mark::Dot([it.mean, low, high]))
+            }
+            Summary::Maxima(it) => Mark::Dot([it.median, it.min, it.max]),
+            Summary::Unrecovered { .. } => Mark::Text("did not recover"),
+        };
+        let cases: Vec<(&str, Vec<Option<Mark>>)> = cases
+            .into_iter()
+            .map(|(case, it)| (case.name.as_str(), it.into_iter().map(|it| it.map(mark)).collect()))
+            .collect();
+        // One wide interval must not squeeze all dots together, so it ends at the edge. A maximum is always shown.
+        let extent = |mark: &Mark| match *mark {
+            Mark::Dot([value, _, high]) => vec![value, if figure.is_maximum() { high } else { high.min(2.0 * value) }],
+            Mark::Text(_) => Vec::new(),
+        };
+        let meaning =
+            if figure.is_maximum() { "median, minimum and maximum of the rounds" } else { "mean and 95 % interval" };
+        let axis =
+            Axis::fitting(meaning, figure.unit(), cases.iter().flat_map(|it| it.1.iter().flatten()).flat_map(extent));
+        let styles: Vec<Style> = self.subjects().into_iter().map(|subject| subject.0).collect();
+        self.plot(&figure.name(), 0, words::title(figure), |title| dot_chart(title, &axis, &styles, &cases))
+    }
+
+    /// A round without recovery counts as longer than all others, so its subject's line stays below 1.
+    fn distribution(&self, case: &Case, number: usize) -> Plot {
+        let figure = Figure::PauseUs;
+        let lines = self.lines(|run, subject| {
+            let points: Vec<&Point> = run.points_of((subject, &case.name)).collect();
+            let recovered = points.iter().filter(|point| !point.is_cut_off(figure));
+            let mut pauses: Vec<f64> = recovered.filter_map(|point| point.figures.get(&figure).copied()).collect();
+            pauses.sort_by(f64::total_cmp);
+            let share = |rank: usize| rank as f64 / points.len() as f64;
+            pauses.iter().enumerate().flat_map(|(rank, us)| [(*us, share(rank)), (*us, share(rank + 1))]).collect()
+        });
+        let x = Axis::linear(figure.label(), Unit::Time, xs(&lines));
+        let y = Axis::linear("share of the rounds with at most this time", Unit::Count, [1.0].into_iter());
+        let chart = LineChart { x, y, lines, has_dots: false, marker: None };
+        let title = format!("Distribution of the time without service: {}", case.name);
+        self.plot("distribution", number, title, |title| chart.draw(title))
+    }
+
+    /// Each subject is shown by its round with the median pause, because a mean over rounds would blur the pause.
+    fn timelines(&self, case: &Case, number: usize) -> [Plot; 2] {
+        [Figure::ThroughputPerS, Figure::P99Us].map(|figure| {
+            let value = |interval: &Interval| match figure {
+                Figure::ThroughputPerS => interval.operations as f64 * 1000.0 / INTERVAL_MS as f64,
+                _ if interval.operations == 0 => f64::NAN,
+                _ => interval.p99_us as f64,
+            };
+            let lines = self.lines(|run, subject| {
+                let mut points: Vec<&Point> = run.points_of((subject, &case.name)).collect();
+                points.sort_by_key(|point| point.figures.get(&Figure::PauseUs).map(|us| *us as u64));
+                let intervals =
+                    points.get(points.len() / 2).map_or(&[][..], |point| &point.timeline).iter().enumerate();
+                intervals.map(|(at, it)| ((at as f64 + 0.5) * INTERVAL_MS as f64 * 1000.0, value(it))).collect()
+            });
+            let x = Axis::linear("time, in the round with the median pause", Unit::Time, xs(&lines));
+            let y = Axis::fitting(
+                &format!("{}, in intervals of {INTERVAL_MS} ms", figure.label()),
+                figure.unit(),
+                ys(&lines),
+            );
+            let chart =
+                LineChart { x, y, lines, has_dots: false, marker: Some((case.event_at_ms as f64 * 1000.0, "event")) };
+            let title = format!("{} over time: {}", words::title(figure), case.name);
+            self.plot(&format!("timeline-{}", figure.name()), number, title, |title| chart.draw(title))
+        })
+    }
+}
+
+fn xs(lines: &[Line]) -> impl Iterator<Item = f64> {
+    lines.iter().flat_map(|line| &line.points).map(|point| point.0)
+}
+
+fn ys(lines: &[Line]) -> impl Iterator<Item = f64> {
+    lines.iter().flat_map(|line| &line.points).map(|point| point.1)
+}
+
+/// Adds the name of the swept case to a title, if the case has a name.
+fn with_series(title: String, cases: &[Case]) -> String {
+    match cases[0].swept.as_ref().map(|swept| &swept.series) {
+        Some(series) if !series.is_empty() => format!("{title}: {series}"),
+        _ => title,
+    }
+}

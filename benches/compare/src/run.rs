@@ -1,0 +1,189 @@
+//! One run of the program: reads the plans, connects to the hosts, measures the missing rounds, and writes the report.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use measurements::BoxError;
+
+use crate::hosts::{Hosts, HostsFile, stop_requested};
+use crate::measure::Round;
+use crate::plan::Plan;
+use crate::programs::Programs;
+use crate::report;
+use crate::results::{self, Conditions, Results};
+
+/// The time over which the load of the machines is measured before a round, and the longest wait until they are quiet.
+const QUIET_SPAN: Duration = Duration::from_millis(200);
+const QUIET_WAIT_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Args)]
+#[group(skip)]
+pub(crate) struct Arguments {
+    /// A plan, or a directory of plans; repeat the flag for each
+    #[arg(long = "plan", value_name = "PATH", default_value = "benches/experiments/0-quick.toml")]
+    plans: Vec<PathBuf>,
+    /// Measure only the case with this name; repeat the flag for each [default: all cases]
+    #[arg(long = "case", value_name = "NAME")]
+    cases: Vec<String>,
+    /// Run the nodes and the load on the hosts that this TOML file lists, through ssh [default: this machine]
+    #[arg(long, value_name = "FILE")]
+    hosts: Option<PathBuf>,
+    /// The directory of results and report; without --hosts also of the nodes' data
+    #[arg(long, value_name = "DIR", default_value = "target/comparison")]
+    out: PathBuf,
+    /// Measure nothing; write the report again, with the current texts of the plans
+    #[arg(long, conflicts_with = "fresh")]
+    report: bool,
+    /// Another results.json, to show side by side; a URL needs curl
+    #[arg(long, value_name = "URL-or-FILE")]
+    against: Option<String>,
+    /// Delete earlier results of these plans first
+    #[arg(long)]
+    fresh: bool,
+    /// The number of rounds [default: each plan's own]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    rounds: Option<u16>,
+    /// Start no round after this time
+    #[arg(long)]
+    minutes: Option<u64>,
+    /// Go on after a point has failed; the exit status still reports the failure
+    #[arg(long)]
+    keep_going: bool,
+    /// One more engine to measure; repeat the flag for each
+    #[arg(long = "engine", value_name = "NAME")]
+    engines: Vec<String>,
+    /// The program of the load generator, and of subjects that name none [default: kv-engines, next to this program]
+    #[arg(long)]
+    program: Option<PathBuf>,
+    /// A round waits until every machine is at most this busy; all cores are 1.0
+    #[arg(long, value_name = "SHARE", default_value_t = 0.15)]
+    busy_max: f64,
+}
+
+pub(crate) async fn run(arguments: &Arguments) -> Result<(), BoxError> {
+    let other = arguments.against.as_deref().map(Results::fetch).transpose()?;
+    let hosts_file = arguments.hosts.as_deref().map(HostsFile::read).transpose()?;
+    let plans = read_plans(arguments)?;
+    let names: Vec<String> = plans.keys().cloned().collect();
+    let mut results = Results::open(&arguments.out)?;
+    for (name, plan) in plans {
+        results.set_plan(&name, plan, arguments.fresh)?;
+    }
+    let failed_before = results.failures().count();
+    let outcome = if arguments.report { Ok(()) } else { measure(arguments, hosts_file, &names, &mut results).await };
+    if outcome.is_err() && results.points().next().is_none() && results.failures().next().is_none() {
+        return outcome;
+    }
+    results.save(&arguments.out)?;
+    report::write(&results, other.as_ref(), &names, &arguments.out)?;
+    let (points, failed) = (results.points().count(), results.failures().count());
+    eprintln!("{points} points, {failed} failed; open {}", arguments.out.join("index.html").display());
+    outcome?;
+    if results.failures().any(|failure| failure.is_violation) {
+        return Err("a cluster gave wrong responses; see the failed points, and report this bug".into());
+    }
+    match failed - failed_before {
+        0 => Ok(()),
+        count => Err(format!("{count} of this run's points failed; the reasons are above and on the page").into()),
+    }
+}
+
+fn read_plans(arguments: &Arguments) -> Result<BTreeMap<String, Plan>, BoxError> {
+    let mut plans = BTreeMap::new();
+    for path in &arguments.plans {
+        plans.extend(Plan::read_all(path, &arguments.engines)?);
+    }
+    let mut plans = Plan::select_cases(plans, &arguments.cases)?;
+    for (name, plan) in plans.iter_mut().filter(|_| arguments.hosts.is_some()) {
+        for case in plan.cases.extract_if(.., |case| case.needs_one_machine()) {
+            eprintln!(
+                "{name}: \"{}\" is left out, because links and hanging disks are emulated on one machine",
+                case.name
+            );
+        }
+    }
+    plans.retain(|_, plan| !plan.cases.is_empty());
+    if plans.is_empty() {
+        return Err("there is no case to measure; choose another --plan, or leave out --hosts".into());
+    }
+    Ok(plans)
+}
+
+/// Connects to the hosts and measures. When this function returns, no process that it has started still runs.
+async fn measure(
+    arguments: &Arguments,
+    hosts_file: Option<HostsFile>,
+    names: &[String],
+    results: &mut Results,
+) -> Result<(), BoxError> {
+    let default = arguments.program.clone().unwrap_or(std::env::current_exe()?.with_file_name("kv-engines"));
+    let programs = Programs::find(default, names.iter().map(|name| (name, &results.experiments[name].plan)))?;
+    let stop = stop_requested()?;
+    let interrupted = async {
+        stop.await;
+        BoxError::from("interrupted; repeat the command to resume")
+    };
+    tokio::pin!(interrupted);
+    let hosts = tokio::select! {
+        hosts = Hosts::connect(hosts_file, &programs, &arguments.out) => hosts?,
+        error = &mut interrupted => return Err(error),
+    };
+    let outcome = tokio::select! {
+        outcome = measure_rounds(arguments, &hosts, &programs, names, results) => outcome,
+        error = interrupted => Err(error),
+        error = hosts.lost() => Err(error),
+    };
+    hosts.close().await;
+    outcome
+}
+
+/// All plans advance at the same pace, so that an interrupted run has the same share of each plan's rounds.
+async fn measure_rounds(
+    arguments: &Arguments,
+    hosts: &Hosts,
+    programs: &Programs,
+    names: &[String],
+    results: &mut Results,
+) -> Result<(), BoxError> {
+    let (began, out, machines) = (Instant::now(), arguments.out.as_path(), hosts.describe().await?);
+    let goal = |plan: &Plan| arguments.rounds.map_or_else(|| plan.rounds(), usize::from);
+    for (name, experiment) in results.experiments.iter_mut().filter(|(name, _)| names.contains(name)) {
+        if experiment.rounds.len() < goal(&experiment.plan) {
+            let conditions = Conditions::now(programs, &experiment.plan, machines.clone());
+            experiment.set_conditions(conditions).map_err(|error| format!("{name}: {error}"))?;
+        }
+    }
+    while arguments.minutes.is_none_or(|minutes| began.elapsed().as_secs() / 60 < minutes) {
+        let open = results.experiments.iter_mut();
+        let open = open.filter(|(name, it)| names.contains(name) && it.rounds.len() < goal(&it.plan));
+        let Some((name, experiment)) = open.min_by_key(|(_, it)| 1000 * it.rounds.len() / goal(&it.plan)) else {
+            break;
+        };
+        wait_quiet(hosts, arguments.busy_max).await?;
+        let (plan, number, keeps_going) = (&experiment.plan, experiment.rounds.len() + 1, arguments.keep_going);
+        eprintln!("{name}: round {number} of {}", goal(plan));
+        let round = Round { name, plan, number, hosts, programs, out, keeps_going };
+        let points = round.measure(&mut experiment.failures).await?;
+        results::save_histograms(out, name, number, &points)?;
+        experiment.add_round(points);
+        results.save(out)?;
+    }
+    Ok(())
+}
+
+async fn wait_quiet(hosts: &Hosts, busy_max: f64) -> Result<(), BoxError> {
+    let since = Instant::now();
+    loop {
+        let (name, busy) = hosts.busiest(QUIET_SPAN).await?;
+        if busy <= busy_max {
+            return Ok(());
+        }
+        if since.elapsed() > QUIET_WAIT_MAX {
+            return Err(
+                format!("{name} is busy; stop other programs or raise --busy-max, and repeat the command").into()
+            );
+        }
+    }
+}

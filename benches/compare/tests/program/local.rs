@@ -1,0 +1,91 @@
+//! Runs on this machine: each kind of measurement, failed points, and interruptions.
+
+use std::os::unix::process::CommandExt;
+use std::process::Stdio;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::{ENDLESS_PLAN, Workspace, said, wait_until};
+
+#[test]
+fn each_kind_of_case_has_its_figures_and_a_second_run_resumes() {
+    let workspace = Workspace::new(include_str!("every-kind.toml"));
+    let first = said(workspace.compare().output().unwrap(), true);
+    assert!(first.contains("round 1 of 1") && first.contains("12 points, 0 failed"), "{first}");
+    for point in workspace.experiment()["rounds"][0].as_array().unwrap() {
+        let figure = |name: &str| point["figures"][name].as_f64().unwrap();
+        let holds = match point["case"].as_str().unwrap() {
+            // With `chosen-by-promises` off, each remaining node that holds the tail writes it again.
+            "tail" => figure("rewritten_entries") == 300.0,
+            "missed tail" => figure("rewritten_entries") == 150.0 && figure("moved_bytes") > 150.0 * 256.0,
+            "no election" => figure("unrecovered") == 1.0 && point["timeline"].as_array().unwrap().len() == 15,
+            "memory" => figure("operations") > 0.0 && figure("get_p50_us") > 0.0,
+            "closed loop" => figure("syncs_per_operation") > 0.0 && figure("memory_bytes") > 0.0,
+            _ => figure("operations") <= 75.0 && figure("put_p50_us") > 0.0,
+        };
+        assert!(holds, "{point}");
+    }
+    assert_eq!(workspace.read("out/points.csv").lines().count(), 13);
+    assert!(workspace.read("out/histograms/plan/round-1.csv").contains("\npaxos again,memory,rmw,"));
+    assert!(workspace.read("out/index.html").contains("did not recover") && workspace.is_clean("out"));
+    assert!(!said(workspace.compare().output().unwrap(), true).contains("round 1"), "a round is measured once");
+}
+
+#[test]
+fn a_failed_point_ends_the_run_at_once_unless_it_keeps_going() {
+    let cases = "cases = [{ name = 'a', flags = ['--no-such-flag'] }, { name = 'b', distribution = 'normal' }]";
+    let workspace = Workspace::new(&format!("subjects = ['raft']\ndefaults = {{ nodes = 1, leader = 1 }}\n{cases}"));
+    let first = said(workspace.compare().output().unwrap(), false);
+    assert!(first.contains("node1 has ended") && first.contains("0 points, 1 failed"), "{first}");
+    let logs = first.lines().find_map(|line| line.strip_prefix("  its logs are in ")).unwrap();
+    assert!(workspace.read(&format!("{logs}/node1.log")).contains("--no-such-flag"));
+    let second = said(workspace.compare().arg("--keep-going").output().unwrap(), false);
+    assert!(second.contains("'normal' is not a distribution") && second.contains("0 points, 5 failed"), "{second}");
+}
+
+#[test]
+fn an_option_without_an_effect_is_rejected_before_anything_is_measured() {
+    for (plan, expected) in [
+        ("subjects = ['raft']\ndefaults = { options = { alpha = 1 } }", "no engine of the plan has the option alpha"),
+        ("subjects = [{ engine = 'raft', options = { promise-ranges = false } }]", "raft does not use the option"),
+        ("subjects = ['etcd']", "run scripts/get-etcd"),
+    ] {
+        let said = said(Workspace::new(plan).compare().output().unwrap(), false);
+        assert!(said.contains(expected) && !said.contains("round 1"), "{said}");
+    }
+}
+
+#[test]
+fn nothing_is_left_after_ctrl_c_or_after_kill_9() {
+    for signal in [Signal::INT, Signal::KILL] {
+        let workspace = Workspace::new(ENDLESS_PLAN);
+        let mut compare = workspace.compare().process_group(0).stderr(Stdio::null()).spawn().unwrap();
+        wait_until("the leader is paused", || workspace.processes_in("out").contains(&'T'));
+        kill_process_group(Pid::from_child(&compare), signal).unwrap();
+        assert!(!compare.wait().unwrap().success());
+        assert!(signal == Signal::KILL || workspace.is_clean("out"), "the run waits until all is clean");
+        wait_until("all is clean", || workspace.is_clean("out"));
+    }
+}
+
+mod needs_etcd {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    #[ignore = "make test runs it if it can"]
+    fn etcd_is_a_subject_with_checked_responses_and_watchers() {
+        let etcd = Command::new("sh").args(["-c", "command -v etcd"]).output().unwrap().stdout;
+        let workspace = Workspace::new(&format!(
+            "subjects = [{{ engine = 'etcd', program = '{}' }}]\nconcurrent = true\n\
+             defaults = {{ nodes = 1, keys = 100, warmup_ms = 0, window_ms = 1000 }}\n\
+             cases = [{{ name = 'watchers', watchers = 20 }}, {{ name = 'f', workload = 'f', clients = 4 }}]",
+            String::from_utf8_lossy(&etcd).trim()
+        ));
+        said(workspace.compare().output().unwrap(), true);
+        let histograms = workspace.read("out/histograms/plan/round-1.csv");
+        assert!(histograms.contains("\netcd,watchers,event,") && histograms.contains("\netcd,f,rmw,"));
+        assert!(workspace.read("out/index.html").contains("etcd Version: 3."));
+    }
+}
