@@ -145,7 +145,7 @@ lint: deps
 	$(CARGO) fmt --all --check
 	$(CARGO) fetch --locked --quiet
 	scripts/cargo-deny --offline check licenses bans sources
-	$(CARGO) clippy --release --workspace --all-targets --features criterion-benches/openraft -- --deny warnings
+	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
 	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --no-deps
 
 # Downloads the RustSec database.
@@ -158,7 +158,7 @@ mutants:
 
 # benches/README.md. Criterion warns about 1,000 resamples or fewer.
 bench: deps
-	BASELINE='$(BASELINE)' $(CARGO) bench --workspace --bench parts --features criterion-benches/openraft -- $(if $(FILTER),'$(FILTER)') \
+	BASELINE='$(BASELINE)' $(CARGO) bench --workspace --bench parts -- $(if $(FILTER),'$(FILTER)') \
 		$(if $(QUICK),--sample-size 10 --warm-up-time 0.03 --measurement-time 0.1 --nresamples 1001)
 
 # What has been measured already is not measured again; FLAGS=--fresh begins anew. etcd is fetched first, because the first build

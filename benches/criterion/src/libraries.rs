@@ -14,12 +14,10 @@
 //! - **Election.** raft-rs and `raft` campaign without pre-vote. The engines' limit of 4,096 open entries is raised.
 
 mod omnipaxos;
-#[cfg(feature = "openraft")]
 mod openraft;
 mod raft_rs;
 mod single_thread;
 
 pub(crate) use self::omnipaxos::OmniPaxosReplicas as OmniPaxos;
-#[cfg(feature = "openraft")]
 pub(crate) use self::openraft::OpenRaft;
 pub(crate) use self::raft_rs::RaftRs;
