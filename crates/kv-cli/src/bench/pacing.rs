@@ -23,6 +23,10 @@ use rand_distr::Exp1;
 use tokio::sync::Mutex;
 use udp_fault_proxy::Timer;
 
+/// An operation that was due within the measured time may start this long after it. The generator is always slightly
+/// late, and would otherwise report the last operations of a healthy cluster as not started.
+const LATE_START_MAX: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Measured {
     /// Operations that start within this time.
@@ -56,6 +60,12 @@ impl Phases {
 
     pub(super) fn is_over(&self, now: Instant) -> bool {
         now >= self.measured_from && self.until().map_or(self.left.get() == 0, |until| now >= until)
+    }
+
+    /// Returns `now`, or the last measured instant if the measured time ended less than [`LATE_START_MAX`] ago.
+    fn forgiving(&self, now: Instant) -> Instant {
+        let ended = self.until().filter(|until| (*until..*until + LATE_START_MAX).contains(&now));
+        ended.and_then(|until| until.checked_sub(Duration::from_nanos(1))).unwrap_or(now)
     }
 
     /// Returns whether an operation that starts now is measured, or `None` when the load is over.
@@ -106,7 +116,7 @@ impl Pacer {
         };
         // One worker waits for the next intended start; the others queue at this lock, in order.
         let (schedule, timer) = &mut *schedule.lock().await;
-        if self.phases.is_over(Instant::now()) {
+        if self.phases.is_over(self.phases.forgiving(Instant::now())) {
             return None;
         }
         let intended = self.phases.began + schedule.next();
@@ -115,7 +125,7 @@ impl Pacer {
         }
         timer.wait_until(intended.into()).await;
         let started = Instant::now();
-        let is_measured = self.phases.admit(started)?;
+        let is_measured = self.phases.admit(self.phases.forgiving(started))?;
         Some(Start { intended, is_measured, lag: started.saturating_duration_since(intended.max(free)) })
     }
 
@@ -263,6 +273,14 @@ mod tests {
         assert_eq!(ramped.missed(SECOND), 25);
         (0..150).for_each(|_| _ = ramped.next());
         assert_eq!((ramped.missed(3 * SECOND), ramped.missed(SECOND)), (50, 0));
+    }
+
+    #[test]
+    fn an_operation_that_was_due_may_start_shortly_after_the_end() {
+        let began = Instant::now();
+        let phases = Phases::new(began, Duration::ZERO, Duration::ZERO, Measured::For(SECOND));
+        let admit = |ms| phases.admit(phases.forgiving(began + Duration::from_millis(ms)));
+        assert_eq!([1000, 1099, 1100].map(admit), [Some(true), Some(true), None]);
     }
 
     #[test]
