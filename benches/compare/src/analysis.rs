@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use measurements::stats::Spread;
 
-use crate::estimate::Estimate;
+use crate::estimate::{Estimate, INTERVAL_ROUNDS_MIN};
 use crate::figure::{Direction, Figure};
 use crate::plan::{Case, Check, Claim, Subject};
 use crate::results::{Experiment, Point};
@@ -27,6 +27,8 @@ pub(crate) enum Summary {
     Unrecovered {
         count: usize,
         rounds: usize,
+        /// The median of a maximum, if most rounds recovered. The other rounds rank last.
+        median: Option<f64>,
     },
 }
 
@@ -107,7 +109,15 @@ impl Experiment {
             0 if figure.is_maximum() => Spread::of(values).map(Summary::Maxima),
             0 => Estimate::of(&values).map(Summary::Mean),
             _ if values.is_empty() => None,
-            count => Some(Summary::Unrecovered { count, rounds: self.points_of(of).count() }),
+            count => {
+                let ranked = |point: &Point| {
+                    if point.is_cut_off(figure) { Some(f64::MAX) } else { point.figures.get(&figure).copied() }
+                };
+                let rounds = self.points_of(of).count();
+                let spread = Spread::of(self.points_of(of).filter_map(ranked));
+                let median = spread.filter(|_| figure.is_maximum() && 2 * count < rounds).map(|it| it.median);
+                Some(Summary::Unrecovered { count, rounds, median })
+            }
         }
     }
 
@@ -133,7 +143,10 @@ impl Experiment {
     pub(crate) fn compare(&self, figure: Figure, case: &str, subject: &str, other: &str) -> Finding {
         let (of, over) = ((subject, case), (other, case));
         if self.cut_off(figure, of) + self.cut_off(figure, over) > 0 {
-            return Finding::Unrecovered(self.order_by_recovery(figure, of, over));
+            return match self.points_of(of).count().min(self.points_of(over).count()) {
+                ..INTERVAL_ROUNDS_MIN => Finding::TooFewRounds,
+                _ => Finding::Unrecovered(self.order_by_recovery(figure, of, over)),
+            };
         }
         let Some(Estimate { mean, interval, .. }) = self.ratio(figure, of, over) else {
             return self.compare_without_ratio(figure, of, over);
@@ -207,25 +220,30 @@ impl Experiment {
         })
     }
 
-    pub(crate) fn check(&self, check: &Check) -> (Option<Estimate>, Outcome) {
+    pub(crate) fn check(&self, check: &Check) -> (Option<Summary>, Outcome) {
         let (figure, of) = (check.figure, (check.of.0.as_str(), check.of.1.as_str()));
-        let estimate = match &check.over {
-            Some((subject, case)) => self.ratio(figure, of, (subject, case)),
-            None => Estimate::of(&self.values(figure, of)).filter(|_| self.cut_off(figure, of) == 0),
+        let summary = match &check.over {
+            Some((subject, case)) => self.ratio(figure, of, (subject, case)).map(Summary::Mean),
+            None => self.summary(figure, of),
         };
         let (min, max) = (check.min.unwrap_or(0.0), check.max.unwrap_or(f64::INFINITY));
-        // A pause that was cut off is a lower bound, so it can still refute a maximum.
-        let exceeds_max = check.over.is_none()
-            && figure == Figure::PauseUs
-            && self.cut_off(figure, of) > 0
-            && Estimate::of(&self.values(figure, of)).and_then(|it| it.interval).is_some_and(|(low, _)| low > max);
-        let outcome = match estimate.and_then(|estimate| estimate.interval) {
-            Some((low, high)) if min <= low && high <= max => Outcome::Confirmed,
-            Some((low, high)) if high < min || max < low => Outcome::Refuted,
-            _ if exceeds_max => Outcome::Refuted,
+        let values = self.values(figure, of);
+        let outcome = match summary {
+            Some(Summary::Mean(estimate)) => match estimate.interval {
+                Some((low, high)) if min <= low && high <= max => Outcome::Confirmed,
+                Some((low, high)) if high < min || max < low => Outcome::Refuted,
+                _ => Outcome::Undecided,
+            },
+            // The bounds of a maximum hold for every round: a mean would hide one pause of 315 ms among many of 10 ms.
+            Some(Summary::Maxima(spread)) if spread.min < min || max < spread.max => Outcome::Refuted,
+            Some(Summary::Maxima(_)) if values.len() >= INTERVAL_ROUNDS_MIN => Outcome::Confirmed,
+            // A pause that was cut off is a lower bound, so it can still refute a maximum.
+            Some(Summary::Unrecovered { .. }) if figure == Figure::PauseUs && values.iter().any(|it| *it > max) => {
+                Outcome::Refuted
+            }
             _ => Outcome::Undecided,
         };
-        (estimate, outcome)
+        (summary, outcome)
     }
 
     pub(crate) fn judge(&self, claim: &Claim) -> Outcome {

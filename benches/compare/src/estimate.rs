@@ -10,7 +10,7 @@ use statrs::distribution::{ContinuousCDF, StudentsT};
 /// The probability with which a plan is to detect its effect.
 pub(crate) const POWER: f64 = 0.8;
 /// The minimum number of rounds for an interval, and so for a verdict.
-const INTERVAL_ROUNDS_MIN: usize = 3;
+pub(crate) const INTERVAL_ROUNDS_MIN: usize = 3;
 const PLAN_ROUNDS_MIN: usize = 5;
 const PLAN_ROUNDS_MAX: usize = 1000;
 const RESAMPLES: usize = 2000;

@@ -32,6 +32,8 @@ use crate::programs::Programs;
 
 pub(crate) struct Hosts {
     pub all: Vec<Host>,
+    /// The settings of the hosts file that affect a measurement. It is empty for a local run.
+    pub placement: String,
     /// The positions in `all` of the hosts of the nodes, and of the load generators.
     nodes: Vec<usize>,
     load: Vec<usize>,
@@ -41,10 +43,11 @@ impl Hosts {
     /// Starts a supervisor on each host of the file. Without a file, starts one on this machine, below `out`.
     pub(crate) async fn connect(file: Option<HostsFile>, programs: &Programs, out: &Path) -> Result<Hosts, BoxError> {
         let Some(file) = file else {
-            return Ok(Hosts { all: vec![Host::local(programs, out)?], nodes: vec![0], load: Vec::new() });
+            let all = vec![Host::local(programs, out)?];
+            return Ok(Hosts { all, placement: String::new(), nodes: vec![0], load: Vec::new() });
         };
         let (nodes, load) = file.positions();
-        Ok(Hosts { all: file.connect(programs).await?, nodes, load })
+        Ok(Hosts { all: file.connect(programs).await?, placement: file.placement(), nodes, load })
     }
 
     /// Returns the host of a node. If there are more nodes than hosts, the nodes take the hosts in turn.

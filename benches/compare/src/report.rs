@@ -36,7 +36,7 @@ const HOW_TO_READ: [&str; 4] = [
     "A subject did not recover if it did not serve steadily in the last 500 ms of the window. Its times then depend on \
      the window, so they have no ratio. A failed operation counts with its timeout.",
     "A prediction is confirmed if all its intervals are within their bounds, and refuted if one interval is wholly \
-     outside. The bounds are the plan's, not the source's.",
+     outside. The bounds of a maximum hold for every round. The bounds are the plan's, not the source's.",
 ];
 
 /// Writes the report. It begins with one of the plans that this run has `named`.

@@ -56,6 +56,8 @@ pub(crate) struct Conditions {
     pub commit: String,
     pub programs: BTreeSet<Program>,
     pub machines: Vec<Machine>,
+    /// The hosts of the nodes and of the load, with their addresses and their directory. It is empty for a local run.
+    pub placement: String,
 }
 
 /// The number of operations with each latency in microseconds. A latency has three significant digits.
@@ -187,15 +189,16 @@ impl Experiment {
 
     /// Fails if earlier rounds are from other programs or machines.
     pub(crate) fn set_conditions(&mut self, now: Conditions) -> Result<(), BoxError> {
-        let hardware = |conditions: &Conditions| -> Vec<_> {
-            conditions.machines.iter().map(|it| (it.name.clone(), it.processor.clone(), it.cores)).collect()
+        let hardware = |Conditions { machines, placement, .. }: &Conditions| {
+            let machines = machines.iter().map(|it| (it.name.clone(), it.processor.clone(), it.cores, it.disk.clone()));
+            (machines.collect::<Vec<_>>(), placement.clone())
         };
         if self.rounds.is_empty() {
             self.conditions = now;
         } else if self.conditions.programs != now.programs || hardware(&self.conditions) != hardware(&now) {
             let commit = &self.conditions.commit;
             return Err(format!(
-                "earlier rounds are from another build ({commit}) or machine; use --fresh or another --out"
+                "earlier rounds are from another build ({commit}) or other hosts; use --fresh or another --out"
             )
             .into());
         }
@@ -204,9 +207,9 @@ impl Experiment {
 }
 
 impl Conditions {
-    pub(crate) fn now(programs: &Programs, plan: &Plan, machines: Vec<Machine>) -> Conditions {
+    pub(crate) fn now(programs: &Programs, plan: &Plan, machines: Vec<Machine>, placement: String) -> Conditions {
         let began = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-        Conditions { began, commit: programs.commit(), programs: programs.of_plan(plan), machines }
+        Conditions { began, commit: programs.commit(), programs: programs.of_plan(plan), machines, placement }
     }
 }
 

@@ -150,10 +150,9 @@ async fn measure_rounds(
     let (began, out, machines) = (Instant::now(), arguments.out.as_path(), hosts.describe().await?);
     let goal = |plan: &Plan| arguments.rounds.map_or_else(|| plan.rounds(), usize::from);
     for (name, experiment) in results.experiments.iter_mut().filter(|(name, _)| names.contains(name)) {
-        if experiment.rounds.len() < goal(&experiment.plan) {
-            let conditions = Conditions::now(programs, &experiment.plan, machines.clone());
-            experiment.set_conditions(conditions).map_err(|error| format!("{name}: {error}"))?;
-        }
+        // A complete plan is checked too, since its report would pass for a measurement of this build.
+        let conditions = Conditions::now(programs, &experiment.plan, machines.clone(), hosts.placement.clone());
+        experiment.set_conditions(conditions).map_err(|error| format!("{name}: {error}"))?;
     }
     while arguments.minutes.is_none_or(|minutes| began.elapsed().as_secs() / 60 < minutes) {
         let open = results.experiments.iter_mut();

@@ -99,7 +99,11 @@ fn a_pause_that_the_window_cut_off_has_no_ratio() {
     });
     assert_says(
         &results,
-        &["raft did not recover in 3 of 3 rounds", "textbook did not recover in 1 of 3", "lower for paxos (better"],
+        &[
+            "raft did not recover in 3 of 3 rounds",
+            "textbook did not recover in 1 of 3 rounds (median 700 ms)",
+            "lower for paxos (better",
+        ],
     );
     let (_, page) = page(&results, None);
     assert!(!page.contains("0.14 ×") && !page.contains(">5 s"), "{page}");
@@ -110,6 +114,15 @@ fn a_pause_that_the_window_cut_off_has_no_ratio() {
 fn the_summary_shows_the_worst_round_of_a_maximum() {
     let pauses = |round: usize, _, _| Figures::from([(PauseUs, [10e3, 315e3, 20e3][round])]);
     assert_says(&results(&PLAN.replace("p50_us", "pause_us"), 3, pauses), &["20 ms for paxos (maximum 315 ms)"]);
+}
+
+#[test]
+fn one_round_refutes_a_bound_on_a_maximum() {
+    let plan = PLAN.replace("p50_us", "pause_us").replace(r#"over = ["raft", "a"], max = 1"#, "max = 100000");
+    for (longest_us, expected) in [(315e3, Outcome::Refuted), (90e3, Outcome::Confirmed)] {
+        let results = results(&plan, 8, |round, _, _| [(PauseUs, if round == 0 { longest_us } else { 10e3 })].into());
+        assert_eq!(run(&results).judge(&run(&results).plan.predictions[0]), expected);
+    }
 }
 
 #[test]
@@ -200,6 +213,8 @@ fn rounds_survive_new_texts_and_are_not_mixed_with_other_subjects_or_builds() {
     let programs = [Program { version: String::new(), digest: "new".to_owned() }].into();
     let rebuilt = Conditions { programs, ..Conditions::default() };
     results.experiments.get_mut("plan").unwrap().set_conditions(rebuilt).unwrap_err();
+    let moved = Conditions { placement: "another disk".to_owned(), ..Conditions::default() };
+    results.experiments.get_mut("plan").unwrap().set_conditions(moved).unwrap_err();
     results.set_plan("plan", edited("= false", "= true"), false).unwrap_err();
     assert_eq!(run(&results).rounds.len(), 3);
     results.set_plan("plan", edited("= false", "= true"), true).unwrap();

@@ -44,7 +44,11 @@ fn default_directory() -> String {
 impl HostsFile {
     pub(crate) fn read(path: &Path) -> Result<HostsFile, BoxError> {
         let read = || -> Result<HostsFile, BoxError> {
-            let file: HostsFile = toml::from_str(&fs::read_to_string(path)?)?;
+            let mut file: HostsFile = toml::from_str(&fs::read_to_string(path)?)?;
+            // The path is quoted for the shell, and ssh starts in the home directory anyway.
+            if let Some(relative) = file.directory.strip_prefix("~/") {
+                file.directory = format!("./{relative}");
+            }
             if file.nodes.is_empty() {
                 return Err("there is no host; list them in nodes".into());
             }
@@ -54,6 +58,11 @@ impl HostsFile {
             }
         };
         read().map_err(|error| format!("{}: {error}", path.display()).into())
+    }
+
+    pub(super) fn placement(&self) -> String {
+        let HostsFile { nodes, load, addresses, directory, .. } = self;
+        format!("nodes {nodes:?}, load {load:?}, addresses {addresses:?}, directory {directory}")
     }
 
     /// Returns each host once.
@@ -130,11 +139,12 @@ impl HostsFile {
         eprintln!("copying {} to {name}", source.display());
         // Hosts may share a file system, and then write the same copy at the same time.
         let partial = format!("{copy}.{:016x}", rand::random::<u64>());
-        let script =
-            format!("mkdir -p {directory} && cat >{partial} && chmod +x {partial} && mv {partial} {copy} && {hash}");
-        if !self.run(name, &script, File::open(source)?.into()).await?.starts_with(digest) {
-            return Err("the copy has another SHA-256; repeat the command".into());
-        }
+        // An interrupted transfer looks like the end of the file, so only the hash shows that a copy is complete.
+        let script = format!(
+            "mkdir -p {directory} && cat >{partial} && sha256sum <{partial} | grep -q ^{digest} && chmod +x {partial} && \
+             mv {partial} {copy} || {{ rm -f {partial}; echo 'the copy is incomplete; repeat the command' >&2; exit 1; }}"
+        );
+        self.run(name, &script, File::open(source)?.into()).await?;
         Ok(())
     }
 

@@ -130,6 +130,8 @@ impl Supervisor {
             false => command.stdin(Stdio::null()).stdout(log.try_clone()?),
         };
         command.args(arguments).envs(environment).current_dir(directory).stderr(log).kill_on_drop(true);
+        #[cfg(target_os = "linux")]
+        kill_with_parent(&mut command);
         let mut child = command.spawn().map_err(|error| format!("cannot run {}: {error}", program.display()))?;
         let pipes = child.stdin.take().zip(child.stdout.take().map(|output| BufReader::new(output).lines()));
         self.processes.lock().insert(process, Process { child, pipes: pipes.map(|pipes| Arc::new(pipes.into())) });
@@ -194,6 +196,16 @@ impl Supervisor {
         let name = process.rsplit('/').next().unwrap_or(process);
         format!("{name} has ended: {}", log.lines().next_back().unwrap_or("no message")).into()
     }
+}
+
+/// Makes the kernel kill the process if the supervisor is killed, for example for lack of memory. The kernel watches the
+/// thread that starts the process, which is the supervisor's main thread.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code)]
+fn kill_with_parent(command: &mut Command) {
+    let request_signal = || Ok(unix::set_parent_process_death_signal(Some(unix::Signal::KILL))?);
+    // SAFETY: the closure makes one system call, and neither allocates nor locks.
+    unsafe { command.pre_exec(request_signal) };
 }
 
 fn is_in(process: &str, cluster: &str) -> bool {

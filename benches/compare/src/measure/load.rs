@@ -24,6 +24,8 @@ use crate::hosts::Usage;
 use crate::plan::Event;
 use crate::results::Point;
 
+const LEADERSHIP_MOVED: &str = "leadership moved by itself; lower the load, or raise the election timeout";
+
 pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError> {
     let (case, generators) = (cluster.setup.case, Generators::start(cluster).await?);
     if let Some(backlog) = case.backlog {
@@ -51,6 +53,10 @@ pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError
     let operations = Some(point.figures[&Figure::Operations]).filter(|count| *count > 0.0 && killed.is_none());
     point.figures.extend(after.figures_since(&before, operations));
     point.figures.extend(event_figures);
+    // The same node may have been elected again.
+    if case.event.is_none() && point.figures.get(&Figure::NewLeaders).is_some_and(|count| *count > 0.0) {
+        return Err(LEADERSHIP_MOVED.into());
+    }
     Ok(point)
 }
 
@@ -71,7 +77,7 @@ async fn run_event(cluster: &mut Cluster<'_>, began: Instant) -> Result<Figures,
 async fn check_leader(cluster: &Cluster<'_>) -> Result<(), BoxError> {
     match cluster.leads(cluster.leader).await? {
         true => Ok(()),
-        false => Err("leadership moved by itself; lower the load, or raise the election timeout".into()),
+        false => Err(LEADERSHIP_MOVED.into()),
     }
 }
 

@@ -57,9 +57,14 @@ fn latency_figures(case: &Case, reports: &[Report], histograms: &BTreeMap<String
     let timeout_us = case.timeout_ms * 1000;
     let mut all = Histogram::new();
     add(&mut all, histograms.values().flatten().map(|(us, count)| (*us, *count)).chain([(timeout_us, failed)]));
+    let not_started: u64 = reports.iter().map(|report| report.not_started).sum();
+    let started = all.values().sum::<u64>() - not_started;
     let [puts, gets] = ["put", "get"].map(|kind| {
         let mut histogram = histograms.get(kind).cloned().unwrap_or_default();
         add(&mut histogram, reports.iter().filter_map(|report| Some((timeout_us, *report.failed_kinds.get(kind)?))));
+        // An operation that did not start has no kind, so each kind gets its share of them.
+        let share = (not_started * histogram.values().sum::<u64>()).div_ceil(started.max(1));
+        add(&mut histogram, [(timeout_us, share)].into_iter());
         histogram
     });
     let figures = [
@@ -121,6 +126,13 @@ mod tests {
         assert_eq!(shown.map(|figure| figures[&figure]), [2.0, 1.0, 7.0, 3000.0, 3000.0]);
         assert_eq!((&histograms["put"], figures.get(&Figure::GetP50Us)), (&Histogram::from([(5, 2), (7, 2)]), None));
         summarize(&case, vec![puts(&[])]).unwrap_err();
+    }
+
+    #[test]
+    fn operations_that_did_not_start_count_in_the_latency_of_their_kind() {
+        let report = Report { not_started: 2, ..puts(&[(5, 1)]) };
+        let figures = summarize(&Case { timeout_ms: 3, ..Case::default() }, vec![report]).unwrap().figures;
+        assert_eq!((figures[&Figure::PutP50Us], figures.get(&Figure::GetP50Us)), (3000.0, None));
     }
 
     #[test]

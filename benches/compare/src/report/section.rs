@@ -76,7 +76,7 @@ impl<'a> Section<'a> {
     }
 }
 
-fn conditions(Conditions { began, commit, programs, machines }: &Conditions) -> String {
+fn conditions(Conditions { began, commit, programs, machines, .. }: &Conditions) -> String {
     let programs = programs.iter().map(|it| format!("{} (SHA-256 {:.12})", it.version, it.digest));
     let machine = |Machine { name, processor, cores, kernel, disk, fsync_us, .. }: &Machine| {
         let fsync = Unit::Time.show(*fsync_us as f64);

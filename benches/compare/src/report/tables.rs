@@ -4,7 +4,7 @@ use measurements::units::{percent, ratio, whole};
 
 use super::document::{Document, Text};
 use super::words;
-use crate::analysis::{Finding, Outcome};
+use crate::analysis::{Finding, Outcome, Summary};
 use crate::figure::Figure;
 use crate::plan::{Case, Check, Claim, Subject};
 use crate::results::Experiment;
@@ -78,10 +78,11 @@ fn check_row(check: &Check, prefix: &str, run: &Experiment) -> Vec<Text> {
     let show = |bound| if over.is_some() { ratio(bound) } else { figure.show(bound) };
     let bounds = [("≥", *min), ("≤", *max)].into_iter();
     let bounds = bounds.filter_map(|(sign, bound)| Some(Text::new(&format!("{sign} {}", show(bound?)))));
-    let (estimate, result) = run.check(check);
-    let (measured, note) = match (over, estimate) {
-        (Some(_), estimate) => (estimate.map_or("no ratio".to_owned(), words::ratio), String::new()),
-        (None, _) => run.summary(*figure, (&of.0, &of.1)).map(|it| words::summary(*figure, it)).unwrap_or_default(),
+    let (summary, result) = run.check(check);
+    let (measured, note) = match (over, summary) {
+        (Some(_), Some(Summary::Mean(estimate))) => (words::ratio(estimate), String::new()),
+        (Some(_), _) => ("no ratio".to_owned(), String::new()),
+        (None, summary) => summary.map(|it| words::summary(*figure, it)).unwrap_or_default(),
     };
     let noise = run.noise(*figure, &of.1).map(|noise| format!("A/A {}", words::ratio(noise)));
     vec![

@@ -17,8 +17,9 @@ pub(super) fn summary(figure: Figure, summary: Summary) -> (String, String) {
             (figure.show(mean), interval.unwrap_or_default())
         }
         Summary::Maxima(spread) => (figure.show(spread.median), format!("maximum {}", figure.show(spread.max))),
-        Summary::Unrecovered { count, rounds } => {
-            ("did not recover".to_owned(), format!("in {count} of {rounds} rounds"))
+        Summary::Unrecovered { count, rounds, median } => {
+            let median = median.map(|median| format!(" (median {})", figure.show(median)));
+            ("did not recover".to_owned(), format!("in {count} of {rounds} rounds{}", median.unwrap_or_default()))
         }
     }
 }

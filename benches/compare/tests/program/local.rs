@@ -1,7 +1,7 @@
 //! Runs on this machine: each kind of measurement, failed points, and interruptions.
 
 use std::os::unix::process::CommandExt;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
@@ -68,9 +68,17 @@ fn nothing_is_left_after_ctrl_c_or_after_kill_9() {
     }
 }
 
-mod needs_etcd {
-    use std::process::Command;
+#[test]
+fn no_node_outlives_a_killed_supervisor() {
+    let workspace = Workspace::new(ENDLESS_PLAN);
+    let mut compare = workspace.compare().stderr(Stdio::null()).spawn().unwrap();
+    wait_until("the leader is paused", || workspace.processes_in("out").contains(&'T'));
+    let killed = Command::new("pkill").args(["-9", "--parent", &compare.id().to_string()]).status().unwrap();
+    assert!(killed.success() && !compare.wait().unwrap().success());
+    wait_until("no process is left", || workspace.processes_in("out").is_empty());
+}
 
+mod needs_etcd {
     use super::*;
 
     #[test]
