@@ -123,8 +123,16 @@ pub struct EngineConfig {
 impl EngineConfig {
     /// Returns whether this node, with its current store, is a voter in `members`.
     pub fn is_voter_in(&self, members: &Membership) -> bool {
-        let is_known = |store| members.members.get(&self.node).is_none_or(|member| member.store == store);
-        members.is_voter(self.node) && self.store.is_none_or(is_known)
+        members.is_voter(self.node) && self.has_store_of(members)
+    }
+
+    /// Returns whether this node, with its current disk, is a voter or a learner in `members`.
+    pub fn is_member_of(&self, members: &Membership) -> bool {
+        (members.is_voter(self.node) || members.learners.contains(&self.node)) && self.has_store_of(members)
+    }
+
+    fn has_store_of(&self, members: &Membership) -> bool {
+        self.store.is_none_or(|store| members.members.get(&self.node).is_none_or(|member| member.store == store))
     }
 }
 

@@ -19,6 +19,17 @@
 //! A rejected pre-vote must raise the candidate's term. Suppose that one node is in term 5 with a short log, and two
 //! are in term 3 with a long log. The first node is rejected for its log, the others for their term, forever, unless
 //! they learn of term 5 and campaign above it.
+//!
+//! A learner that keeps blocking elections must campaign itself. Take the voters S1 to S3 and the learners S4 and S5:
+//!
+//! ```text
+//!   term 1   S2 leads, and writes "promote S4 and S5" to itself alone
+//!   term 2   S1 is elected by S1 and S3; its no-op reaches only S4 and S5; S1 fails for good
+//! ```
+//!
+//! S2 needs the vote of S4 or S5, whose logs end in a later term. S3 needs the vote of S2, whose log is longer. So four
+//! running nodes of five would have no leader. S4 can be elected by S2 and S3, and then transfers its leadership as a
+//! removed leader does. That is safe, because no argument of the paper needs the leader to be a voter (thesis §4.2.2).
 
 use std::time::Duration;
 
@@ -32,7 +43,25 @@ use crate::RaftProtocol;
 use crate::message::{Message, Nack, PreVote, PreVoteReply, RequestVote, Vote};
 use crate::role::{Leader, RoleState};
 
+/// A learner campaigns after it has refused this many requests for its vote without hearing from a leader. Usually a
+/// voter is elected earlier.
+const REFUSALS_BEFORE_CAMPAIGN: u32 = 3;
+
 impl RaftProtocol {
+    /// Returns whether this node is a voter, or a learner whose log blocks the election of the voters.
+    pub(crate) fn may_campaign(&self) -> bool {
+        let is_member = || self.log.configs().iter().any(|members| self.config.is_member_of(members));
+        self.is_voter() || (self.refusals >= REFUSALS_BEFORE_CAMPAIGN && is_member())
+    }
+
+    /// Counts a request from a candidate whose log ends in an earlier term. Only such a log can have a configuration
+    /// that this node's log lacks.
+    fn count_refusal(&mut self, last: LogId) {
+        if last.ballot.round < self.log.last().ballot.round && !self.is_voter() && !self.hears_leader() {
+            self.refusals = self.refusals.saturating_add(1);
+        }
+    }
+
     /// Steps down, or suspends the leadership, if no quorum has replied for an election timeout. Called before an input
     /// is processed: a leader that was paused may have been replaced, and must not reply to anything.
     pub(crate) fn check_quorum(&mut self) {
@@ -82,7 +111,7 @@ impl RaftProtocol {
             _ => {
                 self.detector.suspects(self.now)
                     && !self.lease_grant.blocks_vote_for(self.config.node, self.now)
-                    && self.is_voter()
+                    && self.may_campaign()
             }
         }
     }
@@ -124,7 +153,7 @@ impl RaftProtocol {
     /// Campaigns in a new term. `transferred_from` is the ballot of the leader that transfers its leadership to this
     /// node.
     pub(crate) fn campaign(&mut self, forced: bool, transferred_from: Option<Ballot>) {
-        if matches!(self.role, RoleState::Leader(_)) || !self.is_voter() || self.is_disk_stalled {
+        if matches!(self.role, RoleState::Leader(_)) || !self.may_campaign() || self.is_disk_stalled {
             return;
         }
         self.detector.record_campaign();
@@ -177,6 +206,7 @@ impl RaftProtocol {
     /// Grants a pre-vote if this node has no working leader, the term is new to it, and the sender's log would get its
     /// vote.
     pub(crate) fn on_pre_vote(&mut self, from: NodeId, request: PreVote) {
+        self.count_refusal(request.last);
         let timing = &self.config.timing;
         let protects_leader = (timing.pre_vote || timing.check_quorum) && self.hears_leader()
             || self.lease_grant.blocks_vote_for(from, self.now);
@@ -235,6 +265,7 @@ impl RaftProtocol {
         if self.ballot.node == NodeId::NONE && self.is_up_to_date(request.last) {
             self.set_ballot(request.ballot);
         }
+        self.count_refusal(request.last);
         let granted = self.ballot == request.ballot;
         self.send_durable(from, Message::Vote(Vote { ballot: request.ballot, granted }));
     }
@@ -290,6 +321,7 @@ impl RaftProtocol {
             }
         }
         self.detector.record_victory(self.now);
+        self.refusals = 0;
         self.role = RoleState::Leader(Box::new(Leader {
             peers,
             activity: QuorumActivity::new(self.now),
@@ -337,6 +369,7 @@ impl RaftProtocol {
         self.follower.leader = Some(from);
         self.become_follower(Some(from));
         self.detector.record_contact(self.now);
+        self.refusals = 0;
         self.lease_grant.grant(from, self.now);
         true
     }

@@ -127,6 +127,8 @@ pub struct RaftProtocol {
     role: RoleState,
     follower: FollowerState,
     detector: FailureDetector,
+    // The requests for its vote that this node has refused as a learner, since it last heard from a leader.
+    refusals: u32,
     is_disk_stalled: bool,
     // The lease grant that this node has given to leaders.
     lease_grant: LeaseGrant,
@@ -206,7 +208,7 @@ impl Protocol for RaftProtocol {
                 (*resend_at).max(self.lease_grant.expires_at())
             }
             RoleState::Candidate { resend_at, .. } => self.election_deadline().min(*resend_at),
-            _ if self.is_voter() => self.election_deadline(),
+            _ if self.may_campaign() => self.election_deadline(),
             _ => MonoTime::NEVER,
         };
         of_role.min(self.quorum_reads.deadline(self.config.timing.heartbeat_interval))

@@ -62,7 +62,7 @@ use crate::role::{Leader, Phase, Progress, RemovedPeer, RoleState};
 const REMOVED_PEER_TIMEOUTS: u32 = 2;
 
 impl RaftProtocol {
-    /// Returns whether this node may campaign: it is a voter in the configuration in force, or in a configuration to
+    /// Returns whether this node counts as a voter when it campaigns: it is one in the configuration in force, or in a configuration to
     /// which its log may fall back. Take a leader of two voters that has removed itself and stopped before that was
     /// committed. Its log is longer, so the other node is not elected without its vote, and does not get it. The old
     /// leader must lead once more, to commit its own removal (thesis §4.2.2).
@@ -117,7 +117,7 @@ impl RaftProtocol {
         }
         let before = std::mem::replace(&mut self.membership, latest.clone());
         let campaigns = matches!(self.role, RoleState::PreCandidate { .. } | RoleState::Candidate { .. });
-        if campaigns && !self.is_voter() {
+        if campaigns && !self.may_campaign() {
             self.become_follower(None);
         }
         let (me, next, now) = (self.config.node, self.log.last_index().next(), self.now);

@@ -77,6 +77,7 @@ impl RaftProtocol {
             },
             role: RoleState::Follower { leader: None },
             detector: FailureDetector::new(&config.timing, config.seed, now),
+            refusals: 0,
             is_disk_stalled: false,
             lease_grant: LeaseGrant::recovered(
                 &config.timing,

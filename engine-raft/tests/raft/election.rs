@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::common::*;
-use consensus_api::{Engine, HardState, Input, LogTime, NodeId, Role};
+use consensus_api::{Engine, HardState, Input, LogTime, Membership, NodeId, Role};
 use engine_raft::message::Message;
 
 #[test]
@@ -58,7 +58,7 @@ fn a_vote_request_is_repeated_every_interval() {
 }
 
 #[test]
-fn a_learner_never_campaigns_but_votes() {
+fn a_learner_votes_but_does_not_campaign() {
     let mut members = voters(&[2, 3]);
     members.learners.insert(NodeId(1));
     let mut node = Node::on(config(1), members, Disk::default());
@@ -68,6 +68,38 @@ fn a_learner_never_campaigns_but_votes() {
     node.receive(2, request_vote(1, 2, log_start()));
     node.sync();
     assert_eq!(node.sent_to(2), [vote(1, 2, true)], "it may have been promoted without knowing it");
+}
+
+/// The counter-example at the top of `src/election.rs`.
+#[test]
+fn a_learner_whose_log_blocks_every_voter_is_elected_and_hands_over() {
+    let mut cluster = Cluster::of(&[1, 2, 3, 4, 5], &[1, 2, 3], config);
+    cluster.elect(2);
+    let mut members = voters(&[1, 2, 3, 4, 5]);
+    members.learners = members.voters.split_off(&NodeId(4));
+    cluster.change(2, 1, members);
+    cluster.run(20);
+    cluster.cut.insert(2);
+    cluster.change(2, 2, Membership { version: 1, ..voters(&[1, 2, 3, 4, 5]) });
+    assert!(cluster.members(2).is_joint());
+
+    cluster.node(1).step(Input::Campaign);
+    for (from, to) in [(1, 3), (3, 1)] {
+        cluster.node(from).sync();
+        for message in cluster.node(from).sent_to(to) {
+            cluster.node(to).receive(from, message);
+        }
+    }
+    cluster.cut.insert(3);
+    cluster.run(20);
+    assert_eq!(cluster.leader(), 1);
+
+    cluster.nodes.remove(&1);
+    cluster.cut.clear();
+    cluster.run(3000);
+    let leader = cluster.leader();
+    assert!([2, 3].contains(&leader) && !cluster.members(leader).is_joint(), "node {leader} leads");
+    assert!(cluster.node(leader).ballot().round >= 4, "a learner has led in between");
 }
 
 #[test]

@@ -38,6 +38,8 @@ pub(crate) struct Configurations {
     leader_logs: BTreeMap<u64, BTreeMap<LogIndex, Arc<Membership>>>,
     /// The members of any configuration. Learners count: others may already know of their promotion.
     members: BTreeSet<Identity>,
+    /// The voters of any configuration, chosen or not.
+    voters: BTreeSet<NodeId>,
     last_led: BTreeMap<NodeId, Ballot>,
     /// Whether commits, rather than disks, determine what is chosen. A configuration may then stay in force until its
     /// successor is committed.
@@ -74,6 +76,7 @@ impl Configurations {
             logs: BTreeMap::new(),
             leader_logs: BTreeMap::new(),
             members: BTreeSet::new(),
+            voters: BTreeSet::new(),
             last_led: BTreeMap::new(),
             follows_commits: false,
             write_quorum: WriteQuorum::Majority,
@@ -85,6 +88,7 @@ impl Configurations {
 
     fn add_members(&mut self, members: &Membership) {
         self.members.extend(members.members.iter().map(|(node, member)| (*node, member.store)));
+        self.voters.extend(members.all_voters());
     }
 
     /// Returns the era of an index, according to the StopSigns chosen so far.
@@ -292,10 +296,12 @@ impl Configurations {
     }
 
     /// Whether the node is a voter in its latest configuration, or in one that it would fall back to (thesis §4.2.2).
+    /// A learner may campaign too if another node's log can make it a voter, since it may block that node's election.
     fn may_campaign(&self, node: NodeId, commit: LogIndex) -> bool {
         let Some(log) = self.logs.get(&node) else { return self.latest_chosen().1.is_voter(node) };
         let latest_chosen = latest_config(log, commit).map_or(LogIndex::ZERO, |(since, _)| since);
-        log.range(latest_chosen..).any(|(_, members)| members.is_voter(node))
+        let may_block = |members: &Membership| members.learners.contains(&node) && self.voters.contains(&node);
+        log.range(latest_chosen..).any(|(_, members)| members.is_voter(node) || may_block(members))
     }
 
     /// Whether the node is a voter for any slot that may be open.
