@@ -40,7 +40,7 @@ NEXTEST = $(shell $(CARGO) nextest --version 2>/dev/null)
 TEST = $(if $(NEXTEST),$(CARGO) nextest run --release,$(CARGO) test --release --lib --bins --tests)
 
 # Writes the ignored tests that must not run on this machine to target/skipped-tests.
-FIND_SKIPPED_TESTS = mkdir -p target && \
+FIND_SKIPPED_TESTS = mkdir -p target && $(CARGO) test --release --workspace --lib --bins --tests --no-run && \
 	$(CARGO) test --release --workspace --lib --bins --tests --quiet -- --list --ignored >target/ignored-tests && \
 	scripts/skipped-tests <target/ignored-tests >target/skipped-tests
 # The names of the tests that cannot run here, and of the tests that belong to `make test-long`.
@@ -85,7 +85,7 @@ help:
 deps:
 	@scripts/install-deps
 	@$(if $(wildcard target/release/build/librocksdb-sys-*/out/librocksdb.a),,\
-		echo "The first build compiles RocksDB and 250 crates: 10 to 25 minutes on two cores, once.")
+		echo "The first build compiles RocksDB and 250 crates: about 10 minutes on two cores, once.")
 
 build: deps
 	$(BUILD) --bins
@@ -97,10 +97,11 @@ cluster: deps
 check:
 	$(TEST) $(PURE:%=--package %)
 
-# The documentation tests go first, so that the screen ends with the runner's summary and the skipped tests.
+# The search for skipped tests compiles all tests, which keeps every core busy. The documentation tests run before the others, so
+# that the screen ends with the runner's summary and the skipped tests.
 test: deps
-	$(CARGO) test --release --workspace --doc
 	$(FIND_SKIPPED_TESTS)
+	$(CARGO) test --release --workspace --doc
 	NEXTEST_TEST_THREADS=$(THREADS) RUST_TEST_THREADS=$(THREADS) $(TEST) --workspace --no-fail-fast $(call SELECT,,$(SKIPPED) $(LONG))
 	@sed -n '/ is skipped; /p' target/skipped-tests
 

@@ -152,6 +152,8 @@ fn cell(time_ns: Option<Estimate>, base_ns: Option<Estimate>) -> String {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
+
     use serde_json::json;
 
     use super::*;
