@@ -160,6 +160,15 @@ impl Configurations {
         later.chain(self.open())
     }
 
+    /// Returns the configurations after `entry` by which a Raft leader may have counted it, even if they have been
+    /// overwritten since. Take a leader of four voters that appends the removal of one, commits an earlier entry with two
+    /// of three, and fails. That entry is safe on two of four disks, because every election quorum has one of them.
+    pub(super) fn appended_after(&self, entry: &Entry) -> impl Iterator<Item = &Arc<Membership>> {
+        let index = entry.index;
+        let logs = self.leader_logs.range(entry.ballot.round..).map(|(_, log)| log);
+        logs.flat_map(move |log| log.range(index..)).map(|(_, members)| members)
+    }
+
     /// Records the configurations that are chosen up to `through`. Each must be a valid step from its predecessor. Raft
     /// allows adding or removing one voter, or joint consensus (thesis §4.3). Multi-Paxos allows any change once the
     /// predecessor is in force. Stops at a StopSign that ends the era, and returns its index.

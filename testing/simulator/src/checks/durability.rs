@@ -28,7 +28,7 @@ pub(super) fn on_a_quorum(
         members.members.get(&node).is_some_and(|member| holders.contains(&(node, member.store)))
     };
     let write_quorum = configurations.write_quorum;
-    let mut configurations = configurations.held_by(entry.index);
+    let mut configurations = configurations.held_by(entry.index).chain(configurations.appended_after(entry));
     if configurations.any(|members| members.quorums().for_writes(write_quorum).reached(|node| has(members, node))) {
         return Ok(());
     }

@@ -49,6 +49,12 @@ fn in_raft_a_configuration_takes_effect_when_the_leader_appends_it() {
     scene.write(ONE, first).expect("no violation");
     logs(&mut scene, &put(vec![alone(2, 1)])).expect("no violation");
     assert_eq!(scene.commit(ONE, &entry(1, 1, 1)), Ok(()), "node 1 is the only voter");
+
+    // The entry stays committed when that configuration is overwritten.
+    let remove_from = |index| Write { remove_from: Some(LogIndex(index)), ..put(Vec::new()) };
+    logs(&mut scene, &remove_from(2)).expect("no violation");
+    assert_eq!(scene.write(TWO, remove_from(1)), Ok(()));
+    finds(scene.write(ONE, remove_from(1)), "durability");
 }
 
 #[test]
