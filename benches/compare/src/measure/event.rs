@@ -20,6 +20,8 @@ const BACKLOG_IN_FLIGHT: usize = 2;
 pub(super) async fn write_backlog(backlog: Backlog, cluster: &mut Cluster<'_>) -> Result<(), BoxError> {
     let Backlog { puts, value_bytes, absent, partitioned } = backlog;
     let absent = absent.map(|node| cluster.id(node));
+    // The load generator has already written its keys, and those entries are no part of the backlog.
+    let index_before = cluster.wait_status(cluster.leader, |_| true).await?.commit_index;
     if let Some(id) = absent {
         cluster.signal(id, Signal::Kill).await?;
     }
@@ -31,7 +33,7 @@ pub(super) async fn write_backlog(backlog: Backlog, cluster: &mut Cluster<'_>) -
     if let Some(id) = absent {
         cluster.start_node(id).await?;
         let status = cluster.wait_status(id, |status| status.leader_id == Some(cluster.leader)).await?;
-        if status.commit_index > puts as u64 / 2 {
+        if status.commit_index > index_before + puts as u64 / 2 {
             return Err(format!("node {id} has caught up before the event; raise puts").into());
         }
     }

@@ -32,6 +32,26 @@ fn each_kind_of_case_has_its_figures_and_a_second_run_resumes() {
 }
 
 #[test]
+fn the_keys_that_precede_a_backlog_do_not_count_as_catching_up() {
+    let workspace = Workspace::new(
+        "subjects = ['raft']\n\
+         concurrent = true\n\
+         [defaults]\n\
+         leader = 1\n\
+         flags = ['--election-timeout-ms=60000', '--heartbeat-interval-ms=100']\n\
+         links = [{ into = 3, faults = { rate_bytes_per_s = 250000, queue_bytes = 60000 } }]\n\
+         backlog = { puts = 20, value_bytes = 100000, absent = 3 }\n\
+         protocol = 'http'\n\
+         history_keys = 200\n\
+         rate_per_s = 50\n\
+         warmup_ms = 0\n\
+         window_ms = 500",
+    );
+    let said = said(workspace.compare().output().unwrap(), true);
+    assert!(said.contains("2 points, 0 failed"), "{said}");
+}
+
+#[test]
 fn a_failed_point_ends_the_run_at_once_unless_it_keeps_going() {
     let cases = "cases = [{ name = 'a', flags = ['--no-such-flag'] }, { name = 'b', distribution = 'normal' }]";
     let workspace = Workspace::new(&format!("subjects = ['raft']\ndefaults = {{ nodes = 1, leader = 1 }}\n{cases}"));
