@@ -117,9 +117,10 @@ impl Canvas {
         let mut free_from = f64::MIN;
         for (tick, label) in &axis.ticks {
             let half = CHARACTER * label.chars().count() as f64 / 2.0;
-            if x_of(*tick) - half >= free_from {
-                self.label(x_of(*tick), self.top + LINE, label, "middle");
-                free_from = x_of(*tick) + half + 2.0;
+            let center = x_of(*tick).min(WIDTH - half - 2.0).max(half + 2.0);
+            if center - half >= free_from {
+                self.label(center, self.top + LINE, label, "middle");
+                free_from = center + half + 2.0;
             }
         }
         self.label(WIDTH / 2.0, self.top + 2.0 * LINE, &axis.title, "middle");
@@ -141,7 +142,9 @@ impl LineChart {
     pub(super) fn draw(&self, title: &str) -> String {
         let mut canvas = Canvas::new(title, self.lines.iter().map(|line| &line.style));
         canvas.paragraph(&self.y.title, "fill='#57606a'");
-        let (left, right, top, bottom) = (66.0, WIDTH - 32.0, canvas.top + 12.0, canvas.top + 202.0);
+        let longest_label = self.y.ticks.iter().map(|(_, label)| label.chars().count()).max().unwrap_or(0);
+        let left = (CHARACTER * longest_label as f64 + 10.0).max(66.0);
+        let (right, top, bottom) = (WIDTH - 32.0, canvas.top + 12.0, canvas.top + 202.0);
         let x_of = |x: f64| left + (right - left) * self.x.share(x);
         let y_of = |y: f64| bottom - (bottom - top) * self.y.share(y);
         for (tick, label) in &self.y.ticks {
