@@ -40,7 +40,7 @@ pub(crate) enum Finding {
     /// subject never recovered and the other never or always did.
     Unrecovered(Option<Ordering>),
     NoDifference,
-    /// The interval excludes 1, but the baseline differs from itself by as much.
+    /// The interval excludes 1, but the baseline differs from itself by as much, or its second run is like the subject.
     WithinNoise,
     /// The first subject has the lower or the higher figure.
     Differs(Ordering),
@@ -152,9 +152,14 @@ impl Experiment {
             return self.compare_without_ratio(figure, of, over);
         };
         let noise = self.noise(figure, case).filter(|_| subject != self.plan.control());
+        // If the baseline's two runs differ, one of them is an outlier, so the subject must differ from both.
+        let is_like_control = other == self.plan.baseline
+            && noise.is_some_and(|noise| excludes_one(&noise))
+            && self.ratio(figure, of, (&self.plan.control(), case)).is_some_and(|ratio| !excludes_one(&ratio));
         match interval {
             None => Finding::TooFewRounds,
             Some((low, high)) if low <= 1.0 && 1.0 <= high => Finding::NoDifference,
+            Some(_) if is_like_control => Finding::WithinNoise,
             Some(_) if noise.is_some_and(|noise| noise.mean.ln().abs() >= mean.ln().abs()) => Finding::WithinNoise,
             Some(_) => Finding::Differs(mean.total_cmp(&1.0)),
         }
@@ -249,6 +254,10 @@ impl Experiment {
     pub(crate) fn judge(&self, claim: &Claim) -> Outcome {
         claim.checks.iter().map(|check| self.check(check).1).min().unwrap_or(Outcome::Undecided)
     }
+}
+
+fn excludes_one(ratio: &Estimate) -> bool {
+    ratio.interval.is_some_and(|(low, high)| high < 1.0 || 1.0 < low)
 }
 
 fn find<'a>(round: &'a [Point], (subject, case): Series<'_>) -> Option<&'a Point> {

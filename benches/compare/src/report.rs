@@ -32,7 +32,7 @@ const HOW_TO_READ: [&str; 4] = [
      maximum over the rounds.",
     "A ratio (×) is against the baseline in the same round. The baseline runs twice: this A/A comparison shows the \
      noise. A subject is better or worse if its interval excludes 1, and its ratio is further from 1 than the A/A ratio. \
-     About one interval in twenty misses the true value.",
+     If the baseline's two runs differ, the subject must differ from both. About one interval in twenty misses the true value.",
     "A subject did not recover if it did not serve steadily in the last 500 ms of the window. Its times then depend on \
      the window, so they have no ratio. A failed operation counts with its timeout.",
     "A prediction is confirmed if all its intervals are within their bounds, and refuted if one interval is wholly \

@@ -84,6 +84,14 @@ fn a_difference_that_is_no_larger_than_the_controls_is_noise() {
 }
 
 #[test]
+fn a_subject_that_is_like_the_control_is_noise_if_the_control_differs_from_the_baseline() {
+    let values = [[100.0, 92.0, 50.0, 95.0], [100.0, 96.0, 50.0, 95.0], [100.0, 94.0, 50.0, 95.0]];
+    let results = results(PLAN, 3, |round, _, subject| Figures::from([(P50Us, values[round][subject])]));
+    let finding = |subject| run(&results).compare(P50Us, "a", subject, "raft");
+    assert_eq!([finding("paxos"), finding("textbook")], [Finding::WithinNoise, Finding::Differs(Ordering::Less)]);
+}
+
+#[test]
 fn a_figure_that_is_zero_for_the_baseline_has_a_verdict_without_a_ratio() {
     let results =
         results(PLAN, 3, |_, _, subject| Figures::from([(RewrittenEntries, [0.0, 0.0, 300.0, 0.0][subject])]));
