@@ -41,6 +41,7 @@ fn the_keys_that_precede_a_backlog_do_not_count_as_catching_up() {
          flags = ['--election-timeout-ms=60000', '--heartbeat-interval-ms=100']\n\
          links = [{ into = 3, faults = { rate_bytes_per_s = 250000, queue_bytes = 60000 } }]\n\
          backlog = { puts = 20, value_bytes = 100000, absent = 3 }\n\
+         event = { pause = { node = 2, for_ms = 10 } }\n\
          protocol = 'http'\n\
          history_keys = 200\n\
          rate_per_s = 50\n\
