@@ -28,8 +28,8 @@ FLAGS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
 PREVIOUS ?= 95c0335
-# The last build with data format 8 and protocol version 7, which `make test-old-format` runs.
-OLD_FORMAT ?= c990115
+# The builds that `make test-old-format` runs: data format 9 with protocol version 8, and format 8 with version 7.
+OLD_FORMAT ?= 96937799 c990115
 
 # Cargo compiles a crate again for each set of features that a command asks of it. With the whole workspace and --examples selected
 # (there are none) this is the set of `make test`, which then compiles nothing again.
@@ -64,7 +64,7 @@ help:
 	@echo "make test      test every feature with both engines"
 	@echo "make test-long   the long tests: many seeds, model checking, faults at every step, a sample of the mutants"
 	@echo "make test-upgrade [PREVIOUS=git-ref]   roll this build into a cluster of an earlier one, and back"
-	@echo "make test-old-format  check that data and peers of the earlier format are refused, and its backups restored"
+	@echo "make test-old-format  check that data and peers of earlier formats are refused, and their backups restored"
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
@@ -120,8 +120,11 @@ test-upgrade: deps
 
 test-old-format: deps
 	$(BUILD) --bin kv-service
-	old=$${OLD_FORMAT_KV_SERVICE:-$$(scripts/build-previous $(OLD_FORMAT))} && \
-		OLD_FORMAT_KV_SERVICE=$$(realpath "$$old") $(CARGO) test --release --workspace --test process -- --ignored old_format::
+	for ref in $(OLD_FORMAT); do \
+		old=$${OLD_FORMAT_KV_SERVICE:-$$(scripts/build-previous $$ref)} && \
+		OLD_FORMAT_KV_SERVICE=$$(realpath "$$old") $(CARGO) test --release --workspace --test process -- --ignored old_format:: \
+		|| exit 1; \
+	done
 
 test-recovery: deps
 	$(CARGO) test --release --workspace --test process -- --ignored recover::

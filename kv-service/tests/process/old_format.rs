@@ -1,5 +1,5 @@
-//! This build and the last one with the earlier data format and protocol. `make test-old-format` builds that one and runs
-//! these tests.
+//! This build and a build with an earlier data format and protocol. `make test-old-format` runs these tests once for
+//! each earlier format.
 
 use std::path::PathBuf;
 
@@ -33,7 +33,8 @@ async fn an_old_cluster_is_refused_and_its_backup_is_restored() {
         let mut save = program_at(&old_build(), cluster.directory.path());
         run(save.args(["snapshot", "save", "--endpoints", &cluster.http(1)]).arg(&backup)).ok();
         cluster.kill(1);
-        let (directory, refusal) = (cluster.data_dir(1), ["has data format 8", WAY_FORWARD]);
+        let (directory, expected) = (cluster.data_dir(1), format!("this build reads format {}", storage_rocks::FORMAT));
+        let refusal = ["has data format", expected.as_str(), WAY_FORWARD];
         let before = file_versions(&directory);
         cluster.node(1).program = PROGRAM.into();
         run(&mut cluster.command(1, &directory)).fails(1, &refusal);
