@@ -81,6 +81,7 @@ fn rejection_status(rejection: &Rejection) -> (Code, String) {
         Rejection::FutureRevision => (Code::OutOfRange, "mvcc: required revision is a future revision"),
         Rejection::LeaseNotFound => (Code::NotFound, "requested lease not found"),
         Rejection::LeaseExists => (Code::FailedPrecondition, "lease already exists"),
+        Rejection::LeaseDenied => (Code::PermissionDenied, "permission denied"),
         Rejection::TooManyLeases { .. } | Rejection::LeaseFull { .. } => {
             return (Code::ResourceExhausted, rejection.to_string());
         }
@@ -98,6 +99,7 @@ impl From<kv_core::Error> for Error {
     fn from(error: kv_core::Error) -> Error {
         use kv_core::Error as Core;
         match error {
+            Core::Mvcc(Rejection::LeaseDenied) => Error::PermissionDenied,
             Core::Mvcc(rejection) => Error::Rejected(rejection),
             Core::Auth(error) => error.into(),
             Core::Unknown(Unknown::Log(RequestError::Unknown { waited_ms })) => {

@@ -136,6 +136,7 @@ impl Error {
                 ErrorCode::TooLarge
             }
             Error::Compacted { .. } | Error::Mvcc(mvcc::Rejection::Compacted { .. }) => ErrorCode::Compacted,
+            Error::Mvcc(mvcc::Rejection::LeaseDenied) => ErrorCode::Forbidden,
             Error::Command(_) | Error::Mvcc(_) => ErrorCode::BadInput,
             Error::Auth(error) => error.code(),
             Error::NoSpace(_) => ErrorCode::NoSpace,

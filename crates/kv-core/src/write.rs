@@ -7,11 +7,11 @@
 //!
 //! An entry records the version of the users that authorized it. If the users change before the entry is applied, the
 //! state machine skips the entry, and the writer checks the permissions again. So the users at the entry's position in
-//! the log decide, no matter how far this node lags.
+//! the log decide, no matter how far this node lags. The permission to use a lease also depends on the lease's owner
+//! and keys, so such a command names its user, and the state machine checks it.
 
 mod admission;
 mod batcher;
-mod lease_access;
 mod mvcc;
 mod node_session;
 #[cfg(test)]

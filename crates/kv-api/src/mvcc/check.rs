@@ -26,9 +26,9 @@ impl Command {
     /// Fails like [`Op::check`], or if a published URL is longer than 1024 bytes.
     pub fn check(&self, limits: &KvLimits) -> Result<(), Rejection> {
         match self {
-            Command::Op(op) => op.check(limits),
+            Command::Op(op) | Command::UserOp { op, .. } => op.check(limits),
             Command::Publish { .. } => Rejection::check_size(Quantity::ValueBytes, self.bytes(), URL_BYTES_MAX),
-            Command::Compact { .. } | Command::Lease(_) => Ok(()),
+            Command::Compact { .. } | Command::Lease(_) | Command::UserLease { .. } => Ok(()),
         }
     }
 }

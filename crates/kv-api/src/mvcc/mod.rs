@@ -8,6 +8,7 @@ mod lease;
 mod op;
 mod reply;
 mod size;
+mod user;
 
 use bincode::{Decode, Encode};
 use consensus_api::NodeId;
@@ -37,5 +38,21 @@ pub enum Command {
         node: NodeId,
         /// The URL, of at most 1024 bytes, or `None` if the member no longer serves the API.
         client_url: Option<String>,
+    },
+    /// Works like [`Command::Op`], but rejects the operation if a put in any branch names a lease that the user may not
+    /// use; see [`Command::for_user`].
+    UserOp {
+        /// The id of the user.
+        user: u32,
+        /// The operation to execute.
+        op: Op,
+    },
+    /// Works like [`Command::Lease`], but a new lease belongs to the user, and a renewal or a revocation is rejected if
+    /// the user may not use the lease; see [`Command::for_user`].
+    UserLease {
+        /// The id of the user.
+        user: u32,
+        /// The command to execute.
+        command: LeaseCommand,
     },
 }

@@ -102,4 +102,7 @@ pub enum Rejection {
         /// The number of keys that the lease has.
         keys: u64,
     },
+    /// The user may not use the lease; see [`Command::for_user`](super::Command::for_user).
+    #[error("the lease belongs to another user, or has a key that this user may not write; grant a new lease")]
+    LeaseDenied,
 }

@@ -17,25 +17,30 @@ const VALUE_BYTES_MAX: usize = KvLimits::APPLIED.value_bytes_max;
 impl Command {
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Command::Op(op) => op.bytes(),
+            Command::Op(op) | Command::UserOp { op, .. } => op.bytes(),
             Command::Publish { client_url, .. } => client_url.as_ref().map_or(0, String::len),
-            Command::Compact { .. } | Command::Lease(_) => 0,
+            Command::Compact { .. } | Command::Lease(_) | Command::UserLease { .. } => 0,
         }
     }
 
     pub(crate) fn result_bytes_max(&self) -> usize {
-        if let Command::Op(op) = self { op.result_bytes_max().min(TXN_RESULT_BYTES_MAX) } else { 0 }
+        let (Command::Op(op) | Command::UserOp { op, .. }) = self else { return 0 };
+        op.result_bytes_max().min(TXN_RESULT_BYTES_MAX)
     }
 
     pub(crate) fn written_bytes_max(&self) -> usize {
-        if let Command::Op(op) = self { op.work_bytes_max().min(BATCH_WRITTEN_BYTES_MAX) } else { 0 }
+        let (Command::Op(op) | Command::UserOp { op, .. }) = self else { return 0 };
+        op.work_bytes_max().min(BATCH_WRITTEN_BYTES_MAX)
     }
 
     /// Returns whether the command may create a key or a lease. A lease takes space just as a key does.
     pub(crate) fn may_create_key(&self) -> bool {
         match self {
-            Command::Op(op) => op.any(&|op| matches!(op, Op::Put(_))),
-            other => matches!(other, Command::Lease(LeaseCommand::Grant { .. })),
+            Command::Op(op) | Command::UserOp { op, .. } => op.any(&|op| matches!(op, Op::Put(_))),
+            Command::Lease(command) | Command::UserLease { command, .. } => {
+                matches!(command, LeaseCommand::Grant { .. })
+            }
+            Command::Compact { .. } | Command::Publish { .. } => false,
         }
     }
 }

@@ -25,7 +25,7 @@ pub enum Need<'a> {
     Write(&'a Request),
     /// A multi-version operation. Both branches of a transaction are checked.
     Op(&'a Op),
-    /// A write through etcd's API. The keys attached to its leases are checked separately.
+    /// A write through etcd's API. The state machine checks the permission to use its leases.
     Mvcc(&'a mvcc::Command),
     /// Administration of the keys with this prefix.
     Admin(&'a [u8]),
@@ -99,6 +99,14 @@ impl Permissions {
         self.owner_id().map_or_else(rand::random, |id| u64::from(id) << 32 | u64::from(rand::random::<u32>()))
     }
 
+    /// Adds the user to a command that uses leases, so that the state machine can check the user's permission.
+    pub(crate) fn name_user(&self, command: mvcc::Command) -> mvcc::Command {
+        match &self.subject {
+            Ok(Subject::User(user)) => command.for_user(user.id),
+            Ok(Subject::BuiltInAdmin) | Err(_) => command,
+        }
+    }
+
     pub(crate) fn owns(&self, session: SessionId) -> bool {
         self.owner_id() == Some(owner_of(session))
     }
@@ -130,7 +138,7 @@ fn check_user(user: &User, need: Need<'_>) -> Result<(), AuthError> {
         Need::Op(op) | Need::Mvcc(mvcc::Command::Op(op)) => check_op(user, op),
         Need::Mvcc(mvcc::Command::Lease(
             LeaseCommand::Grant { .. } | LeaseCommand::Renew { .. } | LeaseCommand::Revoke { .. },
-        )) => Ok(()),
+        )) => check_any_write(user),
         // A compaction removes history for all users. Only nodes send the remaining commands.
         Need::Mvcc(_) => check_key(user, Admin, b""),
         Need::Admin(prefix) => check_key(user, Admin, prefix),
@@ -205,6 +213,12 @@ fn check_key(user: &User, role: UserRole, key: &[u8]) -> Result<(), AuthError> {
 fn check_range(user: &User, start: &[u8], end: Option<&[u8]>) -> Result<(), AuthError> {
     let is_covered = user.grants.iter().any(|grant| grant.covers_range(Read, start, end));
     if is_covered { Ok(()) } else { Err(AuthError::RangeNotReadable) }
+}
+
+/// Checks that the user may write some key. Otherwise a user who may only read could use up all leases.
+fn check_any_write(user: &User) -> Result<(), AuthError> {
+    let may_write = user.grants.iter().any(|grant| grant.covers(Write, &grant.prefix));
+    if may_write { Ok(()) } else { Err(AuthError::RangeNotWritable) }
 }
 
 fn check_session(user: &User, session: SessionId) -> Result<(), AuthError> {

@@ -29,7 +29,7 @@ pub enum AuthError {
     /// None of the user's read grants covers the whole range.
     #[error("permission denied: the range is not within one prefix that the user may read; name such a prefix")]
     RangeNotReadable,
-    /// None of the user's write grants covers the whole range, or the user may not write the keys of a lease.
+    /// None of the user's write grants covers the whole range, or the user of a lease may write no key.
     #[error("permission denied: the range is not within one prefix that the user may write; name such a prefix")]
     RangeNotWritable,
     /// The session belongs to another user.

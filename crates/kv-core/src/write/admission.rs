@@ -128,12 +128,14 @@ fn growth_of(command: &Command, mut value_bytes: impl FnMut(&[u8]) -> Option<usi
             Operation::Get { .. } | Operation::Scan { .. } | Operation::Delete { .. } => {}
         }),
         Command::Mvcc(command) => match &**command {
-            mvcc::Command::Op(op) => {
+            mvcc::Command::Op(op) | mvcc::Command::UserOp { op, .. } => {
                 for_each_put(op, &mut |put| add(&put.key, put.value.as_ref().map_or(Value::Kept, Value::Replaced)))
             }
             // As in etcd, a lease counts as data.
-            mvcc::Command::Lease(mvcc::LeaseCommand::Grant { .. }) => growth.adds_bytes = true,
-            mvcc::Command::Lease(_) | mvcc::Command::Compact { .. } | mvcc::Command::Publish { .. } => {}
+            mvcc::Command::Lease(command) | mvcc::Command::UserLease { command, .. } => {
+                growth.adds_bytes = matches!(command, mvcc::LeaseCommand::Grant { .. });
+            }
+            mvcc::Command::Compact { .. } | mvcc::Command::Publish { .. } => {}
         },
         Command::Delete { .. }
         | Command::OpenSession { .. }

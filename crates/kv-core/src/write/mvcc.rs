@@ -39,8 +39,8 @@ impl MvccWriter {
     pub async fn execute(&self, principal: &Principal, command: Command) -> Result<Reply, Error> {
         match &command {
             Command::Compact { revision } => return Box::pin(self.compact(principal, *revision)).await,
-            Command::Op(op) => op.check(&self.writer.backend.settings.limits)?,
-            Command::Lease(_) | Command::Publish { .. } => {}
+            Command::Op(op) | Command::UserOp { op, .. } => op.check(&self.writer.backend.settings.limits)?,
+            Command::Lease(_) | Command::UserLease { .. } | Command::Publish { .. } => {}
         }
         self.submit(principal, &command).await
     }
@@ -97,9 +97,8 @@ impl MvccWriter {
             let check = |permissions: &Permissions| permissions.check(Need::Mvcc(command));
             let permissions = writer.auth.permissions_for(principal, &check).await?;
             check(&permissions)?;
-            writer.check_lease_keys(principal, command).await?;
             self.wait_until_enabled().await?;
-            let admitted = writer.admit_mvcc(command.clone()).await?;
+            let admitted = writer.admit_mvcc(permissions.name_user(command.clone())).await?;
             match sessions.write(admitted, permissions.state, writer.backend.settings.request_timeout).await {
                 Response::Done(outcome) => return outcome,
                 Response::UsersChanged => {}

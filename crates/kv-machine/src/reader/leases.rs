@@ -1,6 +1,6 @@
 //! Reads of leases. They wait while an entry is applied.
 
-use consensus_api::{Data, LogTime};
+use consensus_api::LogTime;
 use kv_api::mvcc::{LeaseId, LeaseInfo};
 
 use super::KvReader;
@@ -15,11 +15,6 @@ impl KvReader {
     /// Returns the ids of all leases, in ascending order.
     pub fn leases(&self) -> Vec<LeaseId> {
         self.read_leases(|leases, _| leases.ids().collect())
-    }
-
-    /// Returns whether the lease has a key that starts with none of these prefixes.
-    pub fn lease_has_key_outside(&self, id: LeaseId, prefixes: &[Data]) -> bool {
-        self.read_leases(|leases, _| leases.has_key_outside(id, prefixes))
     }
 
     /// Returns what the leader needs to decide whether to expire leases, or `None` if there are no leases.

@@ -35,9 +35,16 @@ const TICK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct LeaseRecord {
     ttl_s: u64,
     renewed_at: LogTime,
+    /// The id of the user who has granted the lease, if the grant named a user.
+    pub(crate) user: Option<u32>,
 }
 
 impl LeaseRecord {
+    /// Converts the record in a backup of data format 8 or 9, which has no user.
+    pub(crate) fn from_old_format((ttl_s, renewed_at): (u64, LogTime)) -> LeaseRecord {
+        LeaseRecord { ttl_s, renewed_at, user: None }
+    }
+
     fn ttl_ms(self) -> u64 {
         self.ttl_s * 1000
     }
@@ -106,7 +113,7 @@ impl Leases {
     }
 
     /// Grants a lease, and returns its time to live in seconds, clamped to the limits.
-    pub(crate) fn grant(&mut self, id: LeaseId, ttl_s: u64, now: LogTime) -> Result<u64, Rejection> {
+    pub(crate) fn grant(&mut self, id: LeaseId, ttl_s: u64, user: Option<u32>, now: LogTime) -> Result<u64, Rejection> {
         // Zero stands for no lease.
         if id.0 == 0 {
             return Err(Rejection::LeaseNotFound);
@@ -118,7 +125,7 @@ impl Leases {
             return Err(Rejection::TooManyLeases { max: LEASES_MAX as u64 });
         }
         let ttl_s = ttl_s.clamp(LEASE_TTL_S_MIN, LEASE_TTL_S_MAX);
-        self.insert(id, LeaseRecord { ttl_s, renewed_at: now });
+        self.insert(id, LeaseRecord { ttl_s, renewed_at: now, user });
         self.modified.insert(id);
         Ok(ttl_s)
     }
@@ -235,7 +242,7 @@ mod tests {
 
     fn with_keys(keys: impl IntoIterator<Item = Bytes>) -> Leases {
         let mut leases = Leases::default();
-        leases.grant(ID, 10, LogTime::default()).unwrap();
+        leases.grant(ID, 10, None, LogTime::default()).unwrap();
         for key in keys {
             leases.check_attach(ID).unwrap();
             assert!(leases.add_key(ID, &key));
@@ -246,10 +253,11 @@ mod tests {
     #[test]
     fn the_number_of_leases_is_bounded() {
         let (mut leases, now) = (Leases::default(), LogTime::default());
-        assert!((1..=LEASES_MAX as i64).all(|id| leases.grant(LeaseId(id), 10, now).is_ok()));
-        assert_eq!(leases.grant(LeaseId(-1), 10, now), Err(Rejection::TooManyLeases { max: LEASES_MAX as u64 }));
+        assert!((1..=LEASES_MAX as i64).all(|id| leases.grant(LeaseId(id), 10, None, now).is_ok()));
+        let too_many = Rejection::TooManyLeases { max: LEASES_MAX as u64 };
+        assert_eq!(leases.grant(LeaseId(-1), 10, None, now), Err(too_many));
         leases.end(ID);
-        assert_eq!(leases.grant(LeaseId(-1), 10, now), Ok(10));
+        assert_eq!(leases.grant(LeaseId(-1), 10, None, now), Ok(10));
     }
 
     #[test]

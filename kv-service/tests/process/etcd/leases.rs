@@ -183,6 +183,9 @@ async fn a_user_needs_roles_on_all_keys_of_a_lease(engine: &'static str) {
     assert!(allows(2, &ada, "lease/grant", &lease));
     let reader = cluster.add_user(&root, "eve", "read ''");
     assert!(!["lease/grant", "lease/keepalive", "lease/revoke"].iter().any(|path| allows(2, &reader, path, &lease)));
+    let (other, takeover) = (cluster.add_user(&root, "joe", "write b/"), attach(1, "b/x"));
+    assert!(!allows(2, &other, "kv/put", &takeover), "the lease has no keys, but it has an owner");
+    assert!(!["lease/keepalive", "lease/revoke"].iter().any(|path| allows(2, &other, path, &lease)));
     assert_eq!(calls.map(|(path, body)| allows(2, &ada, path, body)), [true; 5]);
     assert!(allows(2, &ada, "lease/grant", &lease) && allows(1, &root, "kv/put", &attach(1, "b")));
     assert_eq!(calls.map(|(path, body)| allows(2, &ada, path, body)), [false; 5]);

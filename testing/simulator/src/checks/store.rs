@@ -203,7 +203,8 @@ impl Store {
         let Command::Mvcc(command) = command else { return self.keys.execute_native(command).ok_or_else(not_covered) };
         self.keys.skip_first_revision();
         let outcome = match &**command {
-            mvcc::Command::Op(op) => {
+            command if self.is_denied(command) => Err(Rejection::LeaseDenied),
+            mvcc::Command::Op(op) | mvcc::Command::UserOp { op, .. } => {
                 let is_txn = matches!(op, mvcc::Op::Txn(_));
                 self.news.push(if is_txn { StoreNews::MvccTransaction } else { StoreNews::MvccOperation });
                 self.keys.execute(op, &self.leases)
@@ -211,16 +212,38 @@ impl Store {
             mvcc::Command::Compact { revision } => {
                 self.keys.compact(*revision).inspect(|_| self.news.push(StoreNews::Compacted))
             }
-            mvcc::Command::Lease(command) => self.execute_lease(command),
+            mvcc::Command::Lease(command) => self.execute_lease(command, None),
+            mvcc::Command::UserLease { user, command } => self.execute_lease(command, Some(*user)),
             mvcc::Command::Publish { .. } => return Err(not_covered()),
         };
         Ok(Reply::Mvcc(Box::new(outcome.map(|outcome| mvcc::Reply { revision: self.keys.revision(), outcome }))))
     }
 
-    fn execute_lease(&mut self, command: &LeaseCommand) -> Result<Outcome, Rejection> {
+    /// Returns whether the command names a lease that its user may not use.
+    fn is_denied(&self, command: &mvcc::Command) -> bool {
+        match command {
+            mvcc::Command::UserOp { user, op } => op.leases().into_iter().any(|lease| !self.may_use(*user, lease)),
+            mvcc::Command::UserLease {
+                user,
+                command: LeaseCommand::Renew { lease } | LeaseCommand::Revoke { lease },
+            } => !self.may_use(*user, *lease),
+            _ => false,
+        }
+    }
+
+    fn may_use(&self, user: u32, lease: LeaseId) -> bool {
+        if !self.users.is_enabled || !self.leases.contains(lease) || users::may_write(&self.users, user, b"") {
+            return true;
+        }
+        let items = self.keys.current();
+        let mut attached = items.iter().filter(|found| found.item.session == Some(lease.as_owner()));
+        self.leases.belongs_to(lease, user) && attached.all(|found| users::may_write(&self.users, user, &found.key))
+    }
+
+    fn execute_lease(&mut self, command: &LeaseCommand, user: Option<u32>) -> Result<Outcome, Rejection> {
         match *command {
             LeaseCommand::Grant { lease, ttl_s } => {
-                let ttl_s = self.leases.grant(lease, ttl_s, self.now)?;
+                let ttl_s = self.leases.grant(lease, ttl_s, user, self.now)?;
                 self.news.push(StoreNews::LeaseGranted(lease));
                 Ok(Outcome::Lease { ttl_s })
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use consensus_api::random::SeededRandom;
 use consensus_api::{MonoTime, NodeId};
-use kv_machine::{AuthChange, AuthState, Batch, Command, User};
+use kv_machine::{AuthChange, AuthState, Batch, Command, Grant, User, UserRole};
 
 use super::ClientError;
 use super::mvcc_commands::CommandGenerator;
@@ -19,6 +19,8 @@ use crate::world::World;
 /// The maximum pause between two requests.
 const THINK_MAX_US: u64 = 40_000;
 const USERS: u64 = 3;
+/// A user may write all keys, all keys of this client, or only one of them.
+const PREFIXES: [&str; 3] = ["", "s", "s1"];
 
 #[derive(Debug)]
 pub(super) struct ServiceClient {
@@ -48,23 +50,33 @@ impl ServiceClient {
             self.earlier_users = reader.auth();
             users.encode_change(&self.user_change(&users))?
         } else {
-            users.encode_batch(&self.batch(revision))?
+            users.encode_batch(&self.batch(revision, &users))?
         };
         world.propose(node, data)?;
         Ok(())
     }
 
-    /// Draws a batch. A quarter of the batches have three requests, and the others have one.
-    fn batch(&mut self, revision: u64) -> Batch {
+    /// Draws a batch. A quarter of the batches have three requests, and the others have one. The first user sends an
+    /// eighth of the batches.
+    fn batch(&mut self, revision: u64, users: &AuthState) -> Batch {
         let count = if self.random.below(4) == 0 { 3 } else { 1 };
+        let has_user = self.random.below(8) == 0;
+        let user = users.users.values().next().filter(|_| has_user).map(|user| user.id);
         let mut generator = CommandGenerator::new(&mut self.random, revision);
-        Batch { requests: (0..count).map(|_| Command::from(generator.command()).into()).collect() }
+        let commands = (0..count).map(|_| generator.command()).map(|command| match user {
+            Some(user) => command.for_user(user),
+            None => command,
+        });
+        Batch { requests: commands.map(|command| Command::from(command).into()).collect() }
     }
 
     fn user_change(&mut self, users: &AuthState) -> AuthChange {
         let name = format!("user{}", self.random.below(USERS));
         match self.random.below(8) {
-            0..=2 => AuthChange::PutUser { name, user: User { id: users.version + 1, ..User::default() } },
+            choice @ 0..=2 => {
+                let grants = vec![Grant { role: UserRole::Write, prefix: PREFIXES[choice as usize].into() }];
+                AuthChange::PutUser { name, user: User { id: users.version + 1, grants, ..User::default() } }
+            }
             3 => AuthChange::RemoveUser { name },
             4 => AuthChange::SetEnabled(false),
             _ => AuthChange::SetEnabled(true),

@@ -16,15 +16,19 @@ const ENTRY_FULL: CommandError = CommandError::TooLarge {
 };
 
 impl Executor<'_> {
-    /// Executes the command, and keeps its changes.
+    /// Executes the command, and keeps its changes. A new lease belongs to `user`.
     ///
     /// # Errors
     /// If this entry has reached its limit of removed records.
-    pub(crate) fn execute_lease(&mut self, command: LeaseCommand) -> Result<Result<Outcome, Rejection>, CommandError> {
+    pub(crate) fn execute_lease(
+        &mut self,
+        command: LeaseCommand,
+        user: Option<u32>,
+    ) -> Result<Result<Outcome, Rejection>, CommandError> {
         let (is_full, leases) = (!self.may_end_session(), &mut self.sessions.leases);
         let granted = |ttl_s| Outcome::Lease { ttl_s };
         Ok(match command {
-            LeaseCommand::Grant { lease, ttl_s } => leases.grant(lease, ttl_s, self.now).map(granted),
+            LeaseCommand::Grant { lease, ttl_s } => leases.grant(lease, ttl_s, user, self.now).map(granted),
             LeaseCommand::Renew { lease } => leases.renew(lease, self.now).map(granted),
             LeaseCommand::Revoke { lease } if leases.record(lease).is_none() => Err(Rejection::LeaseNotFound),
             LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. } if is_full => return Err(ENTRY_FULL),

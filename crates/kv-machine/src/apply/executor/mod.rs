@@ -5,6 +5,7 @@
 //! increases the revision by one. Before the first command of an entry, expired sessions end.
 
 mod lease;
+mod lease_access;
 mod mvcc;
 mod native;
 

@@ -1,7 +1,7 @@
 //! Executes the commands of [`kv_api::mvcc`].
 
 use consensus_api::NodeId;
-use kv_api::mvcc::{Command, Op, Outcome, Rejection, Reply};
+use kv_api::mvcc::{Command, LeaseCommand, Op, Outcome, Rejection, Reply};
 use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
 
 use super::{ExecuteError, Executor};
@@ -37,7 +37,17 @@ impl Executor<'_> {
         let outcome = match command {
             Command::Op(op) => return self.stage_op(op),
             Command::Compact { revision } => self.compact(revision)?,
-            Command::Lease(command) => self.execute_lease(command)??,
+            Command::Lease(command) => self.execute_lease(command, None)??,
+            Command::UserOp { user, op } => {
+                self.check_lease_access(user, op.leases())?;
+                return self.stage_op(op);
+            }
+            Command::UserLease { user, command } => {
+                if let LeaseCommand::Renew { lease } | LeaseCommand::Revoke { lease } = &command {
+                    self.check_lease_access(user, [*lease])?;
+                }
+                self.execute_lease(command, Some(user))??
+            }
             Command::Publish { node, client_url } => self.publish(node, client_url),
         };
         Ok(Reply { revision: self.revision, outcome })

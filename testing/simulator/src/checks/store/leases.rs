@@ -11,6 +11,7 @@ struct Lease {
     ttl_s: u64,
     /// When the time to live last began.
     since: LogTime,
+    user: Option<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -29,13 +30,17 @@ impl Leases {
         self.granted.contains_key(&id)
     }
 
+    pub(super) fn belongs_to(&self, id: LeaseId, user: u32) -> bool {
+        self.granted.get(&id).is_some_and(|lease| lease.user == Some(user))
+    }
+
     /// Grants a lease, and returns its time to live in seconds.
-    pub(super) fn grant(&mut self, id: LeaseId, ttl_s: u64, now: LogTime) -> Result<u64, Rejection> {
+    pub(super) fn grant(&mut self, id: LeaseId, ttl_s: u64, user: Option<u32>, now: LogTime) -> Result<u64, Rejection> {
         if self.contains(id) {
             return Err(Rejection::LeaseExists);
         }
         let ttl_s = ttl_s.clamp(LEASE_TTL_S_MIN, LEASE_TTL_S_MAX);
-        self.granted.insert(id, Lease { ttl_s, since: now });
+        self.granted.insert(id, Lease { ttl_s, since: now, user });
         Ok(ttl_s)
     }
 

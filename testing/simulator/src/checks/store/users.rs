@@ -2,12 +2,18 @@
 
 use std::sync::Arc;
 
-use kv_machine::{AuthChange, AuthState};
+use kv_machine::{AuthChange, AuthState, UserRole};
 
 /// Returns whether an entry that was authorised under this version must have no effect. An entry without a version is
 /// valid only while authentication is disabled.
 pub(super) fn is_void(users: &AuthState, version: Option<u32>) -> bool {
     version.map_or(users.is_enabled, |version| version != users.version)
+}
+
+/// Returns whether the user with this id may write every key that starts with `prefix`.
+pub(super) fn may_write(users: &AuthState, id: u32, prefix: &[u8]) -> bool {
+    let mut grants = users.users.values().filter(|user| user.id == id).flat_map(|user| user.grants.iter());
+    grants.any(|grant| grant.covers(UserRole::Write, prefix))
 }
 
 pub(super) fn change(users: &mut AuthState, change: AuthChange) {

@@ -1,0 +1,86 @@
+//! The permission to use a lease, which is checked when a command is applied.
+
+use consensus_api::{LogTime, TableBatch, Tables, codec};
+use kv_machine::mvcc::{Command, LeaseCommand, LeaseId, Op, Put, Rejection, Txn};
+use kv_machine::{AuthChange, Batch, Grant, Reply, User, UserRole, schema, strip_cluster_state};
+
+use crate::test_kv::{TestKv, data, payload};
+
+const LEASE: LeaseId = LeaseId(7);
+const GRANT: Command = Command::Lease(LeaseCommand::Grant { lease: LEASE, ttl_s: 10 });
+const RENEW: Command = Command::Lease(LeaseCommand::Renew { lease: LEASE });
+const REVOKE: Command = Command::Lease(LeaseCommand::Revoke { lease: LEASE });
+const ADA: u32 = 1;
+const BOB: u32 = 2;
+const ROOT: u32 = 3;
+
+fn put(key: &str) -> Op {
+    Op::Put(Put { key: data(key), value: Some(data("v")), lease: Some(LEASE), ..Put::default() })
+}
+
+fn change(kv: &mut TestKv, change: AuthChange) {
+    let entry = kv.reader().auth().encode_change(&change).unwrap();
+    assert_eq!(kv.apply_next(payload(entry)), "");
+}
+
+fn run(kv: &mut TestKv, command: Command) -> Result<(), Rejection> {
+    let batch = Batch { requests: vec![kv_machine::Command::from(command).into()] };
+    let entry = kv.reader().auth().encode_batch(&batch).unwrap();
+    let Reply::Mvcc(reply) = kv.run_bytes(entry) else { panic!("the command was not executed") };
+    (*reply).map(drop)
+}
+
+/// Ada may write `a/`, Bob `b/`, and Root all keys. Ada has granted the lease.
+fn with_lease_of_ada() -> TestKv {
+    let mut kv = TestKv::new();
+    for (name, id, prefix) in [("ada", ADA, "a/"), ("bob", BOB, "b/"), ("root", ROOT, "")] {
+        let user = User { id, grants: vec![Grant { role: UserRole::Write, prefix: data(prefix) }], ..User::default() };
+        change(&mut kv, AuthChange::PutUser { name: name.into(), user });
+    }
+    change(&mut kv, AuthChange::SetEnabled(true));
+    run(&mut kv, GRANT.for_user(ADA)).unwrap();
+    kv
+}
+
+#[test]
+fn another_user_cannot_use_an_empty_lease_even_after_a_restart() {
+    let mut kv = with_lease_of_ada().restart();
+    let untaken = Op::Txn(Txn { otherwise: vec![put("b/x")], ..Txn::default() });
+    for command in [Command::Op(put("b/x")), Command::Op(untaken), RENEW, REVOKE] {
+        assert_eq!(run(&mut kv, command.for_user(BOB)), Err(Rejection::LeaseDenied));
+    }
+    for command in [Command::Op(put("a/x")), RENEW, REVOKE] {
+        assert_eq!(run(&mut kv, command.for_user(ADA)), Ok(()));
+    }
+    assert_eq!(run(&mut kv, RENEW.for_user(BOB)), Err(Rejection::LeaseNotFound));
+}
+
+#[test]
+fn a_revocation_does_not_delete_a_foreign_key_that_was_attached_while_it_was_in_flight() {
+    let mut kv = with_lease_of_ada();
+    let revoke = REVOKE.for_user(ADA);
+    run(&mut kv, Command::Op(put("b/x")).for_user(ROOT)).unwrap();
+    assert_eq!((run(&mut kv, revoke), kv.value("b/x")), (Err(Rejection::LeaseDenied), Some(data("v"))));
+    assert_eq!((run(&mut kv, REVOKE.for_user(ROOT)), kv.value("b/x")), (Ok(()), None));
+}
+
+#[test]
+fn every_user_may_use_a_lease_while_authentication_is_disabled() {
+    let mut kv = with_lease_of_ada();
+    change(&mut kv, AuthChange::SetEnabled(false));
+    assert_eq!(run(&mut kv, REVOKE.for_user(BOB)), Ok(()));
+}
+
+#[test]
+fn a_backup_whose_leases_have_no_user_can_be_restored() {
+    let mut kv = with_lease_of_ada();
+    run(&mut kv, Command::Op(put("a/x"))).unwrap();
+    let key = [&[4_u8][..], &LEASE.as_owner().0.to_be_bytes()[..]].concat();
+    let mut batch = TableBatch::default();
+    batch.put(schema::SESSIONS, key, codec::encode(&(10_u64, LogTime { millis: 5 })).unwrap());
+    kv.tables.write(batch).unwrap();
+    assert_eq!(kv.session_records(), 1);
+    strip_cluster_state(kv.tables.clone()).unwrap();
+    let kv = kv.restart();
+    assert_eq!((kv.session_records(), kv.value("a/x")), (0, None));
+}
