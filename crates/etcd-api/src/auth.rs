@@ -46,8 +46,10 @@ impl Auth for AuthService {
     }
 
     async fn auth_status(&self, request: Request<AuthStatusRequest>) -> Result<Response<AuthStatusResponse>, Status> {
-        split(request).0.authorize(Need::User).await?;
+        let (client, _) = split(request);
+        client.authorize(Need::User).await?;
         self.store.read_barrier().await?;
+        client.check_again(Need::User)?;
         let users = self.store.service.auth().users();
         let (enabled, auth_revision) = (users.is_enabled, users.version.into());
         let header = header(&self.store, self.store.revision());

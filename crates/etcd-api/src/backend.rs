@@ -84,6 +84,11 @@ impl Client {
         Ok(self.store.service.auth().authorize(&self.principal, need).await?)
     }
 
+    /// Checks an authorized request again after it has waited. Unlike [`Client::authorize`], this never waits.
+    pub(crate) fn check_again(&self, need: Need<'_>) -> Result<(), Error> {
+        Ok(self.store.service.auth().check_again(&self.principal, need)?)
+    }
+
     /// Executes the command at most once. After [`Error::Unknown`], the command may have been applied or may be applied
     /// later.
     pub(crate) async fn write(&self, command: Command) -> Result<Reply, Error> {

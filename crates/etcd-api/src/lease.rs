@@ -124,6 +124,7 @@ impl Lease for LeaseService {
         let (client, LeaseTimeToLiveRequest { id, keys: with_keys }) = split(request);
         self.prepare_read(&client).await?;
         let lease = self.store.service.read().lease(LeaseId(id), with_keys).await.map_err(Error::from)?;
+        client.check_again(Need::User)?;
         let header = header(&self.store, self.store.revision());
         let mut response = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         if let Some(LeaseInfo { granted_s, remaining_ms, keys }) = lease {
@@ -144,6 +145,7 @@ impl Lease for LeaseService {
         let (client, _) = split(request);
         self.prepare_read(&client).await?;
         let leases = self.store.service.read().leases().await.map_err(Error::from)?;
+        client.check_again(Need::User)?;
         let leases = leases.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
         Ok(Response::new(LeaseLeasesResponse { header: header(&self.store, self.store.revision()), leases }))
     }

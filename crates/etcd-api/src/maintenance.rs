@@ -46,13 +46,14 @@ impl MaintenanceService {
     }
 
     /// Creates a backup that includes every acknowledged write.
-    async fn backup(&self) -> Result<Backup, AdminError> {
+    async fn backup(&self, client: &Client) -> Result<Backup, AdminError> {
         let admin = self.store.service.admin();
         admin.check_backups()?;
         self.store.read_barrier().await.map_err(|error| {
             AdminError::Failed(format!("{error}; without a quorum, use 'kv-service snapshot save --stale'"))
         })?;
         let snapshot = admin.take_snapshot().await?;
+        client.check_again(Need::CLUSTER_ADMIN)?;
         Ok(Backup { bytes: snapshot.bytes(), chunks: admin.download(snapshot.id)? })
     }
 }
@@ -122,6 +123,7 @@ impl Maintenance for MaintenanceService {
         let (client, _) = split(request);
         let digest = async { Ok(self.store.service.admin().digest().await.map_err(Error::from)?) };
         let (_, [a, b, c, d, ..]) = client.administer("Hash", digest).await?;
+        client.check_again(Need::CLUSTER_ADMIN)?;
         let hash = u32::from_be_bytes([a, b, c, d]);
         Ok(Response::new(HashResponse { header: self.header(), hash }))
     }
@@ -133,6 +135,7 @@ impl Maintenance for MaintenanceService {
         let reader = self.store.service.read();
         // The cast keeps the lower half of the hash.
         let hash = client.administer("HashKV", async { Ok(reader.hash_at(revision).await?) }).await? as u32;
+        client.check_again(Need::CLUSTER_ADMIN)?;
         let compacted = reader.compacted();
         let header = header(&self.store, current.max(revision));
         Ok(Response::new(HashKvResponse { header, hash, compact_revision: compacted.map_or(-1, signed) }))
@@ -146,7 +149,7 @@ impl Maintenance for MaintenanceService {
 
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>> {
         let (client, _) = split(request);
-        Ok(Response::new(messages(client.administer("Snapshot", self.backup()).await?)))
+        Ok(Response::new(messages(client.administer("Snapshot", self.backup(&client)).await?)))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>> {

@@ -140,6 +140,15 @@ impl Auth {
         .await
     }
 
+    /// Checks an authorized request again after it has waited, for example for a read barrier: the node may have
+    /// applied a revocation meanwhile. Never waits.
+    ///
+    /// # Errors
+    /// The errors of [`Permissions::check`].
+    pub fn check_again(&self, principal: &Principal, need: Need<'_>) -> Result<(), AuthError> {
+        self.permissions(principal).check(need)
+    }
+
     /// Starts the audit line of a request. `action` may contain text from the client, but no secret.
     pub fn audit(&self, principal: &Principal, action: String) -> AuditLine {
         AuditLine::new(principal, &self.users(), action)

@@ -73,6 +73,21 @@ async fn each_call_reports_a_lease_and_its_end() {
     assert_eq!((time_to_live(true).await, revoke().await.unwrap_err().code()), ((-1, 0, 0), Code::NotFound));
 }
 
+#[tokio::test]
+async fn a_revocation_that_the_read_barrier_applies_denies_the_read() {
+    for lists_leases in [true, false] {
+        let (node, service) = start();
+        let revocation = node.log.kv.auth().encode_change(&kv_machine::AuthChange::SetEnabled(true)).unwrap();
+        node.log.unapplied.lock().push(revocation);
+        let outcome = if lists_leases {
+            service.lease_leases(node.request(LeaseLeasesRequest {})).await.map(drop)
+        } else {
+            service.lease_time_to_live(node.request(LeaseTimeToLiveRequest { id: 7, keys: false })).await.map(drop)
+        };
+        assert_eq!(outcome.unwrap_err().code(), Code::PermissionDenied);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn renewals_overlap_up_to_a_bound_and_are_answered_in_order() {
     let (node, not_found) = (TestNode::new(), |lease| fail_slowly(lease, Rejection::LeaseNotFound.into()));

@@ -117,6 +117,13 @@ fn audit(change: impl FnOnce(&mut AuditLine)) {
 }
 
 impl Context {
+    /// Checks that the sender of the current request is still an admin of the cluster. Call this after the read whose
+    /// result the response contains.
+    pub(super) fn check_still_admin(&self) -> Result<(), ApiError> {
+        let principal = principal()?;
+        Ok(self.service.auth().check_again(&principal, Need::CLUSTER_ADMIN)?)
+    }
+
     /// Checks that the sender of the current request has the permission for `need`. Call this after the read barrier.
     pub(super) async fn authorize(&self, need: Need<'_>) -> Result<(), ApiError> {
         let principal = principal()?;

@@ -48,6 +48,7 @@ pub(super) async fn status(State(context): SharedContext, request: Request) -> A
 pub(super) async fn digest(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let (index, digest) = context.service.admin().digest().await?;
+    context.check_still_admin()?;
     let digest = digest.iter().map(|byte| format!("{byte:02x}")).collect();
     read_response(&DigestReply { index: index.0, digest })
 }

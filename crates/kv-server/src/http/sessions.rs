@@ -122,7 +122,9 @@ pub(super) async fn list(State(context): SharedContext, request: Request) -> Api
     let after = query.bytes(AFTER_PARAMETER).map(|id| String::from_utf8_lossy(&id).parse::<SessionId>()).transpose()?;
     redirect::unless_leader(&context, &request, &query)?;
     context.barrier(&query).await?;
-    read_response(&context.service.read().sessions(after, limit).await?)
+    let page = context.service.read().sessions(after, limit).await?;
+    context.check_still_admin()?;
+    read_response(&page)
 }
 
 /// `DELETE /v1/sessions/{id}`: ends a session. Does nothing if it is not open.

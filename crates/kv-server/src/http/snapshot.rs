@@ -19,6 +19,7 @@ pub(super) async fn take(State(context): SharedContext, request: Request) -> Api
     context.service.admin().check_backups()?;
     context.barrier(&query).await?;
     let taken = context.service.admin().take_snapshot().await.map_err(|error| context.error(error))?;
+    context.check_still_admin()?;
     read_response(&SnapshotReply {
         snapshot_index: taken.position.index.0,
         bytes: taken.bytes(),
@@ -31,6 +32,7 @@ pub(super) async fn download(State(context): SharedContext, request: Request) ->
     let query = Query::parse(request.uri(), &[SNAPSHOT_ID_PARAMETER])?;
     let wanted = query.bytes(SNAPSHOT_ID_PARAMETER).map(|id| id_of(&id)).transpose()?;
     let snapshot = context.service.admin().snapshot(wanted)?;
+    context.check_still_admin()?;
     let body = context.service.admin().download(snapshot.id)?;
     let mut response = Response::new(Body::from_stream(body));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

@@ -71,6 +71,15 @@ impl Node {
 }
 
 #[tokio::test]
+async fn a_revocation_that_the_read_barrier_applies_denies_the_list_of_sessions() {
+    let node = Node::new();
+    node.commit_elsewhere(AuthChange::SetEnabled(true));
+    // The node has just received its first users, so the client must retry.
+    assert_eq!(node.anonymous().status("GET /v1/sessions").await, 503);
+    assert_eq!(node.anonymous().status("GET /v1/sessions").await, 401);
+}
+
+#[tokio::test]
 async fn every_route_is_denied_unless_it_is_listed() {
     const PUBLIC: [&str; 6] = ["/", "/v1/overview", "/v1/openapi.json", "/metrics", "/health/live", "/health/ready"];
     const OF_USERS: [&str; 5] =
