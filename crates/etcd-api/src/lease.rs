@@ -127,7 +127,7 @@ impl Lease for LeaseService {
         client.check_again(Need::User)?;
         let header = header(&self.store, self.store.revision());
         let mut response = LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
-        if let Some(LeaseInfo { granted_s, remaining_ms, keys }) = lease {
+        if let Some(LeaseInfo { granted_s, remaining_ms, keys, .. }) = lease {
             (response.ttl, response.granted_ttl) = (signed(remaining_ms / 1000), signed(granted_s));
             for key in keys {
                 client.authorize(Need::Range(&KeyRange::key(key.clone()))).await?;

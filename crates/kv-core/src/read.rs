@@ -282,7 +282,7 @@ impl Reader {
     }
 
     /// Looks up a lease, with its keys if `with_keys` is set. Returns `None` if the lease does not exist. After a
-    /// leader change, the remaining time is the full time to live.
+    /// leader change, the remaining time is [`LeaseInfo::restarted_ms`].
     pub async fn lease(&self, id: LeaseId, with_keys: bool) -> Result<Option<LeaseInfo>, Error> {
         let engine = self.backend.log.status().engine;
         let (expiry, mut lease) = self.state(move |kv| (kv.lease_expiry(), kv.lease(id, with_keys))).await?;
@@ -291,7 +291,7 @@ impl Reader {
         if let (Some(expiry), Some(lease)) = (expiry, &mut lease)
             && (expiry.leader.round < engine.ballot.round || engine.leader.is_some_and(|id| id != expiry.leader.node))
         {
-            lease.remaining_ms = 1000 * lease.granted_s;
+            lease.remaining_ms = lease.restarted_ms;
         }
         Ok(lease)
     }

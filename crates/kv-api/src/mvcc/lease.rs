@@ -52,7 +52,8 @@ pub enum LeaseCommand {
         lease: LeaseId,
     },
     /// Revokes the leases that have expired. The leader proposes this command. If the previous `Expire` had a different
-    /// ballot, all leases get their full time to live again instead.
+    /// ballot, all leases first get their full time to live again, but a lease lasts at most twice its time to live
+    /// after its last renewal.
     Expire {
         /// The ballot of the leader that proposed the command.
         leader: Ballot,
@@ -69,6 +70,8 @@ pub struct LeaseInfo {
     pub granted_s: u64,
     /// The time until the lease expires, in milliseconds.
     pub remaining_ms: u64,
+    /// The time until the lease expires if the leader changes now, in milliseconds.
+    pub restarted_ms: u64,
     /// The lease's keys in order. The list is empty unless the keys were requested.
     pub keys: Vec<Data>,
 }

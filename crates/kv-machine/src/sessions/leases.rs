@@ -1,12 +1,14 @@
 //! The leases of etcd's API: replicated state that owns keys, like sessions.
 //!
 //! ```text
-//!   deadline = max(last renewal, first Expire of the current leader) + time to live
+//!   start    = max(last renewal, first Expire of the current leader), but at most last renewal + time to live
+//!   deadline = start + time to live
 //! ```
 //!
 //! Unlike a session, a lease does not expire when the log time passes its deadline, but at the leader's next
 //! [`Expire`](kv_api::mvcc::LeaseCommand::Expire). A lease must get its full time to live after a change of leader,
-//! which the entries do not show: Paxos replicas may hold the same entry under different ballots.
+//! which the entries do not show: Paxos replicas may hold the same entry under different ballots. The start is
+//! limited, or no lease would expire while the leader keeps changing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -51,7 +53,12 @@ impl LeaseRecord {
 
     /// Returns when the lease's time to live began.
     fn start(self, leader: LeaderRecord) -> LogTime {
-        self.renewed_at.max(leader.since)
+        self.renewed_at.max(leader.since).min(self.latest_start())
+    }
+
+    /// Returns the time beyond which no change of leader moves the start.
+    fn latest_start(self) -> LogTime {
+        deadline(self.renewed_at, self.ttl_ms())
     }
 }
 
@@ -152,7 +159,7 @@ impl Leases {
         self.leader
     }
 
-    /// Records a new leader, which gives all leases their full time to live again.
+    /// Records a new leader, which restarts the time to live of all leases; see [`LeaseRecord::start`].
     pub(crate) fn set_leader(&mut self, leader: LeaderRecord) {
         (self.leader, self.deadlines) = (leader, Deadlines::default());
         for (id, lease) in &self.granted {
@@ -214,9 +221,11 @@ impl Leases {
     /// Describes the lease, if it exists. `now` may be before the last renewal.
     pub(crate) fn info(&self, id: LeaseId, with_keys: bool, now: LogTime) -> Option<LeaseInfo> {
         let Lease { record, keys, .. } = self.granted.get(&id)?;
-        let remaining_ms = deadline(record.start(self.leader), record.ttl_ms()).millis.saturating_sub(now.millis);
+        let ttl_ms = record.ttl_ms();
+        let remaining = |start: LogTime| deadline(start, ttl_ms).millis.saturating_sub(now.millis).min(ttl_ms);
+        let (remaining_ms, restarted_ms) = (remaining(record.start(self.leader)), remaining(record.latest_start()));
         let keys = if with_keys { keys.iter().cloned().map(Data).collect() } else { Vec::new() };
-        Some(LeaseInfo { granted_s: record.ttl_s, remaining_ms: remaining_ms.min(record.ttl_ms()), keys })
+        Some(LeaseInfo { granted_s: record.ttl_s, remaining_ms, restarted_ms, keys })
     }
 
     /// Returns the lease with the earliest deadline, if that deadline is before `now`.

@@ -113,10 +113,25 @@ fn leases_with_equal_deadlines_expire_in_the_order_of_their_unsigned_ids() {
 fn any_change_of_ballot_restarts_the_time_to_live() {
     for round in [4, 6] {
         let mut kv = two_leases();
-        assert_eq!(run_at(&mut kv, 30_000, [expire(round, 30_000)]), [-2, 1]);
+        assert_eq!(run_at(&mut kv, 9_000, [expire(round, 9_000)]), [-2, 1]);
         assert_eq!(kv.reader().lease(LeaseId(1), false).unwrap().remaining_ms, 10_000);
-        assert_eq!(run_at(&mut kv, 40_001, [expire(round, 40_001)]), [-2]);
+        assert_eq!(run_at(&mut kv, 19_000, [expire(round, 19_000)]), [-2, 1]);
+        assert_eq!(run_at(&mut kv, 19_001, [expire(round, 19_001)]), [-2]);
     }
+}
+
+#[test]
+fn a_lease_expires_after_twice_its_time_to_live_while_the_leader_keeps_changing() {
+    let mut kv = two_leases();
+    for second in 1..=20 {
+        assert_eq!(run_at(&mut kv, 1000 * second, [expire(5 + second, 1000 * second)]), [-2, 1]);
+    }
+    let lease = kv.reader().lease(LeaseId(1), false).unwrap();
+    assert_eq!((lease.remaining_ms, lease.restarted_ms), (0, 0));
+    assert_eq!(run_at(&mut kv, 20_001, [expire(30, 20_001)]), [-2]);
+    assert_eq!(run_at(&mut kv, 39_000, [renew(-2)]), [-2]);
+    assert_eq!(run_at(&mut kv, 79_000, [expire(31, 79_000)]), [-2]);
+    assert!(run_at(&mut kv, 79_001, [expire(32, 79_001)]).is_empty());
 }
 
 #[test]

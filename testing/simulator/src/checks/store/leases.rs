@@ -1,5 +1,6 @@
 //! The etcd leases of the reference model. A lease expires only at an `Expire` command, and only after its full time to
-//! live has passed since its last renewal and since the first `Expire` of the current leader.
+//! live has passed since its last renewal and since the first `Expire` of the current leader, or twice that time
+//! since its last renewal.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,14 @@ struct Lease {
     ttl_s: u64,
     /// When the time to live last began.
     since: LogTime,
+    renewed_at: LogTime,
     user: Option<u32>,
+}
+
+impl Lease {
+    fn deadline_ms(&self) -> u64 {
+        (self.since.millis + 1000 * self.ttl_s).min(self.renewed_at.millis + 2000 * self.ttl_s)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -40,14 +48,14 @@ impl Leases {
             return Err(Rejection::LeaseExists);
         }
         let ttl_s = ttl_s.clamp(LEASE_TTL_S_MIN, LEASE_TTL_S_MAX);
-        self.granted.insert(id, Lease { ttl_s, since: now, user });
+        self.granted.insert(id, Lease { ttl_s, since: now, renewed_at: now, user });
         Ok(ttl_s)
     }
 
     /// Renews a lease, and returns its time to live in seconds.
     pub(super) fn renew(&mut self, id: LeaseId, now: LogTime) -> Result<u64, Rejection> {
         let lease = self.granted.get_mut(&id).ok_or(Rejection::LeaseNotFound)?;
-        lease.since = now;
+        (lease.since, lease.renewed_at) = (now, now);
         Ok(lease.ttl_s)
     }
 
@@ -60,7 +68,7 @@ impl Leases {
         if std::mem::replace(&mut self.leader, leader) != leader {
             self.granted.values_mut().for_each(|lease| lease.since = now);
         }
-        let deadlines = self.granted.iter().map(|(id, lease)| (lease.since.millis + 1000 * lease.ttl_s, *id));
+        let deadlines = self.granted.iter().map(|(id, lease)| (lease.deadline_ms(), *id));
         let mut due: Vec<_> = deadlines.filter(|(deadline_ms, _)| *deadline_ms < due_before.min(now).millis).collect();
         due.sort_unstable();
         let due: Vec<LeaseId> = due.into_iter().map(|(_, id)| id).collect();

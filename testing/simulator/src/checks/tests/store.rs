@@ -108,12 +108,18 @@ fn a_lease_expires_exactly_after_its_ttl_under_one_leader() {
     let under_second_leader = || {
         let mut log = Log::with_leased_key();
         assert_eq!(log.expire(0, 1, 2), Ok(Vec::new()));
-        assert_eq!(log.expire(5_000, 2, 2), Ok(Vec::new()));
+        assert_eq!(log.expire(1_500, 2, 2), Ok(Vec::new()));
         log
     };
-    assert!(breaks(&under_second_leader().expire(7_000, 2, 3), "store"), "the lease expires too early");
-    assert!(breaks(&under_second_leader().expire(7_001, 2, 2), "store"), "the lease does not expire");
-    assert_eq!(under_second_leader().expire(7_001, 2, 3), Ok(vec![StoreNews::LeaseExpired(LEASE, 1)]));
+    assert!(breaks(&under_second_leader().expire(3_500, 2, 3), "store"), "the lease expires too early");
+    assert!(breaks(&under_second_leader().expire(3_501, 2, 2), "store"), "the lease does not expire");
+    assert_eq!(under_second_leader().expire(3_501, 2, 3), Ok(vec![StoreNews::LeaseExpired(LEASE, 1)]));
+}
+
+#[test]
+fn a_new_leader_does_not_extend_a_lease_beyond_twice_its_ttl() {
+    assert_eq!(Log::with_leased_key().expire(4_000, 1, 2), Ok(Vec::new()));
+    assert!(breaks(&Log::with_leased_key().expire(4_001, 1, 2), "store"), "the lease does not expire");
 }
 
 #[test]
