@@ -101,6 +101,13 @@ pub trait ReplicatedLog: Send + Sync {
     /// Appends a command. Returns the state machine's reply once this node has applied the command.
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError>;
 
+    /// Works like [`propose`](Self::propose), but may return as soon as the leader has applied the command, while this
+    /// node still lags. Use it for a small, urgent command whose caller does not read this node's state afterwards. By
+    /// default, it waits for this node.
+    async fn propose_with_early_reply(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        self.propose(command, timeout).await
+    }
+
     /// Waits until this node has applied every write that was acknowledged before the call. A read of its tables is
     /// then linearizable. Returns the applied index.
     async fn read_barrier(&self, mode: ReadMode, timeout: Duration) -> Result<LogIndex, RequestError>;

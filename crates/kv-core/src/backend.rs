@@ -134,12 +134,28 @@ impl Backend {
         entry: Result<Bytes, CodecError>,
         timeout: Duration,
     ) -> Result<Option<Bytes>, Error> {
-        let too_large = |error| {
-            Error::refused(ErrorCode::TooLarge, format!("the request cannot be encoded: {error}; make it smaller"))
-        };
         let applied =
             self.log.propose(entry.map_err(too_large)?, timeout).await.map_err(|error| self.write_error(error))?;
         Ok(Some(applied.reply).filter(|reply| *reply != AUTH_CHANGED_REPLY))
+    }
+
+    /// Works like [`Backend::propose`], but may return the leader's reply before this node has applied the entry.
+    pub(crate) async fn propose_with_early_reply(
+        &self,
+        entry: Result<Bytes, CodecError>,
+        timeout: Duration,
+    ) -> Result<Option<Bytes>, Error> {
+        let (entry, since) = (entry.map_err(too_large)?, tokio::time::Instant::now());
+        let applied = self.log.propose_with_early_reply(entry, timeout).await;
+        let applied = applied.map_err(|error| self.write_error(error))?;
+        if applied.reply != AUTH_CHANGED_REPLY {
+            return Ok(Some(applied.reply));
+        }
+        if self.log.status().applied_index < applied.index {
+            // The caller checks the permissions again, for which this node needs the new users.
+            self.barrier(Consistency::Linearizable, timeout.saturating_sub(since.elapsed())).await?;
+        }
+        Ok(None)
     }
 
     /// Converts an error of the state machine, and stops the node if its tables are damaged.
@@ -183,6 +199,10 @@ impl Backend {
     pub(crate) fn check_mvcc(&self) -> Result<(), NotReady> {
         if self.uses(Feature::Mvcc) { Ok(()) } else { self.check_members(Feature::Mvcc) }
     }
+}
+
+fn too_large(error: CodecError) -> Error {
+    Error::refused(ErrorCode::TooLarge, format!("the request cannot be encoded: {error}; make it smaller"))
 }
 
 #[cfg(test)]

@@ -58,6 +58,10 @@ pub struct FakeLog {
     pub change_failure: Mutex<Option<RequestError>>,
     /// A reply that replaces the state machine's reply to the next command.
     pub reply: Mutex<Option<Bytes>>,
+    /// The number of proposals so far that accepted an early reply.
+    pub early_proposals: AtomicUsize,
+    /// The leader's reply to the next such proposal, which this node then does not apply.
+    pub early_reply: Mutex<Option<Applied>>,
     /// The number of read barriers requested so far.
     pub barriers: AtomicUsize,
     /// How long a read barrier takes.
@@ -162,6 +166,8 @@ impl FakeLog {
             lasting_failure: Mutex::default(),
             change_failure: Mutex::default(),
             reply: Mutex::default(),
+            early_proposals: AtomicUsize::new(0),
+            early_reply: Mutex::default(),
             barriers: AtomicUsize::new(0),
             barrier_delay: Mutex::default(),
             modes: Mutex::default(),
@@ -287,6 +293,15 @@ impl ReplicatedLog for FakeLog {
         match outcome {
             Some(_) => Err(RequestError::Unknown { waited_ms: 1 }),
             None => Ok(Applied { index, reply: self.reply.lock().take().unwrap_or(reply) }),
+        }
+    }
+
+    async fn propose_with_early_reply(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        self.early_proposals.fetch_add(1, Ordering::Relaxed);
+        let early_reply = self.early_reply.lock().take();
+        match early_reply {
+            Some(applied) => Ok(applied),
+            None => self.propose(command, timeout).await,
         }
     }
 

@@ -14,6 +14,7 @@ mod admission;
 mod batcher;
 mod mvcc;
 mod node_session;
+mod renewal;
 #[cfg(test)]
 mod tests;
 
@@ -132,7 +133,13 @@ impl Writer {
 
     /// Proposes a batch that `users` have authorized. Returns `None` if the users have changed and nothing was applied.
     async fn propose(&self, users: &AuthState, batch: &Batch, timeout: Duration) -> Result<Option<Vec<Reply>>, Error> {
-        let Some(reply) = self.backend.propose(users.encode_batch(batch), timeout).await? else { return Ok(None) };
+        let entry = users.encode_batch(batch);
+        let reply = if renewal::only_renews(batch) {
+            self.backend.propose_with_early_reply(entry, timeout).await?
+        } else {
+            self.backend.propose(entry, timeout).await?
+        };
+        let Some(reply) = reply else { return Ok(None) };
         let replies = Replies::decode(&reply).map_err(|error| Unknown::InvalidReply(error.to_string()))?.replies;
         if replies.len() != batch.requests.len() {
             return Err(Unknown::InvalidReply(format!(

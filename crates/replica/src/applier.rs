@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender};
 use std::time::{Duration, Instant};
 
 use consensus_api::{
-    Applied, AppliedMembership, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest,
+    Applied, AppliedMembership, DigestTask, LogIndex, Record, SharedEntry, SnapshotId, SnapshotManifest, Transport,
 };
 use parking_lot::Mutex;
 
@@ -18,6 +18,7 @@ use crate::clock;
 use crate::completions::{Completion, Completions};
 use crate::consistency_check::{AppliedHash, batch_max};
 use crate::counters::Counters;
+use crate::early_reply::WantedReplies;
 use crate::erased::{DynMachine, DynSnapshots};
 use crate::error::{FatalError, PartError};
 use crate::pending::{Answer, Pending};
@@ -100,6 +101,8 @@ pub(crate) struct Applier {
     pub(crate) machine: Box<DynMachine>,
     pub(crate) snapshots: Arc<DynSnapshots>,
     pub(crate) pending: Arc<Pending>,
+    pub(crate) wanted_replies: Arc<WantedReplies>,
+    pub(crate) transport: Arc<dyn Transport>,
     pub(crate) completions: Completions,
     /// Outcomes of installations, for the transfers thread.
     pub(crate) installed: Sender<Installed>,
@@ -192,6 +195,7 @@ impl Applier {
         let count = replies.len();
         assert!(count > 0 && count <= entries.len(), "{count} replies for {} entries", entries.len());
         let applied = self.record_applied(count, entries[count - 1].index)?;
+        self.wanted_replies.send(&*self.transport, entries, &replies);
         let answers = entries.iter().zip(replies).filter_map(|(entry, reply)| {
             let id = entry.payload.request_id()?;
             Some((id, Answer::Applied(Applied { index: entry.index, reply })))

@@ -19,8 +19,8 @@ use std::sync::mpsc as threads;
 use std::time::Duration;
 
 use consensus_api::{
-    AppliedMembership, Engine, EngineName, EngineStatus, Input, Lane, LogId, LogIndex, LogRead, Membership, MonoTime,
-    NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry,
+    Applied, AppliedMembership, Engine, EngineName, EngineStatus, Input, Lane, LogId, LogIndex, LogRead, Membership,
+    MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry,
     Transport, Write, WriteId, codec,
 };
 use parking_lot::Mutex;
@@ -32,6 +32,7 @@ use crate::completions::{Completion, SnapshotReply};
 use crate::consistency_check::{AppliedHash, Comparisons, JUDGE_INTERVAL, RecentHashes, SEND_INTERVAL};
 use crate::core::{ActionHandler, Core};
 use crate::counters::Counters;
+use crate::early_reply::{EarlyReplyMessage, WantedReplies};
 use crate::error::FatalError;
 use crate::message::ReplicaMessage;
 use crate::pending::{Answer, Pending};
@@ -44,6 +45,7 @@ use crate::writer::LogChange;
 /// A request of the [`Replica`](crate::Replica) handle.
 pub(crate) enum Request {
     Propose { id: RequestId, data: bytes::Bytes },
+    ProposeWithEarlyReply { id: RequestId, data: bytes::Bytes },
     Read { id: RequestId, mode: ReadMode },
     ChangeMembership { id: RequestId, target: Arc<Membership> },
     TransferLeadership { id: RequestId, to: Option<NodeId> },
@@ -133,6 +135,7 @@ pub(crate) struct SharedStatus {
     pub(crate) applied_membership: Arc<Mutex<Option<AppliedMembership>>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) watchdog: Arc<Watchdog>,
+    pub(crate) wanted_replies: Arc<WantedReplies>,
 }
 
 impl SharedStatus {
@@ -144,8 +147,9 @@ impl SharedStatus {
 
     pub(crate) fn new(status: StatusSnapshot, role: RoleChange) -> SharedStatus {
         let (status, role) = (watch::Sender::new(status), watch::Sender::new(role));
-        let (applied_membership, counters, watchdog) = Default::default();
-        SharedStatus { status: Arc::new(status), role: Arc::new(role), applied_membership, counters, watchdog }
+        let (status, role) = (Arc::new(status), Arc::new(role));
+        let (applied_membership, counters, watchdog, wanted_replies) = Default::default();
+        SharedStatus { status, role, applied_membership, counters, watchdog, wanted_replies }
     }
 
     pub(crate) fn read(&self) -> StatusSnapshot {
@@ -306,8 +310,23 @@ impl<E: Engine> Driver<E> {
                     self.record_lag(from, &hashes);
                 }
             }
+            PeerContent::EarlyReply(message) => self.on_early_reply(from, message),
         }
         Ok(None)
+    }
+
+    /// Remembers a node's request for its own reply, or completes a request of this node with a member's reply.
+    fn on_early_reply(&self, from: NodeId, message: EarlyReplyMessage) {
+        if !self.shared.status.borrow().engine.membership.members.contains_key(&from) {
+            return;
+        }
+        match message {
+            EarlyReplyMessage::Wanted(id) if id.origin == from => self.shared.wanted_replies.add(id),
+            EarlyReplyMessage::Wanted(_) => {}
+            EarlyReplyMessage::Reply { id, index, reply } => {
+                self.pending.answer([(id, Answer::Applied(Applied { index, reply: reply.0 }))]);
+            }
+        }
     }
 
     /// Records how far a peer's applied index, as its hashes show it, lags behind the commit index.
@@ -374,6 +393,13 @@ impl<E: Engine> Driver<E> {
     fn on_request(&mut self, request: Request) -> Option<Input<E::Message>> {
         Some(match request {
             Request::Propose { id, data } => Input::Propose { id, data: consensus_api::Data(data) },
+            Request::ProposeWithEarlyReply { id, data } => {
+                let leader = self.shared.role.borrow().leader;
+                if let Some(leader) = leader.filter(|leader| *leader != self.node) {
+                    EarlyReplyMessage::Wanted(id).send(&*self.transport, leader);
+                }
+                Input::Propose { id, data: consensus_api::Data(data) }
+            }
             Request::Read { id, mode } => Input::Read { id, mode },
             Request::ChangeMembership { id, target } => Input::ChangeMembership { id, target },
             Request::TransferLeadership { id, to } => Input::TransferLeadership { id, to },

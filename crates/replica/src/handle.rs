@@ -158,6 +158,19 @@ impl Replica {
         }
     }
 
+    /// Sends a proposal, and waits for the state machine's reply.
+    async fn request_reply(
+        &self,
+        timeout: Duration,
+        request: impl Fn(RequestId) -> Request,
+    ) -> Result<Applied, RequestError> {
+        let since = Instant::now();
+        match self.request_leader(since + timeout, timeout, Awaits::Entry, request).await? {
+            Some(Answer::Applied(applied)) => Ok(applied),
+            other => Err(self.unexpected(other, since)),
+        }
+    }
+
     /// Pauses before a rejected request is retried. Returns early if the role or the members change.
     pub(crate) async fn pause(&self, pause: Duration, deadline: Instant) {
         let (mut role, mut status) = (self.shared.role.subscribe(), self.shared.status.subscribe());
@@ -214,12 +227,11 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[async_trait]
 impl ReplicatedLog for Replica {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        let since = Instant::now();
-        let request = |id| Request::Propose { id, data: command.clone() };
-        match self.request_leader(since + timeout, timeout, Awaits::Entry, request).await? {
-            Some(Answer::Applied(applied)) => Ok(applied),
-            other => Err(self.unexpected(other, since)),
-        }
+        self.request_reply(timeout, |id| Request::Propose { id, data: command.clone() }).await
+    }
+
+    async fn propose_with_early_reply(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
+        self.request_reply(timeout, |id| Request::ProposeWithEarlyReply { id, data: command.clone() }).await
     }
 
     async fn read_barrier(&self, mode: ReadMode, timeout: Duration) -> Result<LogIndex, RequestError> {

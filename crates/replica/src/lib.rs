@@ -56,6 +56,7 @@ pub mod core;
 mod counters;
 mod digest_worker;
 mod driver;
+mod early_reply;
 mod erased;
 mod error;
 mod factory;
@@ -249,7 +250,7 @@ fn start_threads(
     let deps = SnapshotDeps {
         store: store.clone(),
         log: log.clone(),
-        transport,
+        transport: transport.clone(),
         jobs: jobs.clone(),
         completions: completions.clone(),
         applied: applied.clone(),
@@ -262,6 +263,8 @@ fn start_threads(
         machine,
         snapshots: store,
         pending: pending.clone(),
+        wanted_replies: shared.wanted_replies.clone(),
+        transport,
         completions: completions.clone(),
         installed: installed_sender,
         tasks: snapshots.tasks.clone(),

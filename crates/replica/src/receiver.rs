@@ -10,6 +10,7 @@ use tokio::sync::mpsc::Sender;
 
 use crate::clock;
 use crate::consistency_check::AppliedHash;
+use crate::early_reply::EarlyReplyMessage;
 use crate::message::ReplicaMessage;
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
@@ -23,6 +24,7 @@ pub(crate) struct PeerMessage<M> {
 pub(crate) enum PeerContent<M> {
     Engine(M),
     AppliedHashes(Vec<AppliedHash>),
+    EarlyReply(EarlyReplyMessage),
 }
 
 /// Runs until the transport is closed or the engine's task has ended. If the engine falls behind, this waits, and the
@@ -56,6 +58,9 @@ fn decode<M: bincode::Decode<()>>(
     incoming: &Incoming,
     tasks: &SyncSender<TransferTask>,
 ) -> Result<Option<PeerContent<M>>, CodecError> {
+    if let Some(message) = EarlyReplyMessage::decode_tagged(&incoming.payload) {
+        return Ok(Some(PeerContent::EarlyReply(message?)));
+    }
     if incoming.lane != Lane::Bulk {
         return Ok(Some(PeerContent::Engine(codec::decode_shared(&incoming.payload)?)));
     }

@@ -8,10 +8,12 @@ use etcd_proto::lock::{LockRequest, UnlockRequest};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Status;
+use udp_fault_proxy::{Change, LinkPattern};
 
 use super::{Endpoint, PATIENT, base64};
 use crate::cli::Running;
 use crate::harness::{Cluster, poll_every, wait_for};
+use crate::links::{add_relay, change_links};
 use crate::raw_http::ask;
 
 const SHORT_S: u64 = 2;
@@ -70,6 +72,26 @@ async fn a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api(en
     assert!(renewed_at.elapsed().as_secs() >= SHORT_S, "the key was gone after {:?}", renewed_at.elapsed());
     assert_eq!(remaining_s(node, 1).await, -1.0);
     cluster.assert_same_tables().await;
+}
+
+async fn a_follower_that_lags_renews_a_lease_before_it_has_caught_up(engine: &'static str) {
+    let mut cluster = Cluster::new(engine, 3, &PATIENT);
+    cluster.enable_etcd();
+    add_relay(&mut cluster).await;
+    let leader = cluster.start_all().await;
+    cluster.wait_for_etcd().await;
+    let follower = cluster.others(leader)[0];
+    grant(cluster.etcd(leader), 1, LONG_S);
+    let slow = Change { rate_bytes_per_s: Some(250_000), queue_bytes: Some(60_000), ..Change::default() };
+    change_links(&cluster, LinkPattern::into(follower), &slow);
+    // The follower needs more than 20 s to receive these values.
+    for number in 0..6 {
+        cluster.etcd(leader).put(&format!("k{number}"), &"v".repeat(1_000_000)).await.unwrap();
+    }
+    let written = cluster.wait_until_up(leader).await.applied_index;
+    let renewal = cluster.etcd(follower).call("/v3/lease/keepalive", &json!({"ID": 1}));
+    assert_eq!(renewal["result"]["TTL"], "600");
+    assert!(cluster.wait_until_up(follower).await.applied_index < written, "the renewal waited for the follower");
 }
 
 async fn a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart(engine: &'static str) {
@@ -197,6 +219,7 @@ async fn a_user_needs_roles_on_all_keys_of_a_lease(engine: &'static str) {
 
 with_each_engine!(
     a_lease_renewed_at_a_follower_expires_under_a_leader_without_the_api,
+    a_follower_that_lags_renews_a_lease_before_it_has_caught_up,
     a_lease_has_its_full_time_after_a_switch_a_failover_and_a_restart,
     a_lock_excludes_clients_of_all_nodes_and_forgets_one_that_gives_up,
     a_user_needs_roles_on_all_keys_of_a_lease,
