@@ -1,12 +1,14 @@
 //! Checks whether a write through this node would succeed now.
 //!
 //! Only a write can prove that, so a probe commits an empty entry and waits until this node has applied it. All checks
-//! within a second share one probe, so health checks cost at most one entry per second.
+//! within a second share one probe, so health checks cost at most one entry per second. A slow probe commits a second
+//! entry and takes the leader's reply to it, which tells a lagging node from a missing quorum.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use consensus_api::{ReadMode, Rejection, ReplicatedLog, RequestError, Stalls};
+use bytes::Bytes;
+use consensus_api::{LogIndex, ReadMode, Rejection, ReplicatedLog, RequestError, Stalls};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -25,7 +27,7 @@ impl Status {
     /// Checks that a write through this node would succeed now.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the node is not a member or has stalled; otherwise the error of the probe.
+    /// [`Error::Unavailable`] if the node is not a member, has stalled or lags; otherwise the error of the probe.
     pub async fn check_ready(&self) -> Result<(), Error> {
         let (backend, status) = (&self.backend, self.replica());
         if !backend.settings.identity.is_in(&status.engine.membership) {
@@ -35,11 +37,17 @@ impl Status {
             return Err(Error::Unavailable(reason));
         }
         let outcome = match status.engine.leader {
-            None => Err(Rejection::NoLeader.into()),
+            None => Err(Failure::Log(Rejection::NoLeader.into())),
             Some(_) => self.probes.share(&backend.log).await,
         };
-        outcome.map_err(|error| {
-            stall(self.replica().stalls, STALL_MIN).map_or_else(|| backend.read_error(error), Error::Unavailable)
+        outcome.map_err(|failure| match (stall(self.replica().stalls, STALL_MIN), failure) {
+            (Some(reason), _) => Error::Unavailable(reason),
+            (None, Failure::Log(error)) => backend.read_error(error),
+            (None, Failure::Lags { applied, committed }) => Error::Unavailable(format!(
+                "this node lags: it has applied entry {}, but the leader has applied entry {}; check the link from the \
+                 leader, or use another node",
+                applied.0, committed.0
+            )),
         })
     }
 }
@@ -57,7 +65,31 @@ fn stall(stalls: Stalls, min: Duration) -> Option<String> {
     })
 }
 
-type Outcome = Result<(), RequestError>;
+type Outcome = Result<(), Failure>;
+
+/// The reason why a probe has failed.
+#[derive(Clone)]
+enum Failure {
+    Log(RequestError),
+    /// The cluster commits entries, but this node does not apply them in time.
+    Lags { applied: LogIndex, committed: LogIndex },
+}
+
+/// Commits an empty entry, and waits until this node has applied it.
+async fn probe(log: &dyn ReplicatedLog) -> Outcome {
+    let mut written = log.read_barrier(ReadMode::Log, PROBE_TIMEOUT);
+    if let Ok(outcome) = tokio::time::timeout(PROBE_INTERVAL, &mut written).await {
+        return outcome.map(drop).map_err(Failure::Log);
+    }
+    let at_leader = log.propose_with_early_reply(Bytes::new(), PROBE_TIMEOUT - PROBE_INTERVAL);
+    let (outcome, at_leader) = tokio::join!(written, at_leader);
+    let applied = log.status().applied_index;
+    match (outcome, at_leader) {
+        (Ok(_), _) => Ok(()),
+        (Err(_), Ok(entry)) if applied < entry.index => Err(Failure::Lags { applied, committed: entry.index }),
+        (Err(error), _) => Err(Failure::Log(error)),
+    }
+}
 
 /// The latest probe, which all checks share.
 #[derive(Default)]
@@ -76,7 +108,7 @@ impl Probes {
         match outcome.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(outcome)) => outcome.clone(),
             // The runtime is shutting down.
-            _ => Err(RequestError::Stopped { reason: "it is shutting down".to_owned() }),
+            _ => Err(Failure::Log(RequestError::Stopped { reason: "it is shutting down".to_owned() })),
         }
     }
 
@@ -91,10 +123,32 @@ impl Probes {
         let log = log.clone();
         // Spawn a separate task: clients that give up early must not cause more probes.
         tokio::spawn(async move {
-            let written = log.read_barrier(ReadMode::Log, PROBE_TIMEOUT).await;
-            sender.send_replace(Some(written.map(drop)));
+            let outcome = probe(&*log).await;
+            sender.send_replace(Some(outcome));
         });
         *latest = Some(Probe { began: Instant::now(), outcome: outcome.clone() });
         outcome
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use consensus_api::Applied;
+
+    use super::*;
+    use crate::testing::FakeLog;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_probe_blames_the_lag_only_if_the_leader_has_applied_an_entry() {
+        let reply = Applied { index: LogIndex(70), reply: Bytes::new() };
+        for (early_reply, expected) in [(Some(reply), "this node lags"), (None, "a quorum")] {
+            let log = FakeLog::alone();
+            *log.barrier_delay.lock() = PROBE_TIMEOUT;
+            *log.lasting_failure.lock() = Some(Rejection::NoQuorum { waited_ms: 3000 }.into());
+            *log.early_reply.lock() = early_reply;
+            let reason = log.service().status().check_ready().await.unwrap_err().to_string();
+            assert!(reason.contains(expected), "{reason}");
+        }
     }
 }
