@@ -181,6 +181,23 @@ async fn a_partitioned_node_ends_its_watches_and_starts_none() {
 }
 
 #[tokio::test]
+async fn a_compaction_rejects_new_watches_of_earlier_revisions_but_ends_no_watch() {
+    let node = Node::new();
+    let mut running = node.watch("k", WatchPosition::before(1)).await.unwrap();
+    for _ in 0..3 {
+        node.put("k", 1).await;
+    }
+    node.log.apply_command(Command::from(kv_api::mvcc::Command::Compact { revision: 3 }).encode().unwrap());
+    for revision in [1, 2] {
+        let error = node.watch("k", WatchPosition::before(revision)).await.map(drop).unwrap_err();
+        assert_eq!(error, Error::Compacted { first_revision: 3 });
+    }
+    let mut watcher = node.watch("k", WatchPosition::before(3)).await.unwrap();
+    assert_eq!(decode(&watcher.next().await.unwrap()), (vec![3], 3));
+    assert_eq!(decode(&running.next().await.unwrap()), (vec![1, 2, 3], 3));
+}
+
+#[tokio::test]
 async fn a_position_of_another_cluster_is_rejected() {
     let node = Node::new();
     node.put("k", 1).await;

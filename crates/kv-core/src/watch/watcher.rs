@@ -53,6 +53,7 @@ impl Watches {
     ///
     /// # Errors
     /// [`Error::Command`] if a bound is too long, [`Error::OtherCluster`] if the position belongs to another cluster,
+    /// [`Error::Compacted`] if it is before the last compaction, which does not affect a watch that is already running,
     /// the code [`ErrorCode::TooBusy`] if the node has [`WATCHERS_MAX`] watchers, and the errors of [`Watcher::next`].
     pub async fn start(
         self: &Arc<Self>,
@@ -76,6 +77,10 @@ impl Watches {
             Some(position) => source.contact.check().await.map(|()| position)?,
             None => source.contact.read().await.map(|()| WatchPosition::before(source.reader.revision() + 1))?,
         };
+        // Revisions start at 1.
+        if let Some(first_revision) = source.reader.compacted().filter(|first| position.revision.max(1) < *first) {
+            return Err(Error::Compacted { first_revision });
+        }
         let mut watcher = Watcher {
             watches: self.clone(),
             subscription: self.subscribe(),
