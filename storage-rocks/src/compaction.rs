@@ -49,13 +49,37 @@ impl Generation {
             let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
             let fitting = room_bytes.saturating_sub(sorted_bytes) / file_bytes;
             if fitting > 0 && deleted_bytes > all_bytes / BYTES_PER_DELETED_BYTE {
-                let files = self.property(family, "rocksdb.num-blob-files")?;
-                // RocksDB rounds the number of files down.
-                self.compact_family(family, ((fitting as f64 + 0.5) / files as f64).min(1.0))?;
+                self.rewrite_oldest_values(family, fitting)?;
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Rewrites every value file of the tables that have deleted values once, in steps that fit into `room_bytes`.
+    /// Returns false if no file fits.
+    pub(crate) fn rewrite_all_values(&self, room_bytes: u64) -> Result<bool, StorageError> {
+        let file_bytes = FileSizes::of(self.path()).largest_value_file_bytes.max(1);
+        for family in self.families() {
+            // Files that are written meanwhile do not count, or this would never end under load.
+            let mut files_left = self.property(family, "rocksdb.num-blob-files")?;
+            while files_left > 0 && self.property(family, "rocksdb.live-blob-file-garbage-size")? > 0 {
+                let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
+                let fitting = room_bytes.saturating_sub(sorted_bytes) / file_bytes;
+                if fitting == 0 {
+                    return Ok(false);
+                }
+                self.rewrite_oldest_values(family, fitting)?;
+                files_left = files_left.saturating_sub(fitting);
+            }
+        }
+        Ok(true)
+    }
+
+    fn rewrite_oldest_values(&self, family: &ColumnFamily, count: u64) -> Result<(), StorageError> {
+        let files = self.property(family, "rocksdb.num-blob-files")?;
+        // RocksDB rounds the number of files down.
+        self.compact_family(family, ((count as f64 + 0.5) / files as f64).min(1.0))
     }
 
     fn compact_family(&self, family: &ColumnFamily, age_cutoff: f64) -> Result<(), StorageError> {

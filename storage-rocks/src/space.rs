@@ -96,6 +96,15 @@ impl RocksStore {
         self.tables().live().rewrite_values(self.compaction_room_bytes()?)
     }
 
+    /// Removes all deleted large values that [`RocksStore::compact_tables`] left behind, however few they are. Returns
+    /// false if the disk has too little free space for that.
+    ///
+    /// # Errors
+    /// Fails if the disk cannot be measured or RocksDB reports an error.
+    pub fn rewrite_all_values(&self) -> Result<bool, StorageError> {
+        self.tables().live().rewrite_all_values(self.compaction_room_bytes()?)
+    }
+
     /// Returns the space that a manual compaction may use. A quarter of the free space is left for writes to the log.
     fn compaction_room_bytes(&self) -> Result<u64, StorageError> {
         Ok(files::file_system(&self.path)?.available_bytes / 4 * 3)

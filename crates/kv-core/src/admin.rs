@@ -75,11 +75,14 @@ impl Admin {
         self.backend.log.digest().await.map_err(Error::of_read)
     }
 
-    /// Frees this node's unused disk space without discarding history. Returns once the files are compacted.
+    /// Frees this node's unused disk space, and removes the history before the last compaction from its tables and
+    /// snapshots. Returns once the files are compacted.
     ///
     /// # Errors
     /// The code is `Internal` if a snapshot or a compaction fails.
     pub async fn defragment(&self) -> Result<(), Error> {
+        // The compaction may have been acknowledged by another node. Without a quorum, the local state applies.
+        self.auth.catch_up().await;
         self.space.defragment().await
     }
 }

@@ -98,6 +98,10 @@ impl Disk for RocksDisk {
     fn rewrite_values(&self) -> Result<bool, BoxError> {
         Ok(self.0.rewrite_values()?)
     }
+
+    fn rewrite_all_values(&self) -> Result<bool, BoxError> {
+        Ok(self.0.rewrite_all_values()?)
+    }
 }
 
 struct RocksBackups(Arc<RocksSnapshots>);

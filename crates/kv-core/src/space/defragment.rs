@@ -1,4 +1,5 @@
-//! Frees unused disk space on an admin's request. Unlike [`reclaim`], it keeps the history and needs no quorum.
+//! Frees unused disk space on an admin's request, and removes compacted values from the tables and the snapshots.
+//! Unlike [`reclaim`], it keeps the history from the last compaction on, and needs no quorum.
 
 use std::sync::Arc;
 
@@ -50,10 +51,19 @@ pub(super) async fn serve(backend: &Backend, disk: &Arc<dyn Disk>, request: Requ
 }
 
 async fn compact(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
+    backend.kv.request_purge_of_compacted();
     // Taking a snapshot flushes the latest deletions to the tables.
     backend.log.snapshot().await?;
     on_disk(disk, |disk| disk.compact_log()).await?;
-    let compacted = reclaim::compact_tables(disk, backend.kv.items_bytes()).await;
+    let compacted = compact_tables(backend, disk).await;
     backend.log.snapshot().await?;
     compacted
+}
+
+async fn compact_tables(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
+    reclaim::compact_tables(disk, backend.kv.items_bytes()).await?;
+    if !on_disk(disk, |disk| disk.rewrite_all_values()).await? {
+        tracing::warn!("deleted values remain in the files; free space on the disk, and defragment again");
+    }
+    Ok(())
 }

@@ -41,4 +41,8 @@ pub trait Disk: Send + Sync {
 
     /// Performs one step of freeing the space of deleted values. Returns whether another call may free more.
     fn rewrite_values(&self) -> Result<bool, BoxError>;
+
+    /// Removes all deleted values from the files, however little space that frees. Returns false if the disk has too
+    /// little free space for that.
+    fn rewrite_all_values(&self) -> Result<bool, BoxError>;
 }

@@ -33,7 +33,7 @@ use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
 use crate::state::change_log::Segment;
 use crate::state::store::{Store, read_progress};
-use crate::state::{MvccState, flush};
+use crate::state::{MvccState, compacted, flush};
 use crate::tables::schema::{
     AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY,
     Progress, VALUES,
@@ -278,6 +278,18 @@ impl KvMachine {
         flush::delete_before(&*self.store.tables, log_start)
     }
 
+    /// See [`KvReader::request_purge_of_compacted`].
+    fn purge_compacted(&mut self) -> Result<(), KvError> {
+        self.write()?;
+        let Some((first, end)) = compacted::bounds(&self.store)? else { return Ok(()) };
+        while self.store.write_long(|state| state.change_log.purge_before(first, end)) {
+            self.write()?;
+        }
+        // The tables must record which previous items are gone, even if no step had anything else to write.
+        self.write()?;
+        flush::delete_before(&*self.store.tables, first.number)
+    }
+
     /// Removes the cluster-specific state: the members, the last entry's ballot, and the sessions, which end as if they
     /// had expired. Advances the revision by `revisions_skipped`.
     pub(crate) fn strip_cluster_state(&mut self, revisions_skipped: u64) -> Result<(), KvError> {
@@ -400,6 +412,9 @@ impl StateMachine for KvMachine {
     fn write_tables(&mut self) -> Result<(), KvError> {
         if self.store.wants_purge.swap(false, Ordering::Relaxed) {
             self.purge()?;
+        }
+        if self.store.wants_purge_of_compacted.swap(false, Ordering::Relaxed) {
+            self.purge_compacted()?;
         }
         if self.unwritten_bytes == 0 {
             return Ok(());

@@ -113,6 +113,12 @@ impl KvReader {
         self.store.wants_purge.store(true, Ordering::Relaxed);
     }
 
+    /// Asks the machine to delete, before its next snapshot, every value that was replaced or deleted at or before the
+    /// revision of the last compaction. The changes from that revision on stay. The replicated state does not change.
+    pub fn request_purge_of_compacted(&self) {
+        self.store.wants_purge_of_compacted.store(true, Ordering::Relaxed);
+    }
+
     /// Returns the members as of the last applied entry, or `None` before the cluster is bootstrapped.
     pub fn membership(&self) -> Option<AppliedMembership> {
         self.store.summary(|summary| summary.membership.as_deref().cloned())

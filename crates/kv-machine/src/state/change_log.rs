@@ -249,10 +249,35 @@ impl ChangeLog {
         let start = self.start();
         self.release_previous(self.end.number);
         self.trim_to(self.bytes_max / SEGMENTS, 0, self.end.number);
+        self.finish_purge_step(start, self.end.number)
+    }
+
+    /// Works like [`ChangeLog::purge`], but evicts exactly the changes before `first`, and removes only the items that
+    /// the changes before the number `end` have replaced. `first` must be the first change of a revision or the end of
+    /// the log, and must not be after `end`.
+    pub(crate) fn purge_before(&mut self, first: Segment, end: u64) -> bool {
+        let start = self.start();
+        self.release_previous(end);
+        let at = self.segments.partition_point(|segment| segment.number < first.number);
+        if at > 0 && self.segments.get(at).is_none_or(|next| next.number != first.number) {
+            self.segments.insert(at, first);
+        }
+        while let [Some(oldest), Some(next)] = [0, 1].map(|at| self.segments.get(at).copied())
+            && next.number <= first.number
+            && self.evicted.kept.len() < MOVED_PER_BATCH_MAX
+        {
+            self.evict_segment(oldest, next);
+        }
+        self.finish_purge_step(start, end)
+    }
+
+    /// Finishes a step at whose beginning the log began at `start`. Once a step evicts nothing, the items that the
+    /// changes before the number `end` have replaced become obsolete. Returns whether a batch must be written.
+    fn finish_purge_step(&mut self, start: Segment, end: u64) -> bool {
         let has_trimmed = self.start() != start;
         if !has_trimmed {
             // Watches read only the log, and recovery finds the replacing change there.
-            for logged in &mut self.logged {
+            for (_, logged) in (start.number..end).zip(&mut self.logged) {
                 self.obsolete.extend(logged.before());
                 logged.0 &= !Logged::KEEPS_BEFORE;
             }
@@ -271,15 +296,20 @@ impl ChangeLog {
             && (second.bytes_before - first.bytes_before < LARGE_SEGMENT_BYTES
                 || self.end.bytes_before - second.bytes_before >= after_large_bytes_min)
         {
-            self.release_previous(second.number);
-            self.evicted_bytes += second.bytes_before - first.bytes_before;
-            for number in first.number..second.number {
-                if let Some(logged) = self.logged.pop_front() {
-                    self.evict(number, logged);
-                }
-            }
-            self.segments.pop_front();
+            self.evict_segment(first, second);
         }
+    }
+
+    /// Evicts the first segment, which `second` follows.
+    fn evict_segment(&mut self, first: Segment, second: Segment) {
+        self.release_previous(second.number);
+        self.evicted_bytes += second.bytes_before - first.bytes_before;
+        for number in first.number..second.number {
+            if let Some(logged) = self.logged.pop_front() {
+                self.evict(number, logged);
+            }
+        }
+        self.segments.pop_front();
     }
 
     fn evict(&mut self, number: u64, logged: Logged) {

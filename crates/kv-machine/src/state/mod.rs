@@ -7,6 +7,7 @@
 //! ```
 
 pub(crate) mod change_log;
+pub(crate) mod compacted;
 pub(crate) mod flush;
 mod index;
 pub(crate) mod index_key;

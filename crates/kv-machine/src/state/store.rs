@@ -32,6 +32,8 @@ pub(crate) struct Store {
     before_long_write: RwLock<Option<Summary<'static>>>,
     /// See [`KvReader::request_purge`](crate::KvReader::request_purge).
     pub(crate) wants_purge: AtomicBool,
+    /// See [`KvReader::request_purge_of_compacted`](crate::KvReader::request_purge_of_compacted).
+    pub(crate) wants_purge_of_compacted: AtomicBool,
 }
 
 impl fmt::Debug for Store {
@@ -74,6 +76,7 @@ impl Store {
             state: RwLock::new(state),
             before_long_write: RwLock::new(None),
             wants_purge: AtomicBool::new(false),
+            wants_purge_of_compacted: AtomicBool::new(false),
         })
     }
 

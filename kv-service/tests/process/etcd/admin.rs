@@ -118,6 +118,31 @@ async fn etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restore
     restore(&file, &cluster.directory.path().join("damaged"), engine, 1).fails(1, &["checksum does not match"]);
 }
 
+async fn a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values(engine: &'static str) {
+    // These texts repeat nothing, so compression leaves them as they are.
+    const SECRETS: [&str; 2] = ["Qz7#pLw2@Xr9!Kd4", "Vb5%Hn8&Tj3*Mc6?"];
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    let (node, padding) = (cluster.etcd(1), "x".repeat(4_000));
+    node.put("secret/short", SECRETS[0]).await.unwrap();
+    node.put("secret/long", &format!("{}{padding}", SECRETS[1])).await.unwrap();
+    // The long secret is too small a part of its file to be worth a rewrite for space.
+    for number in 0..50 {
+        node.put(&format!("k{number}"), &padding).await.unwrap();
+    }
+    let secrets_in_backup = |name: &str| {
+        let file = cluster.directory.path().join(name);
+        run(cluster.kv(&["snapshot", "save"]).arg(&file)).ok();
+        let bytes = std::fs::read(&file).unwrap();
+        SECRETS.map(|secret| bytes.windows(secret.len()).any(|part| part == secret.as_bytes()))
+    };
+    assert_eq!(secrets_in_backup("before"), [true; 2]);
+    let deleted = node.call("/v3/kv/deleterange", &json!({"key": base64("secret/"), "range_end": base64("secret0")}));
+    node.call("/v3/kv/compaction", &json!({"revision": deleted["header"]["revision"]}));
+    node.call("/v3/maintenance/defragment", &json!({}));
+    assert_eq!(secrets_in_backup("after"), [false; 2]);
+    assert_eq!(node.get("k0").await.unwrap().unwrap().value.len(), padding.len());
+}
+
 async fn without_space_there_is_an_alarm_and_only_growth_is_rejected(engine: &'static str) {
     let cluster = Cluster::start_with_etcd(engine, 1, &[PATIENT[1], "--quota-mb=1"]).await;
     let node = cluster.etcd(1);
@@ -198,6 +223,7 @@ async fn a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_withou
 
 with_each_engine!(
     invalid_administration_gets_the_errors_of_etcd,
+    a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values,
     without_space_there_is_an_alarm_and_only_growth_is_rejected,
     administration_needs_the_admin_role_and_is_audited,
     a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum,

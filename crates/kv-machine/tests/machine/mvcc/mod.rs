@@ -1,5 +1,6 @@
 //! The commands and reads with etcd's rules.
 
+mod compacted;
 mod history;
 mod limits;
 mod model;

@@ -14,6 +14,7 @@ enum Fault {
     Restart,
     PowerLoss { kept_batches: usize },
     Purge,
+    PurgeOfCompacted,
     Snapshot,
 }
 
@@ -24,6 +25,7 @@ fn any_step() -> impl Strategy<Value = (Command, Range, Fault)> {
         4 => Just(Fault::Restart),
         3 => (0..10_usize).prop_map(|kept_batches| Fault::PowerLoss { kept_batches }),
         1 => Just(Fault::Purge),
+        3 => Just(Fault::PurgeOfCompacted),
         1 => Just(Fault::Snapshot),
     ];
     (prop_oneof![30 => any_op(2).prop_map(Command::Op), 1 => compact], any_range(), fault)
@@ -40,6 +42,10 @@ fn inject(fault: Fault, mut kv: TestKv, other: &mut TestKv, log: &[SharedEntry],
         }
         Fault::Purge => {
             kv.reader().request_purge();
+            kv.machine.write_tables().unwrap();
+        }
+        Fault::PurgeOfCompacted => {
+            kv.reader().request_purge_of_compacted();
             kv.machine.write_tables().unwrap();
         }
         Fault::Snapshot => install_snapshot(other, &mut kv),
