@@ -2,6 +2,7 @@
 
 use consensus_api::Data;
 
+use crate::mvcc::VALUE_WORK_BYTES;
 use crate::{
     Command, ITEM_OVERHEAD_BYTES, KvLimits, Operation, OperationResult, Quantity, Reply, ScanItem,
     TXN_RESULT_BYTES_MAX, Target, Txn,
@@ -104,18 +105,41 @@ impl Command {
 
     /// Returns an upper bound on the bytes that the command writes, counted as for
     /// [`BATCH_WRITTEN_BYTES_MAX`](crate::BATCH_WRITTEN_BYTES_MAX). The result of an append counts as a value of
-    /// maximum length. If a batch's sum is within that limit, no request is rejected because of other requests' writes.
+    /// maximum length, and the reads of a transaction count too. If a batch's sum is within that limit, no request is
+    /// rejected because of the work of other requests.
     pub fn written_bytes_max(&self) -> usize {
         match self {
             Command::Append { key, .. } => key.len() + KvLimits::APPLIED.value_bytes_max,
             Command::Txn(txn) => {
                 let branch = |branch: &[Operation]| branch.iter().map(Operation::written_bytes_max).sum();
-                usize::max(branch(&txn.then), branch(&txn.otherwise))
+                usize::max(branch(&txn.then), branch(&txn.otherwise)) + txn.read_work_bytes_max(self.result_bytes_max())
             }
             Command::Mvcc(command) => command.written_bytes_max(),
             // The ephemeral keys of a session have their own limit.
             _ => self.bytes(),
         }
+    }
+}
+
+impl Txn {
+    /// Returns an upper bound on the work of the comparisons, gets and scans, whose results have `result_bytes_max`.
+    fn read_work_bytes_max(&self, result_bytes_max: usize) -> usize {
+        const ITEMS_MAX: usize = TXN_RESULT_BYTES_MAX / ITEM_OVERHEAD_BYTES;
+        let KvLimits { key_bytes_max, value_bytes_max, .. } = KvLimits::APPLIED;
+        let compared = self.compare.iter().map(|compare| match &compare.target {
+            Target::Value(Some(_)) if compare.relation.is_ordering() => VALUE_WORK_BYTES + value_bytes_max,
+            Target::Value(Some(value)) => VALUE_WORK_BYTES + value.len(),
+            _ => 0,
+        });
+        let items = self.then.iter().chain(&self.otherwise).map(|operation| match operation {
+            Operation::Get { .. } => 1,
+            Operation::Scan { limit, .. } => (*limit as usize).min(ITEMS_MAX),
+            _ => 0,
+        });
+        let items = items.sum::<usize>().min(ITEMS_MAX);
+        // A transaction is rejected only after it has read the item that exceeds the limit of its results.
+        let excess_bytes = usize::from(items > 0) * (ITEM_OVERHEAD_BYTES + key_bytes_max + value_bytes_max);
+        compared.sum::<usize>() + items * VALUE_WORK_BYTES + result_bytes_max + excess_bytes
     }
 }
 

@@ -42,7 +42,8 @@ pub use credentials::{Credentials, Secret};
 pub use engine_catalog::{EngineCatalog, EngineInfo, UnknownEngine};
 pub use item::{Change, Item, ScanItem, ScanPage};
 pub use limits::{
-    BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, KvLimits, Quantity, TXN_RESULT_BYTES_MAX,
+    BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, KvLimits, Quantity, TXN_ORDERED_BYTES_MAX,
+    TXN_RESULT_BYTES_MAX,
 };
 pub use range::KeyRange;
 pub use relation::Relation;

@@ -14,6 +14,10 @@ pub const ITEM_OVERHEAD_BYTES: usize = 128;
 /// The maximum number of bytes that the reads of one transaction may return, counting keys, values and
 /// [`ITEM_OVERHEAD_BYTES`] for each item. It is a constant because it affects the result of commands.
 pub const TXN_RESULT_BYTES_MAX: usize = 4 << 20;
+/// The maximum total size of the stored values that one transaction compares with `<` or `>`. Comparisons with `=` and
+/// `!=` need no limit: they read a value only if the command contains as many bytes. It is a constant because it
+/// affects the result of commands.
+pub const TXN_ORDERED_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of bytes that all reads of one batch may return, counted as for [`TXN_RESULT_BYTES_MAX`]. A
 /// transaction that exceeds it is rejected as too large. It is a constant, and small enough that the replies to a batch
 /// can always be encoded.
@@ -21,6 +25,8 @@ pub const BATCH_RESULT_BYTES_MAX: usize = 8 * TXN_RESULT_BYTES_MAX;
 /// The maximum number of bytes that one batch may write. Each written or deleted key counts with its whole new value,
 /// which for an append is more than was sent. Overwritten values count too, because the change log keeps them. A
 /// request that exceeds the limit is rejected. It is a constant, and large enough for any single transaction.
+///
+/// The values that a transaction has read count against the requests after it, even if the transaction was rejected.
 pub const BATCH_WRITTEN_BYTES_MAX: usize =
     KvLimits::APPLIED.txn_operations_max * (KvLimits::APPLIED.key_bytes_max + KvLimits::APPLIED.value_bytes_max);
 
@@ -81,7 +87,7 @@ impl fmt::Display for Quantity {
             Quantity::ValueBytes => "size of the value in bytes",
             Quantity::Operations => "number of operations in the transaction",
             Quantity::ResultBytes => "size of the result in bytes",
-            Quantity::BatchBytes => "number of bytes that the batch writes",
+            Quantity::BatchBytes => "number of bytes that the batch reads and writes",
             Quantity::WorkBytes => "number of bytes that the request scans",
         })
     }

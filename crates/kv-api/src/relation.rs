@@ -23,6 +23,11 @@ pub enum Relation {
 }
 
 impl Relation {
+    /// Returns whether the relation depends on the order of two values, and not only on their equality.
+    pub fn is_ordering(self) -> bool {
+        matches!(self, Relation::Less | Relation::Greater)
+    }
+
     /// Returns whether the relation holds between two values that compare as `ordering`.
     pub fn holds(self, ordering: Ordering) -> bool {
         match self {

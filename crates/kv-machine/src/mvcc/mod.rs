@@ -11,6 +11,7 @@
 //! A command sees only the current state, because each node keeps its own amount of history.
 
 pub(crate) mod changes;
+pub(crate) mod comparisons;
 mod evaluator;
 pub(crate) mod events;
 pub(crate) mod history;

@@ -117,6 +117,14 @@ impl<'a> Overlay<'a> {
         }
     }
 
+    /// Returns the length of the key's value without reading it, or zero if the key does not exist.
+    pub(crate) fn value_bytes(&self, key: &[u8]) -> usize {
+        match self.staged(key) {
+            Some(staged) => staged.item.as_ref().map_or(0, |item| item.value.len()),
+            None => self.store.read().get(key).map_or(0, IndexedItem::value_bytes),
+        }
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Item>, KvError> {
         match self.staged(key) {
             Some(staged) => Ok(staged.item.clone()),

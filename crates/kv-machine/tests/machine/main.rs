@@ -16,6 +16,7 @@ mod model;
 mod mvcc;
 mod old_backups;
 mod purge;
+mod read_work;
 mod reads;
 mod sessions;
 mod short_forms;

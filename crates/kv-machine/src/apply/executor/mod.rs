@@ -42,9 +42,12 @@ pub(crate) struct Executor<'a> {
     ended_records: usize,
     /// The bytes returned by the reads of the current batch.
     result_bytes: usize,
-    /// The bytes staged by the current batch. Rejected requests count too, which bounds the work of a batch whose
-    /// requests all fail at their last operation.
+    /// The bytes read and staged by the current batch. Rejected requests count too, which bounds the work of a batch
+    /// whose requests all fail at their last operation.
     written_bytes: usize,
+    /// Whether a stored reply did not fit into the replies of the current batch. Later duplicates are then rejected
+    /// without copying and measuring their replies, which may have thousands of items each.
+    rejects_duplicates: bool,
     /// Whether the entry has an mvcc command, executed or not. An older build cannot decode such an entry.
     has_mvcc: bool,
 }
@@ -79,6 +82,7 @@ impl<'a> Executor<'a> {
             ended_records: 0,
             result_bytes: 0,
             written_bytes: 0,
+            rejects_duplicates: false,
             has_mvcc: false,
         }
     }
@@ -89,6 +93,7 @@ impl<'a> Executor<'a> {
         assert!(index.0 < u64::MAX / PLACES, "the log has {index} entries, too many to number their requests");
         (self.now, self.next_place) = (now, index.0 * PLACES);
         (self.ended_records, self.result_bytes, self.written_bytes) = (0, 0, 0);
+        self.rejects_duplicates = false;
         while self.may_end_session()
             && let Some(session) = self.sessions.first_expired(now)
         {
@@ -184,6 +189,9 @@ impl<'a> Executor<'a> {
 
     /// Executes the command, unless it is a duplicate or the session rejects it.
     fn execute_once(&mut self, command: Command, tag: &SessionTag) -> Result<Reply, KvError> {
+        if self.rejects_duplicates && self.sessions.has_reply(tag) {
+            return Ok(Reply::SessionFull { limit: SessionLimit::Entry });
+        }
         let reply = match self.sessions.check_request(tag, &command, self.now) {
             RequestDedup::Execute => self.execute(command, Some(tag.session))?,
             RequestDedup::Reply(reply) => return Ok(self.repeat_reply(reply)),
@@ -200,6 +208,7 @@ impl<'a> Executor<'a> {
     fn repeat_reply(&mut self, reply: Reply) -> Reply {
         let bytes = reply.result_bytes();
         if self.result_bytes + bytes > BATCH_RESULT_BYTES_MAX {
+            self.rejects_duplicates = true;
             return Reply::SessionFull { limit: SessionLimit::Entry };
         }
         self.result_bytes += bytes;

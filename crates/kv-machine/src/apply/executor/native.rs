@@ -8,19 +8,21 @@
 //! | --- | --- | --- |
 //! | a range visits | only the keys that it returns, and one more | all its keys, to count them |
 //! | a range over the byte limit | is truncated | is rejected |
-//! | the batch is charged for | each write, before it is staged | reads and writes, after the command |
+//! | the batch is charged for | writes before staging, reads afterwards | reads and writes, after the command |
 //! | the value of a missing key | compares as the lowest value | fails every comparison |
 //! | the first write has revision | 1 | 2 |
 //! | only this API has | appends, ephemeral puts | nesting, range deletes, leases |
 
 use consensus_api::Data;
+use kv_api::mvcc::VALUE_WORK_BYTES;
 use kv_api::{
-    BATCH_RESULT_BYTES_MAX, Command, CommandError, Compare, Expect, KeyRange, KvLimits, Operation, OperationResult,
-    Quantity, Reply, ScanItem, TXN_RESULT_BYTES_MAX, Target, Txn,
+    BATCH_RESULT_BYTES_MAX, Command, CommandError, Expect, KeyRange, KvLimits, Operation, OperationResult, Quantity,
+    Reply, ScanItem, TXN_RESULT_BYTES_MAX, Txn,
 };
 
 use super::{ExecuteError, Executor};
-use crate::error::KvError;
+use crate::mvcc::OpError;
+use crate::mvcc::comparisons::Comparisons;
 use crate::mvcc::overlay::ItemMeta;
 use crate::state::owner::Owner;
 use crate::state::scan::{ScanLimits, charge_bytes};
@@ -70,14 +72,14 @@ impl Executor<'_> {
 
     /// Stages a write. `before` is the current item of its key.
     fn stage_write(&mut self, operation: Operation, before: Option<ItemMeta>) -> Result<OperationResult, ExecuteError> {
-        let (key, start, value, session) = match operation {
-            Operation::Put { key, value } => (key, None, value, None),
+        let (key, start_bytes, value, session) = match operation {
+            Operation::Put { key, value } => (key, 0, value, None),
             Operation::PutEphemeral { key, value } => {
-                (key, None, value, Some(self.session.ok_or(ExecuteError::Rejected(Reply::SessionNeeded))?))
+                (key, 0, value, Some(self.session.ok_or(ExecuteError::Rejected(Reply::SessionNeeded))?))
             }
             Operation::Append { key, suffix } => {
-                let start = self.overlay.get(&key)?.map(|item| item.value);
-                (key, start, suffix, None)
+                let start_bytes = self.overlay.value_bytes(&key);
+                (key, start_bytes, suffix, None)
             }
             Operation::Delete { key } => {
                 let Some(before) = before else { return Ok(OperationResult::Deleted { deleted: false }) };
@@ -87,63 +89,64 @@ impl Executor<'_> {
             }
             Operation::Get { .. } | Operation::Scan { .. } => unreachable!("a read was staged as a write"),
         };
-        let value_bytes = start.as_ref().map_or(0, |start| start.len()) + value.len();
+        let value_bytes = start_bytes + value.len();
         Quantity::ValueBytes.check(value_bytes, KvLimits::APPLIED.value_bytes_max)?;
-        // Charge before the copy below, which is the work that the limit bounds.
+        // Charge before the read and the copy below, which are the work that the limit bounds.
         self.charge(key.len() + value_bytes)?;
+        let start = if start_bytes > 0 { self.overlay.get(&key)? } else { None };
         let value = match start {
-            Some(start) if !start.is_empty() => Data::from([&start[..], &value].concat()),
-            _ => value,
+            Some(start) => Data::from([&start.value[..], &value].concat()),
+            None => value,
         };
         let version = self.overlay.stage_put(key.0, before, value, session.map(Owner::Session), self.revision + 1);
         Ok(OperationResult::Written { version })
     }
 
+    /// Stages a transaction. Its reads are charged afterwards, whatever its outcome, so that every valid transaction
+    /// fits into a batch of its own. No transaction starts in a batch that is over its limit.
     fn stage_txn(&mut self, txn: Txn) -> Result<Reply, ExecuteError> {
-        let mut succeeded = true;
-        for compare in &txn.compare {
-            succeeded = succeeded && self.holds(compare)?;
-        }
+        self.charge(0)?;
+        let mut read_bytes = 0;
+        let reply = self.evaluate_txn(txn, &mut read_bytes);
+        self.written_bytes += read_bytes;
+        reply
+    }
+
+    fn evaluate_txn(&mut self, txn: Txn, read_bytes: &mut usize) -> Result<Reply, ExecuteError> {
+        let store = self.overlay.store();
+        let comparisons = Comparisons::look_up(&store.read(), &txn.compare);
+        let succeeded = comparisons.all_hold(store, read_bytes).map_err(OpError::Read)??;
         let branch = if succeeded { txn.then } else { txn.otherwise };
         let mut results = Vec::with_capacity(branch.len());
         let limit = TXN_RESULT_BYTES_MAX.min(BATCH_RESULT_BYTES_MAX - self.result_bytes);
         let mut left = limit;
         for operation in branch {
-            results.push(self.execute_operation(operation, &mut left, limit)?);
+            results.push(self.execute_operation(operation, &mut left, limit, read_bytes)?);
         }
         Ok(Reply::Txn { succeeded, revision: self.revision_so_far(), results })
     }
 
-    fn holds(&self, compare: &Compare) -> Result<bool, KvError> {
-        let item = self.overlay.meta(&compare.key).unwrap_or_default();
-        let ordering = match &compare.target {
-            Target::Version(version) => item.version.cmp(version),
-            Target::CreateRevision(revision) => item.create_revision.cmp(revision),
-            Target::ModRevision(revision) => item.mod_revision.cmp(revision),
-            Target::Value(value) => {
-                let item = self.overlay.get(&compare.key)?;
-                item.as_ref().map(|item| &*item.value).cmp(&value.as_deref())
-            }
-        };
-        Ok(compare.relation.holds(ordering))
-    }
-
-    /// Executes one operation of a transaction. Its results count against the bytes `left` of the `limit`.
+    /// Executes one operation of a transaction. Its results count against the bytes `left` of the `limit`, and the
+    /// cost of its reads is added to `read_bytes`.
     fn execute_operation(
         &mut self,
         operation: Operation,
         left: &mut usize,
         limit: usize,
+        read_bytes: &mut usize,
     ) -> Result<OperationResult, ExecuteError> {
         match operation {
             Operation::Get { key } => {
                 let item = self.overlay.get(&key)?;
-                spend(left, item.as_ref().map_or(0, |item| charge_bytes(&key, item.value.len())), limit)?;
+                let bytes = item.as_ref().map_or(0, |item| charge_bytes(&key, item.value.len()));
+                *read_bytes += VALUE_WORK_BYTES + bytes;
+                spend(left, bytes, limit)?;
                 Ok(OperationResult::Got { item: item.map(|item| ScanItem { key, item }) })
             }
             Operation::Scan { start, end, limit: items_max } => {
                 let limits = ScanLimits { items_max: items_max as usize, bytes_max: *left };
                 let page = self.overlay.scan(&KeyRange { start, end }, limits)?;
+                *read_bytes += VALUE_WORK_BYTES * page.items.len() + page.bytes;
                 spend(left, page.bytes, limit)?;
                 Ok(OperationResult::Scanned { items: page.items, more: page.more })
             }
