@@ -118,6 +118,14 @@ impl Command {
         }
     }
 
+    /// Returns whether the command is a transaction that compares or reads keys, and writes in neither branch.
+    pub fn is_read_only(&self) -> bool {
+        let Command::Txn(txn) = self else { return false };
+        let mut operations = txn.then.iter().chain(&txn.otherwise);
+        let is_empty = txn.compare.is_empty() && txn.then.is_empty() && txn.otherwise.is_empty();
+        !is_empty && operations.all(|operation| matches!(operation, Operation::Get { .. } | Operation::Scan { .. }))
+    }
+
     /// Returns whether the command may write an ephemeral key.
     pub fn is_ephemeral(&self) -> bool {
         match self {

@@ -10,6 +10,7 @@
 //! returns a value written after a revocation.
 
 mod queue;
+mod txn;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

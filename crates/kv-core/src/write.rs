@@ -15,6 +15,7 @@ mod batcher;
 mod mvcc;
 mod node_session;
 mod renewal;
+mod routing;
 #[cfg(test)]
 mod tests;
 
@@ -60,26 +61,22 @@ impl Writer {
     /// Admits one request, and proposes it as an entry of its own.
     ///
     /// # Errors
-    /// The errors of [`Writer::admit`] and [`Writer::submit`]; [`Error::Auth`] if the request is denied.
+    /// The errors of [`Writer::admit`] and [`Writer::submit`], including the error of this request.
     pub async fn execute(&self, principal: &Principal, request: Request, timeout: Duration) -> Result<Reply, Error> {
         let admitted = self.admit(principal, request).await?;
-        Ok(self.submit(principal, vec![admitted], timeout).await?.remove(0)?)
+        self.submit(principal, vec![admitted], timeout).await?.remove(0)
     }
 
-    /// Proposes the authorized requests as one entry, and returns a reply or a denial for each request, in order. Use a
-    /// [`Batcher`] to decide how many requests fit into an entry.
-    ///
-    /// # Errors
-    /// The error of the log, or [`Error::Auth`] if the permissions cannot be determined. The error applies to all
-    /// requests. After [`Error::Unknown`], the requests may have been applied.
-    pub async fn submit(
+    /// Proposes the authorized requests as one entry, and returns a reply or a denial for each request, in order. An
+    /// error applies to all requests.
+    async fn submit_to_log(
         &self,
         principal: &Principal,
-        requests: Vec<Admitted>,
+        requests: Vec<Request>,
         timeout: Duration,
     ) -> Result<Vec<Outcome>, Error> {
         let (since, mut left) = (Instant::now(), timeout);
-        let mut batch = Batch { requests: requests.into_iter().map(Admitted::into_request).collect() };
+        let mut batch = Batch { requests };
         for _ in 0..ATTEMPTS_MAX {
             let check_all = |permissions: &Permissions| {
                 batch.requests.iter().try_for_each(|request| permissions.check(Need::Write(request)))

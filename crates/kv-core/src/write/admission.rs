@@ -28,6 +28,10 @@ impl Admitted {
         &self.0.command
     }
 
+    pub(super) fn session(&self) -> Option<SessionTag> {
+        self.0.session
+    }
+
     pub(super) fn into_request(self) -> Request {
         self.0
     }

@@ -110,6 +110,50 @@ async fn a_limit_does_not_tell_a_denied_client_whether_a_key_exists() {
     }
 }
 
+async fn open_session(service: &Service) -> kv_api::SessionId {
+    match service.write().execute(&anonymous(), Command::open_session(60_000).into(), TIMEOUT).await {
+        Ok(Reply::SessionOpened { session, .. }) => session,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns a read-only transaction that succeeds if the key `old` has this version.
+fn has_version(version: u64) -> Command {
+    Command::Txn(Txn::new().when(kv_api::Compare::version("old", version)).then(Operation::get("old")))
+}
+
+#[tokio::test]
+async fn a_read_only_transaction_is_linearizable_without_an_entry() {
+    let log = FakeLog::alone();
+    let service = with_old_key(&log).await;
+    log.unapplied.lock().push(put("old", 1).encode().unwrap());
+    let reply = service.write().execute(&anonymous(), has_version(2).into(), TIMEOUT).await;
+    assert!(matches!(reply, Ok(Reply::Txn { succeeded: true, revision: 2, .. })), "{reply:?}");
+    assert_eq!(log.batches.lock().len(), 1, "only the first put was proposed");
+}
+
+#[tokio::test]
+async fn a_read_only_transaction_needs_its_session_but_leaves_no_reply_there() {
+    let log = FakeLog::alone();
+    let service = with_old_key(&log).await;
+    let session = open_session(&service).await;
+    let tag = |number| SessionTag { session, number, acked_below: 1 };
+    let (principal, mut requests) = (anonymous(), Vec::new());
+    for (number, command) in [(1, put("old", 1)), (2, has_version(2)), (3, put("new", 1))] {
+        let request = Request { session: Some(tag(number)), command };
+        requests.push(service.write().admit(&principal, request).await.unwrap());
+    }
+    let replies = service.write().submit(&principal, requests, TIMEOUT).await.unwrap();
+    assert_eq!(replies[0], Ok(Reply::Written { version: 2, revision: 2 }));
+    assert!(matches!(replies[1], Ok(Reply::Txn { succeeded: true, .. })), "{replies:?}");
+    assert_eq!(replies[2], Ok(Reply::Written { version: 1, revision: 3 }));
+    assert_eq!([1, 2, 3].map(|number| log.kv.has_reply(tag(number))), [true, false, true]);
+
+    log.apply_command(Command::CloseSession { session }.encode().unwrap());
+    let late = Request { session: Some(tag(4)), command: has_version(2) };
+    assert_eq!(service.write().execute(&principal, late, TIMEOUT).await, Ok(Reply::SessionExpired));
+}
+
 /// Returns the positions of the commands in each batch.
 async fn batches(commands: impl IntoIterator<Item = Command>) -> Vec<Vec<usize>> {
     let (service, mut batcher) = (FakeLog::alone().service(), Batcher::default());

@@ -7,6 +7,7 @@ mod mvcc;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod txn;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -235,7 +235,7 @@ impl Store {
 }
 
 /// Adds the items of the range to the page, until it is full.
-fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], page: &mut PageBuilder) {
+pub(crate) fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<&Item>)], page: &mut PageBuilder) {
     let mut changed = changed.iter().peekable();
     let here = |item: &Option<&Item>| item.map(|item| Located::Here(item.clone()));
     for (key, indexed) in state.range(range) {

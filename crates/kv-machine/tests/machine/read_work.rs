@@ -72,3 +72,26 @@ fn an_entry_repeats_no_reply_after_the_first_that_does_not_fit() {
     assert_eq!(kv.run_batch(copies).pop(), Some(Reply::SessionFull { limit: SessionLimit::Entry }));
     assert_eq!(kv.run_batch(vec![copy(2)]), [small]);
 }
+
+#[test]
+fn a_read_only_transaction_gets_the_same_reply_outside_the_log() {
+    let mut kv = kv_with_long_value();
+    kv.put("a", "1");
+    kv.put("b", "2");
+    let scan = |limit| Operation::Scan { start: "".into(), end: None, limit };
+    let branches = [
+        vec![Operation::get("a"), Operation::get("missing")],
+        vec![scan(0), scan(2), scan(9)],
+        vec![Operation::get("long"); 4],
+        vec![scan(9); 5],
+    ];
+    let too_much = vec![Compare { relation: Relation::Greater, ..Compare::value("long", "a") }; 9];
+    for compare in [vec![], vec![Compare::value("a", "1")], vec![Compare::absent("a")], too_much] {
+        for then in &branches {
+            let txn = Txn { compare: compare.clone(), then: then.clone(), otherwise: vec![Operation::get("b")] };
+            let outside = kv.reader().read_txn(&txn).unwrap();
+            let is_same = outside == kv.run(Command::Txn(txn.clone()));
+            assert!(is_same, "{txn:?}");
+        }
+    }
+}
