@@ -7,8 +7,9 @@
 //! | a full disk | every put, append and lease |
 //!
 //! Each request is checked on its own, so that a put cannot fail the deletes in its batch. Both branches of a
-//! transaction are checked. A duplicate passes if this node holds its reply: it adds no data, and a rejection would
-//! wrongly claim that the write was not applied.
+//! transaction are checked. A duplicate passes if the cluster holds its reply: it adds no data, and a rejection would
+//! wrongly claim that the write was not applied. This node may lag, so a request in a session is rejected only when its
+//! batch is submitted, after one read barrier for the whole batch.
 
 use consensus_api::Data;
 use kv_api::mvcc::{self, Op};
@@ -16,12 +17,16 @@ use kv_api::{Command, Operation, Request, SessionTag};
 
 use super::Writer;
 use crate::auth::{Need, Principal};
-use crate::error::Error;
+use crate::error::{Error, NoSpace};
 use crate::space::Growth;
 
 /// A request that has passed admission. Only such requests can be proposed.
 #[derive(Clone, Debug)]
-pub struct Admitted(Request);
+pub struct Admitted(
+    Request,
+    /// The limit that rejects the request unless it is a duplicate.
+    Option<NoSpace>,
+);
 
 impl Admitted {
     pub(super) fn command(&self) -> &Command {
@@ -30,6 +35,10 @@ impl Admitted {
 
     pub(super) fn session(&self) -> Option<SessionTag> {
         self.0.session
+    }
+
+    pub(super) fn lacks_space(&self) -> bool {
+        self.1.is_some()
     }
 
     pub(super) fn into_request(self) -> Request {
@@ -43,7 +52,8 @@ impl Writer {
     ///
     /// # Errors
     /// [`Error::Command`] if the request is invalid or too large; [`Error::NoSpace`] if its data does not fit;
-    /// [`Error::Busy`] if it has to wait and too many reads are queued.
+    /// [`Error::Busy`] if it has to wait and too many reads are queued. A request in a session gets
+    /// [`Error::NoSpace`] from [`Writer::submit`] instead.
     pub async fn admit(&self, principal: &Principal, request: Request) -> Result<Admitted, Error> {
         request.command.check(&self.backend.settings.limits)?;
         // A space error reveals whether a key exists, so skip the check for an unauthorized request, which `submit`
@@ -53,9 +63,19 @@ impl Writer {
             && self.auth.permissions(principal).check(Need::Write(&request)).is_ok()
         {
             // Box this future, to keep the futures of other writes small.
-            Box::pin(self.check_space(&request)).await?;
+            let checked = Box::pin(self.check_space(&request)).await;
+            match checked {
+                Err(Error::NoSpace(reason)) if request.session.is_some() => return Ok(Admitted(request, Some(reason))),
+                checked => checked?,
+            }
         }
-        Ok(Admitted(request))
+        Ok(Admitted(request, None))
+    }
+
+    /// Returns the limit that rejects an admitted request, if any. Call it after a read barrier.
+    pub(super) async fn rejection_of(&self, request: &Admitted) -> Option<NoSpace> {
+        let (reason, tag) = (request.1?, request.session()?);
+        if self.may_be_duplicate(tag).await { None } else { Some(reason) }
     }
 
     /// Works like [`Writer::admit`], for a multi-version command that is already validated and authorized.
@@ -64,7 +84,7 @@ impl Writer {
         if self.may_lack_space(&request.command) {
             Box::pin(self.check_space(&request)).await?;
         }
-        Ok(Admitted(request))
+        Ok(Admitted(request, None))
     }
 
     fn may_lack_space(&self, command: &Command) -> bool {
@@ -72,14 +92,8 @@ impl Writer {
     }
 
     async fn check_space(&self, request: &Request) -> Result<(), Error> {
-        let checked = self
-            .growth(&request.command)
-            .await
-            .and_then(|growth| Ok(self.space.space().check_growth(self.space.usage(), growth)?));
-        match (checked, request.session) {
-            (Err(_), Some(tag)) if self.may_be_duplicate(tag).await => Ok(()),
-            (checked, _) => checked,
-        }
+        let growth = self.growth(&request.command).await?;
+        Ok(self.space.space().check_growth(self.space.usage(), growth)?)
     }
 
     async fn growth(&self, command: &Command) -> Result<Growth, Error> {

@@ -3,6 +3,8 @@
 //! A read-only transaction is executed at this node alone, so that a user who may only read causes no work on the other
 //! replicas, and no session keeps its reply. A repeated copy therefore reads again. In a session, a keep-alive takes
 //! its place in the entry: it renews the session, acknowledges replies, and serves as the read barrier.
+//!
+//! A write that lacks space goes through the log only if it is a duplicate.
 
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Admitted, Writer};
 use crate::auth::Principal;
-use crate::error::Error;
+use crate::error::{Error, NoSpace};
 
 /// How a request gets its reply.
 enum Route {
@@ -20,6 +22,7 @@ enum Route {
     Read(Txn),
     /// The transaction is executed if its keep-alive succeeds.
     ReadInSession(Txn),
+    Rejected(NoSpace),
 }
 
 impl Writer {
@@ -57,7 +60,11 @@ impl Writer {
         }
         let (mut routes, mut logged) = (Vec::with_capacity(requests.len()), Vec::new());
         for request in requests {
-            let (route, request) = route_of(request.into_request());
+            let rejection = self.rejection_of(&request).await;
+            let (route, request) = match rejection {
+                Some(reason) => (Route::Rejected(reason), None),
+                None => route_of(request.into_request()),
+            };
             routes.push(route);
             logged.extend(request);
         }
@@ -70,6 +77,7 @@ impl Writer {
                 (Route::Read(txn), _) | (Route::ReadInSession(txn), Some(Ok(Reply::KeptAlive { .. }))) => {
                     self.reader.txn(principal, txn).await
                 }
+                (Route::Rejected(reason), _) => Err(reason.into()),
                 (_, Some(outcome)) => outcome.map_err(Error::from),
                 (_, None) => unreachable!("a proposed request has no outcome"),
             };
@@ -81,11 +89,11 @@ impl Writer {
 
 /// Returns whether the request may take another route than [`Route::Log`].
 fn is_routed(request: &Admitted) -> bool {
-    request.command().is_read_only()
+    request.lacks_space() || request.command().is_read_only()
 }
 
 fn needs_barrier(request: &Admitted) -> bool {
-    request.command().is_read_only() && request.session().is_none()
+    request.lacks_space() || (request.command().is_read_only() && request.session().is_none())
 }
 
 /// Returns the route of a request, and the request to propose for it.

@@ -154,6 +154,27 @@ async fn a_read_only_transaction_needs_its_session_but_leaves_no_reply_there() {
     assert_eq!(service.write().execute(&principal, late, TIMEOUT).await, Ok(Reply::SessionExpired));
 }
 
+#[tokio::test]
+async fn a_duplicate_passes_a_limit_at_a_node_that_has_not_applied_its_first_copy() {
+    let log = FakeLog::alone();
+    let service = with_old_key(&log).await;
+    let session = open_session(&service).await;
+    let request = |number, command| Request { session: Some(SessionTag { session, number, acked_below: 1 }), command };
+    log.unapplied.lock().push(Batch { requests: vec![request(1, put("first", 1))] }.encode().unwrap());
+    service.fill_disk();
+    let delete = Command::Delete { key: "old".into(), expect: Expect::Any };
+    let (principal, mut requests) = (anonymous(), Vec::new());
+    for (number, command) in [(1, put("first", 1)), (2, put("second", 1)), (3, delete)] {
+        requests.push(service.write().admit(&principal, request(number, command)).await.unwrap());
+    }
+    let expected: Vec<Result<Reply, Error>> = vec![
+        Ok(Reply::Written { version: 1, revision: 2 }),
+        Err(NoSpace::Disk { mb: 0 }.into()),
+        Ok(Reply::Deleted { deleted: true, revision: 3 }),
+    ];
+    assert_eq!(service.write().submit(&principal, requests, TIMEOUT).await, Ok(expected));
+}
+
 /// Returns the positions of the commands in each batch.
 async fn batches(commands: impl IntoIterator<Item = Command>) -> Vec<Vec<usize>> {
     let (service, mut batcher) = (FakeLog::alone().service(), Batcher::default());
