@@ -49,5 +49,5 @@ pub use range::KeyRange;
 pub use relation::Relation;
 pub use reply::{Deleted, OperationResult, Reply, SessionLimit, TxnReply, Written};
 pub use request::{Batch, Replies, Request};
-pub use session::{SessionId, SessionIdError, SessionInfo, SessionPage, SessionTag};
+pub use session::{SessionId, SessionIdError, SessionInfo, SessionOwner, SessionPage, SessionTag};
 pub use watch_position::{WatchPosition, WatchPositionError};

@@ -154,6 +154,21 @@ pub enum SessionLimit {
     /// One log entry would end too many sessions or repeat too many replies.
     #[error("the log entry that carried the request has reached its work limit; retry")]
     Entry,
+    /// The user has the maximum number of open sessions.
+    #[error(
+        "{max} sessions of this user are open, which is the maximum for one user; end unused ones, or wait until they \
+         expire"
+    )]
+    SessionsOfUser {
+        /// The maximum number of sessions for one user.
+        max: u64,
+    },
+    /// The sessions of the user, or of the address of a client that is no user, have too many unacknowledged replies.
+    #[error(
+        "the sessions of this user or address hold too many unacknowledged replies; acknowledge the replies, or end \
+         unused sessions"
+    )]
+    RepliesOfClient,
 }
 
 /// The result of one operation of a transaction.

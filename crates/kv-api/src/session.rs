@@ -30,6 +30,40 @@ impl SessionId {
     pub fn new(opened_at: u64, nonce: u64) -> SessionId {
         SessionId(u128::from(opened_at) << 64 | u128::from(nonce))
     }
+
+    /// Returns the owner that the nonce names; see [`SessionOwner::nonce`].
+    pub fn owner(self) -> SessionOwner {
+        // The cast drops the upper half of the id.
+        match (self.0 >> 32) as u32 {
+            u32::MAX => SessionOwner::Node,
+            id if id >> 31 == 0 => SessionOwner::User(id),
+            _ => SessionOwner::Anonymous,
+        }
+    }
+}
+
+/// The owner of a session. Bits 32 to 63 of the session's id encode it, and only a node can set them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionOwner {
+    /// The user with this id, which is below 2³¹. Zero stands for the built-in admins.
+    User(u32),
+    /// A client that is not authenticated as a user.
+    Anonymous,
+    /// A node, which uses the session for the writes of etcd's clients.
+    Node,
+}
+
+impl SessionOwner {
+    /// Returns the nonce for a new session of this owner. It keeps at least 32 bits of `random`.
+    pub fn nonce(self, random: u64) -> u64 {
+        let with_id = |id: u32| u64::from(id) << 32 | random >> 32;
+        match self {
+            SessionOwner::User(id) => with_id(id),
+            // The two highest bits differ from those of users and of nodes.
+            SessionOwner::Anonymous => 1 << 63 | random >> 2,
+            SessionOwner::Node => with_id(u32::MAX),
+        }
+    }
 }
 
 impl fmt::Display for SessionId {

@@ -19,7 +19,6 @@ mod routing;
 #[cfg(test)]
 mod tests;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,7 +101,7 @@ impl Writer {
                 });
             }
             if let Some(outcomes) = outcomes {
-                self.log_rejected_sessions(principal.address(), &outcomes);
+                self.log_rejected_sessions(principal, &outcomes);
                 return Ok(outcomes);
             }
             left = timeout.saturating_sub(since.elapsed());
@@ -167,16 +166,18 @@ impl Writer {
 
     /// Logs that a client cannot open a session. The operator may never see the response, and another client may have
     /// used up the sessions.
-    fn log_rejected_sessions(&self, client: IpAddr, outcomes: &[Outcome]) {
-        use SessionLimit::{Sessions, SessionsOfClient};
+    fn log_rejected_sessions(&self, principal: &Principal, outcomes: &[Outcome]) {
+        use SessionLimit::{Sessions, SessionsOfClient, SessionsOfUser};
         for outcome in outcomes {
-            let Ok(Reply::SessionFull { limit: limit @ (Sessions { .. } | SessionsOfClient { .. }) }) = outcome else {
+            let Ok(Reply::SessionFull { limit }) = outcome else { continue };
+            if !matches!(limit, Sessions { .. } | SessionsOfClient { .. } | SessionsOfUser { .. }) {
                 continue;
-            };
+            }
             let mut logged_at = self.rejection_logged_at.lock();
             if logged_at.is_none_or(|logged_at| logged_at.elapsed() >= REJECTION_LOG_INTERVAL) {
                 *logged_at = Some(Instant::now());
-                tracing::warn!(%client, reason = limit.to_string(), "session rejected");
+                let (client, who) = (principal.address(), principal.describe(&self.auth.users()));
+                tracing::warn!(%client, who, reason = limit.to_string(), "session rejected");
             }
         }
     }

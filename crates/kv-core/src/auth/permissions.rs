@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kv_api::SessionOwner;
 use kv_machine::UserRole::{Admin, Read, Write};
 use kv_machine::mvcc::{self, LeaseCommand, Op};
 use kv_machine::{AuthState, Command, Expect, Grant, KeyRange, Operation, Request, SessionId, User, UserRole};
@@ -96,7 +97,7 @@ impl Permissions {
     /// Returns the lower 64 bits of a new session's id. Their upper 32 bits are the owner's user id. Every reader of an
     /// ephemeral key sees its session id, so knowing the id must not be enough to use the session.
     pub(crate) fn session_nonce(&self) -> u64 {
-        self.owner_id().map_or_else(rand::random, |id| u64::from(id) << 32 | u64::from(rand::random::<u32>()))
+        self.owner_id().map_or(SessionOwner::Anonymous, SessionOwner::User).nonce(rand::random())
     }
 
     /// Adds the user to a command that uses leases, so that the state machine can check the user's permission.
@@ -108,7 +109,7 @@ impl Permissions {
     }
 
     pub(crate) fn owns(&self, session: SessionId) -> bool {
-        self.owner_id() == Some(owner_of(session))
+        self.owner_id().map(SessionOwner::User) == Some(session.owner())
     }
 
     fn owner_id(&self) -> Option<u32> {
@@ -119,11 +120,6 @@ impl Permissions {
             _ => None,
         }
     }
-}
-
-fn owner_of(session: SessionId) -> u32 {
-    // The cast drops the upper 64 bits of the session id.
-    (session.0 >> 32) as u32
 }
 
 pub(super) fn is_cluster_admin(user: &User) -> bool {
@@ -222,5 +218,6 @@ fn check_any_write(user: &User) -> Result<(), AuthError> {
 }
 
 fn check_session(user: &User, session: SessionId) -> Result<(), AuthError> {
-    if owner_of(session) == user.id || is_cluster_admin(user) { Ok(()) } else { Err(AuthError::ForeignSession) }
+    let is_owner = session.owner() == SessionOwner::User(user.id);
+    if is_owner || is_cluster_admin(user) { Ok(()) } else { Err(AuthError::ForeignSession) }
 }

@@ -2,7 +2,8 @@
 //!
 //! The clients of etcd's API have no sessions, so the node opens its own (Raft thesis §6.3). If a batch gets no reply,
 //! for example because the leader failed, the node proposes it again with the same sequence numbers. For writes that
-//! were already executed, the state machine returns the stored replies.
+//! were already executed, the state machine returns the stored replies. The sessions of clients cannot use up the
+//! capacity for these sessions and their replies.
 //!
 //! ```text
 //!   writes ──▶ queue ──▶ batch + an idle session ──▶ the log
@@ -16,7 +17,7 @@ use std::time::Duration;
 use consensus_api::RequestError;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use kv_api::{Batch, Command, Reply, Request, SessionId, SessionTag, mvcc};
+use kv_api::{Batch, Command, Reply, Request, SessionId, SessionOwner, SessionTag, mvcc};
 use kv_machine::{AuthState, SESSION_TTL_MS_DEFAULT};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -153,8 +154,7 @@ impl Session {
     }
 
     async fn open(&mut self, writer: &Writer, timeout: Duration) {
-        // The upper half of the nonce is the owner's user id. Zero belongs to no user.
-        let (client, nonce) = (Ipv4Addr::UNSPECIFIED.into(), rand::random::<u32>().into());
+        let (client, nonce) = (Ipv4Addr::UNSPECIFIED.into(), SessionOwner::Node.nonce(rand::random()));
         match writer.propose_own(Command::OpenSession { ttl_ms: SESSION_TTL_MS_DEFAULT, client, nonce }, timeout).await
         {
             Ok(Reply::SessionOpened { session, .. }) => self.id = Some(session),
@@ -314,6 +314,12 @@ mod tests {
         node.change_users();
         assert!(matches!(node.put([lost()]).await, Response::Done(Err(Error::Unknown(_)))));
         assert_eq!(node.version(), 1);
+    }
+
+    #[tokio::test]
+    async fn the_node_opens_its_sessions_with_the_capacity_for_nodes() {
+        let node = Node::start().await;
+        assert_eq!(node.log.kv.open_sessions(None, 1).sessions[0].session.owner(), SessionOwner::Node);
     }
 
     #[tokio::test]

@@ -15,8 +15,10 @@
 //!
 //! - In a full session, the first unacknowledged number is executed: the client can acknowledge nothing before it has
 //!   that reply.
-//! - When all sessions together are full, a session may still use its share.
+//! - When all sessions together are full, or all sessions of its [account](accounts), a session may still use its
+//!   share.
 
+mod accounts;
 mod expiry;
 pub(crate) mod leases;
 pub(crate) mod session_store;
@@ -31,15 +33,16 @@ use bytes::Bytes;
 use consensus_api::LogTime;
 use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, SessionTag};
 
+use self::accounts::{Account, Accounts};
 use self::expiry::{Deadlines, deadline};
 use self::leases::Leases;
 use crate::state::owner::Owner;
 
-/// The maximum number of open sessions. Like all limits here, it is a constant because it affects the result of
-/// commands.
+/// The number of open sessions at which only nodes can open more. Like all limits here, it is a constant because it
+/// affects the result of commands.
 pub const SESSIONS_MAX: usize = 65_536;
-/// The maximum number of open sessions per client address, so that a client that never closes its sessions locks out
-/// only itself.
+/// The maximum number of open sessions per user, and per address for clients that are no users. So a client that never
+/// closes its sessions locks out only itself.
 pub const SESSIONS_PER_CLIENT_MAX: usize = SESSIONS_MAX / 4;
 /// The maximum number of replies that a session keeps, and so of its requests in flight. The reply to the first
 /// unacknowledged number may exceed this limit by one.
@@ -47,12 +50,13 @@ pub const SESSION_REPLIES_MAX: usize = 4_096;
 /// The maximum size in bytes of the replies that a session keeps. Each reply is charged a flat overhead plus the bytes
 /// that it has read. The reply to the first unacknowledged number may exceed this limit.
 pub const SESSION_REPLY_BYTES_MAX: usize = 8 << 20;
-/// The maximum size in bytes of the replies that all sessions keep together, not counting each session's guaranteed
-/// share.
+/// The maximum size in bytes of the replies that the sessions of all clients keep together, not counting each session's
+/// share. One user or address may use a quarter of it.
 pub const SESSIONS_REPLY_BYTES_MAX: usize = 128 << 20;
-/// The bytes of replies that a session may always keep, so that a few clients that acknowledge nothing only lock out
-/// themselves. The reply to the first unacknowledged number may use as much again. So the bound for all sessions is
-/// [`SESSIONS_REPLY_BYTES_MAX`] and two shares for each of [`SESSIONS_MAX`] sessions.
+/// The bytes of replies that a session may keep beyond [`SESSIONS_REPLY_BYTES_MAX`], so that a few clients that
+/// acknowledge nothing only lock out themselves. A user or address loses these shares while it holds half of that
+/// limit. The reply to the first unacknowledged number may always have this size. So the bound for the sessions of all
+/// clients is [`SESSIONS_REPLY_BYTES_MAX`] and two shares for each of [`SESSIONS_MAX`] sessions.
 pub const SESSION_REPLY_BYTES_SHARE: usize = 64 << 10;
 /// The maximum number of ephemeral keys of a session. They are deleted together when the session ends.
 pub const SESSION_KEYS_MAX: usize = 4_096;
@@ -109,9 +113,7 @@ pub(crate) enum RequestDedup {
 pub(crate) struct Sessions {
     pub(crate) open: BTreeMap<SessionId, Session>,
     deadlines: Deadlines<SessionId>,
-    /// The number of open sessions of each client address.
-    clients: BTreeMap<IpAddr, usize>,
-    reply_bytes: usize,
+    accounts: Accounts,
     pub(crate) modified: ModifiedRecords,
     /// The leases, which also own keys. A session request can never address a lease.
     pub(crate) leases: Leases,
@@ -121,7 +123,7 @@ impl Sessions {
     /// Adds an open session.
     pub(crate) fn insert(&mut self, id: SessionId, head: Head) {
         self.deadlines.add(id, head.last_active, head.ttl_ms);
-        *self.clients.entry(head.client).or_default() += 1;
+        self.accounts.add_session(Account::of(id, head.client));
         let before =
             self.open.insert(id, Session { head, replies: BTreeMap::new(), reply_bytes: 0, keys: BTreeSet::new() });
         assert!(before.is_none(), "session {id} was opened twice");
@@ -132,7 +134,7 @@ impl Sessions {
         let bytes = reply_bytes(&reply);
         let Some(session) = self.open.get_mut(&id) else { return false };
         session.reply_bytes += bytes;
-        self.reply_bytes += bytes;
+        self.accounts.change_replies(Account::of(id, session.head.client), bytes, 0);
         session.replies.insert(number, reply).is_none()
     }
 
@@ -143,15 +145,7 @@ impl Sessions {
 
     /// Opens a session, unless there are too many.
     pub(crate) fn open(&mut self, id: SessionId, client: IpAddr, ttl_ms: u64, now: LogTime) -> Reply {
-        // The casts are exact: small constants.
-        let limit = if self.open.len() >= SESSIONS_MAX {
-            Some(SessionLimit::Sessions { max: SESSIONS_MAX as u64 })
-        } else if self.clients.get(&client).is_some_and(|sessions| *sessions >= SESSIONS_PER_CLIENT_MAX) {
-            Some(SessionLimit::SessionsOfClient { max: SESSIONS_PER_CLIENT_MAX as u64 })
-        } else {
-            None
-        };
-        if let Some(limit) = limit {
+        if let Some(limit) = self.accounts.session_limit(Account::of(id, client), self.open.len()) {
             return Reply::SessionFull { limit };
         }
         let ttl_ms = if ttl_ms == 0 { SESSION_TTL_MS_DEFAULT } else { clamped(ttl_ms) };
@@ -227,7 +221,7 @@ impl Sessions {
             }
         }
         session.reply_bytes -= released;
-        self.reply_bytes -= released;
+        self.accounts.change_replies(Account::of(id, session.head.client), 0, released);
     }
 
     fn check_duplicate(&self, tag: &SessionTag, command: &Command) -> RequestDedup {
@@ -244,14 +238,14 @@ impl Sessions {
         // The client cannot acknowledge anything before it has this reply. So the other replies of the session do not
         // count against it.
         let is_first = tag.number == session.head.acked_below;
-        let all_are_full = self.reply_bytes + bytes > SESSIONS_REPLY_BYTES_MAX;
+        let account = Account::of(tag.session, session.head.client);
         let kept = if is_first { 0 } else { session.reply_bytes };
-        let has_share = kept + bytes <= SESSION_REPLY_BYTES_SHARE;
+        let has_share = kept + bytes <= SESSION_REPLY_BYTES_SHARE && (is_first || self.accounts.has_shares(account));
         if is_full && !is_first {
             return RequestDedup::Reply(Reply::SessionFull { limit: SessionLimit::Replies });
         }
-        if all_are_full && !has_share {
-            return RequestDedup::Reply(Reply::SessionFull { limit: SessionLimit::RepliesOfAll });
+        if !has_share && let Some(limit) = self.accounts.reply_limit(account, bytes) {
+            return RequestDedup::Reply(Reply::SessionFull { limit });
         }
         RequestDedup::Execute
     }
@@ -263,7 +257,7 @@ impl Sessions {
         };
         let bytes = reply_bytes(reply);
         session.reply_bytes += bytes;
-        self.reply_bytes += bytes;
+        self.accounts.change_replies(Account::of(tag.session, session.head.client), bytes, 0);
         let before = session.replies.insert(tag.number, reply.clone());
         assert!(before.is_none(), "request {} of session {} was executed twice", tag.number, tag.session);
         self.modified.pages.insert((tag.session, tag.number / PAGE_NUMBERS));
@@ -322,13 +316,7 @@ impl Sessions {
     pub(crate) fn end(&mut self, id: SessionId) -> usize {
         let Some(session) = self.open.remove(&id) else { return 0 };
         self.deadlines.remove(id, session.head.last_active, session.head.ttl_ms);
-        if let Some(sessions) = self.clients.get_mut(&session.head.client) {
-            *sessions -= 1;
-            if *sessions == 0 {
-                self.clients.remove(&session.head.client);
-            }
-        }
-        self.reply_bytes -= session.reply_bytes;
+        self.accounts.remove_session(Account::of(id, session.head.client), session.reply_bytes);
         self.modified.heads.insert(id);
         self.modified.pages.extend(session.replies.keys().map(|number| (id, number / PAGE_NUMBERS)));
         session.replies.len()
@@ -360,7 +348,7 @@ fn reply_bytes_max(command: &Command) -> usize {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use kv_api::{Item, KvLimits, Operation, OperationResult, ScanItem, Txn};
+    use kv_api::{Item, KvLimits, Operation, OperationResult, ScanItem, SessionOwner, Txn};
 
     use super::*;
 
@@ -391,7 +379,8 @@ mod tests {
         let refused = (0..).find(|number| {
             let session = SessionId(number / 7);
             if number % 7 == 0 {
-                sessions.open(session, CLIENT, 0, LogTime::default());
+                // Each session has its own address, so that only the total limit applies.
+                sessions.open(session, IpAddr::from([10, 0, 0, (number / 7) as u8]), 0, LogTime::default());
             }
             let tag = SessionTag { session, number: (number % 7) as u64 + 1, acked_below: 0 };
             match sessions.check_request(&tag, &read(), LogTime::default()) {
@@ -415,7 +404,8 @@ mod tests {
     #[test]
     fn a_session_may_use_its_share_when_the_total_limit_is_reached() {
         let now = LogTime::default();
-        let mut sessions = Sessions { reply_bytes: SESSIONS_REPLY_BYTES_MAX, ..Sessions::default() };
+        let mut sessions = Sessions::default();
+        sessions.accounts.total_reply_bytes = SESSIONS_REPLY_BYTES_MAX;
         let (small, reply) =
             (Command::CloseSession { session: SessionId(0) }, Reply::Written { version: 1, revision: 1 });
         for id in [SessionId(1), SessionId(2)] {
@@ -443,6 +433,78 @@ mod tests {
         let tag = |number| SessionTag { session: SessionId(1), number, acked_below: 3 };
         assert!(is_full(sessions.check_request(&tag(4), &read(), now)));
         assert!(matches!(sessions.check_request(&tag(3), &read(), now), RequestDedup::Execute));
+    }
+
+    /// Opens a session of the owner, and returns the tag of its first request.
+    fn open_for(sessions: &mut Sessions, owner: SessionOwner) -> SessionTag {
+        let session = SessionId::new(sessions.open.len() as u64, owner.nonce(0));
+        assert!(matches!(sessions.open(session, CLIENT, 0, LogTime::default()), Reply::SessionOpened { .. }));
+        SessionTag { session, number: 1, acked_below: 1 }
+    }
+
+    /// Keeps a large reply in one new session after the other. Returns the reply that rejects the first request.
+    fn fill_with_replies(sessions: &mut Sessions, owner: SessionOwner) -> Reply {
+        let reply = found(1 << 20);
+        loop {
+            let tag = open_for(sessions, owner);
+            match sessions.check_request(&tag, &read(), LogTime::default()) {
+                RequestDedup::Execute => sessions.record(&tag, &reply),
+                RequestDedup::Reply(rejection) => return rejection,
+            }
+        }
+    }
+
+    #[test]
+    fn the_replies_of_one_user_leave_capacity_for_others_and_those_of_all_users_for_nodes() {
+        let mut sessions = Sessions::default();
+        let full = |limit| Reply::SessionFull { limit };
+        for user in 1..=4 {
+            assert_eq!(fill_with_replies(&mut sessions, SessionOwner::User(user)), full(SessionLimit::RepliesOfClient));
+        }
+        assert_eq!(fill_with_replies(&mut sessions, SessionOwner::User(5)), full(SessionLimit::RepliesOfAll));
+        let tag = open_for(&mut sessions, SessionOwner::Node);
+        assert!(matches!(sessions.check_request(&tag, &read(), LogTime::default()), RequestDedup::Execute));
+    }
+
+    #[test]
+    fn the_shares_of_one_user_are_bounded_and_do_not_use_up_the_total_limit() {
+        let (mut sessions, reply) = (Sessions::default(), found(60 << 10));
+        for _ in 0..SESSIONS_REPLY_BYTES_MAX / (60 << 10) {
+            let tag = open_for(&mut sessions, SessionOwner::User(1));
+            sessions.record(&tag, &reply);
+        }
+        let (small, now) = (Command::CloseSession { session: SessionId(0) }, LogTime::default());
+        let first = open_for(&mut sessions, SessionOwner::User(1));
+        assert!(is_full(sessions.check_request(&SessionTag { number: 2, ..first }, &small, now)));
+        assert!(matches!(sessions.check_request(&first, &small, now), RequestDedup::Execute));
+        let other = open_for(&mut sessions, SessionOwner::User(2));
+        assert!(matches!(sessions.check_request(&other, &read(), now), RequestDedup::Execute));
+    }
+
+    #[test]
+    fn the_sessions_of_one_user_leave_capacity_for_others_and_those_of_all_users_for_nodes() {
+        let mut sessions = Sessions::default();
+        let rejection = |sessions: &mut Sessions, owner: SessionOwner| {
+            sessions.open(SessionId::new(1 << 40, owner.nonce(0)), [10, 0, 0, 1].into(), 0, LogTime::default())
+        };
+        for user in 1..=4 {
+            for _ in 0..SESSIONS_PER_CLIENT_MAX {
+                open_for(&mut sessions, SessionOwner::User(user));
+            }
+            let limit = match user {
+                4 => SessionLimit::Sessions { max: SESSIONS_MAX as u64 },
+                _ => SessionLimit::SessionsOfUser { max: SESSIONS_PER_CLIENT_MAX as u64 },
+            };
+            assert_eq!(rejection(&mut sessions, SessionOwner::User(user)), Reply::SessionFull { limit });
+        }
+        open_for(&mut sessions, SessionOwner::Node);
+    }
+
+    #[test]
+    fn a_nonce_names_its_owner_whatever_its_random_bits_are() {
+        for owner in [SessionOwner::User(0), SessionOwner::User(7), SessionOwner::Anonymous, SessionOwner::Node] {
+            assert_eq!([0, u64::MAX].map(|random| SessionId::new(9, owner.nonce(random)).owner()), [owner; 2]);
+        }
     }
 
     #[test]
