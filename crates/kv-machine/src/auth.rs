@@ -74,7 +74,7 @@ pub enum AuthChange {
         /// The complete new record of the user.
         user: User,
     },
-    /// Removes a user, if the user exists.
+    /// Removes a user, if the user exists, and ends the user's sessions.
     RemoveUser {
         /// The name of the user to remove.
         name: String,
@@ -119,6 +119,12 @@ impl AuthState {
             AuthChange::RemoveUser { name } => drop(next.users.remove(&name)),
         }
         next
+    }
+
+    /// Returns the id of the user that the change removes, if any.
+    pub(crate) fn user_removed_by(&self, change: &AuthChange) -> Option<u32> {
+        let AuthChange::RemoveUser { name } = change else { return None };
+        self.users.get(name).map(|user| user.id)
     }
 
     pub(crate) fn content_of<'a>(&self, data: &'a [u8]) -> EntryContent<'a> {

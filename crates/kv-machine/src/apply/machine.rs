@@ -347,6 +347,9 @@ impl StateMachine for KvMachine {
                     EntryContent::Batch(batch) => executor.execute_batch(batch)?.encode()?,
                     EntryContent::Void => Bytes::from_static(AUTH_CHANGED_REPLY),
                     EntryContent::Change(change) => {
+                        if let Some(user) = auth.user_removed_by(&change) {
+                            executor.end_sessions_of(user);
+                        }
                         auth = Arc::new(auth.after(change));
                         self.set_auth(auth.clone());
                         Bytes::new()

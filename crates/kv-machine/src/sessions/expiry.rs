@@ -18,6 +18,8 @@ use consensus_api::LogTime;
 /// times per time to live, so a live session still has 1 - 1/3 - 1/4 = 5/12 of its time left, and its client can renew
 /// it in time.
 const TICKS_PER_TTL: u64 = 8;
+/// The interval for the shortest time to live. The sessions of a removed user, which have none left, get it too.
+const TICK_INTERVAL_MIN_MS: u64 = super::SESSION_TTL_MS_MIN / TICKS_PER_TTL;
 const TICK_INTERVAL_MAX_MS: u64 = 1_000;
 
 /// The deadlines of all open sessions, or of all leases. Equal deadlines are ordered by `Id`. That order decides which
@@ -59,7 +61,7 @@ impl<Id: Copy + Ord + Debug> Deadlines<Id> {
     /// Returns how often the log needs a tick, or `None` if there are no deadlines.
     pub(crate) fn tick_interval(&self) -> Option<Duration> {
         let (shortest_ms, _) = self.ttls.first_key_value()?;
-        Some(Duration::from_millis((shortest_ms / TICKS_PER_TTL).min(TICK_INTERVAL_MAX_MS)))
+        Some(Duration::from_millis((shortest_ms / TICKS_PER_TTL).clamp(TICK_INTERVAL_MIN_MS, TICK_INTERVAL_MAX_MS)))
     }
 }
 

@@ -309,7 +309,21 @@ impl Sessions {
 
     /// Returns the open session that expired first, if any has expired at `now`.
     pub(crate) fn first_expired(&self, now: LogTime) -> Option<SessionId> {
-        self.deadlines.first_before(now)
+        self.deadlines.first_before(after_zero(now))
+    }
+
+    /// Makes all sessions of a user expire at once. Their heads record this, because ending them may take several
+    /// entries, between which a replica may restart.
+    pub(crate) fn expire_all_of(&mut self, user: u32) {
+        for (id, session) in &mut self.open {
+            let head = &mut session.head;
+            if Account::of(*id, head.client) == Account::User(user) {
+                self.deadlines.remove(*id, head.last_active, head.ttl_ms);
+                (head.last_active, head.ttl_ms) = (LogTime::default(), 0);
+                self.deadlines.add(*id, head.last_active, head.ttl_ms);
+                self.modified.heads.insert(*id);
+            }
+        }
     }
 
     /// Ends a session whose keys were deleted before. Returns the number of its replies.
@@ -330,7 +344,12 @@ fn clamped(ttl_ms: u64) -> u64 {
 /// Returns whether the session has expired. It may still be in the table, because ending many sessions takes several
 /// entries.
 fn is_expired(head: &Head, now: LogTime) -> bool {
-    deadline(head.last_active, head.ttl_ms) < now
+    deadline(head.last_active, head.ttl_ms) < after_zero(now)
+}
+
+/// Returns a time after the deadline zero, which only [`Sessions::expire_all_of`] sets. The log time may still be zero.
+fn after_zero(now: LogTime) -> LogTime {
+    LogTime { millis: now.millis.max(1) }
 }
 
 /// Returns the size that a reply is charged against the limits.

@@ -18,6 +18,7 @@ mod old_backups;
 mod purge;
 mod read_work;
 mod reads;
+mod removed_users;
 mod sessions;
 mod short_forms;
 mod snapshots;

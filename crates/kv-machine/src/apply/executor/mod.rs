@@ -94,11 +94,22 @@ impl<'a> Executor<'a> {
         (self.now, self.next_place) = (now, index.0 * PLACES);
         (self.ended_records, self.result_bytes, self.written_bytes) = (0, 0, 0);
         self.rejects_duplicates = false;
+        self.end_expired_sessions();
+    }
+
+    fn end_expired_sessions(&mut self) {
         while self.may_end_session()
-            && let Some(session) = self.sessions.first_expired(now)
+            && let Some(session) = self.sessions.first_expired(self.now)
         {
             self.end_session(session);
         }
+    }
+
+    /// Ends the sessions of a removed user. Those that exceed the limit of this entry execute no more requests, and the
+    /// next entries end them.
+    pub(crate) fn end_sessions_of(&mut self, user: u32) {
+        self.sessions.expire_all_of(user);
+        self.end_expired_sessions();
     }
 
     /// Ends as many sessions and leases as one batch may. Returns false if there were none.

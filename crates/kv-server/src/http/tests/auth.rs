@@ -182,13 +182,17 @@ async fn a_session_serves_only_its_user_and_admins() {
     let id = ada.ask("POST /v1/sessions", &[], "").await.json()["session"].as_str().unwrap().to_owned();
     let tag = [("quorate-session", &*id), ("quorate-request", "1")];
     ada.ask("PUT /v1/kv/lock?ephemeral=1", &tag, "").await.ok();
+    let of_eve = eve.ask("POST /v1/sessions", &[], "").await.json()["session"].as_str().unwrap().to_owned();
+    eve.ask("PUT /v1/kv/k", &tag, "").await.is_error(409, ErrorCode::SessionExpired);
+    assert_eq!(eve.status(&format!("POST /v1/sessions/{id}/keep-alive")).await, 409);
     root.change(json!({"action": "remove_user", "user": "ada"})).await.ok();
+    assert_eq!(root.status("GET /v1/kv/lock").await, 404, "the removal has ended the session");
     for other in [eve, root.add("ada", &[("write", "")]).await] {
         other.ask("PUT /v1/kv/k", &tag, "").await.is_error(409, ErrorCode::SessionExpired);
         assert_eq!(other.status(&format!("POST /v1/sessions/{id}/keep-alive")).await, 409);
         assert_eq!(other.status(&format!("DELETE /v1/sessions/{id}")).await, 403);
     }
-    assert_eq!(root.ask(&format!("DELETE /v1/sessions/{id}"), &[], "").await.ok().json()["ended"], true);
+    assert_eq!(root.ask(&format!("DELETE /v1/sessions/{of_eve}"), &[], "").await.ok().json()["ended"], true);
 }
 
 #[tokio::test]

@@ -1,0 +1,54 @@
+//! The sessions of a removed user.
+
+use kv_machine::{AuthChange, Batch, Command, Expect, Reply, SessionOwner, User};
+
+use crate::test_kv::{TestKv, data, open, payload, tag};
+
+fn change(kv: &mut TestKv, change: &AuthChange) {
+    let entry = kv.reader().auth().encode_change(change).unwrap();
+    assert_eq!(kv.apply_next(payload(entry)), "");
+}
+
+/// Returns a machine with the user `ada`, whose id is 1.
+fn kv_with_user() -> TestKv {
+    let mut kv = TestKv::new();
+    change(&mut kv, &AuthChange::PutUser { name: "ada".into(), user: User { id: 1, ..User::default() } });
+    kv
+}
+
+fn remove_user(kv: &mut TestKv) {
+    change(kv, &AuthChange::RemoveUser { name: "ada".into() });
+}
+
+/// Returns the name under which a test refers to the latest session of the user with this id.
+fn session_of(user: u32) -> u128 {
+    SessionOwner::User(user).nonce(0).into()
+}
+
+#[test]
+fn removing_a_user_ends_only_its_sessions_and_deletes_their_keys() {
+    let mut kv = kv_with_user();
+    for (user, key) in [(1, "of ada"), (2, "of another")] {
+        kv.open(session_of(user), 60_000);
+        let put = Command::PutEphemeral { key: data(key), value: data("v"), expect: Expect::Any };
+        kv.request(tag(session_of(user), 1, 0), put);
+    }
+    remove_user(&mut kv);
+    assert_eq!((kv.value("of ada"), kv.value("of another")), (None, Some(data("v"))));
+    assert_eq!(kv.keep_alive(session_of(1)), Reply::SessionExpired);
+    assert!(matches!(kv.keep_alive(session_of(2)), Reply::KeptAlive { .. }));
+}
+
+#[test]
+fn the_sessions_that_the_removal_cannot_end_at_once_stay_expired_after_a_restart() {
+    let mut kv = kv_with_user();
+    for _ in 0..3 {
+        kv.run_batch(vec![open(session_of(1), 60_000).into(); Batch::REQUESTS_MAX]);
+    }
+    remove_user(&mut kv);
+    let mut kv = kv.restart();
+    assert_eq!(kv.reader().try_session_count(), Some(2 * Batch::REQUESTS_MAX));
+    assert_eq!(kv.keep_alive(session_of(1)), Reply::SessionExpired);
+    kv.tick(kv.now());
+    assert_eq!(kv.reader().try_session_count(), Some(0));
+}
