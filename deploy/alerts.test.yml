@@ -108,6 +108,24 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_index_memory_bytes{instance="bad"}', values: 81+0x40}
+      - {series: 'quorate_index_limit_bytes{instance="bad"}', values: 100+0x40}
+      - {series: 'quorate_index_memory_bytes{instance="good"}', values: 79+0x40}
+      - {series: 'quorate_index_limit_bytes{instance="good"}', values: 100+0x40}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples: [{labels: '{alertname="QuorateIndexFillsUp",instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_limit_reached_total{instance="bad",limit="sessions"}', values: 0+1x40}
+      - {series: 'quorate_limit_reached_total{instance="good",limit="sessions"}', values: 0+0x27 9+0x12}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples: [{labels: '{alertname="QuorateLimitReached",instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'quorate_no_space{instance="bad"}', values: 1+0x40}
       - {series: 'quorate_no_space{instance="good"}', values: 0+0x40}
     promql_expr_test:

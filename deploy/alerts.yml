@@ -96,6 +96,22 @@ groups:
           summary: "{{ $labels.instance }} uses over 80 % of its quota"
           description: Delete keys, or raise --quota-mb.
 
+      - alert: QuorateIndexFillsUp
+        expr: quorate_index_memory_bytes > 0.8 * (quorate_index_limit_bytes > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The key index of {{ $labels.instance }} uses over 80 % of its limit"
+          description: Delete keys, or raise --index-memory-mb.
+
+      - alert: QuorateLimitReached
+        expr: rate(quorate_limit_reached_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps reaching its limit {{ $labels.limit }}"
+          description: The line "limit reached" in its log has the remedy; see also docs/failures.md.
+
       - alert: QuorateNoSpace
         expr: quorate_no_space == 1
         for: 1m

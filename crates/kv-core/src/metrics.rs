@@ -7,6 +7,7 @@ mod events;
 mod families;
 mod format;
 mod history;
+mod limits;
 mod process;
 mod reading;
 mod requests;
@@ -27,6 +28,7 @@ use crate::space::{Space, Usage};
 
 pub use format::Format;
 pub use history::Recent;
+pub use limits::Limit;
 pub use reading::{CountsSource, Metrics, Reading};
 pub use requests::{Interface, Operation, Outcome, Series, Timer};
 

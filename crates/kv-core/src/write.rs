@@ -30,6 +30,7 @@ use tokio::time::Instant;
 use crate::auth::{ATTEMPTS_MAX, AuditLine, Auth, Need, Permissions, Principal};
 use crate::backend::Backend;
 use crate::error::{AuthError, Error, Unknown};
+use crate::metrics::Limit;
 use crate::read::Reader;
 use crate::space::SpaceMonitor;
 
@@ -145,6 +146,7 @@ impl Writer {
             ))
             .into());
         }
+        replies.iter().filter_map(Limit::of_reply).for_each(Limit::report);
         Ok(Some(replies))
     }
 

@@ -6,6 +6,7 @@ use kv_api::protocol::{ErrorCode, MemberReply, missing_quorum, quorums_of};
 
 use super::Backend;
 use crate::error::Error;
+use crate::metrics::Limit;
 
 impl Backend {
     /// Converts the error of a request that changes nothing.
@@ -18,8 +19,12 @@ impl Backend {
         self.explain(Error::of_write(error))
     }
 
-    /// Replaces a generic "no leader" or "no quorum" error with its cause, if this node can tell the cause.
+    /// Replaces a generic "no leader" or "no quorum" error with its cause, if this node can tell the cause. Reports the
+    /// limit if the log is busy.
     fn explain(&self, error: Error) -> Error {
+        if error.code() == ErrorCode::TooBusy {
+            Limit::Log.report();
+        }
         if !matches!(error.code(), ErrorCode::NoLeader | ErrorCode::NoQuorum) {
             return error;
         }

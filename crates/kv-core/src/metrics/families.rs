@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use replica::Histogram;
 
 use super::format::{Format, to_classic};
-use super::{Reading, process};
+use super::{Limit, Reading, process};
 
 impl Reading {
     /// Encodes all metrics.
@@ -81,6 +81,18 @@ impl Reading {
         gauges_by(encoder, "quorate_memory_reserved_bytes", "The part of a share that is reserved", "share", reserved)
     }
 
+    fn encode_limits(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let index_bytes_max = self.counts.space.index_bytes_max.unwrap_or(0);
+        gauge(encoder, "quorate_index_limit_bytes", "The limit of the index of all keys", index_bytes_max)?;
+        let (name, help) = ("quorate_limit_reached", "Requests and connections that have reached a limit");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for (limit, count) in Limit::counts() {
+            let labels = [("limit", limit)];
+            ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
+    }
+
     fn encode_peers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let connected = self.peers().map(|peer| (peer, u64::from(self.is_connected(peer))));
         gauges_by(encoder, "quorate_peer_connected", "1 if connected in both directions", "peer", connected)?;
@@ -115,6 +127,7 @@ impl Collector for Reading {
         self.encode_state(&mut encoder)?;
         self.encode_queues(&mut encoder)?;
         self.encode_memory(&mut encoder)?;
+        self.encode_limits(&mut encoder)?;
         self.encode_peers(&mut encoder)?;
         self.encode_durations(&mut encoder)?;
         encode_process(&mut encoder)?;

@@ -18,6 +18,7 @@ use kv_api::{Command, Operation, Request, SessionTag};
 use super::Writer;
 use crate::auth::{Need, Principal};
 use crate::error::{Error, NoSpace};
+use crate::metrics::Limit;
 use crate::space::Growth;
 
 /// A request that has passed admission. Only such requests can be proposed.
@@ -93,7 +94,8 @@ impl Writer {
 
     async fn check_space(&self, request: &Request) -> Result<(), Error> {
         let growth = self.growth(&request.command).await?;
-        Ok(self.space.space().check_growth(self.space.usage(), growth)?)
+        let checked = self.space.space().check_growth(self.space.usage(), growth);
+        Ok(checked.inspect_err(|reason| Limit::of_space(*reason).report())?)
     }
 
     async fn growth(&self, command: &Command) -> Result<Growth, Error> {
