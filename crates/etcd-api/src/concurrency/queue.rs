@@ -8,6 +8,7 @@ use kv_api::mvcc::{
     Command, Compare, DeleteRange, LeaseId, Op, Outcome, Put, Range, Rejection, Reply, SortBy, Target, Txn,
 };
 use kv_api::{KeyRange, Relation, ScanItem};
+use kv_core::metrics::Limit;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
@@ -45,7 +46,7 @@ impl Queues {
     }
 
     pub(super) fn reserve(&self) -> Result<OwnedSemaphorePermit, Error> {
-        self.slots.clone().try_acquire_owned().map_err(|_| Error::Busy)
+        self.slots.clone().try_acquire_owned().map_err(|_| Error::Busy).inspect_err(|_| Limit::Requests.report())
     }
 
     /// Pauses between two checks of the store; see [`PAUSE_PER_WAITER`].

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_core::listener::STALL_MAX;
+use kv_core::metrics::Limit;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -45,6 +46,7 @@ impl Unsent {
             let mut parts = self.0.lock();
             parts.retain(|(part, _)| part.strong_count() > 0);
             if parts.iter().any(|(_, deadline)| *deadline <= Instant::now()) {
+                Limit::SlowClients.report();
                 return;
             }
         }

@@ -186,6 +186,7 @@ impl WatchStream {
         }
         let acquire = |slots: &Arc<Semaphore>, limit: usize, what: &str| {
             slots.clone().try_acquire_owned().map_err(|_| {
+                kv_core::metrics::Limit::Watches.report();
                 Error::Invalid(format!(
                     "this node has {limit} {what}, which is its limit; end some, or use another node"
                 ))

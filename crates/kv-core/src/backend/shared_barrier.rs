@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::Backend;
 use crate::error::Error;
+use crate::metrics::Limit;
 
 const WAITING_MAX: usize = 65_536;
 
@@ -46,6 +47,7 @@ impl SharedBarrier {
         let is_first = state.is_none();
         let waiting = state.get_or_insert_default();
         if waiting.len() == WAITING_MAX {
+            Limit::Reads.report();
             return Err(Error::Busy("too many reads wait for a quorum; retry later"));
         }
         waiting.push(waiter);

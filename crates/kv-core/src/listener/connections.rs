@@ -24,6 +24,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::error::Error;
+use crate::metrics::Limit;
 
 /// The number of requests in progress that a connection may always have, regardless of other clients.
 const OWN_REQUESTS: usize = 8;
@@ -134,6 +135,7 @@ impl Connection {
     /// Completes when the connection must be closed.
     pub(super) async fn evicted(&self) {
         self.eviction.notified().await;
+        Limit::Connections.report();
     }
 
     /// Counts a request as in progress until the returned guard is dropped. A monitoring request is never rejected: at
@@ -146,7 +148,7 @@ impl Connection {
             self.touch();
             Ok(self.begin().ok())
         } else {
-            self.begin().map(Some).map_err(Error::Busy)
+            self.begin().map(Some).map_err(Error::Busy).inspect_err(|_| Limit::Requests.report())
         }
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::Error;
+use crate::metrics::Limit;
 
 /// A budget of bytes that tasks can reserve. Clones share the budget.
 ///
@@ -59,7 +60,7 @@ impl MemoryPool {
             return Ok(());
         };
         let more = self.permits.clone().try_acquire_many_owned(self.permits_for(more));
-        let more = more.map_err(|_| Error::Busy(self.exhausted))?;
+        let more = more.map_err(|_| self.report_exhausted())?;
         match &mut reservation.0 {
             Some(held) => held.merge(more),
             None => reservation.0 = Some(more),
@@ -77,8 +78,13 @@ impl MemoryPool {
         }
         match tokio::time::timeout(timeout, self.permits.clone().acquire_many_owned(self.permits_for(bytes))).await {
             Ok(Ok(permits)) => Ok(Reservation(Some(permits))),
-            _ => Err(Error::Busy(self.exhausted)),
+            _ => Err(self.report_exhausted()),
         }
+    }
+
+    fn report_exhausted(&self) -> Error {
+        Limit::Memory.report();
+        Error::Busy(self.exhausted)
     }
 
     fn permits_for(&self, bytes: usize) -> u32 {

@@ -151,6 +151,15 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_busy_log_is_counted() {
+        let log = FakeLog::alone();
+        let (service, before) = (log.service(), Limit::Log.count());
+        *log.lasting_failure.lock() = Some(consensus_api::Rejection::Busy.into());
+        service.write().execute(&anonymous(), Command::open_session(1000).into(), TIMEOUT).await.unwrap_err();
+        assert!(Limit::Log.count() > before);
+    }
+
+    #[tokio::test]
     async fn a_rejection_by_the_state_machine_is_counted_under_its_limit() {
         let log = FakeLog::alone();
         let (service, before) = (log.service(), Limit::Replies.count());

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::Error;
+use crate::metrics::Limit;
 
 const WAITING_MAX: usize = 65_536;
 /// The maximum number of batches in progress. Each batch occupies a thread, and its results may take megabytes.
@@ -55,6 +56,7 @@ impl ReadQueue {
     fn push(&self, read: Read) -> Result<(), Error> {
         let mut state = self.0.state.lock();
         if state.waiting.len() == WAITING_MAX {
+            Limit::Reads.report();
             return Err(Error::Busy("too many reads wait for the disk; retry later"));
         }
         let begins_batch = state.waiting.len().is_multiple_of(self.0.batch_max);

@@ -69,6 +69,7 @@ impl Watches {
             return Err(Error::OtherCluster { position });
         }
         let slot = self.watcher_slots.clone().try_acquire_owned().map_err(|_| {
+            crate::metrics::Limit::Watches.report();
             let message =
                 format!("this node has {WATCHERS_MAX} watches, which is its limit; end some, or watch at another node");
             Error::refused(ErrorCode::TooBusy, message)

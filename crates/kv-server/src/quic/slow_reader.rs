@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_core::metrics::Limit;
 use tokio::time::timeout;
 use transport_quic::{SendStream, WriteError};
 
@@ -21,7 +22,8 @@ pub(super) enum SendError {
 pub(super) async fn write_all(send: &mut SendStream, bytes: Bytes) -> Result<(), SendError> {
     let mut rest = [bytes];
     while !rest[0].is_empty() {
-        timeout(STALL_MAX, send.write_chunks(&mut rest)).await.map_err(|_| SendError::Stalled)??;
+        let written = timeout(STALL_MAX, send.write_chunks(&mut rest)).await;
+        written.inspect_err(|_| Limit::SlowClients.report()).map_err(|_| SendError::Stalled)??;
     }
     Ok(())
 }
