@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use crate::address_limit::{AddressLimit, LimitReached, Permit};
 use crate::cert_name::CertificateName;
 use crate::config::TransportLimits;
+use crate::counters::Counters;
 use crate::endpoint;
 use crate::tls::PEER_ALPN;
 
@@ -71,10 +72,14 @@ impl ClientListener {
         &self,
         cluster_name: &str,
         limits: &TransportLimits,
+        counters: &Counters,
         connection: &Connection,
         certificate: Option<Result<CertificateName, String>>,
     ) -> Result<(), String> {
         let reject = |code: ClientCloseCode, reason: String| {
+            if matches!(code, ClientCloseCode::Full) {
+                counters.limited_connection();
+            }
             connection.close(VarInt::from_u32(code as u32), reason.as_bytes());
             Err(reason)
         };
@@ -100,6 +105,7 @@ impl ClientListener {
             Err(limit) => return reject(ClientCloseCode::Full, limit.to_string()),
         };
         if let Some(evicted) = evicted {
+            counters.limited_connection();
             evicted.close(VarInt::from_u32(ClientCloseCode::Full as u32), LimitReached::Address.to_string().as_bytes());
         }
         endpoint::apply_client_limits(connection, limits);

@@ -23,6 +23,8 @@ pub struct TransportCounts {
     pub lanes: [LaneCounts; Lane::ALL.len()],
     /// The UDP traffic of all connections to and from peers, including closed connections.
     pub wire: WireCounts,
+    /// The number of incoming connections that were refused or evicted at a limit on connections.
+    pub limited_connections: u64,
 }
 
 /// The traffic of one lane with all peers. Byte counts cover only the messages, without frame headers, encryption and
@@ -74,6 +76,7 @@ impl WireCounts {
 pub(crate) struct Counters {
     lanes: Mutex<[LaneCounts; Lane::ALL.len()]>,
     wire: Mutex<WireTotals>,
+    limited_connections: Mutex<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -99,6 +102,10 @@ impl Counters {
         self.lanes.lock()[lane as usize].dropped_messages += 1;
     }
 
+    pub(crate) fn limited_connection(&self) {
+        *self.limited_connections.lock() += 1;
+    }
+
     /// Includes a connection in the wire counts.
     pub(crate) fn meter(self: &Arc<Self>, connection: &Connection) -> ConnectionMeter {
         self.wire.lock().open.insert(connection.stable_id(), connection.clone());
@@ -109,7 +116,8 @@ impl Counters {
         let wire = self.wire.lock();
         let mut total = wire.ended;
         wire.open.values().map(WireCounts::of).for_each(|counts| total.add(counts));
-        TransportCounts { lanes: *self.lanes.lock(), wire: total }
+        let limited_connections = *self.limited_connections.lock();
+        TransportCounts { lanes: *self.lanes.lock(), wire: total, limited_connections }
     }
 }
 

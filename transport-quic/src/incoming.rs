@@ -58,14 +58,19 @@ pub(crate) async fn accept(context: SharedContext) {
                             drop(permit);
                         });
                     }
-                    Err(_) => incoming.refuse(),
+                    Err(_) => refuse(&context, incoming),
                 },
-                Some(incoming) => incoming.refuse(),
+                Some(incoming) => refuse(&context, incoming),
                 None => return,
             },
             Some(_) = connections.join_next() => {}
         }
     }
+}
+
+fn refuse(context: &SharedContext, incoming: Incoming) {
+    context.counters.limited_connection();
+    incoming.refuse();
 }
 
 async fn serve(context: SharedContext, incoming: Incoming) {
@@ -85,7 +90,9 @@ async fn serve(context: SharedContext, incoming: Incoming) {
         return serve_peer(&context, connection).await;
     }
     let certificate = has_certificate.then(|| certificate_of(&connection));
-    if let Err(reason) = context.clients.accept(&context.cluster_name, &context.limits, &connection, certificate) {
+    let accepted =
+        context.clients.accept(&context.cluster_name, &context.limits, &context.counters, &connection, certificate);
+    if let Err(reason) = accepted {
         debug!(%from, %reason, "client not accepted");
     }
 }

@@ -50,10 +50,12 @@ pub enum Limit {
     Watches,
     /// The time for which a client may leave its responses unread.
     SlowClients,
+    /// The QUIC connections of clients, and the unfinished handshakes.
+    QuicConnections,
 }
 
 /// For each limit, in the order of the variants: its label in the metrics, and the remedy for the log.
-const LIMITS: [(Limit, &str, &str); 16] = [
+const LIMITS: [(Limit, &str, &str); 17] = [
     (Limit::Quota, "quota", "delete keys, or raise --quota-mb"),
     (Limit::Index, "index", "delete keys, or raise --index-memory-mb"),
     (Limit::Disk, "disk", "delete keys, or free space on the disk"),
@@ -70,6 +72,7 @@ const LIMITS: [(Limit, &str, &str); 16] = [
     (Limit::Requests, "requests", "spread the clients over the nodes, or raise --connections-per-address"),
     (Limit::Watches, "watches", "spread the watches over the nodes, or watch prefixes"),
     (Limit::SlowClients, "slow_clients", "look for clients that do not read their responses"),
+    (Limit::QuicConnections, "quic_connections", "share one client among tasks, or spread the clients over the nodes"),
 ];
 
 static COUNTS: [AtomicU64; LIMITS.len()] = [const { AtomicU64::new(0) }; LIMITS.len()];
@@ -78,8 +81,18 @@ static LOGGED_AT: Mutex<[Option<Instant>; LIMITS.len()]> = Mutex::new([None; LIM
 impl Limit {
     /// Counts that the limit was reached, and logs a warning unless this limit was logged within the last minute.
     pub fn report(self) {
+        self.log(COUNTS[self as usize].fetch_add(1, Ordering::Relaxed) + 1);
+    }
+
+    /// Works like [`Limit::report`], for a limit that the transport counts itself.
+    pub(super) fn report_total(self, total: u64) {
+        if COUNTS[self as usize].fetch_max(total, Ordering::Relaxed) < total {
+            self.log(total);
+        }
+    }
+
+    fn log(self, total: u64) {
         let (_, limit, remedy) = LIMITS[self as usize];
-        let total = COUNTS[self as usize].fetch_add(1, Ordering::Relaxed) + 1;
         let mut logged_at = LOGGED_AT.lock();
         if logged_at[self as usize].is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             logged_at[self as usize] = Some(Instant::now());
@@ -148,6 +161,15 @@ mod tests {
             assert_eq!(limit as usize, at);
             assert!(page.contains(&format!("`{label}`")), "{label}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_connections_that_the_transport_has_limited_are_counted() {
+        let mut counts = crate::metrics::Counts::default();
+        counts.transport.limited_connections = 3;
+        let service = FakeLog::alone().service_with(|parts| parts.counts = Box::new(move || counts.clone()));
+        let text = service.metrics().read().into_text(Format::Classic).unwrap();
+        assert!(text.contains("quorate_limit_reached_total{limit=\"quic_connections\"} 3\n"), "{text}");
     }
 
     #[tokio::test]

@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime};
 use consensus_api::{NodeId, ReplicaStatus};
 use replica::Histogram;
 
-use super::Counts;
 use super::history::{History, Recent};
 use super::requests::{Interface, Operation, RequestDurations, Series, Timer};
+use super::{Counts, Limit};
 use crate::backend::Backend;
 use crate::certificates::Certificates;
 use crate::memory::{Memory, ShareUsage};
@@ -97,9 +97,11 @@ impl Metrics {
         }
         let (usage, space, certificate_expires_unix_s) =
             (self.space.usage(), self.space.space(), self.certificates.expires_unix_s());
+        let counts = (self.counts)();
+        Limit::QuicConnections.report_total(counts.transport.limited_connections);
         Reading {
             status: self.backend.log.status(),
-            counts: Counts { usage, space, certificate_expires_unix_s, ..(self.counts)() },
+            counts: Counts { usage, space, certificate_expires_unix_s, ..counts },
             requests: self.requests.read(),
             memory: self.memory.usage().into(),
             keys: kv.key_count() as u64,
