@@ -5,9 +5,14 @@ use std::sync::Arc;
 use kv_api::mvcc::{Command, EventPage, EventQuery, Op, Reply};
 use kv_core::Service;
 use kv_core::auth::{Need, Principal};
+use kv_core::fairness::{Account, AccountPermit};
 use kv_core::write::MvccWriter;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::{AdminError, Error};
+
+/// One unit of a limit of the node, and the same unit of the part that the client's user may take.
+pub(crate) type Slot = (OwnedSemaphorePermit, AccountPermit);
 
 /// The facts about the node that go into the header of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +84,11 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Returns the account to which the client's calls are charged.
+    pub(crate) fn account(&self) -> Account {
+        self.store.service.auth().account(&self.principal)
+    }
+
     /// Checks the client's permissions. Call this again after any wait, before sending keys to the client.
     pub(crate) async fn authorize(&self, need: Need<'_>) -> Result<(), Error> {
         Ok(self.store.service.auth().authorize(&self.principal, need).await?)

@@ -149,7 +149,7 @@ impl Server {
         } else {
             return Box::pin(self.dispatch_malformed(method, message, sender)).await;
         };
-        Ok(direct::success(self.memory.hold(response, method.kind)?))
+        Ok(direct::success(self.memory.hold(response, method.kind, &sender)?))
     }
 
     async fn dispatch_malformed(
@@ -191,12 +191,13 @@ impl Server {
         let route = route.ok_or_else(|| methods::unimplemented(method.name))?;
         let needs_leader = needs_leader(&request);
         self.check_leader(needs_leader)?;
-        request.extensions_mut().insert(sender);
+        request.extensions_mut().insert(sender.clone());
         let Ok(response) = (route.call)(request).await;
         let end = method.kind.is_stream().then(|| {
             response_body::end_of_stream(self.is_stopping.subscribe(), needs_leader.then(|| self.store.clone()))
         });
-        Ok(response.map(|body| Body::new(ResponseBody { body, kind: method.kind, memory: self.memory.clone(), end })))
+        let (kind, memory) = (method.kind, self.memory.clone());
+        Ok(response.map(|body| Body::new(ResponseBody { body, kind, memory, sender, end })))
     }
 }
 

@@ -27,6 +27,7 @@ use kv_machine::AuthState;
 use crate::backend::{Backend, SharedBarrier};
 use crate::certificates::Certificates;
 use crate::error::AuthError;
+use crate::fairness::Account;
 use crate::feature::Feature;
 use passwords::Passwords;
 use permissions::Enforcement;
@@ -90,6 +91,12 @@ impl Auth {
             false => Enforcement::Off,
         };
         Permissions::new(principal, state, enforcement)
+    }
+
+    /// Returns the account of a principal according to the users that this node has applied. Never waits. A password
+    /// counts only once a request has been authorized with it.
+    pub fn account(&self, principal: &Principal) -> Account {
+        self.permissions(principal).account()
     }
 
     /// Checks that the principal has the permission for `need`. For an administrative request, the node first catches

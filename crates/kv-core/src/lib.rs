@@ -23,6 +23,7 @@ pub mod auth;
 mod backend;
 pub mod certificates;
 mod error;
+pub mod fairness;
 mod feature;
 pub mod listener;
 pub mod memory;

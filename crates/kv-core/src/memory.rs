@@ -33,14 +33,17 @@ pub enum Share {
     Responses,
     /// Large events that wait for the clients of watches.
     Watches,
-    /// Everything that is limited by a count: connections, small messages, the queues to peers, and the program itself.
+    /// Small requests and responses of etcd's API. They have their own share, so that large messages cannot displace
+    /// them.
+    SmallMessages,
+    /// Everything that is limited by a count: connections, tiny messages, the queues to peers, and the program itself.
     Other,
 }
 
 /// For each share: its name in the metrics, and its MiB of the smallest limit, of 1 GiB, and of each further GiB. The
 /// program itself takes most of the smallest limit. The caches get most of the further memory, because only they
 /// benefit from any amount.
-const SHARES: [(Share, &str, [usize; 3]); 11] = [
+const SHARES: [(Share, &str, [usize; 3]); 12] = [
     (Share::Store, "store", [8, 32, 384]),
     (Share::EntryCache, "entry_cache", [2, 8, 64]),
     (Share::RecentChanges, "recent_changes", [4, 16, 128]),
@@ -51,7 +54,8 @@ const SHARES: [(Share, &str, [usize; 3]); 11] = [
     (Share::Results, "results", [24, 224, 80]),
     (Share::Responses, "responses", [16, 160, 64]),
     (Share::Watches, "watches", [12, 128, 64]),
-    (Share::Other, "other", [158, 200, 128]),
+    (Share::SmallMessages, "small_messages", [16, 24, 8]),
+    (Share::Other, "other", [142, 176, 120]),
 ];
 
 /// The memory limits of a node.
@@ -104,6 +108,8 @@ pub struct Memory {
     pub results: MemoryPool,
     /// The pool for large responses that wait for their clients.
     pub responses: MemoryPool,
+    /// The pool for small requests and responses of etcd's API.
+    pub small_messages: MemoryPool,
     pub(crate) writes: MemoryPool,
     pub(crate) renewals: MemoryPool,
     pub(crate) reads: MemoryPool,
@@ -132,6 +138,7 @@ impl Memory {
             reads: pool(Share::Reads, "too many large values wait for the disk; retry later"),
             results: pool(Share::Results, "the node's result buffers are full; retry later"),
             responses: pool(Share::Responses, "the node's response buffers are full; retry later"),
+            small_messages: pool(Share::SmallMessages, "the node's message buffers are full; retry later"),
             writes: pool(Share::Writes, "too many writes are waiting; retry later"),
             renewals: pool(Share::Renewals, "too many lease renewals are waiting; retry later"),
             watches: pool(
@@ -151,6 +158,7 @@ impl Memory {
                 Share::Results => Some(&self.results),
                 Share::Responses => Some(&self.responses),
                 Share::Watches => Some(&self.watches),
+                Share::SmallMessages => Some(&self.small_messages),
                 Share::Store | Share::EntryCache | Share::RecentChanges | Share::Other => None,
             };
             ShareUsage {

@@ -26,6 +26,7 @@ use kv_machine::{KvError, KvReader, ScanLimits};
 use crate::auth::{Auth, Need, Permissions, Principal};
 use crate::backend::{Backend, SharedBarrier};
 use crate::error::Error;
+use crate::fairness::Account;
 use crate::memory::{MemoryPool, Reservation};
 use queue::ReadQueue;
 
@@ -152,7 +153,8 @@ impl Reader {
         principal: &Principal,
         gets: Vec<PendingGet>,
     ) -> Result<Vec<Result<Option<Item>, Error>>, Error> {
-        let _reservation = self.reserve_values(gets.iter().map(|get| get.value_bytes).sum()).await?;
+        let bytes = gets.iter().map(|get| get.value_bytes).sum();
+        let _reservation = self.reserve_values(self.auth.account(principal), bytes).await?;
         let found: Vec<_> =
             self.keys.run(move |kv| gets.into_iter().map(|get| (kv.get(&get.key), get.key)).collect()).await?;
         let permissions = self.auth.permissions(principal);
@@ -165,8 +167,8 @@ impl Reader {
 
     /// Waits for memory for values that are about to be read. The reservation may end when the values are returned,
     /// because the caller then counts them as its response.
-    async fn reserve_values(&self, bytes: usize) -> Result<Reservation, Error> {
-        self.memory.reserve(bytes, self.backend.settings.request_timeout).await
+    async fn reserve_values(&self, account: Account, bytes: usize) -> Result<Reservation, Error> {
+        self.memory.for_account(account).reserve(bytes, self.backend.settings.request_timeout).await
     }
 
     /// Checks a key that is to be read. `--key-bytes-max` does not apply, because keys may be older than its value.
@@ -235,7 +237,7 @@ impl Reader {
         };
         let Some(key) = key else { return self.run(&self.ranges, move |kv| kv.read(&op)).await };
         let value_bytes = self.backend.kv.try_value_bytes(key).unwrap_or(Some(KvLimits::APPLIED.value_bytes_max));
-        let _reservation = self.reserve_values(value_bytes.unwrap_or(0)).await?;
+        let _reservation = self.reserve_values(Account::Unlimited, value_bytes.unwrap_or(0)).await?;
         self.run(&self.keys, move |kv| kv.read(&op)).await
     }
 

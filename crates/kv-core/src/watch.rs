@@ -35,6 +35,7 @@ use tokio::sync::Semaphore;
 use crate::auth::Auth;
 use crate::backend::Backend;
 use crate::error::Error;
+use crate::fairness::AccountLimits;
 use crate::memory::{MemoryPool, Reservation};
 use crate::read::Reader;
 use feed::Feed;
@@ -60,6 +61,7 @@ pub struct Watches {
     feed: Mutex<Weak<Feed>>,
     count: Arc<AtomicUsize>,
     watcher_slots: Arc<Semaphore>,
+    watchers_of_users: AccountLimits,
     pages: Pages,
     memory: MemoryPool,
 }
@@ -88,6 +90,7 @@ impl Watches {
             feed: Mutex::default(),
             count: Arc::default(),
             watcher_slots: Arc::new(Semaphore::new(WATCHERS_MAX)),
+            watchers_of_users: AccountLimits::new(WATCHERS_MAX),
             pages: Pages::default(),
             memory,
         }

@@ -8,9 +8,9 @@ use consensus_api::Data;
 use etcd_proto::election::LeaderResponse;
 use kv_api::mvcc::{EventQuery, Op, Rejection};
 use kv_api::{Change, KeyRange, ScanItem};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::queue::{Queues, first_of, only_item};
+use crate::backend::Slot;
 use crate::convert::{header, key_value};
 use crate::{Client, Error, Need};
 
@@ -26,13 +26,13 @@ pub(super) struct Observer {
     next_revision: u64,
     /// Values from at most one page of events, each with the revision for its header.
     unsent: VecDeque<(u64, ScanItem)>,
-    _slot: OwnedSemaphorePermit,
+    _slot: Slot,
 }
 
 impl Observer {
     pub(super) async fn start(queues: Queues, client: Arc<Client>, queue: KeyRange) -> Result<Observer, Error> {
         client.authorize(Need::Range(&queue)).await?;
-        let slot = queues.reserve()?;
+        let slot = queues.reserve(&client)?;
         queues.store.initialize().await?;
         queues.store.read_barrier().await?;
         let mut observer =

@@ -8,11 +8,13 @@ use kv_api::mvcc::{
     Command, Compare, DeleteRange, LeaseId, Op, Outcome, Put, Range, Rejection, Reply, SortBy, Target, Txn,
 };
 use kv_api::{KeyRange, Relation, ScanItem};
+use kv_core::fairness::AccountLimits;
 use kv_core::metrics::Limit;
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tonic::Status;
 
+use crate::backend::Slot;
 use crate::convert::signed;
 use crate::{Client, Error, Need, Store, lease};
 
@@ -30,6 +32,7 @@ const TTL_S_DEFAULT: u64 = 60;
 pub(super) struct Queues {
     pub(super) store: Arc<Store>,
     slots: Arc<Semaphore>,
+    slots_of_users: AccountLimits,
 }
 
 /// A key that is the first of its queue at `revision`.
@@ -42,11 +45,13 @@ pub(super) struct Acquired {
 
 impl Queues {
     pub(super) fn new(store: Arc<Store>) -> Queues {
-        Queues { store, slots: Arc::new(Semaphore::new(WAITERS_MAX)) }
+        Queues { store, slots: Arc::new(Semaphore::new(WAITERS_MAX)), slots_of_users: AccountLimits::new(WAITERS_MAX) }
     }
 
-    pub(super) fn reserve(&self) -> Result<OwnedSemaphorePermit, Error> {
-        self.slots.clone().try_acquire_owned().map_err(|_| Error::Busy).inspect_err(|_| Limit::Requests.report())
+    pub(super) fn reserve(&self, client: &Client) -> Result<Slot, Error> {
+        let of_user = self.slots_of_users.try_acquire(client.account());
+        let slot = of_user.and_then(|of_user| Some((self.slots.clone().try_acquire_owned().ok()?, of_user)));
+        slot.ok_or(Error::Busy).inspect_err(|_| Limit::Requests.report())
     }
 
     /// Pauses between two checks of the store; see [`PAUSE_PER_WAITER`].
@@ -66,7 +71,7 @@ impl Queues {
     ) -> Result<Acquired, Status> {
         let queue = keys_of(name);
         client.authorize(Need::Range(&queue)).await?;
-        let slot = self.reserve()?;
+        let slot = self.reserve(&client)?;
         let lease = if lease == 0 { lease::grant(&client, 0, TTL_S_DEFAULT).await?.0 } else { LeaseId(lease) };
         // Spawn a task, because a put that outlasts the call must still be undone.
         let joined = tokio::spawn(Waiter::join(client, queue, lease, value, slot)).await;
@@ -125,7 +130,7 @@ struct Waiter {
     /// The revision of this call's put.
     mod_revision: u64,
     /// The call's slot. It is `None` once the call has succeeded, in which case the key is not removed.
-    slot: Option<OwnedSemaphorePermit>,
+    slot: Option<Slot>,
 }
 
 impl Waiter {
@@ -134,7 +139,7 @@ impl Waiter {
         queue: KeyRange,
         lease: LeaseId,
         value: Data,
-        slot: OwnedSemaphorePermit,
+        slot: Slot,
     ) -> Result<Waiter, Error> {
         // Format the id as Go formats a signed number.
         let suffix = format!("{}{:x}", if lease.0 < 0 { "-" } else { "" }, lease.0.unsigned_abs());

@@ -68,12 +68,13 @@ impl Server {
             let first = Deserializer::from_slice(&text).into_iter().next().transpose().map_err(json::invalid)?;
             (Body::new(Full::new(json::to_grpc(&descriptor.input(), first.unwrap_or(Value::Null))?)), reservation)
         };
-        let (head, body) = self.dispatch(method, call.body(body).map_err(json::invalid)?, sender).await?.into_parts();
+        let call = call.body(body).map_err(json::invalid)?;
+        let (head, body) = self.dispatch(method, call, sender.clone()).await?.into_parts();
         if let Some(status) = Status::from_header_map(&head.headers) {
             return Err(status);
         }
         let messages = Streaming::new_response(ToJson(descriptor), body, head.status, None, Some(usize::MAX));
-        let mut responses = Responses { messages, memory: self.memory.clone(), kind };
+        let mut responses = Responses { messages, memory: self.memory.clone(), sender, kind };
         // The first response decides the HTTP status.
         Ok(match responses.next().await? {
             Some(first) if kind.is_stream() => respond(StatusCode::OK, JSON, responses.into_lines(first)),
@@ -125,12 +126,13 @@ async fn next_value(body: &mut Body, text: &mut BytesMut) -> Result<Option<Value
 struct Responses {
     messages: Streaming<Bytes>,
     memory: Memory,
+    sender: Arc<Client>,
     kind: Kind,
 }
 
 impl Responses {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        Ok(self.messages.message().await?.map(|text| self.memory.hold(text, self.kind)).transpose()?)
+        Ok(self.messages.message().await?.map(|text| self.memory.hold(text, self.kind, &self.sender)).transpose()?)
     }
 
     fn into_lines(self, first: Bytes) -> Body {

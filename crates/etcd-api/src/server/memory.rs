@@ -1,4 +1,4 @@
-//! Counts large requests and responses towards the node's memory pools. Small messages are bounded only by the limit on
+//! Counts requests and responses towards the node's memory pools. Tiny messages are bounded only by the limit on
 //! concurrent calls.
 
 use std::time::Duration;
@@ -12,7 +12,9 @@ use super::methods::Kind;
 use crate::{Client, Error, Need};
 
 /// A request, or a part of a response, needs no reservation up to this size.
-const FREE_BYTES: usize = 16 << 10;
+const FREE_BYTES: usize = 1 << 10;
+/// Messages up to this size have a pool of their own, so that large messages cannot displace them.
+const SMALL_BYTES: usize = 16 << 10;
 /// The time limit for receiving a body that has a single message.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -20,15 +22,27 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Memory {
     pub(super) requests: MemoryPool,
     pub(super) responses: MemoryPool,
+    pub(super) small_messages: MemoryPool,
 }
 
 impl Memory {
     pub(super) fn new(node: &kv_core::memory::Memory) -> Memory {
-        Memory { requests: node.requests.clone(), responses: node.responses.clone() }
+        Memory {
+            requests: node.requests.clone(),
+            responses: node.responses.clone(),
+            small_messages: node.small_messages.clone(),
+        }
+    }
+
+    /// Reserves memory for a message from `pool`. A small message takes it from there only if its own pool is full.
+    fn reserve(&self, pool: &MemoryPool, bytes: usize, sender: &Client) -> Option<Reservation> {
+        let account = sender.account();
+        let from = |pool: &MemoryPool| pool.for_account(account).try_reserve(bytes).ok();
+        if bytes <= SMALL_BYTES { from(&self.small_messages).or_else(|| from(pool)) } else { from(pool) }
     }
 
     /// Reads a request's whole body. Keep the reservation until the request has its response. Only authenticated
-    /// clients can reserve memory, or an anonymous client could take all of it.
+    /// clients may send a large body.
     pub(super) async fn read(
         &self,
         mut body: Body,
@@ -51,14 +65,17 @@ impl Memory {
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|_| Error::Invalid("the request is incomplete; send it again".into()))?;
             let Ok(data) = frame.into_data() else { continue };
-            if bytes.len() + data.len() > bytes_max {
+            let total_bytes = bytes.len() + data.len();
+            if total_bytes > bytes_max {
                 return Err(Error::RequestTooLarge);
             }
-            if bytes.len() + data.len() > FREE_BYTES {
-                if reservation.bytes() == 0 {
-                    sender.authorize(Need::User).await?;
-                }
-                self.requests.try_resize(&mut reservation, bytes.len() + data.len())?;
+            if bytes.len() <= SMALL_BYTES && total_bytes > SMALL_BYTES {
+                sender.authorize(Need::User).await?;
+            }
+            if total_bytes > FREE_BYTES {
+                // Reserve anew, because the pool depends on the size.
+                drop(reservation);
+                reservation = self.reserve(&self.requests, total_bytes, sender).ok_or(Error::Busy)?;
             }
             bytes.extend_from_slice(&data);
         }
@@ -66,12 +83,12 @@ impl Memory {
     }
 
     /// Reserves memory for a part of a response, until the connection has sent and dropped it.
-    pub(super) fn hold(&self, bytes: Bytes, kind: Kind) -> Result<Bytes, Error> {
+    pub(super) fn hold(&self, bytes: Bytes, kind: Kind, sender: &Client) -> Result<Bytes, Error> {
         const BUFFERS_FULL: &str = "the node's response buffers are full";
         if bytes.len() <= FREE_BYTES {
             return Ok(bytes);
         }
-        match (self.responses.try_reserve(bytes.len()).ok(), kind) {
+        match (self.reserve(&self.responses, bytes.len(), sender), kind) {
             (Some(reservation), _) => Ok(reservation.attach(bytes)),
             (None, Kind::Read) => Err(Error::Busy),
             (None, Kind::Write) => Err(Error::Unknown(BUFFERS_FULL.into())),

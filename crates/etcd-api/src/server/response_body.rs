@@ -15,7 +15,7 @@ use tonic::body::Body;
 
 use super::memory::Memory;
 use super::methods::Kind;
-use crate::{Error, Store};
+use crate::{Client, Error, Store};
 
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream that requires a leader ends after this many consecutive checks without a leader, so that it survives an
@@ -27,6 +27,7 @@ pub(super) struct ResponseBody {
     pub(super) body: Body,
     pub(super) kind: Kind,
     pub(super) memory: Memory,
+    pub(super) sender: Arc<Client>,
     pub(super) end: Option<BoxFuture<'static, Error>>,
 }
 
@@ -46,7 +47,7 @@ impl http_body::Body for ResponseBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let next = match Pin::new(&mut self.body).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => Poll::Ready(match frame.into_data() {
-                Ok(data) => self.memory.hold(data, self.kind).map(Frame::data),
+                Ok(data) => self.memory.hold(data, self.kind, &self.sender).map(Frame::data),
                 Err(trailers) => Ok(trailers),
             }),
             Poll::Pending => self.end.as_mut().map_or(Poll::Pending, |end| end.as_mut().poll(cx).map(Err)),

@@ -46,7 +46,7 @@ impl Node {
 /// Uses one small pool for requests and responses.
 fn small_memory() -> Memory {
     let pool = kv_core::memory::MemoryPool::new(50_000, "full");
-    Memory { requests: pool.clone(), responses: pool }
+    Memory { requests: pool.clone(), responses: pool.clone(), small_messages: pool }
 }
 
 /// Returns a body that arrives byte by byte, and never ends.
@@ -141,6 +141,17 @@ async fn a_large_request_of_an_anonymous_client_takes_no_memory() {
     node.set_denied(false);
     let _held = read().await.unwrap();
     assert_eq!(read().await.unwrap_err(), Error::Busy);
+}
+
+#[tokio::test]
+async fn small_messages_take_memory_and_large_messages_do_not_displace_them() {
+    let node = TestNode::new();
+    let pools = node.store.service.memory();
+    let _large = [&pools.requests, &pools.responses].map(|pool| pool.try_reserve(usize::MAX).unwrap());
+    let memory = Memory::new(pools);
+    let _request = memory.read(Body::new("x".repeat(4000)), 4000, &node.client).await.unwrap();
+    let _response = memory.hold(vec![0; 5000].into(), Kind::Read, &node.client).unwrap();
+    assert_eq!(pools.small_messages.reserved_bytes(), 9000);
 }
 
 #[tokio::test]

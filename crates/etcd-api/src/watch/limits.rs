@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kv_core::fairness::AccountLimits;
 use tokio::sync::Semaphore;
 
 pub(super) const NODE_WATCHES_MAX: usize = 65_536;
@@ -13,10 +14,17 @@ pub(super) const STREAMS_MAX: usize = 4096;
 pub(super) struct Limits {
     pub(super) watches: Arc<Semaphore>,
     pub(super) streams: Arc<Semaphore>,
+    pub(super) watches_of_users: AccountLimits,
+    pub(super) streams_of_users: AccountLimits,
 }
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { watches: Arc::new(Semaphore::new(NODE_WATCHES_MAX)), streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
+        Limits {
+            watches: Arc::new(Semaphore::new(NODE_WATCHES_MAX)),
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            watches_of_users: AccountLimits::new(NODE_WATCHES_MAX),
+            streams_of_users: AccountLimits::new(STREAMS_MAX),
+        }
     }
 }

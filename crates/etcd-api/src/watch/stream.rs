@@ -8,9 +8,11 @@ use etcd_proto::watch_request::Request;
 use etcd_proto::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use futures_util::{StreamExt, stream};
 use kv_api::mvcc::Rejection;
+use kv_core::fairness::AccountLimits;
 use kv_core::memory::Reservation;
+use kv_core::metrics::Limit;
 use kv_core::watch::{PAGE_BYTES_MAX, Subscription, Turn};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::Status;
 
@@ -18,6 +20,7 @@ use super::fragments::fragments;
 use super::limits::{Limits, NODE_WATCHES_MAX, STREAM_WATCHES_MAX, STREAMS_MAX};
 use super::watcher::{Watcher, checked_keys};
 use super::{Requests, Responses};
+use crate::backend::Slot;
 use crate::convert::{header, signed};
 use crate::{Client, Error, Need, Store};
 
@@ -55,7 +58,7 @@ pub(super) struct WatchStream {
     batch: Batch,
     /// The header, which is built once for all responses of a batch.
     header: Option<ResponseHeader>,
-    slot: Option<OwnedSemaphorePermit>,
+    slot: Option<Slot>,
 }
 
 impl WatchStream {
@@ -178,24 +181,31 @@ impl WatchStream {
         Ok(response)
     }
 
-    fn reserve_watch(&mut self) -> Result<OwnedSemaphorePermit, Error> {
+    fn reserve_watch(&mut self) -> Result<Slot, Error> {
         if self.watchers.len() >= STREAM_WATCHES_MAX {
             return Err(Error::Invalid(format!(
                 "this stream has {STREAM_WATCHES_MAX} watches, which is its limit; cancel some, or open another"
             )));
         }
-        let acquire = |slots: &Arc<Semaphore>, limit: usize, what: &str| {
-            slots.clone().try_acquire_owned().map_err(|_| {
-                kv_core::metrics::Limit::Watches.report();
+        let account = self.client.account();
+        let acquire = |slots: &Arc<Semaphore>, users: &AccountLimits, limit: usize, what: &str| -> Result<Slot, Error> {
+            let of_user = users.try_acquire(account).ok_or_else(|| {
+                Limit::Watches.report();
+                Error::Invalid(format!("this user has half of the {limit} {what} that a node allows; end some"))
+            })?;
+            let of_node = slots.clone().try_acquire_owned().map_err(|_| {
+                Limit::Watches.report();
                 Error::Invalid(format!(
                     "this node has {limit} {what}, which is its limit; end some, or use another node"
                 ))
-            })
+            })?;
+            Ok((of_node, of_user))
         };
+        let Limits { watches, streams, watches_of_users, streams_of_users } = &*self.limits;
         if self.slot.is_none() {
-            self.slot = Some(acquire(&self.limits.streams, STREAMS_MAX, "watch streams")?);
+            self.slot = Some(acquire(streams, streams_of_users, STREAMS_MAX, "watch streams")?);
         }
-        acquire(&self.limits.watches, NODE_WATCHES_MAX, "watches")
+        acquire(watches, watches_of_users, NODE_WATCHES_MAX, "watches")
     }
 
     fn choose_id(&mut self, requested: i64) -> Result<i64, Error> {

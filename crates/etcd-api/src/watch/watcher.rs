@@ -5,9 +5,9 @@ use etcd_proto::{Event, EventType, KeyValue, WatchCreateRequest, WatchFilter};
 use kv_api::mvcc::{self, Rejection};
 use kv_api::{Change, Item, KeyRange, KvLimits, ScanItem};
 use kv_core::watch::{CountedWatch, Cursor};
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::Error;
+use crate::backend::Slot;
 use crate::convert::{key_range, key_value, signed};
 
 /// A range may start or end just after the longest key.
@@ -22,7 +22,7 @@ pub(super) struct Watcher {
     pub(super) is_progress_due: bool,
     skips_puts: bool,
     skips_deletes: bool,
-    _slot: (OwnedSemaphorePermit, CountedWatch),
+    _slot: (Slot, CountedWatch),
 }
 
 /// Validates a request and returns its keys.
@@ -48,7 +48,7 @@ impl Watcher {
         request: &WatchCreateRequest,
         keys: KeyRange,
         revision: u64,
-        slot: (OwnedSemaphorePermit, CountedWatch),
+        slot: (Slot, CountedWatch),
     ) -> Watcher {
         let next_revision =
             if request.start_revision == 0 { revision + 1 } else { request.start_revision.unsigned_abs() };

@@ -9,6 +9,7 @@ use kv_machine::{AuthState, Command, Expect, Grant, KeyRange, Operation, Request
 
 use super::principal::{Principal, Subject};
 use crate::error::AuthError;
+use crate::fairness::Account;
 
 /// The maximum number of key bytes that a denial quotes.
 const QUOTED_BYTES_MAX: usize = 128;
@@ -82,6 +83,15 @@ impl Permissions {
             (Err(error @ AuthError::WrongCredentials), _) | (Err(error), Enforcement::Roles) => Err(error.clone()),
             (_, Enforcement::Off) => Ok(()),
             (Ok(Subject::User(user)), Enforcement::Roles) => check_user(user, need),
+        }
+    }
+
+    /// Returns the account to which the principal's requests are charged.
+    pub fn account(&self) -> Account {
+        match &self.subject {
+            _ if self.check(Need::User).is_err() => Account::Anonymous,
+            Ok(Subject::User(user)) if self.state.is_enabled => Account::User(user.id),
+            _ => Account::Unlimited,
         }
     }
 

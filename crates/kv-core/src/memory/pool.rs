@@ -7,28 +7,52 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::Error;
+use crate::fairness::{Account, AccountLimits};
 use crate::metrics::Limit;
+
+const ACCOUNT_EXHAUSTED: Error =
+    Error::Busy("this user's requests take as much of the node's memory as they may; retry later");
 
 /// A budget of bytes that tasks can reserve. Clones share the budget.
 ///
-/// A reservation that exceeds the capacity takes the whole pool, so that every valid request can be served at any
-/// setting.
+/// A reservation that exceeds the capacity takes the whole pool, or the whole part of its account, so that every valid
+/// request can be served at any setting.
 #[derive(Clone, Debug)]
 pub struct MemoryPool {
     /// One permit per byte.
     permits: Arc<Semaphore>,
     capacity_bytes: usize,
     exhausted: &'static str,
+    accounts: AccountLimits,
+    /// The account that reservations are charged to, and one permit for each byte that it may still reserve.
+    account: Account,
+    account_permits: Option<Arc<Semaphore>>,
 }
 
 /// Bytes reserved from a [`MemoryPool`]. They return to the pool on drop. The default value reserves nothing.
 #[derive(Debug, Default)]
-pub struct Reservation(Option<OwnedSemaphorePermit>);
+pub struct Reservation {
+    of_pool: Option<OwnedSemaphorePermit>,
+    of_account: Option<OwnedSemaphorePermit>,
+}
 
 impl MemoryPool {
     /// Creates a pool. `exhausted` is the message of the [`Error::Busy`] that a failed reservation returns.
     pub fn new(capacity_bytes: usize, exhausted: &'static str) -> MemoryPool {
-        MemoryPool { permits: Arc::new(Semaphore::new(capacity_bytes)), capacity_bytes, exhausted }
+        MemoryPool {
+            permits: Arc::new(Semaphore::new(capacity_bytes)),
+            capacity_bytes,
+            exhausted,
+            accounts: AccountLimits::new(capacity_bytes),
+            account: Account::Unlimited,
+            account_permits: None,
+        }
+    }
+
+    /// Returns a handle to this pool whose reservations also count towards the limit of `account`.
+    #[must_use]
+    pub fn for_account(&self, account: Account) -> MemoryPool {
+        MemoryPool { account, account_permits: self.accounts.semaphore(account), ..self.clone() }
     }
 
     /// Returns the capacity of the pool in bytes.
@@ -50,7 +74,7 @@ impl MemoryPool {
         self.try_resize(&mut reservation, bytes).map(|()| reservation)
     }
 
-    /// Grows or shrinks a reservation of this pool without waiting.
+    /// Grows or shrinks a reservation without waiting. The reservation must be of this pool and of the same account.
     ///
     /// # Errors
     /// [`Error::Busy`] if the additional bytes are not free. The reservation is then unchanged.
@@ -59,12 +83,12 @@ impl MemoryPool {
             reservation.shrink_to(bytes);
             return Ok(());
         };
-        let more = self.permits.clone().try_acquire_many_owned(self.permits_for(more));
-        let more = more.map_err(|_| self.report_exhausted())?;
-        match &mut reservation.0 {
-            Some(held) => held.merge(more),
-            None => reservation.0 = Some(more),
-        }
+        let more = self.permits_for(more);
+        let of_account = self.account_permits.clone().map(|permits| permits.try_acquire_many_owned(more));
+        let of_account = of_account.transpose().map_err(|_| ACCOUNT_EXHAUSTED).inspect_err(|_| Limit::Memory.report())?;
+        let of_pool = self.permits.clone().try_acquire_many_owned(more).map_err(|_| self.report_exhausted())?;
+        merge(&mut reservation.of_account, of_account);
+        merge(&mut reservation.of_pool, Some(of_pool));
         Ok(())
     }
 
@@ -76,10 +100,17 @@ impl MemoryPool {
         if bytes == 0 {
             return Ok(Reservation::default());
         }
-        match tokio::time::timeout(timeout, self.permits.clone().acquire_many_owned(self.permits_for(bytes))).await {
-            Ok(Ok(permits)) => Ok(Reservation(Some(permits))),
-            _ => Err(self.report_exhausted()),
-        }
+        let count = self.permits_for(bytes);
+        let reserving = async {
+            // Wait for the account first, so that its waiting requests do not block the pool's queue. The semaphores
+            // are never closed.
+            let of_account = match self.account_permits.clone() {
+                Some(permits) => permits.acquire_many_owned(count).await.ok(),
+                None => None,
+            };
+            Reservation { of_pool: self.permits.clone().acquire_many_owned(count).await.ok(), of_account }
+        };
+        tokio::time::timeout(timeout, reserving).await.map_err(|_| self.report_exhausted())
     }
 
     fn report_exhausted(&self) -> Error {
@@ -88,20 +119,31 @@ impl MemoryPool {
     }
 
     fn permits_for(&self, bytes: usize) -> u32 {
-        bytes.min(self.capacity_bytes).try_into().unwrap_or(u32::MAX)
+        bytes.min(self.accounts.units_max(self.account)).try_into().unwrap_or(u32::MAX)
+    }
+}
+
+fn merge(held: &mut Option<OwnedSemaphorePermit>, more: Option<OwnedSemaphorePermit>) {
+    let Some(more) = more else { return };
+    match held {
+        Some(held) => held.merge(more),
+        None => *held = Some(more),
     }
 }
 
 impl Reservation {
     /// Returns the number of reserved bytes.
     pub fn bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+        self.of_pool.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
     }
 
     /// Shrinks the reservation to at most `bytes`, and returns the rest to the pool.
     pub fn shrink_to(&mut self, bytes: usize) {
-        if let Some(held) = self.0.as_mut().filter(|held| held.num_permits() > bytes) {
-            drop(held.split(held.num_permits() - bytes));
+        for held in [&mut self.of_pool, &mut self.of_account].into_iter().flatten() {
+            let surplus = held.num_permits().saturating_sub(bytes);
+            if surplus > 0 {
+                drop(held.split(surplus));
+            }
         }
     }
 
@@ -147,5 +189,18 @@ mod tests {
         assert_eq!(pool.reserve(1000, timeout).await.unwrap_err(), Error::Busy("full"));
         let (whole, ()) = tokio::join!(pool.reserve(1000, timeout), async { drop(other) });
         assert_eq!(whole.unwrap().bytes(), 100);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_user_leaves_half_of_the_pool_and_its_queue_to_other_users() {
+        let (pool, timeout) = (MemoryPool::new(100, "full"), Duration::from_secs(1));
+        let [ada, bob] = [1, 2].map(|id| pool.for_account(Account::User(id)));
+        let mut held = ada.try_reserve(1000).unwrap();
+        assert_eq!((held.bytes(), ada.try_reserve(1).unwrap_err()), (50, ACCOUNT_EXHAUSTED));
+        let (of_ada, of_bob) = tokio::join!(ada.reserve(50, timeout), bob.reserve(50, timeout));
+        assert_eq!((of_ada.unwrap_err(), of_bob.unwrap().bytes()), (Error::Busy("full"), 50));
+        held.shrink_to(10);
+        assert_eq!(ada.try_reserve(40).unwrap().bytes(), 40);
+        assert_eq!(pool.reserved_bytes(), 10);
     }
 }

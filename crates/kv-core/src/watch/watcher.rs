@@ -17,6 +17,8 @@ use super::pages::{Encoder, PageKey, SharedPage};
 use super::{CountedWatch, Cursor, Subscription, Watches};
 use crate::auth::{Need, Principal};
 use crate::error::Error;
+use crate::fairness::AccountPermit;
+use crate::metrics::Limit;
 
 /// The maximum number of watchers per node, over HTTP and QUIC together.
 pub const WATCHERS_MAX: usize = 1024;
@@ -44,7 +46,7 @@ pub struct Watcher {
     reported_at: Instant,
     /// The total bytes written to the change log up to the last reported position, as in [`kv_machine::Changes::Page`].
     reported_log_bytes: u64,
-    _slot: (OwnedSemaphorePermit, CountedWatch),
+    _slot: (OwnedSemaphorePermit, AccountPermit, CountedWatch),
 }
 
 impl Watches {
@@ -54,7 +56,8 @@ impl Watches {
     /// # Errors
     /// [`Error::Command`] if a bound is too long, [`Error::OtherCluster`] if the position belongs to another cluster,
     /// [`Error::Compacted`] if it is before the last compaction, which does not affect a watch that is already running,
-    /// the code [`ErrorCode::TooBusy`] if the node has [`WATCHERS_MAX`] watchers, and the errors of [`Watcher::next`].
+    /// the code [`ErrorCode::TooBusy`] if the node has [`WATCHERS_MAX`] watchers or the user has half as many, and the
+    /// errors of [`Watcher::next`].
     pub async fn start(
         self: &Arc<Self>,
         principal: Arc<Principal>,
@@ -68,8 +71,13 @@ impl Watches {
         if let Some(position) = from.filter(|from| from.is_of_other_cluster(cluster)) {
             return Err(Error::OtherCluster { position });
         }
+        let of_user = self.watchers_of_users.try_acquire(self.auth.account(&principal));
+        let of_user = of_user.ok_or_else(|| {
+            Limit::Watches.report();
+            Error::Busy("this user has half of the node's watches; end some")
+        })?;
         let slot = self.watcher_slots.clone().try_acquire_owned().map_err(|_| {
-            crate::metrics::Limit::Watches.report();
+            Limit::Watches.report();
             let message =
                 format!("this node has {WATCHERS_MAX} watches, which is its limit; end some, or watch at another node");
             Error::refused(ErrorCode::TooBusy, message)
@@ -93,7 +101,7 @@ impl Watches {
             caught_up_at: None,
             reported_at: Instant::now(),
             reported_log_bytes: 0,
-            _slot: (slot, self.count_watch()),
+            _slot: (slot, of_user, self.count_watch()),
         };
         watcher.first = watcher.read().await?;
         Ok(watcher)

@@ -99,7 +99,8 @@ impl MvccWriter {
             check(&permissions)?;
             self.wait_until_enabled().await?;
             let admitted = writer.admit_mvcc(permissions.name_user(command.clone())).await?;
-            match sessions.write(admitted, permissions.state, writer.backend.settings.request_timeout).await {
+            let (account, timeout) = (permissions.account(), writer.backend.settings.request_timeout);
+            match sessions.write(account, admitted, permissions.state, timeout).await {
                 Response::Done(outcome) => return outcome,
                 Response::UsersChanged => {}
             }

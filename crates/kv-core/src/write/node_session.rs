@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use super::{Admitted, Batcher, WriteBatch, Writer};
 use crate::error::{AuthError, Error, Unknown};
+use crate::fairness::Account;
 use crate::memory::{MemoryPool, Reservation};
 
 /// The maximum number of batches in progress. Each batch has a session.
@@ -70,8 +71,14 @@ impl NodeSessions {
     }
 
     /// Proposes a write. Returns within twice the timeout, because a batch has the deadline of its last write.
-    pub(super) async fn write(&self, request: Admitted, users: Arc<AuthState>, timeout: Duration) -> Response {
-        let memory = match self.memory.try_reserve(WRITE_BYTES + request.command().bytes()) {
+    pub(super) async fn write(
+        &self,
+        account: Account,
+        request: Admitted,
+        users: Arc<AuthState>,
+        timeout: Duration,
+    ) -> Response {
+        let memory = match self.memory.for_account(account).try_reserve(WRITE_BYTES + request.command().bytes()) {
             Ok(memory) => memory,
             Err(error) => return Response::Done(Err(error)),
         };
@@ -254,7 +261,7 @@ mod tests {
             self.log.outcomes.lock().extend(outcomes);
             let put = mvcc::Put { key: "k".into(), value: Some("v".into()), ..Default::default() };
             let request = self.writer.admit_mvcc(mvcc::Command::Op(mvcc::Op::Put(put))).await.unwrap();
-            self.sessions.write(request, self.log.kv.auth(), Duration::from_secs(60)).await
+            self.sessions.write(Account::Unlimited, request, self.log.kv.auth(), Duration::from_secs(60)).await
         }
 
         fn version(&self) -> u64 {

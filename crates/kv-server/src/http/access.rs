@@ -13,6 +13,7 @@ use kv_api::Credentials;
 use kv_api::protocol::ErrorCode;
 use kv_core::AuthError;
 use kv_core::auth::{AuditLine, Caller, Need, Principal};
+use kv_core::fairness::Account;
 
 use super::context::{Context, SharedContext};
 use super::errors::ApiError;
@@ -23,6 +24,8 @@ const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certi
 tokio::task_local! {
     /// The sender of the current request, unless its route is public.
     static PRINCIPAL: Arc<Principal>;
+    /// The account of that sender.
+    static ACCOUNT: Account;
     /// The audit line of the current request, if the request is audited.
     static AUDIT: RefCell<AuditLine>;
 }
@@ -71,8 +74,9 @@ pub(super) async fn guard(State(context): SharedContext, request: Request, next:
     if let Err(denial) = decision {
         return Box::pin(context.reject_after_body(request, denial.into())).await.into_response();
     }
+    let account = auth.account(&principal);
     let response = std::pin::pin!(async {
-        let response = PRINCIPAL.scope(principal, next.run(request)).await;
+        let response = PRINCIPAL.scope(principal, ACCOUNT.scope(account, next.run(request))).await;
         audit(|line| line.set_outcome(outcome_of(&response)));
         response
     });
@@ -104,6 +108,11 @@ fn principal_of(request: &Request) -> Principal {
 /// Returns the sender of the current request. Fails on a public route.
 pub(super) fn principal() -> Result<Arc<Principal>, ApiError> {
     PRINCIPAL.try_with(Arc::clone).map_err(|_| AuthError::Anonymous.into())
+}
+
+/// Returns the account of the current request. Public routes reserve no memory, and have no account.
+pub(super) fn account() -> Account {
+    ACCOUNT.try_with(|account| *account).unwrap_or(Account::Unlimited)
 }
 
 /// Adds details from the body or the query to the request's audit line.

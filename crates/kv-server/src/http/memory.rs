@@ -21,6 +21,7 @@ use hyper::body::{Body as _, Frame, SizeHint};
 use kv_api::protocol::ErrorCode;
 use kv_core::memory::{Memory, MemoryPool, Reservation};
 
+use super::access::account;
 use super::errors::ApiError;
 
 const FREE_BYTES: usize = 64 << 10;
@@ -67,7 +68,7 @@ impl BodyMemory {
                 return Err(too_large(bytes_max));
             }
             if bytes.len() + data.len() > FREE_BYTES {
-                self.requests.try_resize(&mut reservation, bytes.len() + data.len())?;
+                self.requests.for_account(account()).try_resize(&mut reservation, bytes.len() + data.len())?;
             }
             bytes.extend_from_slice(&data);
         }
@@ -76,13 +77,16 @@ impl BodyMemory {
 
     /// Waits for memory for a response of up to `bytes_max`. Call it before building a response that may be large.
     pub(super) async fn wait(&self, bytes_max: usize, timeout: Duration) -> Result<Reservation, ApiError> {
-        Ok(self.results.reserve(bytes_max, timeout).await?)
+        Ok(self.results.for_account(account()).reserve(bytes_max, timeout).await?)
     }
 
     /// Reserves memory for an existing response, until the client has read it.
     pub(super) fn hold(&self, response: Response) -> Result<Response, ApiError> {
         let bytes = length(&response);
-        if bytes <= FREE_BYTES { Ok(response) } else { Ok(held(response, self.responses.try_reserve(bytes)?)) }
+        if bytes <= FREE_BYTES {
+            return Ok(response);
+        }
+        Ok(held(response, self.responses.for_account(account()).try_reserve(bytes)?))
     }
 }
 

@@ -24,7 +24,7 @@ use kv_api::wire::{
 };
 use kv_api::{Item, ScanItem, ScanPage};
 use kv_core::auth::{Caller, Need, Permissions, Principal};
-use kv_core::memory::Reservation;
+use kv_core::memory::{MemoryPool, Reservation};
 use kv_core::read::{Lookup, PendingGet};
 use kv_core::write::WriteBatch;
 use kv_core::{Error, Service};
@@ -188,7 +188,7 @@ impl ConnectionState {
     fn new(service: Arc<Service>, principal: Arc<Principal>) -> ConnectionState {
         ConnectionState {
             timers: RequestTimers::new(service.clone()),
-            backlog: Backlog::new(service.memory().requests.clone()),
+            backlog: Backlog::new(service.memory().requests.for_account(service.auth().account(&principal))),
             service,
             principal,
             frames: FrameReader::new(),
@@ -370,12 +370,16 @@ fn got(item: Result<Option<Item>, Error>) -> Answer {
     item.map_or_else(|error| Answer::Failed(failure(error)), Answer::Got)
 }
 
+fn results_of(service: &Service, principal: &Principal) -> MemoryPool {
+    service.memory().results.for_account(service.auth().account(principal))
+}
+
 async fn write(service: Arc<Service>, principal: Arc<Principal>, batch: WriteBatch<Write>) -> Done {
     let WriteBatch { requests, tags, bytes, result_bytes } = batch;
     let (since, timeout) = (Instant::now(), tags.iter().map(|write| write.timeout).max().unwrap_or_default());
     let mut reservation = Reservation::default();
     let submitted = async {
-        reservation = service.memory().results.reserve(result_bytes, timeout / 2).await?;
+        reservation = results_of(&service, &principal).reserve(result_bytes, timeout / 2).await?;
         service.write().submit(&principal, requests, timeout.saturating_sub(since.elapsed())).await
     };
     let answer_of = |reply: Result<_, _>| reply.map_or_else(|denial| Answer::Failed(failure(denial)), Answer::Reply);
@@ -410,7 +414,7 @@ async fn scan(service: Arc<Service>, principal: Arc<Principal>, scan: Scan) -> D
     let (reader, mut reservation) = (service.read(), Reservation::default());
     let page: Result<ScanPage, Error> = async {
         reader.barrier(consistency, timeout).await?;
-        reservation = service.memory().results.reserve(reader.page_bytes_max(), timeout / 2).await?;
+        reservation = results_of(&service, &principal).reserve(reader.page_bytes_max(), timeout / 2).await?;
         reader.scan(&principal, range, limit.into()).await
     }
     .await;

@@ -322,3 +322,19 @@ async fn a_value_that_looks_like_a_change_is_only_a_value() {
     node.put("/v1/kv/auth", entry).await.ok();
     assert_eq!(node.log.kv.auth().version, 0);
 }
+
+#[tokio::test]
+async fn the_unread_responses_of_one_user_leave_memory_for_other_users() {
+    let node = Node::over(FakeLog::alone(), |parts| {
+        parts.settings.memory = kv_core::memory::MemoryBudget::from_mb(256, 1024);
+    });
+    let root = node.enable_auth().await;
+    root.ask("PUT /v1/kv/k", &[], &"v".repeat(1 << 20)).await.ok();
+    let (ada, mut unread) = (root.add("ada", &[("read", "")]).await, Vec::new());
+    for _ in 0..16 {
+        let request = Request::get("/v1/kv/k").header("authorization", &ada.1).body(Body::empty()).unwrap();
+        unread.push(node.router.clone().oneshot(request).await.unwrap());
+    }
+    assert_eq!(unread.iter().filter(|response| response.status() == StatusCode::OK).count(), 8);
+    assert_eq!(root.status("GET /v1/kv/k").await, 200);
+}
