@@ -24,6 +24,7 @@ use hyper::{HeaderMap, Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use kv_core::auth::{Caller, Principal};
+use kv_core::fairness::Account;
 use kv_core::listener::{Accepted, Busy, Connection, CountedBody, HEAD_BYTES_MAX, HostNames, IDLE_MAX, Listener};
 use kv_core::metrics::Interface;
 use kv_core::{BoxError, Service};
@@ -178,30 +179,32 @@ impl ConnectionState {
         let timer =
             metrics::operation(request.uri().path()).map(|it| store.service.metrics().start_timer(Interface::Etcd, it));
         let is_http2 = request.version() == Version::HTTP_2;
-        let (response, busy) = match self.begin(&mut request) {
-            Ok(busy) => {
-                let sender = self.sender(token_in(request.headers()));
-                (api.call(request.map(Body::new), sender).await, busy)
-            }
-            Err(status) => (server::rejection(&request, status), None),
+        let sender = self.sender(token_in(request.headers()));
+        let (response, busy) = match self.begin(&mut request, &sender) {
+            Ok(busy) => (api.call(request.map(Body::new), sender).await, busy),
+            Err(status) => (server::rejection(&request, status), self.counted.begin_anonymous_request()),
         };
         if let Some(timer) = timer {
             timer.stop(metrics::outcome(&response));
         }
-        let state = self.clone();
-        let track = move |frame: Frame<_>| frame.map_data(|bytes| state.unsent.track(bytes));
-        let tracked = |body: Body| if is_http2 { Either::Left(body.map_frame(track)) } else { Either::Right(body) };
-        Ok(response.map(|body| CountedBody::new(tracked(body), busy)))
+        if !is_http2 {
+            return Ok(response.map(|body| Either::Right(CountedBody::new(body, Some(busy)))));
+        }
+        // HTTP/2 drops the body once it has buffered the last part, so each part keeps the request counted too.
+        let (state, busy) = (self.clone(), Arc::new(busy));
+        let track = move |frame: Frame<Bytes>| frame.map_data(|bytes| state.unsent.track(bytes, busy.clone()));
+        Ok(response.map(|body| Either::Left(body.map_frame(track))))
     }
 
     /// Rejects requests from foreign web pages and requests beyond the limits. Counts any other request as in progress.
-    fn begin(&self, request: &mut Request<Incoming>) -> Result<Option<Busy>, Status> {
+    fn begin(&self, request: &mut Request<Incoming>, sender: &Client) -> Result<Busy, Status> {
         // gRPC clients may send any host name, so skip the check for them. A browser cannot pass as a gRPC client,
         // because it adds `Origin` to every POST.
         if !server::is_grpc(request) || request.headers().contains_key(ORIGIN) {
             self.context.names.check(request).map_err(|error| Status::permission_denied(error.to_string()))?;
         }
-        self.counted.begin_request(is_health_check(request)).map_err(|_| Error::Busy.into())
+        let account = if is_health_check(request) { Account::Anonymous } else { sender.account() };
+        self.counted.begin_request(account).map_err(|_| Error::Busy.into())
     }
 
     fn sender(&self, header: Option<&HeaderValue>) -> Arc<Client> {
@@ -228,7 +231,7 @@ impl ConnectionState {
     }
 }
 
-/// Returns whether the request is exempt from the limits on requests. A request with a body is not exempt, because the
+/// Returns whether the request is exempt from the limits for users. A request with a body is not exempt, because the
 /// node would wait for that body.
 fn is_health_check(request: &Request<impl hyper::body::Body>) -> bool {
     request.uri().path() == "/health" && request.body().is_end_stream()

@@ -1,5 +1,6 @@
 //! Serves a node's TCP ports: the accept loop, TLS, and the connection limits that HTTP and etcd's API share.
 
+mod anonymous;
 mod connections;
 mod tls;
 mod web_pages;
@@ -177,7 +178,7 @@ fn warn_if_exposed(address: SocketAddr, requires_tls: bool) {
 async fn until_evicted(serving: impl Future<Output = ()>, counted: Arc<Connection>, _slot: OwnedSemaphorePermit) {
     tokio::select! {
         () = serving => {}
-        () = counted.evicted() => tracing::debug!("idle connection evicted"),
+        () = counted.evicted() => tracing::debug!("connection evicted"),
     }
 }
 

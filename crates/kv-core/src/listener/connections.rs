@@ -4,8 +4,10 @@
 //! idle connections. A connection is idle until the head of a request is complete, which includes the TLS handshake.
 //!
 //! Only three quarters of the connections may have a request in progress, so there is always an idle connection to
-//! evict. Further requests get status 429. Health checks and metrics are exempt from this limit, so other clients
-//! cannot block them.
+//! evict. Further requests get status 429. One user may have half of these connections.
+//!
+//! Anonymous requests, which include health checks and metrics, have a [limit of their own](super::anonymous). Their
+//! connections stay idle, so they take nothing from users, and users cannot block them.
 //!
 //! An HTTP/2 connection can have many concurrent requests. Its requests beyond [`OWN_REQUESTS`] count towards a limit
 //! that all connections share.
@@ -23,13 +25,16 @@ use http_body::{Body, Frame, SizeHint};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use super::anonymous::AnonymousRequests;
 use crate::error::Error;
+use crate::fairness::{Account, AccountLimits, AccountPermit};
 use crate::metrics::Limit;
 
 /// The number of requests in progress that a connection may always have, regardless of other clients.
 const OWN_REQUESTS: usize = 8;
-/// The maximum number of further requests in progress, across all connections. One address may have half of them.
+/// The maximum number of further requests in progress, across all connections. One address or user may have half.
 const SHARED_REQUESTS_MAX: usize = 16_384;
+const USER_AT_LIMIT: &str = "this user has too many requests in progress; retry later, or at another node";
 
 /// The open connections of a server.
 #[derive(Debug)]
@@ -37,6 +42,9 @@ pub(super) struct Connections {
     total_max: usize,
     per_address_max: usize,
     table: Mutex<Table>,
+    anonymous: Mutex<AnonymousRequests>,
+    busy_of_users: AccountLimits,
+    shared_requests_of_users: AccountLimits,
 }
 
 #[derive(Debug, Default)]
@@ -61,19 +69,39 @@ struct Address {
 pub struct Connection {
     all: Arc<Connections>,
     address: IpAddr,
+    /// The value of [`Table::clock`] when the connection was added.
+    id: u64,
     /// The value of [`Table::clock`] when the connection became idle. It changes only under the table's lock.
     idle_since: AtomicU64,
     eviction: Arc<Notify>,
     /// The number of requests in progress. Take this lock before the table's lock.
     requests: Mutex<usize>,
+    /// While the connection is busy, it is charged to the user whose request made it busy.
+    user_permit: Mutex<AccountPermit>,
 }
 
-/// A guard for a request in progress. While the guard exists, its connection cannot be evicted.
-pub struct Busy(Arc<Connection>);
+/// A guard for a request in progress. Unless the request is anonymous, its connection is not idle meanwhile.
+pub struct Busy {
+    connection: Arc<Connection>,
+    is_anonymous: bool,
+    _user_permit: AccountPermit,
+}
+
+/// Returns how many of these connections may have a request in progress.
+fn busy_max(connections_max: usize) -> usize {
+    connections_max * 3 / 4
+}
 
 impl Connections {
     pub(super) fn new(total_max: usize, per_address_max: usize) -> Arc<Connections> {
-        Arc::new(Connections { total_max, per_address_max, table: Mutex::default() })
+        Arc::new(Connections {
+            total_max,
+            per_address_max,
+            table: Mutex::default(),
+            anonymous: Mutex::default(),
+            busy_of_users: AccountLimits::new(busy_max(total_max)),
+            shared_requests_of_users: AccountLimits::new(SHARED_REQUESTS_MAX),
+        })
     }
 
     /// Adds a connection, and evicts another one if a limit is reached.
@@ -89,9 +117,11 @@ impl Connections {
         let connection = Connection {
             all: self.clone(),
             address,
+            id: table.clock,
             idle_since: AtomicU64::new(0),
             eviction: Arc::default(),
             requests: Mutex::new(0),
+            user_permit: Mutex::default(),
         };
         table.add_idle(&connection);
         Arc::new(connection)
@@ -138,21 +168,26 @@ impl Connection {
         Limit::Connections.report();
     }
 
-    /// Counts a request as in progress until the returned guard is dropped. A monitoring request is never rejected: at
-    /// a limit, it is served without a guard.
+    /// Counts a request of an account as in progress until the returned guard is dropped.
     ///
     /// # Errors
-    /// [`Error::Busy`] if the request exceeds a limit. The message names the limit.
-    pub fn begin_request(self: &Arc<Self>, is_monitoring: bool) -> Result<Option<Busy>, Error> {
-        if is_monitoring {
-            self.touch();
-            Ok(self.begin().ok())
-        } else {
-            self.begin().map(Some).map_err(Error::Busy).inspect_err(|_| Limit::Requests.report())
+    /// [`Error::Busy`] if the request exceeds a limit. The message names the limit. An anonymous request never fails.
+    pub fn begin_request(self: &Arc<Self>, account: Account) -> Result<Busy, Error> {
+        match account {
+            Account::Anonymous => Ok(self.begin_anonymous_request()),
+            _ => self.begin(account).map_err(Error::Busy).inspect_err(|_| Limit::Requests.report()),
         }
     }
 
-    /// Returns whether no request is in progress.
+    /// Counts an anonymous request until the returned guard is dropped. At the limit of these requests, the connection
+    /// that holds the most of them is closed.
+    pub fn begin_anonymous_request(self: &Arc<Self>) -> Busy {
+        self.touch();
+        self.all.anonymous.lock().add(self.address, self.id, &self.eviction);
+        Busy { connection: self.clone(), is_anonymous: true, _user_permit: AccountPermit::default() }
+    }
+
+    /// Returns whether no request is in progress, apart from anonymous requests.
     pub fn is_idle(&self) -> bool {
         *self.requests() == 0
     }
@@ -169,15 +204,22 @@ impl Connection {
         }
     }
 
-    fn begin(self: &Arc<Self>) -> Result<Busy, &'static str> {
-        let mut requests = self.requests();
+    fn begin(self: &Arc<Self>, account: Account) -> Result<Busy, &'static str> {
+        let (mut requests, mut user_permit) = (self.requests(), AccountPermit::default());
         match *requests {
-            0 => self.become_busy()?,
+            0 => {
+                let of_connection = self.all.busy_of_users.try_acquire(account).ok_or(USER_AT_LIMIT)?;
+                self.become_busy()?;
+                *self.user_permit.lock() = of_connection;
+            }
             1..OWN_REQUESTS => {}
-            _ => self.add_shared_request()?,
+            _ => {
+                user_permit = self.all.shared_requests_of_users.try_acquire(account).ok_or(USER_AT_LIMIT)?;
+                self.add_shared_request()?;
+            }
         }
         *requests += 1;
-        Ok(Busy(self.clone()))
+        Ok(Busy { connection: self.clone(), is_anonymous: false, _user_permit: user_permit })
     }
 
     fn add_shared_request(&self) -> Result<(), &'static str> {
@@ -192,7 +234,6 @@ impl Connection {
     }
 
     fn become_busy(&self) -> Result<(), &'static str> {
-        let busy_max = |connections_max: usize| connections_max * 3 / 4;
         let mut table = self.all.table();
         if table.addresses.get(&self.address).is_some_and(|own| own.busy >= busy_max(self.all.per_address_max)) {
             return Err(
@@ -220,10 +261,14 @@ impl Drop for Connection {
 
 impl Drop for Busy {
     fn drop(&mut self) {
-        let connection = &self.0;
+        let connection = &self.connection;
+        if self.is_anonymous {
+            return connection.all.anonymous.lock().remove(connection.address, connection.id, 1);
+        }
         let mut requests = connection.requests();
         *requests -= 1;
         if *requests == 0 {
+            *connection.user_permit.lock() = AccountPermit::default();
             let mut table = connection.all.table();
             table.busy -= 1;
             table.addresses.entry(connection.address).or_default().busy -= 1;
@@ -273,6 +318,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+    use crate::listener::anonymous::ANONYMOUS_REQUESTS_MAX;
 
     fn connect(all: &Arc<Connections>, hosts: &[u8]) -> Vec<Arc<Connection>> {
         hosts.iter().map(|host| all.add([10, 0, 0, *host].into())).collect()
@@ -286,18 +332,18 @@ mod tests {
     fn an_address_at_its_limit_loses_its_longest_idle_connection_which_then_serves_nothing() {
         let all = Connections::new(100, 4);
         let open = connect(&all, &[2, 1, 1, 1, 1]);
-        let _busy = open[1].begin().unwrap();
-        drop(open[2].begin().unwrap());
+        let _busy = open[1].begin(Account::Unlimited).unwrap();
+        drop(open[2].begin(Account::Unlimited).unwrap());
         let _new = connect(&all, &[1]);
         assert_eq!(evicted(&open), [3]);
-        assert!(open[3].begin().is_err());
+        assert!(open[3].begin(Account::Unlimited).is_err());
     }
 
     #[test]
     fn a_connection_is_busy_until_its_last_request_ends_and_leaves_others_their_first_requests() {
         let all = Connections::new(100, 100);
         let open = connect(&all, &[1, 2, 3]);
-        let fill = |at: usize| std::iter::from_fn(|| open[at].begin().ok()).collect::<Vec<_>>();
+        let fill = |at: usize| std::iter::from_fn(|| open[at].begin(Account::Unlimited).ok()).collect::<Vec<_>>();
         let [mut first, second, third] = [0, 1, 2].map(fill);
         let most = OWN_REQUESTS + SHARED_REQUESTS_MAX / 2;
         assert_eq!([first.len(), second.len(), third.len()], [most, most, OWN_REQUESTS]);
@@ -323,12 +369,44 @@ mod tests {
     fn requests_in_progress_leave_a_quarter_of_the_connections() {
         let all = Connections::new(8, 4);
         let open = connect(&all, &[1, 1, 1, 1, 2, 2, 2, 3]);
-        let begun: Vec<_> = open.iter().map(Connection::begin).collect();
+        let begun: Vec<_> = open.iter().map(|connection| connection.begin(Account::Unlimited)).collect();
         assert_eq!(
             begun.iter().map(Result::is_ok).collect::<Vec<_>>(),
             [true, true, true, false, true, true, true, false]
         );
         drop(begun);
-        assert!(open[7].begin().is_ok());
+        assert!(open[7].begin(Account::Unlimited).is_ok());
+    }
+
+    #[test]
+    fn anonymous_requests_take_no_connection_from_users() {
+        let all = Connections::new(8, 8);
+        let open = connect(&all, &[1; 8]);
+        let _held: Vec<_> = open.iter().map(|open| open.begin_request(Account::Anonymous).unwrap()).collect();
+        assert!(connect(&all, &[2])[0].begin_request(Account::User(1)).is_ok());
+        assert_eq!(evicted(&open), [0]);
+    }
+
+    #[test]
+    fn at_the_limit_of_anonymous_requests_the_largest_holder_is_evicted_and_a_login_is_not() {
+        let all = Connections::new(100, 100);
+        let open = connect(&all, &[1, 2, 2, 3]);
+        let hold = |at: usize, count| (0..count).map(|_| open[at].begin_anonymous_request()).collect::<Vec<_>>();
+        drop(hold(0, ANONYMOUS_REQUESTS_MAX));
+        let _held = [hold(0, 1), hold(1, 10), hold(2, ANONYMOUS_REQUESTS_MAX - 11)];
+        assert!(evicted(&open).is_empty());
+        let _login = hold(3, 1);
+        assert_eq!(evicted(&open), [2]);
+    }
+
+    #[test]
+    fn one_user_at_many_addresses_leaves_half_of_the_busy_connections() {
+        let all = Connections::new(8, 8);
+        let open = connect(&all, &[1, 2, 3, 4, 5, 6, 7]);
+        let held: Vec<_> = open.iter().filter_map(|open| open.begin_request(Account::User(1)).ok()).collect();
+        assert_eq!(held.len(), 3);
+        assert!(open[6].begin_request(Account::User(2)).is_ok());
+        drop(held);
+        assert!(open[6].begin_request(Account::User(1)).is_ok());
     }
 }

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -14,6 +15,7 @@ use kv_api::protocol::ErrorCode;
 use kv_core::AuthError;
 use kv_core::auth::{AuditLine, Caller, Need, Principal};
 use kv_core::fairness::Account;
+use kv_core::listener::{Busy, Connection, CountedBody};
 
 use super::context::{Context, SharedContext};
 use super::errors::ApiError;
@@ -56,11 +58,14 @@ fn access_of(method: &Method, path: &str) -> Access {
     }
 }
 
-/// Middleware that lets a request reach its handler only if the sender may use the route.
+/// Middleware that lets a request reach its handler only if the sender may use the route. Only then does the request
+/// count towards the limits for users, so that anonymous clients cannot exhaust these limits.
 pub(super) async fn guard(State(context): SharedContext, request: Request, next: Next) -> Response {
     let access = access_of(request.method(), request.uri().path());
+    let connection = request.extensions().get::<Arc<Connection>>().cloned();
     if access == Access::Public {
-        return next.run(request).await;
+        let busy = connection.map(|connection| connection.begin_anonymous_request());
+        return counted(next.run(request).await, busy);
     }
     let (principal, auth) = (Arc::new(principal_of(&request)), context.service.auth());
     let need = if access == Access::ClusterAdmin { Need::CLUSTER_ADMIN } else { Need::User };
@@ -75,15 +80,29 @@ pub(super) async fn guard(State(context): SharedContext, request: Request, next:
         return Box::pin(context.reject_after_body(request, denial.into())).await.into_response();
     }
     let account = auth.account(&principal);
+    let busy = match connection.map(|connection| connection.begin_request(account)).transpose() {
+        Ok(busy) => busy,
+        Err(error) => {
+            if let Some(line) = &mut line {
+                line.set_outcome(Err(error.code()));
+            }
+            return ApiError::from(error).into_response();
+        }
+    };
     let response = std::pin::pin!(async {
         let response = PRINCIPAL.scope(principal, ACCOUNT.scope(account, next.run(request))).await;
         audit(|line| line.set_outcome(outcome_of(&response)));
-        response
+        counted(response, busy)
     });
     match line {
         Some(line) => AUDIT.scope(RefCell::new(line), response).await,
         None => response.await,
     }
+}
+
+/// Keeps the request counted until its response is sent.
+fn counted(response: Response, busy: Option<Busy>) -> Response {
+    response.map(|body| Body::new(CountedBody::new(body, busy)))
 }
 
 fn outcome_of(response: &Response) -> Result<(), ErrorCode> {

@@ -162,6 +162,27 @@ async fn streams_are_never_evicted_and_end_when_the_node_stops() {
     assert!(!cluster.log_of(1).contains("with requests in progress"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn anonymous_clients_that_read_no_response_do_not_block_a_user() {
+    let cluster = Cluster::start_with_etcd("raft", 1, &["--connections-per-address", "8"]).await;
+    let root = cluster.enable_auth().await;
+    // The preface of HTTP/2, settings with a stream window of zero, and `GET /version` on stream 1.
+    let preface: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x06\x04\0\0\0\0\0\0\x04\0\0\0\0";
+    let request: &[u8] = b"\0\0\x17\x01\x05\0\0\0\x01\x82\x86\x04\x08/version\x01\x09localhost";
+    let leave_unread = |_| {
+        let (mut stream, mut head) = (connect(cluster.etcd(1), &[preface, request].concat()), [0; 9]);
+        // Read frames until the HEADERS of the response, which have type 1.
+        while head[3] != 1 {
+            stream.read_exact(&mut head).unwrap();
+            stream.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))]).unwrap();
+        }
+        stream
+    };
+    let _unread: Vec<_> = (0..8).map(leave_unread).collect();
+    let authorization = format!("Bearer {root}");
+    assert_eq!(ask(&cluster.http(1), "PUT", "/v1/kv/k", &[("Authorization", &authorization)], "v").status, 200);
+}
+
 #[tokio::test]
 async fn a_port_in_use_is_reported_before_the_data_directory_is_made() {
     let (mut cluster, taken) = (Cluster::new("raft", 1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
