@@ -6,10 +6,12 @@
 //!
 //! The services check permissions; nothing here does.
 
+mod converter;
 mod direct;
 mod gateway;
 mod health;
 mod json;
+mod json_splitter;
 mod memory;
 mod methods;
 mod response_body;
@@ -45,6 +47,7 @@ use crate::lease::LeaseService;
 use crate::maintenance::MaintenanceService;
 use crate::watch::WatchService;
 use crate::{Client, Error, REQUEST_BYTES_MAX, Store};
+use converter::Converter;
 use health::Health;
 use memory::Memory;
 use methods::{Kind, Method};
@@ -77,6 +80,7 @@ pub(crate) struct Server {
     kv: KvService,
     routes: Vec<Route>,
     memory: Memory,
+    converter: Converter,
     health: Health,
     is_stopping: watch::Sender<bool>,
 }
@@ -101,6 +105,7 @@ impl Server {
             store,
             kv,
             routes,
+            converter: Converter::new(),
             health: Health::default(),
             is_stopping,
         }

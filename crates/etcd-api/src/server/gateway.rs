@@ -4,22 +4,24 @@
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
-use prost_reflect::MessageDescriptor;
-use serde_json::{Deserializer, Value, json};
+use prost_reflect::{MessageDescriptor, MethodDescriptor};
+use serde_json::json;
 use tonic::body::Body;
 use tonic::{Status, Streaming};
 
-use super::json::{self, ToJson};
+use super::converter::Converter;
+use super::json::{self, EncodedMessages};
+use super::json_splitter::JsonSplitter;
 use super::memory::Memory;
 use super::methods::{self, Kind, Method};
-use super::{HAS_LEADER, STREAMED_BYTES_MAX, Server};
-use crate::{Client, ETCD_VERSION, Error, REQUEST_BYTES_MAX};
+use super::{HAS_LEADER, Server};
+use crate::{Client, ETCD_VERSION, REQUEST_BYTES_MAX};
 
 /// The maximum size of a JSON request: the largest request in base64, plus the names of its fields.
 const JSON_BYTES_MAX: usize = REQUEST_BYTES_MAX * 3 / 2;
@@ -65,16 +67,18 @@ impl Server {
             (request_stream(descriptor.input(), request.into_body()), Default::default())
         } else {
             let (text, reservation) = self.memory.read(request.into_body(), JSON_BYTES_MAX, &sender).await?;
-            let first = Deserializer::from_slice(&text).into_iter().next().transpose().map_err(json::invalid)?;
-            (Body::new(Full::new(json::to_grpc(&descriptor.input(), first.unwrap_or(Value::Null))?)), reservation)
+            let (input, bytes) = (descriptor.input(), text.len());
+            let message = self.converter.run(&sender, bytes, move || json::to_grpc(&input, &text)).await?;
+            (Body::new(Full::new(message)), reservation)
         };
         let call = call.body(body).map_err(json::invalid)?;
         let (head, body) = self.dispatch(method, call, sender.clone()).await?.into_parts();
         if let Some(status) = Status::from_header_map(&head.headers) {
             return Err(status);
         }
-        let messages = Streaming::new_response(ToJson(descriptor), body, head.status, None, Some(usize::MAX));
-        let mut responses = Responses { messages, memory: self.memory.clone(), sender, kind };
+        let messages = Streaming::new_response(EncodedMessages, body, head.status, None, Some(usize::MAX));
+        let (memory, converter) = (self.memory.clone(), self.converter.clone());
+        let mut responses = Responses { messages, descriptor, memory, converter, sender, kind };
         // The first response decides the HTTP status.
         Ok(match responses.next().await? {
             Some(first) if kind.is_stream() => respond(StatusCode::OK, JSON, responses.into_lines(first)),
@@ -95,27 +99,22 @@ impl Server {
 
 /// Converts the JSON values in `body` to gRPC messages, each as soon as it is complete.
 fn request_stream(descriptor: MessageDescriptor, body: Body) -> Body {
-    let frames = stream::try_unfold((descriptor, body, BytesMut::new()), |(descriptor, mut body, mut text)| async {
-        let Some(request) = next_value(&mut body, &mut text).await? else { return Ok::<_, Status>(None) };
-        Ok(Some((Frame::data(json::to_grpc(&descriptor, request)?), (descriptor, body, text))))
+    let frames = stream::try_unfold((descriptor, body, JsonSplitter::default()), |state| async move {
+        let (descriptor, mut body, mut text): (MessageDescriptor, Body, JsonSplitter) = state;
+        let Some(request) = next_message(&mut body, &mut text).await? else { return Ok::<_, Status>(None) };
+        Ok(Some((Frame::data(json::to_grpc(&descriptor, &request)?), (descriptor, body, text))))
     });
     Body::new(StreamBody::new(frames))
 }
 
-/// Parses the next JSON value. `text` holds what was read from `body` and not yet parsed.
-async fn next_value(body: &mut Body, text: &mut BytesMut) -> Result<Option<Value>, Status> {
+/// Returns the text of the next message. `text` holds what was read from `body` and not yet returned.
+async fn next_message(body: &mut Body, text: &mut JsonSplitter) -> Result<Option<Bytes>, Status> {
     loop {
-        let mut values = Deserializer::from_slice(text).into_iter::<Value>();
-        let (parsed, length) = (values.next(), values.byte_offset());
-        text.advance(length);
-        match parsed {
-            Some(Ok(value)) => return Ok(Some(value)),
-            Some(Err(error)) if !error.is_eof() => return Err(json::invalid(error).into()),
-            _ if text.len() > STREAMED_BYTES_MAX => return Err(Error::RequestTooLarge.into()),
-            _ => {}
+        if let Some(message) = text.next_message()? {
+            return Ok(Some(message));
         }
         match body.frame().await {
-            Some(frame) => text.extend_from_slice(&frame?.into_data().unwrap_or_default()),
+            Some(frame) => text.push(&frame?.into_data().unwrap_or_default()),
             None if text.is_empty() => return Ok(None),
             None => return Err(json::invalid("it ends within a message").into()),
         }
@@ -125,14 +124,21 @@ async fn next_value(body: &mut Body, text: &mut BytesMut) -> Result<Option<Value
 /// The responses of a call, as JSON.
 struct Responses {
     messages: Streaming<Bytes>,
+    descriptor: MethodDescriptor,
     memory: Memory,
+    converter: Converter,
     sender: Arc<Client>,
     kind: Kind,
 }
 
 impl Responses {
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        Ok(self.messages.message().await?.map(|text| self.memory.hold(text, self.kind, &self.sender)).transpose()?)
+        let Some(encoded) = self.messages.message().await? else { return Ok(None) };
+        // The message is a copy, which may have to wait for its conversion.
+        let encoded = self.memory.hold(encoded, self.kind, &self.sender)?;
+        let (descriptor, bytes) = (self.descriptor.clone(), encoded.len());
+        let text = self.converter.run(&self.sender, bytes, move || json::to_text(&descriptor, encoded)).await?;
+        Ok(Some(self.memory.hold(text, self.kind, &self.sender)?))
     }
 
     fn into_lines(self, first: Bytes) -> Body {

@@ -3,17 +3,20 @@
 use std::fmt::Display;
 use std::sync::LazyLock;
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use http::StatusCode;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
-use serde_json::{Value, json};
+use serde_json::{Deserializer, Value, json};
 use tonic::codec::{DecodeBuf, Decoder};
 use tonic::{Code, Status};
 
 use super::PREFIX_BYTES;
 use super::methods::Method;
 use crate::{Error, REQUEST_BYTES_MAX};
+
+/// The maximum memory for the parsed structure of a request. The largest transaction needs about half of it.
+const STRUCTURE_BYTES_MAX: usize = 32 << 20;
 
 pub(super) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(etcd_proto::DESCRIPTORS).unwrap_or_else(|error| unreachable!("the build made them: {error}"))
@@ -28,8 +31,26 @@ pub(super) fn invalid(reason: impl Display) -> Error {
     Error::Invalid(format!("invalid JSON request: {:.200}; correct it", reason.to_string()))
 }
 
-/// Converts a request to a gRPC message with its prefix. `null` is the empty message.
-pub(super) fn to_grpc(descriptor: &MessageDescriptor, mut request: Value) -> Result<Bytes, Error> {
+/// Estimates the memory for the objects, arrays and elements of a text, which can be a hundred times its length.
+fn structure_bytes(text: &[u8]) -> usize {
+    let bytes_of = |byte: &u8| -> usize {
+        match byte {
+            b'{' => 640,
+            b'[' => 128,
+            b',' => 64,
+            _ => 0,
+        }
+    };
+    text.iter().map(bytes_of).sum()
+}
+
+/// Converts the first JSON value of a text to a gRPC message with its prefix. `null` or no value is the empty message.
+pub(super) fn to_grpc(descriptor: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Error> {
+    if structure_bytes(text) > STRUCTURE_BYTES_MAX {
+        return Err(Error::RequestTooLarge);
+    }
+    let first = Deserializer::from_slice(text).into_iter::<Value>().next().transpose().map_err(invalid)?;
+    let mut request = first.unwrap_or(Value::Null);
     remove_unknown_fields(descriptor, &mut request);
     let message = match request {
         Value::Null => DynamicMessage::new(descriptor.clone()),
@@ -64,24 +85,30 @@ fn remove_unknown_fields(descriptor: &MessageDescriptor, value: &mut Value) {
     }
 }
 
-/// Decodes the responses of a method to JSON text. Each response of a stream is a line.
-pub(super) struct ToJson(pub(super) MethodDescriptor);
+/// Splits a gRPC body into its messages, without decoding them.
+pub(super) struct EncodedMessages;
 
-impl Decoder for ToJson {
+impl Decoder for EncodedMessages {
     type Item = Bytes;
     type Error = Status;
 
     fn decode(&mut self, bytes: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        let failed = |error: &dyn Display| Error::Unknown(format!("the response has no JSON form ({error})"));
-        let message = DynamicMessage::decode(self.0.output(), bytes).map_err(|error| failed(&error))?;
-        let (before, after) = if self.0.is_server_streaming() { ("{\"result\":", "}\n") } else { ("", "") };
-        let mut text = Vec::from(before);
-        let options = SerializeOptions::new().use_proto_field_name(true);
-        let written = message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
-        written.map_err(|error| failed(&error))?;
-        text.extend_from_slice(after.as_bytes());
-        Ok(Some(text.into()))
+        let length = bytes.remaining();
+        Ok(Some(bytes.copy_to_bytes(length)))
     }
+}
+
+/// Converts an encoded response of a method to JSON text. Each response of a stream is a line.
+pub(super) fn to_text(method: &MethodDescriptor, encoded: Bytes) -> Result<Bytes, Error> {
+    let failed = |error: &dyn Display| Error::Unknown(format!("the response has no JSON form ({error})"));
+    let message = DynamicMessage::decode(method.output(), encoded).map_err(|error| failed(&error))?;
+    let (before, after) = if method.is_server_streaming() { ("{\"result\":", "}\n") } else { ("", "") };
+    let mut text = Vec::from(before);
+    let options = SerializeOptions::new().use_proto_field_name(true);
+    let written = message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
+    written.map_err(|error| failed(&error))?;
+    text.extend_from_slice(after.as_bytes());
+    Ok(text.into())
 }
 
 /// Formats an error as JSON. Older clients read `error`, and newer clients read `message`.

@@ -116,6 +116,13 @@ async fn requests_are_limited_in_size_and_time() {
 }
 
 #[tokio::test]
+async fn json_whose_structure_would_take_too_much_memory_is_not_parsed() {
+    let objects = format!("{{\"key\":\"YQ==\",\"unknown\":[{}0]}}", "{\"a\":0},".repeat(100_000));
+    let (status, error) = Node::new().json("POST", "/v3/kv/range", objects).await;
+    assert_eq!((status, &error["message"]), (400, &json!("etcdserver: request is too large")));
+}
+
+#[tokio::test]
 async fn unread_responses_take_memory_and_a_write_without_memory_for_its_response_is_unknown() {
     let mut node = Node::new();
     node.server.memory = small_memory();
