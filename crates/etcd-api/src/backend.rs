@@ -6,6 +6,7 @@ use kv_api::mvcc::{Command, EventPage, EventQuery, Op, Reply};
 use kv_core::Service;
 use kv_core::auth::{Need, Principal};
 use kv_core::fairness::{Account, AccountPermit};
+use kv_core::memory::Reservation;
 use kv_core::write::MvccWriter;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -97,6 +98,12 @@ impl Client {
     /// Checks an authorized request again after it has waited. Unlike [`Client::authorize`], this never waits.
     pub(crate) fn check_again(&self, need: Need<'_>) -> Result<(), Error> {
         Ok(self.store.service.auth().check_again(&self.principal, need)?)
+    }
+
+    /// Executes a read-only operation on one consistent state, without checking permissions. Keep the reservation until
+    /// the last wait before the result is encoded.
+    pub(crate) async fn read(&self, op: &Op) -> Result<(Reply, Reservation), Error> {
+        Ok(self.store.service.read().execute_for(&self.principal, op).await?)
     }
 
     /// Executes the command at most once. After [`Error::Unknown`], the command may have been applied or may be applied

@@ -10,6 +10,7 @@
 //! returns a value written after a revocation.
 
 mod queue;
+mod ranges;
 mod txn;
 
 use std::collections::BTreeMap;
@@ -26,8 +27,8 @@ use kv_machine::{KvError, KvReader, ScanLimits};
 use crate::auth::{Auth, Need, Permissions, Principal};
 use crate::backend::{Backend, SharedBarrier};
 use crate::error::Error;
-use crate::fairness::Account;
-use crate::memory::{MemoryPool, Reservation};
+use crate::fairness::{Account, AccountLimits};
+use crate::memory::{Memory, MemoryPool, Reservation};
 use queue::ReadQueue;
 
 /// The maximum number of items in a page of a scan, or of the list of sessions.
@@ -45,11 +46,14 @@ pub struct Reader {
     backend: Arc<Backend>,
     auth: Arc<Auth>,
     memory: MemoryPool,
+    results: MemoryPool,
     keys: ReadQueue,
     /// The queue for scans, whose pages are small. Multi-version ranges may visit every key, so they have a separate
     /// queue.
     scans: ReadQueue,
     ranges: ReadQueue,
+    /// Keeps one user from occupying all threads of `ranges`.
+    ranges_of_users: AccountLimits,
     barrier: Arc<SharedBarrier>,
     events: ReadQueue,
     /// The queue for short reads that wait only for the state machine's lock. Lease renewals need these reads, so they
@@ -76,18 +80,20 @@ pub struct PendingGet {
 }
 
 impl Reader {
-    pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, memory: MemoryPool) -> Reader {
+    pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, memory: &Memory) -> Reader {
         let [keys, scans, ranges, events, state] =
             [KEY_BATCH_MAX, 1, 1, 1, 1].map(|batch_max| ReadQueue::new(backend.kv.clone(), batch_max));
         let barrier = SharedBarrier::new(backend.clone(), backend.settings.request_timeout);
         Reader {
             backend,
             auth,
-            memory,
+            memory: memory.reads.clone(),
+            results: memory.results.clone(),
             barrier,
             keys,
             scans,
             ranges,
+            ranges_of_users: AccountLimits::new(queue::WORKERS_MAX),
             events,
             state,
             live_event_reads: AtomicU64::new(0),
@@ -227,18 +233,30 @@ impl Reader {
             return Ok(reply);
         }
         // Box this future, to keep the futures of reads from memory small.
-        Box::pin(self.execute_on_thread(op.clone())).await
+        Ok(Box::pin(self.execute_on_thread(Account::Unlimited, op.clone())).await?.0)
     }
 
-    async fn execute_on_thread(&self, op: Op) -> Result<Reply, Error> {
+    /// Works like [`Reader::execute`], for an operation whose size a client has chosen. The read is charged to the
+    /// principal's account. Keep the reservation until the result is encoded.
+    ///
+    /// # Errors
+    /// The errors of [`Reader::execute`]; [`Error::Busy`] if no memory for a large result becomes free in time.
+    pub async fn execute_for(&self, principal: &Principal, op: &Op) -> Result<(Reply, Reservation), Error> {
+        if let Some(reply) = self.backend.kv.read_recent(op) {
+            return Ok((reply, Reservation::default()));
+        }
+        Box::pin(self.execute_on_thread(self.auth.account(principal), op.clone())).await
+    }
+
+    async fn execute_on_thread(&self, account: Account, op: Op) -> Result<(Reply, Reservation), Error> {
         let key = match &op {
             Op::Range(range) if range.revision == 0 => range.keys.single_key(),
             _ => None,
         };
-        let Some(key) = key else { return self.run(&self.ranges, move |kv| kv.read(&op)).await };
+        let Some(key) = key else { return self.read_ranges(account, op).await };
         let value_bytes = self.backend.kv.try_value_bytes(key).unwrap_or(Some(KvLimits::APPLIED.value_bytes_max));
-        let _reservation = self.reserve_values(Account::Unlimited, value_bytes.unwrap_or(0)).await?;
-        self.run(&self.keys, move |kv| kv.read(&op)).await
+        let reservation = self.reserve_values(account, value_bytes.unwrap_or(0)).await?;
+        Ok((self.run(&self.keys, move |kv| kv.read(&op)).await?, reservation))
     }
 
     /// Returns a page of events.

@@ -63,7 +63,7 @@ impl Service {
         let backend = Arc::new(Backend::new(log, kv, peers, settings));
         let space = Arc::new(SpaceMonitor::new(backend.clone(), disk));
         let auth = Arc::new(Auth::new(backend.clone(), certificates.clone()));
-        let reader = Arc::new(Reader::new(backend.clone(), auth.clone(), memory.reads.clone()));
+        let reader = Arc::new(Reader::new(backend.clone(), auth.clone(), &memory));
         let writer = Arc::new(Writer::new(backend.clone(), auth.clone(), reader.clone(), space.clone()));
         let watches =
             Arc::new(Watches::new(backend.clone(), auth.clone(), reader.clone(), revisions, memory.watches.clone()));

@@ -63,7 +63,7 @@ impl KvService {
 
     async fn read(&self, client: &Client, op: &Op, is_serializable: bool) -> Result<Reply, Error> {
         self.prepare_read(client, op, is_serializable).await?;
-        let reply = self.store.read(op).await?;
+        let (reply, _reservation) = client.read(op).await?;
         // Authorize again, so that no change which follows a revocation is sent.
         client.authorize(Need::Op(op)).await?;
         Ok(reply)
@@ -76,7 +76,7 @@ impl KvService {
             return client.write(Command::Op(txn)).await;
         }
         self.prepare_read(client, &txn, false).await?;
-        let old = self.read_old_ranges(&mut txn).await?;
+        let old = self.read_old_ranges(client, &mut txn).await?;
         let mut reply = client.write(Command::Op(txn.clone())).await?;
         fill_in(&txn, &mut reply, &old);
         Ok(reply)
@@ -84,13 +84,13 @@ impl KvService {
 
     /// Reads the ranges at older revisions. If a range's revision is compacted or in the future, it is replaced by a
     /// revision that the state machine rejects with the same error, but only if the range's branch is taken.
-    async fn read_old_ranges(&self, txn: &mut Op) -> Result<OldRanges, Error> {
+    async fn read_old_ranges(&self, client: &Client, txn: &mut Op) -> Result<OldRanges, Error> {
         let (mut old, mut bytes) = (OldRanges::new(), 0);
         let ranges = old_ranges_in(txn);
         check_limit(Quantity::Operations, ranges.len(), 2 * KvLimits::APPLIED.txn_operations_max)?;
         for range in ranges {
-            match self.store.read(&Op::Range(range.clone())).await {
-                Ok(Reply { outcome, .. }) => {
+            match client.read(&Op::Range(range.clone())).await {
+                Ok((Reply { outcome, .. }, _)) => {
                     if let Outcome::Range { items, .. } = &outcome {
                         bytes += items.iter().map(ScanItem::bytes).sum::<usize>();
                     }

@@ -14,7 +14,7 @@ use crate::metrics::Limit;
 
 const WAITING_MAX: usize = 65_536;
 /// The maximum number of batches in progress. Each batch occupies a thread, and its results may take megabytes.
-const WORKERS_MAX: usize = 4;
+pub(super) const WORKERS_MAX: usize = 4;
 
 /// A queued read. It returns a function that delivers its result. The worker calls these functions back on the runtime,
 /// so the whole batch costs one cross-thread wake-up.

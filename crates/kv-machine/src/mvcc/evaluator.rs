@@ -18,7 +18,8 @@ use crate::state::owner::Owner;
 use crate::state::scan::charge_bytes;
 use crate::state::store::Store;
 
-const READ_RESULT_BYTES_MAX: usize = 64 << 20;
+/// The maximum size of the result of a read that does not go through the log, in bytes.
+pub const READ_RESULT_BYTES_MAX: usize = 64 << 20;
 /// The work budget of a read, which is enough to count about twenty million keys.
 const READ_WORK_BYTES_MAX: usize = 32 * BATCH_WRITTEN_BYTES_MAX;
 /// The cost charged for each change that a historical read scans. The budget of a read covers four scans of the longest
@@ -76,6 +77,12 @@ impl<'a, 's> Evaluator<'a, 's> {
         evaluator.result.bytes_max = READ_RESULT_BYTES_MAX;
         evaluator.work.bytes_max = READ_WORK_BYTES_MAX;
         evaluator
+    }
+
+    /// Lowers the maximum size of the result.
+    pub(crate) fn with_result_bytes_max(mut self, bytes_max: usize) -> Self {
+        self.result.bytes_max = self.result.bytes_max.min(bytes_max);
+        self
     }
 
     pub(crate) fn work_bytes(&self) -> usize {

@@ -23,6 +23,7 @@ pub(crate) mod view;
 pub use kv_api::mvcc::*;
 
 pub(crate) use evaluator::Evaluator;
+pub use evaluator::READ_RESULT_BYTES_MAX;
 
 use crate::state::store::ReadError;
 

@@ -21,10 +21,21 @@ impl KvReader {
     /// # Panics
     /// If the operation [may write](Op::may_write).
     pub fn read(&self, op: &Op) -> Result<Result<Reply, Rejection>, KvError> {
+        self.read_within(op, usize::MAX)
+    }
+
+    /// Works like [`read`](KvReader::read), but also rejects a result of more than `result_bytes_max` as too large. The
+    /// values of a range are loaded only once its size is known, unless the range is sorted by value.
+    ///
+    /// # Panics
+    /// If the operation [may write](Op::may_write).
+    pub fn read_within(&self, op: &Op, result_bytes_max: usize) -> Result<Result<Reply, Rejection>, KvError> {
         assert!(!op.may_write(), "a write must go through the log");
         self.repeat_if_removed(|| {
             op.check(&KvLimits::APPLIED)?;
-            Evaluator::for_read(&mut Overlay::new(&self.store)).evaluate(op.clone())
+            Evaluator::for_read(&mut Overlay::new(&self.store))
+                .with_result_bytes_max(result_bytes_max)
+                .evaluate(op.clone())
         })
     }
 
