@@ -106,6 +106,11 @@ impl Client {
         Ok(self.store.service.read().execute_for(&self.principal, op).await?)
     }
 
+    /// Completes with the denial a few seconds after the client has ceased to be a user.
+    pub(crate) async fn wait_for_revocation(&self) -> Error {
+        self.store.service.auth().wait_for_revocation(&self.principal).await.into()
+    }
+
     /// Executes the command at most once. After [`Error::Unknown`], the command may have been applied or may be applied
     /// later.
     pub(crate) async fn write(&self, command: Command) -> Result<Reply, Error> {

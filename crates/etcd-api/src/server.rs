@@ -199,7 +199,8 @@ impl Server {
         request.extensions_mut().insert(sender.clone());
         let Ok(response) = (route.call)(request).await;
         let end = method.kind.is_stream().then(|| {
-            response_body::end_of_stream(self.is_stopping.subscribe(), needs_leader.then(|| self.store.clone()))
+            let store = needs_leader.then(|| self.store.clone());
+            response_body::end_of_stream(self.is_stopping.subscribe(), sender.clone(), store)
         });
         let (kind, memory) = (method.kind, self.memory.clone());
         Ok(response.map(|body| Body::new(ResponseBody { body, kind, memory, sender, end })))

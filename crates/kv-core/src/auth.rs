@@ -17,6 +17,7 @@ mod login;
 mod passwords;
 mod permissions;
 mod principal;
+mod revocation;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -76,7 +76,11 @@ impl Queues {
         // Spawn a task, because a put that outlasts the call must still be undone.
         let joined = tokio::spawn(Waiter::join(client, queue, lease, value, slot)).await;
         let mut waiter = joined.map_err(|error| Error::Unknown(error.to_string()))?.map_err(status_of)?;
-        let revision = self.wait_until_first(&waiter).await?;
+        let revision = tokio::select! {
+            biased;
+            revision = self.wait_until_first(&waiter) => revision?,
+            denial = waiter.client.wait_for_revocation() => return Err(denial.into()),
+        };
         waiter.client.authorize(Need::Range(&waiter.queue)).await?;
         waiter.slot = None;
         Ok(Acquired { key: waiter.key.clone(), lease, create_revision: waiter.create_revision, revision })
@@ -185,7 +189,12 @@ impl Drop for Waiter {
 /// whose call has failed.
 async fn remove(client: &Client, removal: Op) -> Result<Reply, Error> {
     loop {
-        match client.write(Command::Op(removal.clone())).await {
+        let mut outcome = client.write(Command::Op(removal.clone())).await;
+        if matches!(outcome, Err(Error::PermissionDenied | Error::InvalidToken | Error::Anonymous)) {
+            // The removal deletes only what this call has written while it had the permission.
+            outcome = client.store.writer.execute_as_node(removal.clone()).await.map_err(Error::from);
+        }
+        match outcome {
             Err(Error::NoLeader | Error::Unavailable(_) | Error::Unknown(_) | Error::Busy) => {
                 tokio::time::sleep(REMOVAL_INTERVAL).await;
             }

@@ -170,6 +170,15 @@ async fn a_waiter_whose_lease_ends_never_gets_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_waiter_that_is_no_longer_a_user_fails_and_leaves_no_key() {
+    let node = Node::new();
+    let [_holder, waiter] = [node.lock(1).await, node.lock(2).await];
+    node.test.set_denied(true);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!((ended(waiter).unwrap_err().code(), node.test.log.kv.key_count()), (Code::PermissionDenied, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiter_fails_and_leaves_when_the_node_stops() {
     let node = Node::new();
     // Each call is granted its own lease.

@@ -1,4 +1,5 @@
-//! The body of a gRPC response. It ends early if the node stops, loses its leader or runs out of buffer memory.
+//! The body of a gRPC response. It ends early if the node stops, loses its leader or runs out of buffer memory, or if
+//! the client is no user.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -61,9 +62,11 @@ impl http_body::Body for ResponseBody {
     }
 }
 
-/// Completes when the server stops. If `store` is given, also completes when that node has lost its leader.
+/// Completes when the server stops, or soon after the sender is found to be no user. If `store` is given, also
+/// completes when that node has lost its leader.
 pub(super) fn end_of_stream(
     mut is_stopping: watch::Receiver<bool>,
+    sender: Arc<Client>,
     store: Option<Arc<Store>>,
 ) -> BoxFuture<'static, Error> {
     let leader_lost = async move {
@@ -78,6 +81,10 @@ pub(super) fn end_of_stream(
         tokio::select! {
             _ = is_stopping.wait_for(|is_stopping| *is_stopping) => Error::Stopping,
             () = leader_lost => Error::NoLeader,
+            // After this code, clients resume their streams, and log in again if necessary.
+            denial = sender.wait_for_revocation() => {
+                Error::Unavailable(format!("the stream has ended ({denial}); resume it with valid credentials"))
+            }
         }
     })
 }

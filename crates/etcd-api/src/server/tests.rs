@@ -194,6 +194,27 @@ async fn a_stream_ends_without_a_leader_if_it_asks_for_that_and_else_at_the_stop
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_is_no_user_cannot_keep_a_stream() {
+    let node = Node::new();
+    let create = r#"{"create_request":{"key":"YQ=="}}"#;
+    let (_, mut watch) = node.send(Request::post("/v3/watch"), open_body(create)).await;
+    let (_, mut renewals) = node.send(Request::post("/v3/lease/keepalive"), open_body(r#"{"ID":1}"#)).await;
+    for body in [&mut watch, &mut renewals] {
+        assert!(line(body).await["result"].is_object());
+    }
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    node.test.set_denied(true);
+    let (_, mut rejected) = node.send(Request::post("/v3/watch"), open_body(create)).await;
+    assert_eq!(line(&mut rejected).await["result"]["canceled"], true);
+    for body in [&mut watch, &mut renewals, &mut rejected] {
+        let last = tokio::time::timeout(Duration::from_secs(5), line(body)).await.unwrap();
+        assert_eq!(last["error"]["grpc_code"], 14);
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(!node.test.store.service.watch().has_subscriptions());
+}
+
+#[tokio::test(start_paused = true)]
 async fn health_checks_share_a_read_barrier_and_need_a_leader() {
     let node = Node::new();
     for barriers in [1, 1, 2] {

@@ -26,8 +26,6 @@ use crate::{Client, Error, Need, Store};
 
 /// The interval at which an idle watch with `progress_notify` sends its revision.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// As in etcd, an unauthenticated client gets a rejection for each watch. Its stream is closed after this time.
-pub(super) const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The id in a response that belongs to no single watch.
 const NO_WATCH: i64 = -1;
 /// After this many turns, the stream checks for new requests again.
@@ -90,9 +88,7 @@ impl WatchStream {
     pub(super) fn spawn(mut self, requests: Requests) -> Responses {
         let (sender, mut receiver) = mpsc::channel(1);
         let task = tokio::spawn(async move {
-            let client = self.client.clone();
             tokio::select! {
-                Err(error) = check_user(&client) => Some(final_error(error, false).into()),
                 end = self.run(requests, &sender) => end.err(),
                 () = sender.closed() => None,
             }
@@ -360,9 +356,4 @@ fn final_error(error: Error, requires_leader: bool) -> Error {
         Error::NoLeader if requires_leader => error,
         _ => Error::Unavailable(format!("the watches have ended ({error}); resume them, if possible at another node")),
     }
-}
-
-async fn check_user(client: &Client) -> Result<(), Error> {
-    tokio::time::sleep(ANONYMOUS_TIMEOUT).await;
-    client.authorize(Need::User).await
 }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tonic::Code;
 
 use super::limits::{NODE_WATCHES_MAX, STREAMS_MAX};
-use super::stream::{ANONYMOUS_TIMEOUT, PROGRESS_INTERVAL};
+use super::stream::PROGRESS_INTERVAL;
 use super::*;
 use crate::test_node::TestNode;
 use crate::{Error, REQUEST_BYTES_MAX};
@@ -231,14 +231,6 @@ async fn a_large_revision_is_split_only_on_request() {
     let parts: Vec<_> = responses.iter().map(|part| (part.watch_id, part.fragment, part.events.len())).collect();
     assert_eq!(parts, [(0, true, 2), (0, false, 1), (1, false, 3)]);
     assert!(responses[0].encoded_len() <= REQUEST_BYTES_MAX);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_client_that_is_no_user_cannot_keep_a_stream() {
-    let node = Node::new();
-    node.test.set_denied(true);
-    let end = tokio::time::timeout(2 * ANONYMOUS_TIMEOUT, node.open().responses.next()).await;
-    assert_eq!(end.unwrap().unwrap().unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test(start_paused = true)]

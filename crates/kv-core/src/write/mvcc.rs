@@ -45,6 +45,15 @@ impl MvccWriter {
         self.submit(principal, &command).await
     }
 
+    /// Executes an operation as the node itself, without checks, to undo a write of a client that has since lost its
+    /// permissions. The operation must be safe to execute twice.
+    ///
+    /// # Errors
+    /// [`Error::Mvcc`] if the state machine rejects the operation, or the error of the log.
+    pub async fn execute_as_node(&self, op: Op) -> Result<Reply, Error> {
+        self.writer.propose_own_mvcc(Command::Op(op)).await
+    }
+
     /// Ensures that the next change has a revision above 1, as clients of etcd's API expect. On a blank store, this
     /// proposes an empty transaction.
     ///
