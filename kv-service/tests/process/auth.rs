@@ -74,7 +74,7 @@ async fn roles_hold_on_open_connections_of_the_client_protocol(engine: &'static 
     assert_denied(cluster.client_as(None, false).await);
     let root = cluster.enable_auth().await;
     assert_denied(certified.put("a/k", "").await);
-    assert_denied(cluster.client_as(None, true).await.unwrap().put("a/k", "").await);
+    assert_denied(cluster.client_as(None, true).await);
     assert_denied(cluster.client_as(None, false).await);
     assert_denied(cluster.client_as(Some(Credentials::token("root.wrong")), true).await);
     cluster.add_user(&root, "local", "write a/");

@@ -82,7 +82,7 @@ pub enum HelloRejection {
         /// The cluster that the client named in its hello.
         client: ClusterId,
     },
-    /// The credentials are wrong, or the client has neither credentials nor a certificate.
+    /// The credentials are wrong or missing, or the certificate belongs to no user.
     #[error("{message}")]
     Unauthenticated {
         /// The node's explanation.

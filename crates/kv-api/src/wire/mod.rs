@@ -47,7 +47,7 @@ pub const SESSION_NUMBERS_MAX: u64 = 4096;
 pub mod close {
     /// The connection is no longer needed.
     pub const DONE: u32 = 0;
-    /// The hello was rejected.
+    /// The hello was rejected, or its credentials have become invalid.
     pub const REJECTED: u32 = 1;
     /// A frame was invalid or too large.
     pub const BAD_FRAME: u32 = 2;

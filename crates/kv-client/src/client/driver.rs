@@ -98,6 +98,8 @@ pub(super) struct Driver {
     /// The links that still have unanswered requests, each with the time when it last received data or began to drain.
     draining: Vec<(Link, Instant)>,
     attempt: Option<Attempt>,
+    /// The requests with lower ids were submitted before the last attempt to connect began.
+    first_id_after_dial: u64,
     next_link: LinkId,
     cluster: Option<ClusterId>,
     leader: Leader,
@@ -136,6 +138,7 @@ impl Driver {
             active: None,
             draining: Vec::new(),
             attempt: None,
+            first_id_after_dial: 0,
             next_link: 1,
             cluster: None,
             leader: Leader::default(),
@@ -370,6 +373,7 @@ impl Driver {
         };
         let (dialer, cluster, target) = (self.dialer.clone(), self.cluster, address.clone());
         let task = tokio::spawn(async move { dialer.dial(&target, cluster).await });
+        self.first_id_after_dial = self.tracker.next_id();
         self.attempt = Some(Attempt { address, is_leader, task });
     }
 
@@ -403,6 +407,9 @@ impl Driver {
                     message,
                 })) = error
                 {
+                    if self.active.is_none() {
+                        self.tracker.on_denied(self.first_id_after_dial, &message, now);
+                    }
                     ClientError::Denied { message }
                 } else if error.is_permanent() {
                     ClientError::Incompatible { reason: error.to_string() }

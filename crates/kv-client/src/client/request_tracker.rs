@@ -515,6 +515,23 @@ impl<W: Waiter> RequestTracker<W> {
         self.in_flight.remove(&link);
     }
 
+    /// Returns a number that is above the ids of all requests so far.
+    pub(super) fn next_id(&self) -> u64 {
+        self.next_id
+    }
+
+    /// Handles a node's rejection of the credentials: fails the callers' requests below `id_limit` that are not in
+    /// flight. Later requests wait for the next attempt to connect, because the credentials may have become valid.
+    pub(super) fn on_denied(&mut self, id_limit: u64, message: &str, now: Instant) {
+        let waits = |pending: &Pending<W>| pending.waiter.is_some() && pending.link.is_none();
+        let mut ids: Vec<u64> = self.pending.iter().filter(|(_, p)| waits(p)).map(|(id, _)| *id).collect();
+        ids.retain(|id| *id < id_limit);
+        ids.sort_unstable();
+        for id in ids {
+            self.on_failure(id, Failure { code: ErrorCode::Unauthenticated, message: message.to_owned() }, now);
+        }
+    }
+
     /// Fails all requests.
     pub(super) fn fail_all(&mut self, reason: &str) {
         let mut ids: Vec<u64> = self.pending.keys().copied().collect();

@@ -529,3 +529,13 @@ fn closing_reports_an_unknown_outcome_for_writes_in_flight() {
     assert!(matches!(outcomes[0], (1, Err(ClientError::Unknown { .. }))), "{outcomes:?}");
     assert!(matches!(outcomes[1], (2, Err(ClientError::NotApplied { .. }))), "{outcomes:?}");
 }
+
+#[test]
+fn a_denied_connection_fails_the_requests_that_waited_for_it() {
+    let mut harness = Harness::new();
+    harness.write(1);
+    let id_limit = harness.tracker.next_id();
+    harness.write(2);
+    harness.tracker.on_denied(id_limit, "no user", harness.now);
+    assert_eq!(harness.outcomes(), [(1, Err(ClientError::Denied { message: "no user".to_owned() }))]);
+}

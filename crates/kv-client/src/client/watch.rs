@@ -216,12 +216,19 @@ impl WatchTask {
 
     /// Waits for a connection. Returns `None` if the client was closed. Fails if there is no connection for
     /// `start_timeout` and the last node denied access or was incompatible. For example, the node's cluster may have
-    /// been restored from a backup of the original cluster, which is gone.
+    /// been restored from a backup of the original cluster, which is gone. A running watch fails at once if a node
+    /// denies access.
     async fn connection(&mut self) -> Option<Result<Connection, ClientError>> {
         loop {
-            let connected = self.connections.wait_for(|status| status.connection.is_some());
-            if let Ok(connected) = timeout(self.start_timeout, connected).await {
-                return connected.ok()?.connection.clone().map(Ok);
+            // A denial is newer than the watch if the watch has started, because each connection clears the failure.
+            let has_started = self.started.is_none();
+            let decided = self.connections.wait_for(move |status| {
+                let is_denied = matches!(status.failure, Some(ClientError::Denied { .. }));
+                status.connection.is_some() || (has_started && is_denied)
+            });
+            if let Ok(decided) = timeout(self.start_timeout, decided).await {
+                let status = decided.ok()?;
+                return status.connection.clone().map(Ok).or(status.failure.clone().map(Err));
             }
             let failure = self.connections.borrow().failure.clone();
             if let Some(error @ (ClientError::Incompatible { .. } | ClientError::Denied { .. })) = failure {

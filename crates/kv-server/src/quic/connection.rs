@@ -27,10 +27,10 @@ use kv_core::auth::{Caller, Need, Permissions, Principal};
 use kv_core::memory::{MemoryPool, Reservation};
 use kv_core::read::{Lookup, PendingGet};
 use kv_core::write::WriteBatch;
-use kv_core::{Error, Service};
+use kv_core::{AuthError, Error, Service};
 use tokio::task::JoinSet;
 use tokio::time::timeout as within;
-use transport_quic::{ClientConnection, ReadError, SendStream};
+use transport_quic::{ClientConnection, ReadError, RecvStream, SendStream};
 
 use super::backlog::{Backlog, Gets, Scan, Write};
 use super::slow_reader::{SendError, write_all};
@@ -57,6 +57,8 @@ enum ConnectionError {
     #[error(transparent)]
     Hello(#[from] HelloError),
     #[error(transparent)]
+    Revoked(AuthError),
+    #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(
         "a frame of {requests} requests and {bytes} bytes is over the limit of {FRAME_REQUESTS_MAX} and {REQUESTS_BYTES_MAX}; \
@@ -74,7 +76,7 @@ enum ConnectionError {
 impl ConnectionError {
     fn code(&self) -> u32 {
         match self {
-            ConnectionError::Hello(_) => close::REJECTED,
+            ConnectionError::Hello(_) | ConnectionError::Revoked(_) => close::REJECTED,
             ConnectionError::Frame(_) | ConnectionError::TooMuch { .. } => close::BAD_FRAME,
             ConnectionError::Write(SendError::Stalled) => close::SLOW_READER,
             ConnectionError::Read(_) | ConnectionError::Write(_) | ConnectionError::Lost(_) => close::DONE,
@@ -107,6 +109,21 @@ async fn serve_connection(shared: Shared, connection: &ClientConnection) -> Resu
     let hello = hello::exchange(&shared.service, caller, &mut send, &mut receive);
     let principal = Arc::new(within(TIMEOUT, hello).await.map_err(|_| late())??);
     connection.enlarge_window();
+    let service = shared.service.clone();
+    tokio::select! {
+        biased;
+        outcome = serve_requests(shared, connection, principal.clone(), send, receive) => outcome,
+        denial = service.auth().wait_for_revocation(&principal) => Err(ConnectionError::Revoked(denial)),
+    }
+}
+
+async fn serve_requests(
+    shared: Shared,
+    connection: &ClientConnection,
+    principal: Arc<Principal>,
+    mut send: SendStream,
+    mut receive: RecvStream,
+) -> Result<(), ConnectionError> {
     let mut state = ConnectionState::new(shared.service.clone(), principal.clone());
     let mut chunks = [const { Bytes::new() }; CHUNKS_MAX];
     let (mut leader, mut stopping) = (shared.leader.clone(), shared.stopping.clone());

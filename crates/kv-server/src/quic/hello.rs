@@ -37,16 +37,12 @@ pub(super) async fn exchange(
         }
         Err(error) => return Err(error),
     };
-    // A client with only a certificate may run an older build that cannot decode the rejection. Accept its hello, and
-    // deny its requests instead.
-    let is_checked = credentials.is_some() || caller.certificate.is_none();
     let principal = Principal::new(caller, credentials);
     let mut response = respond(service, cluster);
-    if is_checked
-        && matches!(response, ServerHello::Welcome(_))
+    if matches!(response, ServerHello::Welcome(_))
         && let Err(denial) = service.auth().authorize(&principal, Need::User).await
     {
-        if denial.code() != ErrorCode::Unauthenticated {
+        if !matches!(denial.code(), ErrorCode::Unauthenticated | ErrorCode::Forbidden) {
             // Close the connection without a rejection, so that the client tries another node.
             return Err(HelloError::Lost { reason: denial.to_string() });
         }

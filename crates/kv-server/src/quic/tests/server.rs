@@ -189,3 +189,17 @@ async fn a_stale_get_does_not_wait_behind_read_barriers() {
     let stale = tokio::time::timeout(PATIENCE, client.get_as("k", Consistency::Stale)).await;
     assert_eq!(stale.unwrap().unwrap().unwrap().value.0, "v");
 }
+
+#[tokio::test]
+async fn a_certificate_that_belongs_to_no_user_loses_its_connection_and_gets_no_other() {
+    let served = Served::start().await;
+    let client = served.client(PATIENCE).await;
+    let mut watch = client.watch("k", None).await.unwrap();
+    served.log.change_users(&kv_machine::AuthChange::SetEnabled(true));
+    let ended = tokio::time::timeout(PATIENCE, watch.next()).await.unwrap().unwrap();
+    assert!(matches!(ended, Err(ClientError::Denied { .. })));
+    assert!(matches!(client.get("k").await, Err(ClientError::Denied { .. })));
+    let again = Client::builder().endpoints([served.transport.local_addr().to_string()]).request_timeout(PATIENCE);
+    let again = again.tls(TlsFiles::in_dir(served.certificates.path())).connect().await;
+    assert!(matches!(again, Err(ClientError::Denied { .. })));
+}
