@@ -36,6 +36,8 @@ pub enum Share {
     /// Small requests and responses of etcd's API. They have their own share, so that large messages cannot displace
     /// them.
     SmallMessages,
+    /// Large frames of QUIC clients while they arrive.
+    Frames,
     /// Everything that is limited by a count: connections, tiny messages, the queues to peers, and the program itself.
     Other,
 }
@@ -43,7 +45,7 @@ pub enum Share {
 /// For each share: its name in the metrics, and its MiB of the smallest limit, of 1 GiB, and of each further GiB. The
 /// program itself takes most of the smallest limit. The caches get most of the further memory, because only they
 /// benefit from any amount.
-const SHARES: [(Share, &str, [usize; 3]); 12] = [
+const SHARES: [(Share, &str, [usize; 3]); 13] = [
     (Share::Store, "store", [8, 32, 384]),
     (Share::EntryCache, "entry_cache", [2, 8, 64]),
     (Share::RecentChanges, "recent_changes", [4, 16, 128]),
@@ -55,7 +57,8 @@ const SHARES: [(Share, &str, [usize; 3]); 12] = [
     (Share::Responses, "responses", [16, 160, 64]),
     (Share::Watches, "watches", [12, 128, 64]),
     (Share::SmallMessages, "small_messages", [16, 24, 8]),
-    (Share::Other, "other", [142, 176, 120]),
+    (Share::Frames, "frames", [16, 32, 16]),
+    (Share::Other, "other", [126, 144, 104]),
 ];
 
 /// The memory limits of a node.
@@ -110,6 +113,8 @@ pub struct Memory {
     pub responses: MemoryPool,
     /// The pool for small requests and responses of etcd's API.
     pub small_messages: MemoryPool,
+    /// The pool for large frames that are arriving over QUIC.
+    pub frames: MemoryPool,
     pub(crate) writes: MemoryPool,
     pub(crate) renewals: MemoryPool,
     pub(crate) reads: MemoryPool,
@@ -139,6 +144,7 @@ impl Memory {
             results: pool(Share::Results, "the node's result buffers are full; retry later"),
             responses: pool(Share::Responses, "the node's response buffers are full; retry later"),
             small_messages: pool(Share::SmallMessages, "the node's message buffers are full; retry later"),
+            frames: pool(Share::Frames, "the node's frame buffers are full; retry later, or at another node"),
             writes: pool(Share::Writes, "too many writes are waiting; retry later"),
             renewals: pool(Share::Renewals, "too many lease renewals are waiting; retry later"),
             watches: pool(
@@ -159,6 +165,7 @@ impl Memory {
                 Share::Responses => Some(&self.responses),
                 Share::Watches => Some(&self.watches),
                 Share::SmallMessages => Some(&self.small_messages),
+                Share::Frames => Some(&self.frames),
                 Share::Store | Share::EntryCache | Share::RecentChanges | Share::Other => None,
             };
             ShareUsage {

@@ -66,6 +66,21 @@ impl FrameReader {
         self.buffer.extend_from_slice(bytes);
     }
 
+    /// Returns the announced size of the next frame in bytes, or zero if its length has not arrived.
+    pub fn next_frame_bytes(&self) -> usize {
+        self.buffer.first_chunk::<PREFIX_BYTES>().map_or(0, |prefix| u32::from_le_bytes(*prefix) as usize)
+    }
+
+    /// Returns whether the next frame has arrived completely.
+    pub fn has_frame(&self) -> bool {
+        self.buffer.len().checked_sub(PREFIX_BYTES).is_some_and(|bytes| bytes >= self.next_frame_bytes())
+    }
+
+    /// Frees the memory that earlier frames have taken.
+    pub fn shrink(&mut self) {
+        self.buffer = BytesMut::from(&self.buffer[..]);
+    }
+
     /// Returns the next message, or `None` if its frame is still incomplete.
     ///
     /// # Errors

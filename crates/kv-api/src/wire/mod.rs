@@ -49,7 +49,7 @@ pub mod close {
     pub const DONE: u32 = 0;
     /// The hello was rejected, or its credentials have become invalid.
     pub const REJECTED: u32 = 1;
-    /// A frame was invalid or too large.
+    /// A frame was invalid or too large, or did not arrive in time.
     pub const BAD_FRAME: u32 = 2;
     /// The node is stopping. Unanswered writes may have been applied.
     pub const STOPPING: u32 = 3;

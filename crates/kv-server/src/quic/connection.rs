@@ -19,8 +19,8 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use kv_api::protocol::Consistency;
 use kv_api::wire::{
-    Answer, ClientAnswer, FRAME_REQUESTS_MAX, Failure, FrameError, FrameReader, HelloError, REQUESTS_BYTES_MAX,
-    Requests, ServerMessage, append_frame, close,
+    Answer, ClientAnswer, FRAME_REQUESTS_MAX, Failure, FrameError, HelloError, REQUESTS_BYTES_MAX, Requests,
+    ServerMessage, append_frame, close,
 };
 use kv_api::{Item, ScanItem, ScanPage};
 use kv_core::auth::{Caller, Need, Permissions, Principal};
@@ -30,9 +30,10 @@ use kv_core::write::WriteBatch;
 use kv_core::{AuthError, Error, Service};
 use tokio::task::JoinSet;
 use tokio::time::timeout as within;
-use transport_quic::{ClientConnection, ReadError, RecvStream, SendStream};
+use transport_quic::{ClientConnection, RecvStream, SendStream};
 
 use super::backlog::{Backlog, Gets, Scan, Write};
+use super::incoming::{IncomingFrames, ReceiveError};
 use super::slow_reader::{SendError, write_all};
 use super::timing::RequestTimers;
 use super::{Shared, failure, hello, watch};
@@ -66,7 +67,7 @@ enum ConnectionError {
     )]
     TooMuch { requests: usize, bytes: usize },
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] ReceiveError),
     #[error(transparent)]
     Write(#[from] SendError),
     #[error("the connection is lost: {0}")]
@@ -78,6 +79,7 @@ impl ConnectionError {
         match self {
             ConnectionError::Hello(_) | ConnectionError::Revoked(_) => close::REJECTED,
             ConnectionError::Frame(_) | ConnectionError::TooMuch { .. } => close::BAD_FRAME,
+            ConnectionError::Read(ReceiveError::Frame(_) | ReceiveError::Late) => close::BAD_FRAME,
             ConnectionError::Write(SendError::Stalled) => close::SLOW_READER,
             ConnectionError::Read(_) | ConnectionError::Write(_) | ConnectionError::Lost(_) => close::DONE,
         }
@@ -133,10 +135,7 @@ async fn serve_requests(
     loop {
         let may_read = state.backlog.may_read();
         tokio::select! {
-            read = receive.read_chunks(&mut chunks), if reading && may_read => match read? {
-                Some(count) => chunks[..count].iter().for_each(|chunk| state.frames.push(chunk)),
-                None => reading = false,
-            },
+            read = state.frames.read(&mut receive, &mut chunks), if reading && may_read => reading = read?,
             Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
             opened = connection.accept_stream(), if reading => match opened {
                 Ok((send, receive)) => {
@@ -183,7 +182,7 @@ enum Done {
 struct ConnectionState {
     service: Arc<Service>,
     principal: Arc<Principal>,
-    frames: FrameReader,
+    frames: IncomingFrames,
     backlog: Backlog,
     timers: RequestTimers,
     work: FuturesUnordered<BoxFuture<'static, Done>>,
@@ -203,12 +202,13 @@ struct ConnectionState {
 
 impl ConnectionState {
     fn new(service: Arc<Service>, principal: Arc<Principal>) -> ConnectionState {
+        let account = service.auth().account(&principal);
         ConnectionState {
+            frames: IncomingFrames::new(service.memory().frames.for_account(account)),
             timers: RequestTimers::new(service.clone()),
-            backlog: Backlog::new(service.memory().requests.for_account(service.auth().account(&principal))),
+            backlog: Backlog::new(service.memory().requests.for_account(account)),
             service,
             principal,
-            frames: FrameReader::new(),
             work: FuturesUnordered::new(),
             batches: 0,
             result_bytes: 0,
@@ -227,7 +227,7 @@ impl ConnectionState {
 
     /// Moves the requests of all complete frames to the backlog.
     async fn receive(&mut self) -> Result<(), ConnectionError> {
-        while let Some(Requests { timeout_ms, requests }) = self.frames.next_message()? {
+        while let Some(Requests { timeout_ms, requests }) = self.frames.next_requests().await? {
             let bytes = requests.iter().map(|numbered| numbered.request.bytes()).sum();
             if requests.len() > FRAME_REQUESTS_MAX || bytes > REQUESTS_BYTES_MAX {
                 return Err(ConnectionError::TooMuch { requests: requests.len(), bytes });

@@ -13,6 +13,7 @@
 mod backlog;
 mod connection;
 mod hello;
+mod incoming;
 mod slow_reader;
 #[cfg(test)]
 mod tests;
