@@ -7,10 +7,13 @@
 //! A cache miss blocks the client's address for the duration of one hash, even if the client disconnects. Otherwise an
 //! attacker could test guesses against the cache at any rate. Each address has at most one hash in the node's queue, so
 //! a guessing client delays other addresses by at most one hash.
+//!
+//! Addresses share their queues, so guesses from many addresses can block all of them. An address from which a user has
+//! sent the correct password therefore gets a queue of its own for that user. An IPv6 address stands for its /64.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,13 +38,42 @@ const NO_PASSWORD: PasswordHash = PasswordHash { iterations: ITERATIONS, salt: [
 const QUEUES: usize = 64;
 /// The maximum wait in an address queue. The connection limits bound the length of the queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The maximum number of addresses that have their own queue for one user. A further address replaces the oldest.
+const KNOWN_ADDRESSES_MAX: usize = 256;
+
+type Queue = Arc<Mutex<()>>;
+
+/// A password that has matched its stored hash.
+struct Verified {
+    tag: hmac::Tag,
+    /// The addresses that have sent the password, oldest first, each with its own queue.
+    addresses: VecDeque<(IpAddr, Queue)>,
+}
+
+impl Verified {
+    fn queue_of(&self, address: IpAddr) -> Option<Queue> {
+        self.addresses.iter().find(|(known, _)| *known == address).map(|(_, queue)| queue.clone())
+    }
+}
+
+/// Maps all addresses of an IPv6 /64 to one address, because a single host can use all of them.
+fn network_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => IpAddr::V6(Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64))),
+        address => address,
+    }
+}
+
+async fn wait_for_turn(queue: Queue) -> Result<OwnedMutexGuard<()>, AuthError> {
+    tokio::time::timeout(QUEUE_TIMEOUT, queue.lock_owned()).await.map_err(|_| AuthError::Busy)
+}
 
 pub(super) struct Passwords {
     /// An HMAC key that is random in each process.
     key: hmac::Key,
     /// For each stored hash, the HMAC of the password that has matched it. The size is bounded by the maximum number of
     /// users.
-    verified: Arc<RwLock<HashMap<[u8; 32], hmac::Tag>>>,
+    verified: Arc<RwLock<HashMap<[u8; 32], Verified>>>,
     queue_of: RandomState,
     address_queues: [Arc<Mutex<()>>; QUEUES],
     node_queue: Arc<Mutex<()>>,
@@ -65,18 +97,39 @@ impl Passwords {
         if principal.has_matched(&stored) {
             return Ok(());
         }
-        let turn = self.wait_for_turn(principal.address()).await?;
+        let address = network_of(principal.address());
+        let own_queue = self.own_queue(&stored, address);
+        let is_known = own_queue.is_some();
+        let turn = wait_for_turn(own_queue.unwrap_or_else(|| self.shared_queue(address))).await?;
         if self.is_remembered(&stored, password) || self.compare(turn, stored, password, state).await? {
             principal.set_matched(stored);
+            if !is_known {
+                self.add_own_queue(&stored, address);
+            }
         }
         Ok(())
+    }
+
+    fn own_queue(&self, stored: &PasswordHash, address: IpAddr) -> Option<Queue> {
+        self.verified.read().get(&stored.hash)?.queue_of(address)
+    }
+
+    fn add_own_queue(&self, stored: &PasswordHash, address: IpAddr) {
+        let mut verified = self.verified.write();
+        let Some(known) = verified.get_mut(&stored.hash).filter(|known| known.queue_of(address).is_none()) else {
+            return;
+        };
+        if known.addresses.len() == KNOWN_ADDRESSES_MAX {
+            known.addresses.pop_front();
+        }
+        known.addresses.push_back((address, Queue::default()));
     }
 
     fn is_remembered(&self, stored: &PasswordHash, password: &Secret) -> bool {
         let verified = self.verified.read();
         verified
             .get(&stored.hash)
-            .is_some_and(|tag| hmac::verify(&self.key, password.0.as_bytes(), tag.as_ref()).is_ok())
+            .is_some_and(|known| hmac::verify(&self.key, password.0.as_bytes(), known.tag.as_ref()).is_ok())
     }
 
     /// Hashes the password and compares it with the stored hash. Caches the password if it matches.
@@ -98,7 +151,7 @@ impl Passwords {
                     let present = state.users.values().filter_map(|user| user.password);
                     *verified = present.filter_map(|stored| verified.remove_entry(&stored.hash)).collect();
                 }
-                verified.insert(hash, tag);
+                verified.entry(hash).or_insert_with(|| Verified { tag, addresses: VecDeque::new() }).tag = tag;
             }
             is_right
         })
@@ -107,7 +160,7 @@ impl Passwords {
 
     /// Hashes a new password with a random salt.
     pub(super) async fn hash(&self, from: IpAddr, password: Secret) -> Result<PasswordHash, AuthError> {
-        let turn = self.wait_for_turn(from).await?;
+        let turn = wait_for_turn(self.shared_queue(network_of(from))).await?;
         self.run(turn, move || {
             let mut new = PasswordHash { salt: rand::random(), ..NO_PASSWORD };
             pbkdf2::derive(PBKDF2_HMAC_SHA256, new.iterations, &new.salt, password.0.as_bytes(), &mut new.hash);
@@ -116,10 +169,9 @@ impl Passwords {
         .await
     }
 
-    async fn wait_for_turn(&self, from: IpAddr) -> Result<OwnedMutexGuard<()>, AuthError> {
+    fn shared_queue(&self, address: IpAddr) -> Queue {
         // Truncation is harmless here, because the value is a hash.
-        let queue = self.address_queues[self.queue_of.hash_one(from) as usize % QUEUES].clone();
-        tokio::time::timeout(QUEUE_TIMEOUT, queue.lock_owned()).await.map_err(|_| AuthError::Busy)
+        self.address_queues[self.queue_of.hash_one(address) as usize % QUEUES].clone()
     }
 
     /// Runs `work` after the queued work of other addresses. The address queue stays locked until `work` is done, even
@@ -165,5 +217,24 @@ mod tests {
         assert_eq!(verify("ada", "right").await, Ok(()));
         assert_eq!(verify("ada", "wrong").now_or_never(), None);
         assert_eq!(verify("ada", "right").await, Err(AuthError::Busy));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_user_at_a_known_network_does_not_wait_for_the_guesses_of_other_addresses() {
+        let mut stored = PasswordHash { iterations: NonZeroU32::MIN, ..NO_PASSWORD };
+        pbkdf2::derive(PBKDF2_HMAC_SHA256, stored.iterations, &stored.salt, b"right", &mut stored.hash);
+        let user = User { password: Some(stored), ..User::default() };
+        let state = Arc::new(AuthState::default().after(AuthChange::PutUser { name: "ada".into(), user }));
+        let passwords = Passwords::new();
+        let verify = async |address: &str| {
+            let caller = Caller { address: address.parse().unwrap(), certificate: None, is_encrypted: true };
+            let principal = Principal::new(caller, Some(Credentials::password("ada", "right")));
+            passwords.verify(&principal, &state).await.map(|()| principal.has_matched(&stored))
+        };
+        assert_eq!(verify("2001:db8::1").await, Ok(true));
+
+        let _guesses: Vec<_> = passwords.address_queues.iter().map(|queue| queue.try_lock().unwrap()).collect();
+        assert_eq!(verify("2001:db8::ffff:2").await, Ok(true));
+        assert_eq!(verify("2001:db8:0:1::1").await, Err(AuthError::Busy));
     }
 }
