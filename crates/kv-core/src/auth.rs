@@ -136,6 +136,7 @@ impl Auth {
             let permissions = self.permissions(principal);
             let Err(denial) = check(&permissions) else { return Ok(permissions) };
             if !self.catch_up().await {
+                self.audit_credentials(principal, &permissions);
                 let is_certain = principal.is_anonymous() && permissions.state.is_enabled;
                 return if is_certain { Ok(permissions) } else { Err(AuthError::Unconfirmed(Box::new(denial))) };
             }
@@ -143,7 +144,9 @@ impl Auth {
             if state.version != hashed_at {
                 self.passwords.verify(principal, &state).await?;
             }
-            Ok(self.permissions(principal))
+            let permissions = self.permissions(principal);
+            self.audit_credentials(principal, &permissions);
+            Ok(permissions)
         })
         .await
     }
@@ -155,6 +158,13 @@ impl Auth {
     /// The errors of [`Permissions::check`].
     pub fn check_again(&self, principal: &Principal, need: Need<'_>) -> Result<(), AuthError> {
         self.permissions(principal).check(need)
+    }
+
+    /// Logs a failed login if the password or token is wrong. Every API checks credentials through this path.
+    fn audit_credentials(&self, principal: &Principal, permissions: &Permissions) {
+        if permissions.check(Need::User) == Err(AuthError::WrongCredentials) {
+            AuditLine::log_failed_login(principal, &permissions.state);
+        }
     }
 
     /// Starts the audit line of a request. `action` may contain text from the client, but no secret.
@@ -174,6 +184,8 @@ impl Auth {
     ) -> Result<(), AuthError> {
         let decision = self.authorize(principal, need).await;
         match &decision {
+            // Any user passes `Need::User`, and could otherwise flood the log with invalid requests.
+            Ok(()) if matches!(need, Need::User) && !self.permissions(principal).has_admin_role() => {}
             Ok(()) => line.let_in(principal, &self.users()),
             Err(denial) => line.set_outcome(Err(denial.code())),
         }

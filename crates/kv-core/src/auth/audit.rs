@@ -1,4 +1,4 @@
-//! The audit log: one line for each administrative request, with the target `audit`.
+//! The audit log: one line for each administrative request and each failed login, with the target `audit`.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -16,6 +16,8 @@ const ACTION_CHARS_MAX: usize = 1500;
 const DENIALS_PER_SECOND_MAX: u32 = 20;
 
 static DENIALS: Mutex<DenialLimit> = Mutex::new(DenialLimit::UNUSED);
+/// Failed logins have a limit of their own, so that they do not displace the denials of administrative requests.
+static FAILED_LOGINS: Mutex<DenialLimit> = Mutex::new(DenialLimit::UNUSED);
 
 struct DenialLimit {
     second_began: Option<Instant>,
@@ -50,15 +52,33 @@ pub struct AuditLine {
     action: String,
     outcome: Option<Result<(), ErrorCode>>,
     is_let_in: bool,
+    is_login: bool,
 }
 
 impl AuditLine {
     pub(crate) fn new(principal: &Principal, state: &AuthState, action: String) -> AuditLine {
-        AuditLine { who: principal.describe(state), from: principal.address(), action, outcome: None, is_let_in: false }
+        let (who, from) = (principal.describe(state), principal.address());
+        AuditLine { who, from, action, outcome: None, is_let_in: false, is_login: false }
     }
 
-    /// Records that the principal has passed the check. Also updates the logged name, because this node may have
-    /// learned about the user during the check.
+    /// Logs that the principal has sent a wrong password or token.
+    pub(super) fn log_failed_login(principal: &Principal, state: &AuthState) {
+        let mut line = AuditLine::new(principal, state, "log in".to_owned());
+        line.is_login = true;
+        line.set_outcome(Err(ErrorCode::Unauthenticated));
+    }
+
+    /// Returns whether a client without the admin role can cause this line, which must therefore be rate-limited.
+    fn is_denial(&self) -> bool {
+        match self.outcome {
+            Some(Ok(())) => false,
+            Some(Err(ErrorCode::Unauthenticated | ErrorCode::Forbidden)) => true,
+            _ => !self.is_let_in,
+        }
+    }
+
+    /// Records that the principal has passed the check as an admin. Also updates the logged name, because this node
+    /// may have learned about the user during the check.
     pub(crate) fn let_in(&mut self, principal: &Principal, state: &AuthState) {
         self.is_let_in = true;
         self.who = principal.describe(state);
@@ -84,8 +104,8 @@ impl Drop for AuditLine {
             Some(Err(ErrorCode::UnknownOutcome)) | None => "unknown",
             Some(Err(_)) => "failed",
         };
-        let is_denial = !self.is_let_in || outcome == "denied";
-        let passed = DENIALS.lock().pass(is_denial, Instant::now());
+        let limit = if self.is_login { &FAILED_LOGINS } else { &DENIALS };
+        let passed = limit.lock().pass(self.is_denial(), Instant::now());
         let Some(omitted) = passed else { return };
         let status = self.outcome.map(|outcome| outcome.map_or_else(ErrorCode::status, |()| 200));
         let omitted = (omitted > 0).then_some(omitted);
@@ -105,5 +125,26 @@ mod tests {
         assert_eq!((0..100).filter_map(|_| limit.pass(true, now)).count(), 20);
         assert_eq!([limit.pass(false, now), limit.pass(true, now)], [Some(80), None]);
         assert_eq!(limit.pass(true, now + Duration::from_secs(1)), Some(1));
+    }
+
+    #[tokio::test]
+    async fn the_failed_requests_of_a_user_without_the_admin_role_are_rate_limited() {
+        use kv_machine::{AuthChange, Grant, User, UserRole};
+
+        use crate::auth::{Caller, Need};
+
+        let log = crate::testing::FakeLog::alone();
+        log.change_users(&AuthChange::SetEnabled(true));
+        let service = log.service();
+        let certificate = transport_quic::CertificateName::client("ada", "test").ok();
+        let ada = Principal::new(Caller { address: [10, 0, 0, 1].into(), certificate, is_encrypted: true }, None);
+        for (role, is_limited) in [(UserRole::Write, true), (UserRole::Admin, false)] {
+            let user = User { id: 1, grants: vec![Grant { role, prefix: "a/".into() }], ..User::default() };
+            log.change_users(&AuthChange::PutUser { name: "ada".into(), user });
+            let mut line = service.auth().audit(&ada, "change the users".to_owned());
+            assert_eq!(service.auth().authorize_audited(&ada, Need::User, &mut line).await, Ok(()));
+            line.set_outcome(Err(ErrorCode::BadInput));
+            assert_eq!(line.is_denial(), is_limited);
+        }
     }
 }

@@ -14,7 +14,7 @@ use kv_machine::PasswordHash;
 use ring::digest::{Context, Digest, SHA256};
 use transport_quic::{NodeSignature, NodeTls, TransportError};
 
-use super::{Auth, Caller, Principal};
+use super::{AuditLine, Auth, Caller, Principal};
 use crate::error::AuthError;
 
 /// The maximum number of certificates in a token, which bounds the work for a forged token.
@@ -53,7 +53,12 @@ impl Auth {
         }
         let principal = Principal::new(caller, Some(Credentials::password(user, password)));
         self.passwords.verify(&principal, &state).await?;
-        match state.users.get(user).and_then(|user| user.password).filter(|stored| principal.has_matched(stored)) {
+        let stored = state.users.get(user).and_then(|user| user.password);
+        let matched = stored.filter(|stored| principal.has_matched(stored));
+        if matched.is_none() {
+            AuditLine::log_failed_login(&principal, &state);
+        }
+        match matched {
             Some(stored) => Ok(issue(&self.certificates.current().node, user, &stored)?),
             None if is_current => Err(AuthError::WrongCredentials.into()),
             None => Err(AuthError::Unconfirmed(Box::new(AuthError::WrongCredentials)).into()),

@@ -86,6 +86,11 @@ impl Permissions {
         }
     }
 
+    /// Returns whether the principal may administer the cluster or at least one prefix.
+    pub(super) fn has_admin_role(&self) -> bool {
+        self.check(Need::CLUSTER_ADMIN).is_ok() || self.grants().iter().any(|grant| grant.role == Admin)
+    }
+
     /// Returns the account to which the principal's requests are charged.
     pub fn account(&self) -> Account {
         match &self.subject {

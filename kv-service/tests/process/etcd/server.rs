@@ -183,6 +183,27 @@ async fn anonymous_clients_that_read_no_response_do_not_block_a_user() {
     assert_eq!(ask(&cluster.http(1), "PUT", "/v1/kv/k", &[("Authorization", &authorization)], "v").status, 200);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_logins_and_a_denied_compaction_are_audited_as_denied() {
+    let cluster = Cluster::start_with_etcd("raft", 1, &PATIENT).await;
+    let root = cluster.enable_auth().await;
+    let (ada, etcd) = (cluster.add_user(&root, "ada", "read a/"), cluster.etcd(1));
+    let post = |path, token: &str, body| ask(&etcd.address(), "POST", path, &[("Authorization", token)], body).status;
+    assert_eq!(etcd.post("/v3/auth/authenticate", &json!({ "name": "ada", "password": "hidden" })).status, 400);
+    assert_eq!(post("/v3/kv/range", "ada.hidden", r#"{"key":"YQ=="}"#), 401);
+    assert_eq!(post("/v3/kv/compaction", &ada, r#"{"revision":1}"#), 403);
+    assert_eq!(ask(&cluster.http(1), "GET", "/v1/kv/a", &[("Authorization", "Bearer root.hidden")], "").status, 401);
+    for (who, action) in [
+        ("password:ada", "log in"),
+        ("token:ada", "log in"),
+        ("token:ada", "compact to revision 1"),
+        ("token:root", "log in"),
+    ] {
+        cluster.logged(1, &format!(r#"who="{who}" from=127.0.0.1 action="{action}" outcome="denied""#)).await;
+    }
+    assert!(!cluster.log_of(1).contains("hidden"));
+}
+
 #[tokio::test]
 async fn a_port_in_use_is_reported_before_the_data_directory_is_made() {
     let (mut cluster, taken) = (Cluster::new("raft", 1, &[]), TcpListener::bind("127.0.0.1:0").unwrap());
