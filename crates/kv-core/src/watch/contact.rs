@@ -47,7 +47,11 @@ impl Contact {
     pub(super) async fn read(&self) -> Result<(), Error> {
         let timeout = TIMEOUT_MIN.max(4 * self.backend.settings.election_timeout);
         let outcome = self.backend.barrier(Consistency::Linearizable, timeout).await;
-        outcome.map_err(|cause| Error::Partitioned(Box::new(cause)))
+        outcome.map_err(|cause| match cause {
+            // The node is overloaded, which does not mean that it has lost contact.
+            Error::Log(Rejection::Busy) => cause,
+            _ => Error::Partitioned(Box::new(cause)),
+        })
     }
 
     /// Checks that a linearizable read succeeds, or reuses the outcome of a recent check. All watches share one read at
@@ -61,8 +65,7 @@ impl Contact {
             return outcome.clone();
         }
         let outcome = match self.read().await {
-            // The node is overloaded, which does not mean that it has lost contact.
-            Err(Error::Partitioned(cause)) if *cause == Error::Log(Rejection::Busy) => Ok(()),
+            Err(Error::Log(Rejection::Busy)) => Ok(()),
             outcome => outcome,
         };
         *last = Some((Instant::now(), outcome.clone()));

@@ -198,6 +198,14 @@ async fn a_compaction_rejects_new_watches_of_earlier_revisions_but_ends_no_watch
 }
 
 #[tokio::test]
+async fn an_overloaded_node_tells_a_new_watch_that_it_is_busy() {
+    let node = Node::new();
+    node.log.outcomes.lock().push_back(Outcome::Error(Rejection::Busy.into()));
+    let started = node.service.watch().start(anonymous(), KeyRange::default(), None, FRAMES).await;
+    assert_eq!(started.map(drop), Err(Error::Log(Rejection::Busy)));
+}
+
+#[tokio::test]
 async fn a_position_of_another_cluster_is_rejected() {
     let node = Node::new();
     node.put("k", 1).await;
