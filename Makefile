@@ -76,7 +76,7 @@ help:
 	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos]   clusters of real nodes with random faults"
 	@echo "make schemathesis [ENGINE=raft|paxos]   generated requests against the OpenAPI document"
 	@echo "make soak-long [MINUTES=30] [THROTTLE=1]   five nodes per engine with random faults; memory must stay flat"
-	@echo "make overload  latency beside 5,000 idle connections, slow clients and garbage"
+	@echo "make overload  latency beside 5,000 idle connections, slow clients, garbage and hostile users"
 	@echo "make switch    puts per second and latency while a cluster switches its engine, and back"
 	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
 	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh]   the engines side by side, with a report"

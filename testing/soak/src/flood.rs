@@ -46,16 +46,27 @@ pub(crate) async fn run(
     let (puts, ()) = tokio::try_join!(try_join_all((0..WRITERS).map(write)), until_filled(&cluster, leader, end))?;
     drop(hostile);
     cluster.wait_in_sync().await?;
+    check_memory(engine, &cluster, "in the flood", findings).await?;
+    println!("{engine}: the cluster accepted {} large puts during the flood", puts.iter().sum::<u64>());
+    Ok(())
+}
+
+/// Prints the peak memory of each node. A node that exceeds [`MEMORY_MB`] plus its index is a finding.
+pub(crate) async fn check_memory(
+    engine: &str,
+    cluster: &LocalCluster,
+    when: &str,
+    findings: &Findings,
+) -> Result<(), BoxError> {
     for (id, pid) in cluster.pids() {
         let peak_mb = Process::new(pid.cast_signed())?.status()?.vmhwm.ok_or("a node has ended")? >> 10;
         let index_mb = gauge(&cluster.fetch(id, "/metrics").await?, "quorate_index_memory_bytes")?.div_ceil(1 << 20);
         let line = format!("node {id} had at most {peak_mb} MiB resident, of {MEMORY_MB} + {index_mb} for the index");
-        println!("{engine}: in the flood, {line}");
+        println!("{engine}: {when}, {line}");
         if peak_mb > MEMORY_MB + index_mb {
             findings.add(format!("over the memory limit: {line}"));
         }
     }
-    println!("{engine}: the cluster accepted {} large puts during the flood", puts.iter().sum::<u64>());
     Ok(())
 }
 

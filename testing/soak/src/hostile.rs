@@ -69,6 +69,15 @@ impl HostileClients {
         HostileClients::spawn(target, &[], kinds.repeat(FLOOD_CLIENTS)).await
     }
 
+    /// Runs other hostile clients, and does not wait for them to connect.
+    pub(crate) fn run(clients: Vec<impl Future<Output = ()> + Send + 'static>) -> io::Result<HostileClients> {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        for client in clients {
+            runtime.spawn(client);
+        }
+        Ok(HostileClients(Some(runtime)))
+    }
+
     async fn spawn(target: SocketAddr, all: &[Ports], behaviors: Vec<Behavior>) -> Result<HostileClients, BoxError> {
         let socket = Arc::new(std::net::UdpSocket::bind(source(0))?);
         socket.set_nonblocking(true)?;
@@ -98,7 +107,7 @@ fn source(number: usize) -> SocketAddr {
     (Ipv4Addr::new(127, 0, 0, 2 + (number % ADDRESSES) as u8), 0).into()
 }
 
-async fn connect(number: usize, target: SocketAddr) -> io::Result<TcpStream> {
+pub(crate) async fn connect(number: usize, target: SocketAddr) -> io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     // Reset connections on close. Otherwise connections in TIME_WAIT would use up the machine's ports.
     rustix::net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;

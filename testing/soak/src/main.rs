@@ -16,6 +16,8 @@ mod faults;
 mod findings;
 mod flood;
 mod hostile;
+mod hostile_users;
+mod isolation;
 mod overload;
 mod resources;
 mod run;

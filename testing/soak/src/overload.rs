@@ -1,5 +1,5 @@
 //! Measures the latency of ordinary clients without and with [hostile clients](crate::hostile), alternating twice.
-//! Then checks the memory limit in a [flood](crate::flood).
+//! Then checks the memory limit in a [flood](crate::flood), and the [isolation](crate::isolation) of users.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,6 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::findings::Findings;
 use crate::hostile::{HostileClients, LARGE_KEY, LARGE_VALUE_BYTES, Ports};
+use crate::isolation::Isolation;
 use crate::resources::Usage;
 use crate::run::scan_logs;
 use crate::{BoxError, flood};
@@ -18,10 +19,12 @@ const OPERATIONS: [&str; 4] = ["HTTP put", "HTTP get", "Rust client put", "Rust 
 /// The pause between two operations of a client.
 const PAUSE: Duration = Duration::from_millis(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// This many anonymous clients are more than the connections on which a node allows a request in progress.
+const ANONYMOUS_MAX: usize = 3200;
 
 #[derive(clap::Args)]
 pub(crate) struct Overload {
-    /// The length of each of the four phases; the flood takes twice as long
+    /// The length of each of the four phases; the flood takes twice as long, and each phase with users half as long
     #[arg(long, default_value_t = 5000)]
     phase_ms: u64,
     /// The number of idle connections
@@ -55,11 +58,28 @@ impl Overload {
         cluster.flags.push(format!("--memory-mb={}", flood::MEMORY_MB));
         flood::run(engine, cluster.bootstrap().await?, 2 * Duration::from_millis(self.phase_ms), &findings).await?;
         scan_logs(&flooded, &findings)?;
+        self.check_isolation(engine, program, &directory.join("users"), &findings).await?;
         let is_clean = findings.take().is_empty();
         if is_clean {
             std::fs::remove_dir_all(&directory)?;
         }
         Ok(is_clean)
+    }
+
+    async fn check_isolation(
+        &self,
+        engine: &str,
+        program: &Path,
+        directory: &Path,
+        findings: &Findings,
+    ) -> Result<(), BoxError> {
+        let mut cluster = LocalCluster::new(program, engine, 3, directory)?;
+        cluster.flags.push(format!("--memory-mb={}", flood::MEMORY_MB));
+        cluster.enable_etcd()?;
+        let (phase, anonymous) = (Duration::from_millis(self.phase_ms / 2), self.idle.min(ANONYMOUS_MAX));
+        let isolation = Isolation { phase, anonymous, factor_max: self.factor_max };
+        isolation.run(engine, cluster.bootstrap().await?, findings).await?;
+        scan_logs(directory, findings)
     }
 
     async fn run(&self, engine: &str, cluster: LocalCluster) -> Result<Vec<Phase>, BoxError> {

@@ -34,4 +34,5 @@ fn others_are_served_beside_idle_connections_slow_clients_and_garbage() {
     assert!(output.status.success(), "{log}{table}");
     assert!(table.contains("raft: the overloaded") && table.contains("paxos: the overloaded"), "{table}");
     assert_eq!(table.matches("in the flood, node").count(), 6, "{table}");
+    assert_eq!(table.matches("beside hostile users, node").count(), 6, "{table}");
 }
