@@ -34,10 +34,6 @@ impl Admitted {
         &self.0.command
     }
 
-    pub(super) fn session(&self) -> Option<SessionTag> {
-        self.0.session
-    }
-
     pub(super) fn lacks_space(&self) -> bool {
         self.1.is_some()
     }
@@ -75,7 +71,7 @@ impl Writer {
 
     /// Returns the limit that rejects an admitted request, if any. Call it after a read barrier.
     pub(super) async fn rejection_of(&self, request: &Admitted) -> Option<NoSpace> {
-        let (reason, tag) = (request.1?, request.session()?);
+        let (reason, tag) = (request.1?, request.0.session?);
         if self.may_be_duplicate(tag).await { None } else { Some(reason) }
     }
 
@@ -166,7 +162,7 @@ fn growth_of(command: &Command, mut value_bytes: impl FnMut(&[u8]) -> Option<usi
 }
 
 /// Visits the puts in all branches of an operation.
-pub(super) fn for_each_put(op: &Op, visit: &mut impl FnMut(&mvcc::Put)) {
+fn for_each_put(op: &Op, visit: &mut impl FnMut(&mvcc::Put)) {
     match op {
         Op::Put(put) => visit(put),
         Op::Txn(txn) => txn.then.iter().chain(&txn.otherwise).for_each(|op| for_each_put(op, visit)),

@@ -1,8 +1,8 @@
 //! Recognizes the batches that keep leases and sessions alive.
 //!
 //! A client gives up its lease or session if a renewal gets no response in time. So these batches take the leader's
-//! reply, and do not wait until a lagging node has applied them. They change no key, so no read can tell the
-//! difference.
+//! reply, and do not wait until a lagging node has applied them. They change no key, and no read may take such
+//! an entry for its barrier.
 
 use kv_api::mvcc::{self, LeaseCommand};
 use kv_api::{Batch, Command};

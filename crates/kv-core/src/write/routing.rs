@@ -2,7 +2,8 @@
 //!
 //! A read-only transaction is executed at this node alone, so that a user who may only read causes no work on the other
 //! replicas, and no session keeps its reply. A repeated copy therefore reads again. In a session, a keep-alive takes
-//! its place in the entry: it renews the session, acknowledges replies, and serves as the read barrier.
+//! its place in the entry: it renews the session and acknowledges replies. It cannot serve as the read barrier, because
+//! its reply may [come from the leader](super::renewal) while this node lags.
 //!
 //! A write that lacks space goes through the log only if it is a duplicate.
 
@@ -55,7 +56,7 @@ impl Writer {
         timeout: Duration,
     ) -> Result<Vec<Result<Reply, Error>>, Error> {
         let since = Instant::now();
-        if requests.iter().any(needs_barrier) {
+        if requests.iter().any(Admitted::lacks_space) {
             self.reader.barrier(Consistency::Linearizable, timeout).await?;
         }
         let (mut routes, mut logged) = (Vec::with_capacity(requests.len()), Vec::new());
@@ -69,13 +70,22 @@ impl Writer {
             logged.extend(request);
         }
         let left = timeout.saturating_sub(since.elapsed());
-        let outcomes = if logged.is_empty() { Vec::new() } else { self.submit_to_log(principal, logged, left).await? };
-        let (mut outcomes, mut replies) = (outcomes.into_iter(), Vec::with_capacity(routes.len()));
+        let has_reads = routes.iter().any(|route| matches!(route, Route::Read(_) | Route::ReadInSession(_)));
+        let (outcomes, barrier) = tokio::join!(
+            async move {
+                if logged.is_empty() { Ok(Vec::new()) } else { self.submit_to_log(principal, logged, left).await }
+            },
+            async { if has_reads { self.reader.barrier(Consistency::Linearizable, left).await } else { Ok(()) } },
+        );
+        let (mut outcomes, mut replies) = (outcomes?.into_iter(), Vec::with_capacity(routes.len()));
         for route in routes {
             let outcome = if matches!(route, Route::Log | Route::ReadInSession(_)) { outcomes.next() } else { None };
             let reply = match (route, outcome) {
                 (Route::Read(txn), _) | (Route::ReadInSession(txn), Some(Ok(Reply::KeptAlive { .. }))) => {
-                    self.reader.txn(principal, txn).await
+                    match barrier.clone() {
+                        Ok(()) => self.reader.txn(principal, txn).await,
+                        Err(error) => Err(error),
+                    }
                 }
                 (Route::Rejected(reason), _) => Err(reason.into()),
                 (_, Some(outcome)) => outcome.map_err(Error::from),
@@ -90,10 +100,6 @@ impl Writer {
 /// Returns whether the request may take another route than [`Route::Log`].
 fn is_routed(request: &Admitted) -> bool {
     request.lacks_space() || request.command().is_read_only()
-}
-
-fn needs_barrier(request: &Admitted) -> bool {
-    request.lacks_space() || (request.command().is_read_only() && request.session().is_none())
 }
 
 /// Returns the route of a request, and the request to propose for it.

@@ -133,6 +133,20 @@ async fn a_read_only_transaction_is_linearizable_without_an_entry() {
 }
 
 #[tokio::test]
+async fn a_read_only_transaction_is_linearizable_if_the_leader_replies_to_its_keep_alive() {
+    let log = FakeLog::alone();
+    let service = with_old_key(&log).await;
+    let session = open_session(&service).await;
+    log.unapplied.lock().push(put("old", 1).encode().unwrap());
+    let reply = Replies { replies: vec![Reply::KeptAlive { ttl_ms: 60_000, next_number: 1 }] }.encode().unwrap();
+    *log.early_reply.lock() = Some(consensus_api::Applied { index: consensus_api::LogIndex(9), reply });
+    let request = Request { session: Some(SessionTag { session, number: 1, acked_below: 1 }), command: has_version(2) };
+    let reply = service.write().execute(&anonymous(), request, TIMEOUT).await;
+    assert!(matches!(reply, Ok(Reply::Txn { succeeded: true, revision: 2, .. })), "{reply:?}");
+    assert!(log.early_reply.lock().is_none());
+}
+
+#[tokio::test]
 async fn a_read_only_transaction_needs_its_session_but_leaves_no_reply_there() {
     let log = FakeLog::alone();
     let service = with_old_key(&log).await;
