@@ -18,7 +18,7 @@ pub use event::{Event, EventPage, EventQuery};
 pub use lease::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseCommand, LeaseId, LeaseInfo};
 pub use op::{Compare, DeleteRange, Op, Put, Range, SortBy, Target, Txn};
 pub use reply::{Outcome, Rejection, Reply};
-pub use size::{KEY_WORK_BYTES, VALUE_WORK_BYTES};
+pub use size::{KEY_WORK_BYTES, LEASE_CHECK_WORK_BYTES, VALUE_WORK_BYTES};
 
 /// A command with the semantics of etcd's v3 API.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]

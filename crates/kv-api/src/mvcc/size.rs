@@ -11,6 +11,9 @@ use crate::{BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, KeyRange, KvLimits, Sc
 pub const KEY_WORK_BYTES: usize = 192;
 /// The cost charged for reading a value, in addition to its length, because the value may be on disk.
 pub const VALUE_WORK_BYTES: usize = 1024;
+/// The cost charged for checking that a user may use a lease. The check visits at most one key of the lease for each of
+/// the user's 32 roles, and one more key.
+pub const LEASE_CHECK_WORK_BYTES: usize = 33 * KEY_WORK_BYTES;
 
 const VALUE_BYTES_MAX: usize = KvLimits::APPLIED.value_bytes_max;
 
@@ -29,8 +32,13 @@ impl Command {
     }
 
     pub(crate) fn written_bytes_max(&self) -> usize {
-        let (Command::Op(op) | Command::UserOp { op, .. }) = self else { return 0 };
-        op.work_bytes_max().min(BATCH_WRITTEN_BYTES_MAX)
+        let bytes = match self {
+            Command::Op(op) => op.work_bytes_max(),
+            Command::UserOp { op, .. } => op.work_bytes_max() + op.leases().len() * LEASE_CHECK_WORK_BYTES,
+            Command::UserLease { .. } => LEASE_CHECK_WORK_BYTES,
+            Command::Compact { .. } | Command::Lease(_) | Command::Publish { .. } => 0,
+        };
+        bytes.min(BATCH_WRITTEN_BYTES_MAX)
     }
 
     /// Returns whether the command may create a key or a lease. A lease takes space just as a key does.

@@ -1,7 +1,7 @@
 //! The permission to use a lease, which is checked when a command is applied.
 
 use consensus_api::{LogTime, TableBatch, Tables, codec};
-use kv_machine::mvcc::{Command, LeaseCommand, LeaseId, Op, Put, Rejection, Txn};
+use kv_machine::mvcc::{Command, LEASE_CHECK_WORK_BYTES, LeaseCommand, LeaseId, Op, Put, Rejection, Txn};
 use kv_machine::{AuthChange, Batch, Grant, Reply, User, UserRole, schema, strip_cluster_state};
 
 use crate::test_kv::{TestKv, data, payload};
@@ -69,6 +69,14 @@ fn every_user_may_use_a_lease_while_authentication_is_disabled() {
     let mut kv = with_lease_of_ada();
     change(&mut kv, AuthChange::SetEnabled(false));
     assert_eq!(run(&mut kv, REVOKE.for_user(BOB)), Ok(()));
+}
+
+#[test]
+fn the_estimate_of_the_work_of_a_command_includes_the_check_of_its_lease() {
+    let estimate = |command: Command| kv_machine::Command::from(command).written_bytes_max();
+    for command in [Command::Op(put("a/x")), RENEW] {
+        assert_eq!(estimate(command.clone().for_user(ADA)), estimate(command) + LEASE_CHECK_WORK_BYTES);
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use consensus_api::Data;
 use kv_api::UserRole;
-use kv_api::mvcc::{KEY_WORK_BYTES, LeaseId, Rejection};
+use kv_api::mvcc::{LeaseId, Rejection};
 
 use super::{ExecuteError, Executor};
 use crate::auth::AuthState;
@@ -10,7 +10,7 @@ use crate::auth::AuthState;
 impl Executor<'_> {
     /// Checks that the user may use all of these leases. A missing lease passes, so that the command reports it.
     pub(super) fn check_lease_access(
-        &mut self,
+        &self,
         user: u32,
         leases: impl IntoIterator<Item = LeaseId>,
     ) -> Result<(), ExecuteError> {
@@ -24,8 +24,6 @@ impl Executor<'_> {
         }
         for lease in leases {
             let Some(granted_by) = self.sessions.leases.record(lease).map(|record| record.user) else { continue };
-            // The check visits at most one key of the lease for each prefix, and one more.
-            self.charge((prefixes.len() + 1) * KEY_WORK_BYTES)?;
             if granted_by != Some(user) || self.sessions.leases.has_key_outside(lease, &prefixes) {
                 return Err(Rejection::LeaseDenied.into());
             }

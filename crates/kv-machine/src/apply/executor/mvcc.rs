@@ -1,7 +1,7 @@
 //! Executes the commands of [`kv_api::mvcc`].
 
 use consensus_api::NodeId;
-use kv_api::mvcc::{Command, LeaseCommand, Op, Outcome, Rejection, Reply};
+use kv_api::mvcc::{Command, LEASE_CHECK_WORK_BYTES, LeaseCommand, Op, Outcome, Rejection, Reply};
 use kv_api::{BATCH_RESULT_BYTES_MAX, KvLimits, Quantity};
 
 use super::{ExecuteError, Executor};
@@ -38,12 +38,10 @@ impl Executor<'_> {
             Command::Op(op) => return self.stage_op(op),
             Command::Compact { revision } => self.compact(revision)?,
             Command::Lease(command) => self.execute_lease(command, None)??,
-            Command::UserOp { user, op } => {
-                self.check_lease_access(user, op.leases())?;
-                return self.stage_op(op);
-            }
+            Command::UserOp { user, op } => return self.stage_user_op(user, op),
             Command::UserLease { user, command } => {
                 if let LeaseCommand::Renew { lease } | LeaseCommand::Revoke { lease } = &command {
+                    self.charge(LEASE_CHECK_WORK_BYTES)?;
                     self.check_lease_access(user, [*lease])?;
                 }
                 self.execute_lease(command, Some(user))??
@@ -66,6 +64,18 @@ impl Executor<'_> {
         self.charge(0)?;
         Quantity::BatchBytes.check(self.result_bytes + reply.result_bytes(), BATCH_RESULT_BYTES_MAX)?;
         Ok(reply)
+    }
+
+    /// Stages an operation if the user may use its leases. The check is charged afterwards, so that every operation
+    /// within its own limits fits into a batch of its own.
+    fn stage_user_op(&mut self, user: u32, op: Op) -> Result<Reply, ExecuteError> {
+        self.charge(0)?;
+        let leases = op.leases();
+        let check_bytes = leases.len() * LEASE_CHECK_WORK_BYTES;
+        let checked = self.check_lease_access(user, leases);
+        let reply = checked.and_then(|()| self.stage_op(op));
+        self.written_bytes += check_bytes;
+        reply
     }
 
     /// Records the compaction, but removes nothing: each node trims its change log by size.
