@@ -52,11 +52,10 @@ fn is_quick(request: &Request, sessions: &Sessions, uses_mvcc: bool) -> bool {
 }
 
 fn is_plain_write(command: &mvcc::Command) -> bool {
-    match command {
-        mvcc::Command::Op(mvcc::Op::Put(put)) => put.value.is_some() && !put.returns_previous,
-        mvcc::Command::Op(mvcc::Op::DeleteRange(delete)) => {
-            delete.keys.single_key().is_some() && !delete.returns_previous
-        }
+    let (mvcc::Command::Op(op) | mvcc::Command::UserOp { op, .. }) = command else { return false };
+    match op {
+        mvcc::Op::Put(put) => put.value.is_some() && !put.returns_previous,
+        mvcc::Op::DeleteRange(delete) => delete.keys.single_key().is_some() && !delete.returns_previous,
         _ => false,
     }
 }
