@@ -82,7 +82,7 @@ fn rejection_status(rejection: &Rejection) -> (Code, String) {
         Rejection::LeaseNotFound => (Code::NotFound, "requested lease not found"),
         Rejection::LeaseExists => (Code::FailedPrecondition, "lease already exists"),
         Rejection::LeaseDenied => (Code::PermissionDenied, "permission denied"),
-        Rejection::TooManyLeases { .. } | Rejection::LeaseFull { .. } => {
+        Rejection::TooManyLeases { .. } | Rejection::TooManyLeasesOfUser { .. } | Rejection::LeaseFull { .. } => {
             return (Code::ResourceExhausted, rejection.to_string());
         }
     };

@@ -105,4 +105,10 @@ pub enum Rejection {
     /// The user may not use the lease; see [`Command::for_user`](super::Command::for_user).
     #[error("the lease belongs to another user, or has a key that this user may not write; grant a new lease")]
     LeaseDenied,
+    /// The user has the maximum number of leases.
+    #[error("this user has reached its limit of {max} leases; revoke unused leases, or let keys share a lease")]
+    TooManyLeasesOfUser {
+        /// The maximum number of leases for one user.
+        max: u64,
+    },
 }

@@ -32,7 +32,7 @@ pub enum Limit {
     Replies,
     /// The unacknowledged replies of one session, user or address.
     ClientReplies,
-    /// The leases of the cluster.
+    /// The leases of the cluster, or of one user.
     Leases,
     /// The keys of one session or lease.
     OwnedKeys,
@@ -134,7 +134,7 @@ impl Limit {
                 SessionLimit::Entry => None,
             },
             Reply::Mvcc(outcome) => match &**outcome {
-                Err(Rejection::TooManyLeases { .. }) => Some(Limit::Leases),
+                Err(Rejection::TooManyLeases { .. } | Rejection::TooManyLeasesOfUser { .. }) => Some(Limit::Leases),
                 Err(Rejection::LeaseFull { .. }) => Some(Limit::OwnedKeys),
                 _ => None,
             },

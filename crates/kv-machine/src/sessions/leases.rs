@@ -24,6 +24,8 @@ use super::expiry::{Deadlines, deadline};
 
 /// The maximum number of leases. Like the other limits, it is a constant because it affects the result of commands.
 pub const LEASES_MAX: usize = 1 << 18;
+/// The maximum number of leases that one user may have granted, so that the user leaves leases for the others.
+pub const LEASES_PER_USER_MAX: usize = LEASES_MAX / 4;
 /// The number of keys at which a lease accepts no more, since one entry deletes them all. The last transaction may
 /// exceed this limit.
 pub const LEASE_KEYS_MAX: usize = 1 << 17;
@@ -105,6 +107,8 @@ impl UnsignedId {
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     granted: BTreeMap<LeaseId, Lease>,
+    /// The number of leases of each user that has any.
+    counts_of_users: BTreeMap<u32, usize>,
     deadlines: Deadlines<UnsignedId>,
     leader: LeaderRecord,
     /// The records that differ from the table.
@@ -117,6 +121,9 @@ impl Leases {
         self.deadlines.add(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         let before = self.granted.insert(id, Lease { record, keys: BTreeSet::new(), key_bytes: 0 });
         assert!(before.is_none(), "{id:?} was granted twice");
+        if let Some(user) = record.user {
+            *self.counts_of_users.entry(user).or_default() += 1;
+        }
     }
 
     /// Grants a lease, and returns its time to live in seconds, clamped to the limits.
@@ -130,6 +137,9 @@ impl Leases {
         }
         if self.granted.len() >= LEASES_MAX {
             return Err(Rejection::TooManyLeases { max: LEASES_MAX as u64 });
+        }
+        if user.and_then(|user| self.counts_of_users.get(&user)).is_some_and(|count| *count >= LEASES_PER_USER_MAX) {
+            return Err(Rejection::TooManyLeasesOfUser { max: LEASES_PER_USER_MAX as u64 });
         }
         let ttl_s = ttl_s.clamp(LEASE_TTL_S_MIN, LEASE_TTL_S_MAX);
         self.insert(id, LeaseRecord { ttl_s, renewed_at: now, user });
@@ -152,6 +162,14 @@ impl Leases {
         let Some(Lease { record, keys, .. }) = self.granted.remove(&id) else { return BTreeSet::new() };
         self.deadlines.remove(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         self.modified.insert(id);
+        if let Some(user) = record.user
+            && let Some(count) = self.counts_of_users.get_mut(&user)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.counts_of_users.remove(&user);
+            }
+        }
         keys
     }
 
@@ -267,6 +285,17 @@ mod tests {
         assert_eq!(leases.grant(LeaseId(-1), 10, None, now), Err(too_many));
         leases.end(ID);
         assert_eq!(leases.grant(LeaseId(-1), 10, None, now), Ok(10));
+    }
+
+    #[test]
+    fn one_user_leaves_leases_for_the_others() {
+        let (mut leases, now) = (Leases::default(), LogTime::default());
+        assert!((1..=LEASES_PER_USER_MAX as i64).all(|id| leases.grant(LeaseId(id), 10, Some(1), now).is_ok()));
+        let too_many = Rejection::TooManyLeasesOfUser { max: LEASES_PER_USER_MAX as u64 };
+        assert_eq!(leases.grant(LeaseId(-1), 10, Some(1), now), Err(too_many));
+        assert_eq!(leases.grant(LeaseId(-2), 10, Some(2), now), Ok(10));
+        leases.end(ID);
+        assert_eq!(leases.grant(LeaseId(-1), 10, Some(1), now), Ok(10));
     }
 
     #[test]
