@@ -74,7 +74,7 @@ pub enum AuthChange {
         /// The complete new record of the user.
         user: User,
     },
-    /// Removes a user, if the user exists, and ends the user's sessions.
+    /// Removes a user, if the user exists, and ends the user's sessions and leases.
     RemoveUser {
         /// The name of the user to remove.
         name: String,

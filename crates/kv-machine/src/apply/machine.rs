@@ -349,6 +349,7 @@ impl StateMachine for KvMachine {
                     EntryContent::Change(change) => {
                         if let Some(user) = auth.user_removed_by(&change) {
                             executor.end_sessions_of(user);
+                            executor.end_leases_of(user);
                         }
                         auth = Arc::new(auth.after(change));
                         self.set_auth(auth.clone());

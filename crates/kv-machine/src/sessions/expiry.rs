@@ -18,7 +18,7 @@ use consensus_api::LogTime;
 /// times per time to live, so a live session still has 1 - 1/3 - 1/4 = 5/12 of its time left, and its client can renew
 /// it in time.
 const TICKS_PER_TTL: u64 = 8;
-/// The interval for the shortest time to live. The sessions of a removed user, which have none left, get it too.
+/// The interval for the shortest time to live. The sessions and leases of a removed user get it too.
 const TICK_INTERVAL_MIN_MS: u64 = super::SESSION_TTL_MS_MIN / TICKS_PER_TTL;
 const TICK_INTERVAL_MAX_MS: u64 = 1_000;
 

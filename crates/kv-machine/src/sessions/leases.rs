@@ -49,6 +49,11 @@ impl LeaseRecord {
         LeaseRecord { ttl_s, renewed_at, user: None }
     }
 
+    /// Returns whether the lease only waits to be ended; see [`Leases::expire_all_of`].
+    fn is_orphaned(self) -> bool {
+        self.ttl_s == 0
+    }
+
     fn ttl_ms(self) -> u64 {
         self.ttl_s * 1000
     }
@@ -149,12 +154,32 @@ impl Leases {
 
     /// Restarts the time to live, even after the deadline, and returns it in seconds.
     pub(crate) fn renew(&mut self, id: LeaseId, now: LogTime) -> Result<u64, Rejection> {
-        let record = &mut self.granted.get_mut(&id).ok_or(Rejection::LeaseNotFound)?.record;
+        let lease = self.granted.get_mut(&id).filter(|lease| !lease.record.is_orphaned());
+        let record = &mut lease.ok_or(Rejection::LeaseNotFound)?.record;
         self.deadlines.remove(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         record.renewed_at = now;
         self.deadlines.add(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         self.modified.insert(id);
         Ok(record.ttl_s)
+    }
+
+    /// Gives all leases of a removed user the deadline zero, which no renewal or change of leader moves. Their records
+    /// keep that deadline, because ending them may take several entries, between which a replica may restart.
+    pub(crate) fn expire_all_of(&mut self, user: u32) {
+        for (id, lease) in &mut self.granted {
+            let record = &mut lease.record;
+            if record.user == Some(user) {
+                self.deadlines.remove(UnsignedId::of(*id), record.start(self.leader), record.ttl_ms());
+                (record.ttl_s, record.renewed_at) = (0, LogTime::default());
+                self.deadlines.add(UnsignedId::of(*id), record.start(self.leader), record.ttl_ms());
+                self.modified.insert(*id);
+            }
+        }
+    }
+
+    /// Returns the first lease of a removed user, if any remains.
+    pub(crate) fn first_orphaned(&self) -> Option<LeaseId> {
+        self.first_due(LogTime { millis: 1 })
     }
 
     /// Ends a lease. The caller must delete the returned keys.
@@ -187,7 +212,7 @@ impl Leases {
 
     /// Checks that the lease exists and has capacity for another key.
     pub(crate) fn check_attach(&self, id: LeaseId) -> Result<(), Rejection> {
-        let lease = self.granted.get(&id).ok_or(Rejection::LeaseNotFound)?;
+        let lease = self.granted.get(&id).filter(|lease| !lease.record.is_orphaned()).ok_or(Rejection::LeaseNotFound)?;
         if lease.keys.len() >= LEASE_KEYS_MAX || lease.key_bytes >= LEASE_KEY_BYTES_MAX {
             return Err(Rejection::LeaseFull { keys: lease.keys.len() as u64 });
         }

@@ -1,6 +1,6 @@
 //! The permission to use a lease, which is checked when a command is applied.
 
-use consensus_api::{LogTime, TableBatch, Tables, codec};
+use consensus_api::{Ballot, LogTime, TableBatch, Tables, codec};
 use kv_machine::mvcc::{Command, LEASE_CHECK_WORK_BYTES, LeaseCommand, LeaseId, Op, Put, Rejection, Txn};
 use kv_machine::{AuthChange, Batch, Grant, Reply, User, UserRole, schema, strip_cluster_state};
 
@@ -69,6 +69,34 @@ fn every_user_may_use_a_lease_while_authentication_is_disabled() {
     let mut kv = with_lease_of_ada();
     change(&mut kv, AuthChange::SetEnabled(false));
     assert_eq!(run(&mut kv, REVOKE.for_user(BOB)), Ok(()));
+}
+
+#[test]
+fn removing_a_user_ends_only_its_leases_and_deletes_their_keys() {
+    let mut kv = with_lease_of_ada();
+    run(&mut kv, Command::Op(put("a/x")).for_user(ADA)).unwrap();
+    run(&mut kv, Command::Lease(LeaseCommand::Grant { lease: LeaseId(8), ttl_s: 10 }).for_user(BOB)).unwrap();
+    change(&mut kv, AuthChange::RemoveUser { name: "ada".into() });
+    assert_eq!((kv.reader().leases(), kv.value("a/x")), (vec![LeaseId(8)], None));
+}
+
+#[test]
+fn the_leases_that_a_removal_cannot_end_at_once_stay_expired_after_a_restart() {
+    let (mut kv, last) = (with_lease_of_ada(), LeaseId(5099));
+    for first in (100..5100).step_by(1000) {
+        let grant = |id| Command::Lease(LeaseCommand::Grant { lease: LeaseId(id), ttl_s: 600 }).for_user(ADA);
+        let requests = (first..first + 1000).map(|id| kv_machine::Command::from(grant(id)).into()).collect();
+        let entry = kv.reader().auth().encode_batch(&Batch { requests }).unwrap();
+        kv.apply_next(payload(entry));
+    }
+    change(&mut kv, AuthChange::RemoveUser { name: "ada".into() });
+    let mut kv = kv.restart();
+    assert_eq!(kv.reader().leases().last(), Some(&last));
+    assert_eq!(run(&mut kv, Command::Lease(LeaseCommand::Renew { lease: last })), Err(Rejection::LeaseNotFound));
+    kv.tick(1);
+    let expire = LeaseCommand::Expire { leader: Ballot::ZERO, due_before: LogTime { millis: 1 } };
+    run(&mut kv, Command::Lease(expire)).unwrap();
+    assert!(kv.reader().leases().is_empty());
 }
 
 #[test]

@@ -21,7 +21,9 @@ use std::sync::Arc;
 
 use consensus_api::{Entry, LogIndex, LogTime, NodeId, Payload};
 use kv_machine::mvcc::{self, LeaseCommand, LeaseId, Outcome, Rejection};
-use kv_machine::{AUTH_CHANGED_REPLY, AuthState, Batch, Command, Replies, Reply, Request, ScanItem, SessionId};
+use kv_machine::{
+    AUTH_CHANGED_REPLY, AuthChange, AuthState, Batch, Command, Replies, Reply, Request, ScanItem, SessionId,
+};
 
 use self::keys::Keys;
 use self::leases::Leases;
@@ -165,11 +167,21 @@ impl Store {
             _ if is_void => self.news.extend(data.users_version.map(StoreNews::Outdated)),
             Content::Batch(batch) => self.execute_batch(batch, reply)?,
             Content::UserChange(change) => {
+                if let AuthChange::RemoveUser { name } = &change {
+                    self.revoke_leases_of(name);
+                }
                 users::change(Arc::make_mut(&mut self.users), change);
                 self.news.push(StoreNews::UsersChanged(self.users.version));
             }
         }
         Ok(())
+    }
+
+    fn revoke_leases_of(&mut self, name: &str) {
+        let Some(user) = self.users.users.get(name).map(|user| user.id) else { return };
+        for lease in self.leases.revoke_all_of(user) {
+            self.news.push(StoreNews::LeaseRevoked(lease, self.keys.delete_keys_of(lease)));
+        }
     }
 
     fn execute_batch(&mut self, batch: Batch, reply: &[u8]) -> Result<(), String> {

@@ -59,6 +59,17 @@ impl Executor<'_> {
         }
     }
 
+    /// Ends the leases of a removed user. Those that exceed the limit of this entry accept no renewal and no key, and
+    /// the leader's next `Expire` commands end them.
+    pub(crate) fn end_leases_of(&mut self, user: u32) {
+        self.sessions.leases.expire_all_of(user);
+        while self.may_end_session()
+            && let Some(lease) = self.sessions.leases.first_orphaned()
+        {
+            self.end_lease(lease);
+        }
+    }
+
     /// Ends a lease and deletes its keys in their order, all at one revision.
     pub(super) fn end_lease(&mut self, lease: LeaseId) {
         let keys = self.sessions.leases.end(lease);

@@ -63,6 +63,13 @@ impl Leases {
         self.granted.remove(&id).map(drop).ok_or(Rejection::LeaseNotFound)
     }
 
+    /// Removes the leases that the user has granted, and returns them in order.
+    pub(super) fn revoke_all_of(&mut self, user: u32) -> Vec<LeaseId> {
+        let revoked: Vec<LeaseId> = self.ids().filter(|id| self.belongs_to(*id, user)).collect();
+        self.granted.retain(|_, lease| lease.user != Some(user));
+        revoked
+    }
+
     /// Removes the leases that are due, and returns them in the order of their deadlines.
     pub(super) fn expire(&mut self, leader: Ballot, due_before: LogTime, now: LogTime) -> Vec<LeaseId> {
         if std::mem::replace(&mut self.leader, leader) != leader {
