@@ -56,8 +56,8 @@ pub struct Reader {
     ranges_of_users: AccountLimits,
     barrier: Arc<SharedBarrier>,
     events: ReadQueue,
-    /// The queue for short reads that wait only for the state machine's lock. Lease renewals need these reads, so they
-    /// must not wait behind ranges.
+    /// The queue for short reads that wait only for the state machine's lock. Writes at a space limit need these
+    /// reads, so they must not wait behind ranges.
     state: ReadQueue,
     live_event_reads: AtomicU64,
 }
