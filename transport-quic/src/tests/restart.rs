@@ -106,3 +106,17 @@ async fn a_restarted_node_still_rejects_an_old_copy() {
     let copy = start_two(&cluster, 6).await;
     assert_rejected(&one, &copy, 6).await;
 }
+
+/// The documents warn of this limit: nothing that such a peer knows distinguishes the copy from the original.
+#[tokio::test]
+async fn only_a_peer_that_has_seen_the_later_start_rejects_an_old_copy() {
+    let cluster = TestCluster::new(3);
+    let one = cluster.start(1).await;
+    let two = start_two(&cluster, 7).await;
+    assert_eq!(reach(&two, NodeId(1), &one).await.from, NodeId(2));
+    drop(two);
+    let three = cluster.start(3).await;
+    let copy = start_two(&cluster, 7).await;
+    assert_rejected(&one, &copy, 7).await;
+    assert_eq!(reach(&copy, NodeId(3), &three).await.from, NodeId(2));
+}
