@@ -107,6 +107,8 @@ pub enum HandshakeRejection {
     StoreWentBack {
         /// The rejected node.
         node: NodeId,
+        /// The store in the hello.
+        store: StoreId,
         /// The latest boot count that the rejecting node has seen.
         known: u64,
         /// The boot count in the hello.

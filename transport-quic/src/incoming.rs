@@ -128,14 +128,18 @@ fn record_failure(context: &SharedContext, peer: Option<NodeId>, error: &LinkErr
     }
 }
 
-/// Exchanges hellos and adds the peer. `certified` is set to the node in the certificate as soon as that is known.
+/// Exchanges hellos and adds the peer. `certified` is set as soon as the certificate proves a node of this cluster.
 async fn handshake(
     context: &SharedContext,
     connection: &Connection,
     certified: &mut Option<NodeId>,
 ) -> Result<Link, LinkError> {
     let certificate = certificate_of(connection);
-    if let Ok(CertificateRole::Node(node)) = certificate.as_ref().map(CertificateName::role) {
+    // The authority may also sign for other clusters, whose nodes must not be taken for peers with the same id.
+    if let Ok(name) = &certificate
+        && name.cluster() == context.cluster_name
+        && let CertificateRole::Node(node) = name.role()
+    {
         *certified = Some(*node);
     }
     let (hello, stream) = handshake::receive(connection).await?;

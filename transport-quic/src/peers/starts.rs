@@ -36,7 +36,8 @@ impl PeerStarts {
         let found = hello.start();
         match self.0.borrow().get(&hello.node) {
             Some(known) if found.went_back_since(known) => {
-                Err(HandshakeRejection::StoreWentBack { node: hello.node, known: known.boots, found: found.boots })
+                let (node, store) = (hello.node, hello.store);
+                Err(HandshakeRejection::StoreWentBack { node, store, known: known.boots, found: found.boots })
             }
             _ => Ok(()),
         }

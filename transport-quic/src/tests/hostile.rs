@@ -109,6 +109,19 @@ async fn a_hello_must_match_the_certificate() {
     }
 }
 
+/// A node acts on the rejections that are recorded under the id of a member.
+#[tokio::test]
+async fn a_node_of_another_cluster_name_is_not_recorded_as_a_peer() {
+    let cluster = TestCluster::new(2);
+    let one = cluster.start(1).await;
+    let name = "node-2.other.quorate".parse().expect("a name");
+    let tls = cluster.authority.node_tls(Path::new("memory"), &name, 1).expect("a certificate");
+    let (_endpoint, connection) = cluster.dial(&tls, PEER_ALPN).await.expect("TLS is in order");
+    let _ = within(handshake::exchange(&connection, &hello_of(2))).await;
+    assert_eq!(closed(&connection).await.0, CLOSE_REJECTED);
+    assert_eq!(one.rejections().borrow().get(&NodeId(2)), None);
+}
+
 /// The address would appear in the log and in the responses to clients.
 #[tokio::test]
 async fn an_address_with_line_breaks_is_rejected() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::{NodeId, Transport};
 
-use super::{TestCluster, bind, reach, until};
+use super::{TestCluster, bind, reach, store_of, until};
 use crate::{HandshakeRejection, QuicTransport, RejectionCause, TransportConfig};
 
 /// An idle timeout that never expires during the test.
@@ -69,7 +69,7 @@ async fn start_two(cluster: &TestCluster, boots: u64) -> QuicTransport {
 }
 
 async fn assert_rejected(one: &QuicTransport, copy: &QuicTransport, found: u64) {
-    let went_back = HandshakeRejection::StoreWentBack { node: NodeId(2), known: 7, found };
+    let went_back = HandshakeRejection::StoreWentBack { node: NodeId(2), store: store_of(NodeId(2)), known: 7, found };
     let cause = RejectionCause::Hello(went_back);
     let at_one = until(one.rejections(), |all| all.get(&NodeId(2)).is_some_and(|it| it.cause == cause)).await;
     let at_copy = until(copy.rejections(), |all| all.get(&NodeId(1)).is_some_and(|it| it.cause == cause)).await;

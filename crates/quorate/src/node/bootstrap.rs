@@ -35,7 +35,7 @@ pub(super) async fn wait_for_founders(
     let mut logged = Vec::new();
     loop {
         let rejected = rejections.borrow_and_update().clone();
-        check_rejections(store, &rejected)?;
+        check_rejections(settings, store, &rejected)?;
         let heard = handshakes.borrow_and_update().clone();
         let missing: Vec<u64> =
             settings.peers.keys().filter(|peer| !heard.contains_key(peer)).map(|peer| peer.0).collect();
@@ -55,14 +55,21 @@ pub(super) async fn wait_for_founders(
 }
 
 /// Fails if a peer knows this node by an earlier store, or by a later start of this store.
-fn check_rejections(store: &impl StartHistory, rejections: &BTreeMap<NodeId, Rejection>) -> Result<(), StartError> {
-    let node = store.ident().owner.node;
-    if let Some(cause) = rejections.values().find_map(|rejection| outdated_store::as_outdated(node, rejection)) {
+fn check_rejections(
+    settings: &Settings,
+    store: &impl StartHistory,
+    rejections: &BTreeMap<NodeId, Rejection>,
+) -> Result<(), StartError> {
+    let ident = store.ident();
+    let mut of_founders = settings.peers.keys().filter_map(|peer| rejections.get(peer));
+    if let Some(cause) = of_founders.find_map(|rejection| outdated_store::as_outdated(&ident, rejection)) {
         store.mark_outdated().map_err(StartError::store)?;
         return Err(StartError::Outdated(cause));
     }
     for rejection in rejections.values().filter(|rejection| rejection.by_peer) {
-        if let RejectionCause::Hello(HandshakeRejection::DiskReplaced { node, known, found }) = rejection.cause {
+        if let RejectionCause::Hello(HandshakeRejection::DiskReplaced { node, known, found }) = rejection.cause
+            && (node, found) == (ident.owner.node, ident.store)
+        {
             return Err(StartError::StoreReplaced { node, known, found });
         }
     }

@@ -9,10 +9,15 @@
 //!
 //! A store is also outdated once another member was recovered as a new cluster. Old members cannot connect to the new
 //! cluster, but a majority of them would serve the old data to clients.
+//!
+//! The mark is permanent, so a node believes only current members, and only about its own store and start.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::{AgreedOptions, ClusterId, InitialCluster, Member, NodeId, ReplicatedLog, SnapshotId, StoreIdent};
+use consensus_api::{
+    AgreedOptions, ClusterId, InitialCluster, Member, Membership, NodeId, ReplicatedLog, SnapshotId, StoreIdent,
+};
 use replica::Replica;
 use transport_quic::{HandshakeRejection, QuicTransport, Rejection, RejectionCause};
 
@@ -42,19 +47,30 @@ pub(super) async fn save_peer_starts<S: StartHistory>(store: &Arc<S>, transport:
 
 /// Waits until a handshake shows that this node's store is outdated.
 pub(super) async fn detect(ident: &StoreIdent, transport: &QuicTransport, log: &dyn ReplicatedLog) -> StopError {
-    let error_of = |rejection: &Rejection| match as_outdated(ident.owner.node, rejection) {
-        Some(cause) => Some(StopError::Outdated(cause)),
-        None => Some(StopError::ClusterReplaced { member: recovered_member(log, &ident.initial.options, rejection)? }),
-    };
     let mut rejections = transport.rejections();
     loop {
-        let found = rejections.borrow_and_update().values().find_map(error_of);
+        let membership = log.status().engine.membership;
+        let found = reported_by_members(ident, &membership, &rejections.borrow_and_update());
         if let Some(error) = found {
             return error;
         }
         let changed = rejections.changed().await;
         assert!(changed.is_ok(), "the transport owns the sender");
     }
+}
+
+/// Returns the reason to stop if the rejection of a member shows that this node's store is outdated.
+fn reported_by_members(
+    ident: &StoreIdent,
+    membership: &Membership,
+    rejections: &BTreeMap<NodeId, Rejection>,
+) -> Option<StopError> {
+    let mut of_members = rejections.iter().filter(|(peer, _)| membership.contains(**peer));
+    of_members.find_map(|(_, rejection)| match as_outdated(ident, rejection) {
+        Some(cause) => Some(StopError::Outdated(cause)),
+        None => recovered_member(membership, &ident.initial.options, rejection)
+            .map(|member| StopError::ClusterReplaced { member }),
+    })
 }
 
 /// Marks the store as outdated. A failure is only logged, because the node stops anyway.
@@ -65,10 +81,11 @@ pub(super) async fn mark(store: Arc<impl StartHistory>) {
 }
 
 /// Returns the cause of the rejection if a peer has seen a later start of this node's store.
-pub(super) fn as_outdated(node: NodeId, rejection: &Rejection) -> Option<HandshakeRejection> {
+pub(super) fn as_outdated(ident: &StoreIdent, rejection: &Rejection) -> Option<HandshakeRejection> {
     let RejectionCause::Hello(cause) = &rejection.cause else { return None };
-    let went_back = matches!(cause, HandshakeRejection::StoreWentBack { node: rejected, .. } if *rejected == node);
-    (rejection.by_peer && went_back).then(|| cause.clone())
+    let HandshakeRejection::StoreWentBack { node, store, known, found } = *cause else { return None };
+    let is_this_start = (node, store, found) == (ident.owner.node, ident.store, ident.boots);
+    (rejection.by_peer && is_this_start && known >= found).then(|| cause.clone())
 }
 
 /// Returns the cluster that a recovery tool must create from one member of `old`, after `old` has lost its quorum.
@@ -80,13 +97,54 @@ pub fn successor_cluster(old: ClusterId, options: &AgreedOptions, node: NodeId, 
 }
 
 /// Returns the member whose [`successor_cluster`] has rejected this node, if that is the cause.
-fn recovered_member(log: &dyn ReplicatedLog, options: &AgreedOptions, rejection: &Rejection) -> Option<NodeId> {
+fn recovered_member(membership: &Membership, options: &AgreedOptions, rejection: &Rejection) -> Option<NodeId> {
     let RejectionCause::Hello(HandshakeRejection::OtherCluster { expected, found }) = rejection.cause else {
         return None;
     };
     let (ours, theirs) = if rejection.by_peer { (found, expected) } else { (expected, found) };
-    let mut members = log.status().engine.membership.members.clone().into_iter();
+    let mut members = membership.members.clone().into_iter();
     members.find_map(|(node, member)| {
         (successor_cluster(ours, options, node, member).cluster_id() == theirs).then_some(node)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::{EngineName, StoreId, StoreOwner};
+
+    use super::*;
+
+    fn member(node: u64) -> Member {
+        Member { address: format!("host:{node}"), store: StoreId(u128::from(node) * 11), priority: 0 }
+    }
+
+    /// Returns whether start 5 of node 1, whose only other member is node 2, stops after this rejection by `peer`.
+    fn stops(peer: u64, cause: HandshakeRejection) -> bool {
+        let owner = StoreOwner::new(NodeId(1), EngineName::new("any"));
+        let ident = StoreIdent { boots: 5, ..StoreIdent::new(StoreId(11), owner) };
+        let membership = Membership::of_voters([1, 2].map(|node| (NodeId(node), member(node))));
+        let rejection = Rejection { by_peer: true, cause: RejectionCause::Hello(cause) };
+        reported_by_members(&ident, &membership, &BTreeMap::from([(NodeId(peer), rejection)])).is_some()
+    }
+
+    fn went_back(node: u64, store: u128, known: u64, found: u64) -> HandshakeRejection {
+        HandshakeRejection::StoreWentBack { node: NodeId(node), store: StoreId(store), known, found }
+    }
+
+    #[test]
+    fn only_a_member_can_stop_a_node() {
+        let successor = successor_cluster(ClusterId(7), &AgreedOptions::default(), NodeId(2), member(2));
+        let recovered = HandshakeRejection::OtherCluster { expected: successor.cluster_id(), found: ClusterId(7) };
+        for cause in [went_back(1, 11, 6, 5), recovered] {
+            assert_eq!([2, 3].map(|peer| stops(peer, cause.clone())), [true, false], "{cause}");
+        }
+    }
+
+    #[test]
+    fn a_report_about_another_store_or_start_is_ignored() {
+        assert!(stops(2, went_back(1, 11, 5, 5)));
+        for cause in [went_back(2, 11, 6, 5), went_back(1, 12, 6, 5), went_back(1, 11, 6, 4), went_back(1, 11, 4, 5)] {
+            assert!(!stops(2, cause.clone()), "{cause}");
+        }
+    }
 }
