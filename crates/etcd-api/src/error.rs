@@ -127,6 +127,7 @@ impl From<AuthError> for Error {
         use AuthError::*;
         match error {
             Anonymous => Error::Anonymous,
+            RemovedNode { .. } => Error::PermissionDenied,
             WrongCredentials => Error::InvalidToken,
             MissingRole(_) | RangeNotReadable | RangeNotWritable | ForeignSession | UnknownCertificate { .. } => {
                 Error::PermissionDenied

@@ -17,6 +17,7 @@ mod login;
 mod passwords;
 mod permissions;
 mod principal;
+mod removed_nodes;
 mod revocation;
 
 use std::sync::Arc;
@@ -91,7 +92,11 @@ impl Auth {
             false if state.is_enabled => Enforcement::Roles,
             false => Enforcement::Off,
         };
-        Permissions::new(principal, state, enforcement)
+        let permissions = Permissions::new(principal, state, enforcement);
+        match self.removed_node(principal) {
+            Some(node) => permissions.unauthenticated(AuthError::RemovedNode { node }),
+            None => permissions,
+        }
     }
 
     /// Returns the account of a principal according to the users that this node has applied. Never waits. A password

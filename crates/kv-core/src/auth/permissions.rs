@@ -64,6 +64,11 @@ impl Permissions {
         Permissions { state, subject, is_trusted: principal.is_trusted(), enforcement }
     }
 
+    /// Returns these permissions without their identity. Requests that need an identity fail with `reason`.
+    pub(super) fn unauthenticated(self, reason: AuthError) -> Permissions {
+        Permissions { subject: Err(reason), ..self }
+    }
+
     /// Checks that the principal has the permission for `need`. Never waits.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use consensus_api::NodeId;
 use kv_api::{Credentials, Secret};
 use kv_machine::{AuthState, PasswordHash, User};
 use parking_lot::Mutex;
@@ -76,6 +77,14 @@ impl Principal {
     /// node serves it only on loopback or with `--insecure`.
     pub(super) fn is_trusted(&self) -> bool {
         !self.caller.is_encrypted || self.caller.certificate.is_some()
+    }
+
+    /// Returns the node whose certificate authenticates the client, unless credentials override the certificate.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        match (&self.credentials, self.certificate()) {
+            (None, Some(CertificateRole::Node(node))) => Some(*node),
+            _ => None,
+        }
     }
 
     pub(super) fn is_built_in_admin(&self) -> bool {

@@ -1,5 +1,6 @@
 //! The errors of authentication and authorization.
 
+use consensus_api::NodeId;
 use kv_api::Grant;
 use kv_api::protocol::ErrorCode;
 
@@ -22,6 +23,12 @@ pub enum AuthError {
     UnknownCertificate {
         /// The client name in the certificate.
         name: String,
+    },
+    /// The certificate belongs to a voter that was removed from the cluster.
+    #[error("node {node} was removed from the cluster, so its certificate has no roles; use another certificate")]
+    RemovedNode {
+        /// The node in the certificate.
+        node: NodeId,
     },
     /// The user lacks this role. The prefix holds at most the first 128 bytes of the key.
     #[error("permission denied: this needs the role {0}; ask an admin for 'kv-service user grant'")]
@@ -97,6 +104,7 @@ impl AuthError {
         use AuthError::*;
         match self {
             Anonymous | CertificateNeeded | WrongCredentials => ErrorCode::Unauthenticated,
+            RemovedNode { .. } => ErrorCode::Forbidden,
             UnknownCertificate { .. } | MissingRole(_) | RangeNotReadable | RangeNotWritable | ForeignSession => {
                 ErrorCode::Forbidden
             }
