@@ -44,6 +44,7 @@ fn transport_limits(config: &NodeConfig) -> TransportLimits {
 /// Returns the text with which the node responds to requests until it belongs to a cluster.
 pub(crate) fn waiting_for(config: &NodeConfig) -> String {
     match &config.join {
+        None if config.peers.is_empty() => "this node is starting".to_owned(),
         None => format!("the new cluster waits for its other nodes; start them ({})", list(config.peers.keys())),
         Some(join) => format!("this node is joining the cluster at {}", join.endpoints.join(", ")),
     }

@@ -144,6 +144,7 @@ async fn handshake(
     }
     let (hello, stream) = handshake::receive(connection).await?;
     check_certificate(context, &certificate, &hello)?;
+    context.record_other_cluster(&hello);
     let link = Link { connection: connection.clone(), hello };
     context.peers.write().add_incoming(context, &link)?;
     if let Err(error) = handshake::reply(connection, stream, &context.hello()).await {

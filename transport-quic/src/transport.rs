@@ -115,6 +115,7 @@ impl QuicTransport {
             counters: Arc::new(Counters::default()),
             rejections: Rejections::new(),
             founders: watch::Sender::new(BTreeMap::new()),
+            other_clusters: watch::Sender::new(BTreeMap::new()),
         });
         context.peers.write().dial_known(&context);
         let acceptor = tokio::spawn(incoming::accept(Arc::clone(&context))).abort_handle();
@@ -169,6 +170,12 @@ impl QuicTransport {
     /// contains all bootstrap peers.
     pub fn founders(&self) -> watch::Receiver<BTreeMap<NodeId, Founder>> {
         self.context.founders.subscribe()
+    }
+
+    /// Watches the authenticated nodes that have dialed this node from a cluster that it did not belong to at that
+    /// time, each with its cluster. The map has at most 256 entries, and none is ever removed.
+    pub fn other_clusters(&self) -> watch::Receiver<BTreeMap<NodeId, ClusterId>> {
+        self.context.other_clusters.subscribe()
     }
 
     /// Binds this node to a cluster. From now on it exchanges messages with nodes of the same cluster, over the

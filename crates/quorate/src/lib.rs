@@ -70,6 +70,6 @@ pub use engine::RAFT;
 pub use machine::{BoxError, InMemoryStateMachine};
 #[cfg(feature = "quic")]
 pub use node::{
-    Builder, JoinRequest, JoinTicket, Listening, MembershipError, Node, ParseJoinError, Ready, Security, StartError,
-    StartHistory, StopError, successor_cluster,
+    Builder, JoinRequest, JoinTicket, Listening, MembershipError, Node, OldClusterError, ParseJoinError, Ready,
+    Security, StartError, StartHistory, StopError, successor_cluster,
 };

@@ -17,6 +17,7 @@ mod error;
 mod handle;
 mod join;
 mod members;
+mod old_cluster;
 mod outdated_store;
 mod security;
 mod settings;
@@ -25,7 +26,7 @@ mod store;
 mod supervisor;
 
 pub use builder::Builder;
-pub use error::{MembershipError, StartError, StopError};
+pub use error::{MembershipError, OldClusterError, StartError, StopError};
 pub use handle::Node;
 pub use join::{JoinRequest, JoinTicket, ParseJoinError};
 pub use outdated_store::successor_cluster;

@@ -71,6 +71,7 @@ mod join;
 mod links;
 mod members;
 mod metrics;
+mod old_cluster;
 mod old_copies;
 mod old_format;
 mod priority;

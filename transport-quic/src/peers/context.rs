@@ -20,6 +20,9 @@ use crate::inbox::Inbox;
 use crate::link::Link;
 use crate::rejections::Rejections;
 
+/// The maximum number of nodes of other clusters that are remembered.
+const OTHER_CLUSTERS_MAX: usize = 256;
+
 /// What a peer reported in its last successful handshake. The founders of a cluster need this to agree on the first
 /// membership, and a joining node needs it to find the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +52,7 @@ pub(crate) struct Context {
     pub(crate) rejections: Rejections,
     pub(crate) clients: ClientListener,
     pub(crate) founders: watch::Sender<BTreeMap<NodeId, Founder>>,
+    pub(crate) other_clusters: watch::Sender<BTreeMap<NodeId, ClusterId>>,
 }
 
 pub(crate) type SharedContext = Arc<Context>;
@@ -63,6 +67,16 @@ impl Context {
         let peers = self.peers.read();
         let Hello { engine, cluster, .. } = *peers.policy.hello();
         cluster.map(|cluster| Scope { engine, cluster })
+    }
+
+    /// Remembers an authenticated node that has dialed this node, if it belongs to a cluster that this node is not in.
+    pub(crate) fn record_other_cluster(&self, dialer: &Hello) {
+        let ours = self.peers.read().policy.hello().cluster;
+        let Some(theirs) = dialer.cluster.filter(|theirs| Some(*theirs) != ours) else { return };
+        self.other_clusters.send_if_modified(|seen| {
+            let has_capacity = seen.len() < OTHER_CLUSTERS_MAX || seen.contains_key(&dialer.node);
+            has_capacity && seen.insert(dialer.node, theirs) != Some(theirs)
+        });
     }
 
     /// Adds a dialed peer. Only at this point have both sides accepted each other's hello, so this is the only place

@@ -100,6 +100,9 @@ pub enum StartError {
         /// The peer's cluster.
         theirs: ClusterId,
     },
+    /// The store was restored from a backup, but the old cluster still runs.
+    #[error(transparent)]
+    OldCluster(#[from] OldClusterError),
     /// A configured peer has never belonged to this node's cluster.
     #[error(
         "node {peer} is listed as a peer, but it is no founder of this cluster, and this node has never met it; leave it \
@@ -165,6 +168,23 @@ pub enum StopError {
         /// The founder of the new cluster.
         member: NodeId,
     },
+    /// This node has founded a cluster by itself, but its old cluster still runs. The data directory can be used again.
+    #[error(transparent)]
+    OldCluster(OldClusterError),
+}
+
+/// A running cluster lists this node as a member, while the node's data directory is for a new cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "node {peer} of cluster {cluster} still runs and dials this node, whose data directory is for a new cluster; to \
+     replace that cluster, stop all its nodes first; to keep it, remove this node from it, and join under a new id \
+     with a blank data directory"
+)]
+pub struct OldClusterError {
+    /// The node that has dialed this node.
+    pub peer: NodeId,
+    /// The cluster of that node.
+    pub cluster: ClusterId,
 }
 
 /// The reason why a node was not added, promoted or removed.

@@ -12,7 +12,7 @@ use super::handle::Node;
 use super::join::{JoinRequest, JoinTicket};
 use super::settings::{Endpoint, Settings};
 use super::store::StartHistory;
-use super::{bootstrap, supervisor};
+use super::{bootstrap, old_cluster, supervisor};
 use crate::machine::{Adapter, BoxError, InMemoryStateMachine, Reader};
 
 /// The maximum number of requests in flight at one node.
@@ -62,12 +62,15 @@ impl<S: StartHistory> Listening<S> {
     /// at once if the store already belongs to a cluster.
     ///
     /// # Errors
-    /// Fails if the peers reject this node permanently, or have bootstrapped another cluster.
+    /// Fails if the peers reject this node permanently, or have bootstrapped another cluster. A store that was restored
+    /// from a backup takes at least two seconds, and fails if a node of the old cluster dials it meanwhile.
     pub async fn bootstrap(self) -> Result<Ready<S>, StartError> {
         if let Some(cluster) = self.store.ident().cluster {
             return self.resume(cluster);
         }
+        let since = tokio::time::Instant::now();
         let initial = bootstrap::wait_for_founders(&self.settings, &*self.store, &self.transport).await?;
+        old_cluster::check_before_bootstrap(&initial, &self.transport, since).await?;
         let ready = self.enter(initial)?;
         tracing::info!(cluster = %ready.cluster, founders = ready.founders.members.len(), "cluster founded");
         Ok(ready)

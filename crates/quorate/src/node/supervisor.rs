@@ -1,7 +1,8 @@
 //! The task that accompanies a running replica, and owns its store and transport.
 //!
-//! It updates the node's address and records the peers' starts. It stops the replica if the store is outdated, or if
-//! the program has dropped the node. It publishes the outcome last, when the data directory is free again.
+//! It updates the node's address and records the peers' starts. It stops the replica if the store is outdated, if
+//! the node's old cluster still runs, or if the program has dropped the node. It publishes the outcome last, when the
+//! data directory is free again.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use transport_quic::QuicTransport;
 
 use super::error::StopError;
 use super::store::{StartHistory, on_disk};
-use super::{address_update, outdated_store};
+use super::{address_update, old_cluster, outdated_store};
 
 type OutcomeSender = watch::Sender<Option<Result<(), StopError>>>;
 
@@ -64,16 +65,17 @@ async fn run_until_stopped<S: StartHistory>(
         address_update::run(replica, transport, &ident, may_change_address).await;
         std::future::pending().await
     };
-    let outdated = tokio::select! {
+    let failure = tokio::select! {
         _ = replica.stopped() => None,
         () = sender.closed() => None,
         () = update_address => None,
         error = outdated_store::detect(&ident, transport, replica) => Some(error),
+        error = old_cluster::detect(&ident, transport, replica) => Some(StopError::OldCluster(error)),
     };
-    if outdated.is_some() {
+    if matches!(failure, Some(StopError::Outdated(_) | StopError::ClusterReplaced { .. })) {
         outdated_store::mark(store.clone()).await;
     }
     replica.shutdown().await;
     let stopped = replica.stopped().await;
-    outdated.map_or(stopped.map_err(StopError::from), Err)
+    failure.map_or(stopped.map_err(StopError::from), Err)
 }
