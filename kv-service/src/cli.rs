@@ -60,6 +60,9 @@ pub(crate) struct Cli {
     /// A TOML file with the same settings, under the same names with underscores; flags and QUORATE_* win over it
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE", help_heading = "Node")]
     config: Option<PathBuf>,
+    /// Create the data directory for a new cluster, and exit. With --config or --tls-dir, a founder needs this once
+    #[arg(long, help_heading = "Node")]
+    init: bool,
     /// Stop when standard input ends; for the supervisor of this process
     #[arg(long, hide = true)]
     pub(crate) exit_with_parent: bool,
@@ -163,13 +166,18 @@ fn parser() -> clap::Command {
 
 fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
     let wrong = |error: clap::Error| ServiceError::Usage(error.to_string());
-    let Cli { command, settings, config, exit_with_parent } = Cli::from_arg_matches(matches).map_err(wrong)?;
+    let Cli { command, settings, config, init, exit_with_parent } = Cli::from_arg_matches(matches).map_err(wrong)?;
     match command {
         None => {
+            let has_config_file = config.is_some();
             let settings = config.map_or(Ok(settings), |file| Settings::load(&file, matches))?;
             let config = NodeConfig { exit_with_parent, ..NodeConfig::check(settings)? };
+            if init {
+                return crate::init::run(&config).map(|()| ExitCode::SUCCESS);
+            }
             let _output = config.telemetry.start();
             file_limit::raise()?;
+            crate::init::check(&config, has_config_file)?;
             block_on(Builder::new_current_thread(), node::run(config))
         }
         // These two commands need several threads, so that a blocked terminal delays neither the cluster's relay nor

@@ -24,6 +24,7 @@ mod error;
 mod features;
 mod file_limit;
 mod first_engine;
+mod init;
 mod join;
 mod node;
 mod node_store;

@@ -30,6 +30,7 @@ pub fn with_certificates(engine: &'static str, count: u64) -> Cluster {
     for id in 1..=count {
         let directory = path(&cluster, &format!("certs/node-{id}"));
         cluster.node(id).environment.push(("QUORATE_TLS_DIR", directory.into()));
+        cluster.init(id).ok();
     }
     cluster
 }

@@ -54,6 +54,9 @@ async fn status_shows_each_nodes_options_and_which_are_in_use(engine: &'static s
     std::fs::write(&file, format!("engine_options = [\"{WINDOW}=64\", \"{UNCOMMITTED}=100\"]")).unwrap();
     set_options(&mut cluster, 2, &[(UNCOMMITTED, 200)]);
     (1..=2).for_each(|id| cluster.node(id).environment.push(("QUORATE_CONFIG", file.clone().into())));
+    for id in 1..=2 {
+        cluster.init(id).ok();
+    }
     cluster.start_all().await;
     for era in 0..2 {
         let running = cluster.wait_until_up(1).await.engine;

@@ -237,6 +237,7 @@ async fn a_node_with_a_certificate_of_the_cluster_can_join() {
     for (id, directory) in (1..).zip(directories) {
         cluster.node(id).environment.push(("QUORATE_TLS_DIR", directory.into()));
     }
+    cluster.init(1).ok();
     cluster.run_all();
     cluster.wait_for_members(2, "it votes", votes(2)).await;
 }

@@ -67,6 +67,7 @@ mod failover;
 mod file_limit;
 mod health;
 mod http_api;
+mod init;
 mod join;
 mod links;
 mod members;

@@ -1,0 +1,54 @@
+//! `--init`: the explicit act that allows a node to found a cluster.
+//!
+//! A blank data directory may be new, or it may be a lost or unmounted disk. Only the operator knows which. So a
+//! deployed founder, which has `--config` or `--tls-dir`, starts only on a directory that `--init` or a restore has
+//! created. `--init` exits instead of running the node, and is neither a setting of the file nor a variable, so it
+//! cannot stay in a configuration. Nodes for experiments, and nodes that join, create their directories themselves.
+
+use kv_cli::commands::output;
+
+use crate::config::NodeConfig;
+use crate::error::ServiceError;
+use crate::store::{self, StoreKind};
+
+/// Creates the data directory of a founder.
+pub(crate) fn run(config: &NodeConfig) -> Result<(), ServiceError> {
+    if config.store.is_volatile() || config.join.is_some() {
+        let message = "--init is only for a founder that keeps its data on disk; start this node without it";
+        return Err(ServiceError::Usage(message.to_owned()));
+    }
+    let (node, dir) = (config.node, config.data_dir.display());
+    if !is_blank(config) {
+        let message = format!("{dir} is not blank; start the node without --init, or choose another --data-dir");
+        return Err(ServiceError::Failed(message));
+    }
+    store::keep_files_private();
+    #[cfg(feature = "rocksdb")]
+    {
+        let engine = config.engine.ok_or_else(crate::engines::none_chosen)?;
+        drop(<store::disk::RocksStore as crate::node_store::NodeStore>::open(config, engine)?);
+    }
+    Ok(output::line(&format!("{dir}: node {node} of a new cluster\nnext: start the node without --init"))?)
+}
+
+/// Refuses to let a deployed node found a cluster on a blank directory. Writes nothing.
+pub(crate) fn check(config: &NodeConfig, has_config_file: bool) -> Result<(), ServiceError> {
+    let is_deployed = has_config_file || config.tls_dir.is_some();
+    if !is_deployed || config.join.is_some() || !is_blank(config) {
+        return Ok(());
+    }
+    Err(ServiceError::Failed(format!(
+        "{} is missing or blank; if this node had data, mount its disk, restore a backup, or join under a new id; to \
+         found a new, empty cluster, run this command once with --init",
+        config.data_dir.display()
+    )))
+}
+
+/// Returns whether the node has a data directory without a store. An unreadable directory is not blank.
+fn is_blank(config: &NodeConfig) -> bool {
+    match config.store {
+        #[cfg(feature = "rocksdb")]
+        StoreKind::Disk => matches!(store::disk::read_ident(&config.data_dir), Ok(None)),
+        StoreKind::Memory => false,
+    }
+}
