@@ -35,6 +35,26 @@ impl Builder {
         on_disk(move || ready.start(machine)).await
     }
 
+    /// Restarts a member like [`start`](Builder::start), but never bootstraps a cluster. A program should call `start`
+    /// only when its operator asks for a new cluster: a lost or unmounted directory is blank too.
+    ///
+    /// # Errors
+    /// Fails like [`start`](Builder::start), or with [`StartError::NoCluster`] if the directory is missing or belongs
+    /// to no cluster. Nothing is written in that case.
+    pub async fn restart<M: InMemoryStateMachine>(
+        self,
+        directory: impl Into<PathBuf>,
+        machine: M,
+    ) -> Result<Node<M>, StartError> {
+        let directory: PathBuf = directory.into();
+        let path = directory.clone();
+        let ident = on_disk(move || storage_rocks::read_ident(&path)).await?;
+        if ident.and_then(|ident| ident.cluster).is_none() {
+            return Err(StartError::NoCluster { directory });
+        }
+        self.start(directory, machine).await
+    }
+
     /// Joins a running cluster as a learner, or restarts any member. `machine` and `directory` are as for
     /// [`start`](Builder::start).
     ///

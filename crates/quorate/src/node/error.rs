@@ -57,6 +57,17 @@ pub enum StartError {
     #[cfg(feature = "rocksdb")]
     #[error(transparent)]
     Directory(#[from] storage_rocks::StorageError),
+    /// The directory that was passed to [`Builder::restart`](crate::Builder::restart) is missing, or has no cluster.
+    #[cfg(feature = "rocksdb")]
+    #[error(
+        "{} belongs to no cluster; if this node had data, mount its disk or join under a new id; to found a new, empty \
+         cluster, call `start`",
+        .directory.display()
+    )]
+    NoCluster {
+        /// The data directory.
+        directory: std::path::PathBuf,
+    },
     /// The store that was passed to [`Builder::bind`](crate::Builder::bind) belongs to another node or engine.
     #[error(
         "the store belongs to node {} with engine {}; pass this id and engine to the builder, or use another store",

@@ -54,6 +54,23 @@ async fn dropping_a_node_frees_its_directory() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_resumes_a_cluster_and_never_founds_one() {
+    let cluster = Cluster::new(RAFT, 1);
+    let restart = || cluster.builder(1).peers(cluster.founders.clone()).restart(cluster.directory(1), Words::default());
+    within_limit(async {
+        assert!(matches!(restart().await, Err(StartError::NoCluster { .. })));
+        assert!(!cluster.directory(1).exists());
+        let one = cluster.start(1).await.unwrap();
+        add(&one, "a").await;
+        one.shutdown().await.unwrap();
+        let one = restart().await.unwrap();
+        assert_eq!(words(&one).await, "a");
+        one.shutdown().await.unwrap();
+    })
+    .await;
+}
+
 async fn a_node_that_has_lost_its_directory_returns_only_under_a_new_id(engine: EngineFactory) {
     let cluster = Cluster::new(engine, 3);
     let [one, two, three] = cluster.start_three().await;
