@@ -119,6 +119,7 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<(), ServiceError> {
 async fn save(arguments: SaveArgs, schedule: Option<&Schedule<'_>>) -> Result<(), ServiceError> {
     let SaveArgs { file, endpoints, tls_dir, credentials, stale, json, timeout } = arguments;
     let context = CommandContext::new(Connection { endpoints, tls_dir, credentials, json, timeout })?;
+    context.check_one_cluster().await?;
     refuse_existing(&file)?;
     let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
     let taken = match context.client.take_snapshot(consistency, timeout).await {

@@ -80,6 +80,7 @@ mod quota;
 mod rolling_restart;
 mod sessions;
 mod switch;
+mod two_clusters;
 mod upgrade;
 mod watch_cut_off;
 mod web_page;

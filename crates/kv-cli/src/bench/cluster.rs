@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 
 use super::args::{BenchArgs, Protocol};
 use super::etcd::EtcdClient;
-use crate::commands::diagnosis;
+use crate::commands::{diagnosis, one_cluster};
 use crate::error::CliError;
 
 /// The cluster at the endpoints. Lists have the leader first; with `--pin` they have only the first endpoint's node.
@@ -46,6 +46,8 @@ impl Cluster {
         let clients = self.endpoints.iter().map(|endpoint| connection.client_of(&[endpoint]));
         let clients = clients.collect::<Result<Vec<_>, _>>()?;
         let mut statuses = join_all(clients.iter().map(|client| client.status(connection.timeout))).await;
+        let found = self.endpoints.iter().zip(&statuses);
+        one_cluster::check(found.filter_map(|(endpoint, status)| Some((endpoint.as_str(), status.as_ref().ok()?))))?;
         let leader = statuses.iter().position(|it| it.as_ref().is_ok_and(|it| it.leader_id == Some(it.node_id)));
         let status = match statuses.swap_remove(leader.or(statuses.iter().position(Result::is_ok)).unwrap_or(0)) {
             Ok(status) => status,

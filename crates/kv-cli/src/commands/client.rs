@@ -59,6 +59,10 @@ impl ClientCommand {
     /// [`CliError::Usage`] if an argument is invalid, and another [`CliError`] if the command fails. The error of a
     /// failed request passes through [`CommandContext::explain`].
     pub async fn run(self, context: &CommandContext, engines: &EngineCatalog) -> Result<(), CliError> {
+        // The prompt has checked its endpoints at its start, and these commands check them after printing each node.
+        if !context.is_prompt() && !matches!(self, ClientCommand::Status | ClientCommand::Log | ClientCommand::Ping) {
+            context.check_one_cluster().await?;
+        }
         match self.execute(context, engines).await {
             Err(error) => Err(context.explain(error).await),
             done => done,

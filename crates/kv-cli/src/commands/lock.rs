@@ -56,6 +56,7 @@ pub struct LockArgs {
 pub async fn run(arguments: LockArgs) -> Result<ExitCode, CliError> {
     let prefix = prefix_of(&arguments.name)?;
     let context = CommandContext::new(arguments.connection)?;
+    context.check_one_cluster().await?;
     let session = match context.client.open_session(arguments.lifetime.ttl, context.timeout()).await {
         Ok(session) => session,
         Err(error) => return Err(context.explain(error.into()).await),

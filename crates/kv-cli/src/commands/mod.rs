@@ -12,6 +12,7 @@ mod keys;
 pub mod lock;
 pub(crate) mod members;
 pub(crate) mod nodes;
+pub(crate) mod one_cluster;
 mod options;
 pub mod output;
 mod process_group;

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::context::{CommandContext, DEFAULT_ENDPOINTS};
 use super::diagnosis::is_member;
+use super::one_cluster;
 use super::options;
 use super::output::{self, BAD, GOOD, PLAIN, paint, table};
 use crate::error::CliError;
@@ -145,7 +146,8 @@ async fn ask_all(context: &CommandContext) -> Result<Vec<Answer<'_>>, CliError> 
     Ok(join_all(endpoints.iter().zip(clients).map(|(endpoint, client)| ask(endpoint.as_str(), client))).await)
 }
 
-/// Prints a row for each node, and the endpoints that did not respond. Fails if no endpoint responded.
+/// Prints a row for each node, and the endpoints that did not respond. Fails if no endpoint responded, or if the
+/// nodes belong to different clusters.
 fn show(
     context: &CommandContext,
     head: &str,
@@ -174,6 +176,7 @@ fn show(
         }
         output::line(&(table(rows) + &failed))?;
     }
+    one_cluster::check(answers.iter().filter_map(|answer| Some((answer.endpoint, answer.status.as_ref().ok()?))))?;
     match answers.into_iter().find_map(|answer| answer.status.err()) {
         Some(error) if !has_answer => Err(error.into()),
         _ => Ok(()),

@@ -84,6 +84,7 @@ pub async fn run(command: SessionCommand) -> Result<(), CliError> {
     | SessionCommand::Close { connection, .. }
     | SessionCommand::List { connection, .. }) = &command;
     let context = CommandContext::new(connection.clone())?;
+    context.check_one_cluster().await?;
     match execute(command, &context).await {
         Err(error) => Err(context.explain(error).await),
         done => done,

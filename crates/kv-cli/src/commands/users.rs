@@ -96,6 +96,7 @@ enum AuthCommand {
 /// error of a failed request.
 pub async fn user(arguments: UserArgs) -> Result<(), CliError> {
     let context = CommandContext::new(arguments.connection)?;
+    context.check_one_cluster().await?;
     let request = match arguments.command {
         UserCommand::List => return list(&context).await,
         UserCommand::Add { name: user, password } => {
@@ -124,6 +125,7 @@ pub async fn user(arguments: UserArgs) -> Result<(), CliError> {
 /// The errors of [`CommandContext::new`], and the error of a failed request.
 pub async fn auth(arguments: AuthArgs) -> Result<(), CliError> {
     let context = CommandContext::new(arguments.connection)?;
+    context.check_one_cluster().await?;
     match arguments.command {
         AuthCommand::Enable => change(&context, &AuthRequest::Enable {}, "authentication is enabled").await,
         AuthCommand::Disable => change(&context, &AuthRequest::Disable {}, "authentication is disabled").await,

@@ -36,6 +36,7 @@ const PROMPT_TIMEOUT: Duration = Duration::from_millis(300);
 /// If standard input is a terminal and the Tokio runtime is not multi-threaded.
 pub async fn run(connection: Connection, engines: &EngineCatalog) -> Result<(), CliError> {
     let context = CommandContext::for_prompt(connection)?;
+    context.check_one_cluster().await?;
     let outcome = if io::stdin().is_terminal() {
         run_terminal(&context, engines).await
     } else {

@@ -179,6 +179,11 @@ impl HttpClient {
         self.call(Method::GET, "/v1/status", None::<&()>, timeout).await
     }
 
+    /// Works like [`HttpClient::status`], but tries each endpoint only once, so it does not wait for a stopped node.
+    pub async fn status_once(&self, timeout: Duration) -> Result<StatusReply, HttpError> {
+        json_of(&self.endpoints.send_once(&read("/v1/status".to_owned(), timeout)).await?)
+    }
+
     /// Sends an arbitrary request and parses its JSON response. Every method except GET counts as a write.
     pub async fn call<B: Serialize, R: DeserializeOwned>(
         &self,

@@ -1,0 +1,50 @@
+//! Refuses endpoints that belong to different clusters.
+//!
+//! A request goes to whichever endpoint responds, so with such endpoints its cluster would be a matter of chance. The
+//! check must not keep a command from working while nodes are down, so it skips endpoints that do not respond soon.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kv_client::protocol::StatusReply;
+
+use super::context::CommandContext;
+use crate::error::CliError;
+
+/// The check waits for the command's timeout divided by this number.
+const TIMEOUT_DIVISOR: u32 = 20;
+/// The maximum time that the check waits for an endpoint.
+const TIMEOUT_MAX: Duration = Duration::from_secs(2);
+
+impl CommandContext {
+    /// Asks every endpoint once for its cluster, unless there is only one endpoint. Skips an endpoint that fails, or
+    /// does not respond within a twentieth of the command's timeout, or within two seconds.
+    ///
+    /// # Errors
+    /// [`CliError::Failed`] if two endpoints report different clusters.
+    pub async fn check_one_cluster(&self) -> Result<(), CliError> {
+        let endpoints = &self.connection.endpoints;
+        if endpoints.len() < 2 {
+            return Ok(());
+        }
+        let timeout = TIMEOUT_MAX.min(self.timeout() / TIMEOUT_DIVISOR);
+        let clients = endpoints.iter().map(|endpoint| self.connection.client_of(&[endpoint]));
+        let clients = clients.collect::<Result<Vec<_>, _>>()?;
+        let statuses = join_all(clients.iter().map(|client| client.status_once(timeout))).await;
+        let found = endpoints.iter().zip(&statuses);
+        check(found.filter_map(|(endpoint, status)| Some((endpoint.as_str(), status.as_ref().ok()?))))
+    }
+}
+
+/// Checks that these endpoints report the same cluster in their statuses.
+pub(crate) fn check<'a>(mut statuses: impl Iterator<Item = (&'a str, &'a StatusReply)>) -> Result<(), CliError> {
+    let Some((first, ours)) = statuses.next() else { return Ok(()) };
+    match statuses.find(|(_, status)| status.cluster_id != ours.cluster_id) {
+        None => Ok(()),
+        Some((other, theirs)) => Err(CliError::Failed(format!(
+            "the endpoints belong to different clusters: {first} to {}, and {other} to {}; name the nodes of only one \
+             cluster with --endpoints",
+            ours.cluster_id, theirs.cluster_id
+        ))),
+    }
+}
