@@ -24,6 +24,7 @@ use crate::handshake;
 use crate::handshake_rejection::HandshakeRejection;
 use crate::hello::Hello;
 use crate::link::{CLOSE_BAD_FRAME, CLOSE_DONE, Link, LinkError, close_rejected, rejection_of};
+use crate::peers::address_probe;
 use crate::peers::context::SharedContext;
 use crate::rejections::{Rejection, RejectionCause};
 
@@ -189,6 +190,16 @@ async fn read_lanes(context: &SharedContext, link: &Link) {
             stream = link.connection.accept_uni() => match stream {
                 Ok(stream) => {
                     readers.spawn(read_lane(Arc::clone(context), link.hello.node, stream));
+                }
+                Err(_) => break None,
+            },
+            streams = link.connection.accept_bi() => match streams {
+                Ok((send, receive)) => {
+                    let (context, hello) = (Arc::clone(context), link.hello.clone());
+                    readers.spawn(async move {
+                        address_probe::respond(&context, &hello, send, receive).await;
+                        Ok(())
+                    });
                 }
                 Err(_) => break None,
             },

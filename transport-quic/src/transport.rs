@@ -26,6 +26,7 @@ use crate::hello::{Hello, SERVICE_ADDRESS_BYTES_MAX};
 use crate::inbox::Inbox;
 use crate::incoming;
 use crate::link::CLOSE_DONE;
+use crate::peers::address_probe;
 use crate::peers::context::{Context, Founder, SharedContext};
 use crate::peers::policy::PeerPolicy;
 use crate::peers::starts::PeerStarts;
@@ -145,6 +146,20 @@ impl QuicTransport {
     /// Returns the address that this node advertises to its peers.
     pub fn address(&self) -> String {
         self.context.hello().address
+    }
+
+    /// Asks a peer to dial this node at its advertised [address](QuicTransport::address), and returns whether the peer
+    /// has found this node there. Returns false if the peer is not connected, or after three
+    /// [handshake timeouts](crate::LinkTiming::handshake_timeout).
+    pub async fn is_reachable_from(&self, peer: NodeId) -> bool {
+        let Some(connection) = self.outgoing_connection(peer) else { return false };
+        address_probe::request(&self.context, &connection).await
+    }
+
+    fn outgoing_connection(&self, peer: NodeId) -> Option<quinn::Connection> {
+        let peers = self.context.peers.read();
+        let link = peers.peers.get(&peer)?.outgoing.as_ref()?;
+        Some(link.connection.clone())
     }
 
     /// Returns the listening address, with the actual port if 0 was configured.

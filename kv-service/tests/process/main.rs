@@ -50,6 +50,7 @@ mod raw_http;
 mod tools;
 mod writers;
 
+mod advertise;
 mod auth;
 mod availability;
 mod backup;

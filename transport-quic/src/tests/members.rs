@@ -123,6 +123,21 @@ async fn a_member_is_dialed_at_its_new_address() {
 }
 
 #[tokio::test]
+async fn a_peer_reports_whether_it_reaches_a_node_at_its_advertised_address() {
+    let cluster = TestCluster::new(2);
+    let one = cluster.start(1).await;
+    let mistyped = cluster.bind(2, |config| config.advertise = Some(GONE.to_owned())).await;
+    assert_connected((1, &one), (2, &mistyped)).await;
+    assert!(!mistyped.is_reachable_from(NodeId(1)).await);
+    // Each request needs a new stream.
+    for _ in 0..3 {
+        assert!(one.is_reachable_from(NodeId(2)).await);
+    }
+    assert!(!one.is_reachable_from(NodeId(3)).await, "an unknown node");
+    assert_connected((1, &one), (2, &mistyped)).await;
+}
+
+#[tokio::test]
 async fn the_old_disk_of_a_member_is_rejected_with_a_remedy() {
     let cluster = TestCluster::new(2);
     let (before, removed) = (membership(&cluster, 1, &[1, 2]), membership(&cluster, 2, &[1]));

@@ -2,7 +2,8 @@
 //!
 //! Peers find a node that has moved without this update. Clients and new nodes do not, because they read addresses from
 //! the membership. Only an explicitly advertised address replaces a listed address, and only once after a start, so
-//! that the node does not undo an operator's change.
+//! that the node does not undo an operator's change. Another member must first reach the node at the new address, so
+//! that a mistyped address does not replace a working one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// the membership.
 pub(super) async fn run(log: &dyn ReplicatedLog, transport: &QuicTransport, ident: &StoreIdent, may_change: bool) {
     let (node, address) = (ident.owner.node, transport.address());
-    let mut last_error = String::new();
+    let (mut last_error, mut has_warned) = (String::new(), false);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let status = log.status().engine;
@@ -34,6 +35,16 @@ pub(super) async fn run(log: &dyn ReplicatedLog, transport: &QuicTransport, iden
                 "the membership lists another address; if this node has moved, set 'advertise' to its new address"
             );
         }
+        if !is_reachable(transport, &status.membership, node).await {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    listed,
+                    address,
+                    "no member reaches this node at its new address, so the listed address stays; check 'advertise'"
+                );
+            }
+            continue;
+        }
         let target = moved(&status.membership, node, &address, |peer| transport.advertised_address(peer));
         match log.change_membership(Arc::new(target), CHANGE_TIMEOUT).await {
             Ok(_) => return tracing::info!(before = listed, address, "the membership lists this node's new address"),
@@ -44,6 +55,19 @@ pub(super) async fn run(log: &dyn ReplicatedLog, transport: &QuicTransport, iden
             }
         }
     }
+}
+
+/// Returns whether another member reaches `node` at its advertised address. The only member has no peer to ask, so its
+/// address counts as reachable.
+async fn is_reachable(transport: &QuicTransport, membership: &Membership, node: NodeId) -> bool {
+    let peers: Vec<NodeId> = membership.peers_of(node).collect();
+    let is_alone = peers.is_empty();
+    for peer in peers {
+        if transport.is_reachable_from(peer).await {
+            return true;
+        }
+    }
+    is_alone
 }
 
 /// Returns the membership with `node` at `address`. Addresses must be unique, so a member that was listed there moves

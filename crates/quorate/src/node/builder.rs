@@ -71,7 +71,8 @@ impl Builder {
 
     /// Sets the address at which peers reach this node. The default is the listening address.
     ///
-    /// If the membership lists another address for this node, the node replaces it with this address after its start.
+    /// If the membership lists another address for this node, the node replaces it with this address after its start,
+    /// once another member has reached it there.
     pub fn advertise(mut self, address: impl Into<String>) -> Builder {
         self.settings.advertise = Some(address.into());
         self
