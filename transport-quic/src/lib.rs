@@ -80,6 +80,7 @@ mod signature;
 #[allow(clippy::disallowed_methods)] // Files are read before the start, or on a thread that may wait.
 mod tls;
 mod transport;
+mod zone;
 
 #[cfg(test)]
 mod tests;
@@ -102,3 +103,4 @@ pub use rejections::{Rejection, RejectionCause};
 pub use signature::NodeSignature;
 pub use tls::{NodePem, NodeTls};
 pub use transport::{PeerStatus, QuicTransport};
+pub use zone::with_numeric_zone;

@@ -8,6 +8,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use consensus_api::NodeId;
 use kv_client::HttpClient;
 use transport_quic::dev_certs::is_loopback;
+use transport_quic::with_numeric_zone;
 
 use super::{Join, NodeConfig, usage};
 use crate::error::ServiceError;
@@ -35,6 +36,7 @@ pub(super) struct Addresses {
 
 impl Addresses {
     pub(super) fn check(settings: &Settings, node: NodeId) -> Result<Addresses, ServiceError> {
+        let settings = &with_numeric_zones(settings.clone());
         let listen = address("listen", settings.listen.clone(), LISTEN_PORT_BASE, node)?;
         let http = address("http", settings.http.clone(), HTTP_PORT_BASE, node)?;
         let mut peers = parse_peers(settings.peers.as_deref().unwrap_or_default())?;
@@ -149,6 +151,16 @@ impl NodeConfig {
     }
 }
 
+/// Replaces the interface names in all IPv6 addresses, so that both forms of a zone are checked and compared alike.
+fn with_numeric_zones(mut settings: Settings) -> Settings {
+    let Settings { listen, http, etcd, advertise, advertise_http, advertise_etcd, peers, join, .. } = &mut settings;
+    let single = [listen, http, etcd, advertise, advertise_http, advertise_etcd].into_iter().flatten();
+    for address in single.chain([peers, join].into_iter().flatten().flatten()) {
+        *address = with_numeric_zone(address);
+    }
+    settings
+}
+
 /// Returns the default advertised address of the listener at `http`: the host at which peers reach the node, with the
 /// listener's port. If the listener is bound to another specific IP address than `listen`, returns `http` itself.
 fn default_http(http: SocketAddr, listen: SocketAddr, advertise: Option<&str>) -> String {
@@ -190,6 +202,7 @@ fn resolve(setting: &str, given: &str) -> Result<SocketAddr, ServiceError> {
     match given.to_socket_addrs().map(|mut found| found.next()) {
         Ok(Some(address)) => Ok(address),
         Ok(None) => no_address(setting, given, "the name has no address"),
+        Err(_) if given.contains('%') => no_address(setting, given, "it is not link-local, or has no such interface"),
         Err(error) => no_address(setting, given, &error.to_string()),
     }
 }

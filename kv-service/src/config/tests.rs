@@ -68,6 +68,17 @@ fn a_node_with_certificates_joins_other_machines_over_https() {
     assert_eq!(config.join.unwrap().endpoints, ["https://10.0.0.1:8", "10.0.0.2:8", "127.0.0.1:8"]);
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn the_zone_of_an_ipv6_address_may_be_an_interface_name() {
+    let flags = "--engine raft --insecure --listen [fe80::1%Z]:7001 --http [fe80::1%Z]:8001 --etcd [fe80::1%Z]:2379 \
+                 --advertise [fe80::1%Z]:7001 --peer 1=[fe80::1%Z]:7001,2=[fe80::2%Z]:7002";
+    let named = check(&flags.replace('Z', "lo")).unwrap();
+    assert_eq!(named.listen.to_string(), "[fe80::1%1]:7001");
+    assert_eq!(named, check(&flags.replace('Z', "1")).unwrap());
+    assert!(check(&flags.replace('Z', "missing0")).unwrap_err().contains("no such interface"));
+}
+
 #[test]
 fn each_engine_has_its_read_modes() {
     for (engine, word, mode) in [

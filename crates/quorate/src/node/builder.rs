@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use consensus_api::{Limits, NodeId, StoreIdent, Timing, WriteQuorum};
 use replica::SnapshotSettings;
-use transport_quic::TransportLimits;
+use transport_quic::{TransportLimits, with_numeric_zone};
 
 use super::error::StartError;
 use super::security::Security;
@@ -56,7 +56,7 @@ impl Builder {
     /// At a restart the list only helps to find the peers; the log decides who the members are.
     pub fn peers(mut self, peers: impl IntoIterator<Item = (NodeId, impl Into<String>)>) -> Builder {
         let settings = &mut self.settings;
-        settings.peers.extend(peers.into_iter().map(|(node, address)| (node, address.into())));
+        settings.peers.extend(peers.into_iter().map(|(node, address)| (node, parse_address(address))));
         let own = settings.peers.remove(&settings.node);
         settings.advertise = settings.advertise.take().or(own);
         self
@@ -65,7 +65,7 @@ impl Builder {
     /// Sets the UDP address to listen on, as `host:port`. The default is the advertised address. Port 0 picks a free
     /// port.
     pub fn listen(mut self, address: impl Into<String>) -> Builder {
-        self.settings.listen = Some(address.into());
+        self.settings.listen = Some(parse_address(address));
         self
     }
 
@@ -74,7 +74,7 @@ impl Builder {
     /// If the membership lists another address for this node, the node replaces it with this address after its start,
     /// once another member has reached it there.
     pub fn advertise(mut self, address: impl Into<String>) -> Builder {
-        self.settings.advertise = Some(address.into());
+        self.settings.advertise = Some(parse_address(address));
         self
     }
 
@@ -158,4 +158,9 @@ impl Builder {
         self.check(&store.ident())?;
         Listening::bind(self.settings, endpoint, store).await
     }
+}
+
+fn parse_address(address: impl Into<String>) -> String {
+    let address: String = address.into();
+    with_numeric_zone(&address)
 }
