@@ -3,6 +3,8 @@
 #[cfg(feature = "rocksdb")]
 mod backup_schedule;
 #[cfg(feature = "rocksdb")]
+mod final_name;
+#[cfg(feature = "rocksdb")]
 pub(crate) mod inspect;
 #[cfg(feature = "rocksdb")]
 mod log_tail;

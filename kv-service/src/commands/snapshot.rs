@@ -27,6 +27,7 @@ use kv_machine::{RESTORED_REVISIONS_SKIPPED, read_applied, schema};
 use serde_json::json;
 
 use super::backup_schedule::{self, Schedule};
+use super::final_name::link_or_rename;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::store;
@@ -157,11 +158,10 @@ async fn fetch(client: &HttpClient, taken: &SnapshotReply, partial: &Path) -> Re
     Ok(())
 }
 
-/// Gives the complete file its final name. A hard link fails if that name has been taken in the meantime, whereas a
-/// rename would replace the other file.
+/// Gives the complete file its final name durably, unless that name has been taken in the meantime.
 fn put_in_place(partial: &Path, file: &Path) -> Result<(), ServiceError> {
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    match fs::hard_link(partial, file).and_then(|()| File::open(directory)?.sync_all()) {
+    match link_or_rename(partial, file).and_then(|()| File::open(directory)?.sync_all()) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists(file)),
         linked => linked.map_err(ServiceError::io(format!("cannot put {} in place", file.display()))),
     }
