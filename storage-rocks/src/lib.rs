@@ -73,7 +73,7 @@ pub use inspect::{InspectedSnapshot, Inspection, inspect, inspect_members, read_
 pub use log::RocksLog;
 pub use restore::{ChangeTables, Restore, read_export};
 pub use settings::{MEMORY_BYTES_DEFAULT, open_files_max};
-pub use snapshots::{RocksSnapshots, check_export};
+pub use snapshots::{ExportOrigin, RocksSnapshots, check_export, read_export_origin};
 pub use space::DiskSpace;
 pub use store::{RocksStore, StoreOptions};
 pub use tables::RocksTables;

@@ -29,8 +29,8 @@ use consensus_api::{
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 
-pub use archive::check_export;
 pub(crate) use archive::unpack;
+pub use archive::{ExportOrigin, check_export, read_export_origin};
 pub(crate) use damaged::DamagedFiles;
 pub(crate) use manifest::{check_applied, check_files};
 pub(crate) use retained::{RetainedSnapshots, SNAPSHOTS, has_snapshot_name, list, load};
@@ -69,9 +69,22 @@ impl RocksSnapshots {
     /// Returns [`StorageError::MissingSnapshot`] if the snapshot does not exist, [`StorageError::DamagedSnapshot`] if
     /// it is damaged, or an I/O error.
     pub fn export(&self, id: SnapshotId, out: &mut impl Write) -> Result<(), StorageError> {
+        self.export_with_cluster(None, id, out)
+    }
+
+    /// Works like [`export`](RocksSnapshots::export), and names `cluster` in the file; see [`read_export_origin`].
+    ///
+    /// # Errors
+    /// Fails like [`export`](RocksSnapshots::export).
+    pub fn export_with_cluster(
+        &self,
+        cluster: Option<consensus_api::ClusterId>,
+        id: SnapshotId,
+        out: &mut impl Write,
+    ) -> Result<(), StorageError> {
         let missing = || StorageError::MissingSnapshot { id, have: 0 };
         let pin = self.retained.pin(id).ok_or_else(missing)?;
-        archive::write_header(&pin.snapshot, out)?;
+        archive::write_header(cluster, &pin.snapshot, out)?;
         let mut offset = 0;
         while offset < pin.snapshot.bytes() {
             let bytes = self.read(id, offset, EXPORT_BYTES)?.ok_or_else(missing)?;

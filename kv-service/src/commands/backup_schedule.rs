@@ -4,7 +4,8 @@
 //!   DIR/backup-000017-20260301T120000Z.snap      the number decides which is oldest, because a clock can go back
 //! ```
 //!
-//! A backup is removed only after a newer one is durable and checked. Files with other names are left alone.
+//! A backup is removed only after a backup that [supersedes](super::backup_retention) it is durable and checked. Files
+//! with other names are left alone.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -15,7 +16,9 @@ use std::time::{Duration, SystemTime};
 use kv_cli::stop::Stop;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::backup_retention::Retention;
 use crate::error::ServiceError;
+use crate::store::disk::ExportOrigin;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 86_400);
@@ -37,6 +40,8 @@ pub(super) struct Schedule<'a> {
     pub(super) every: Duration,
     /// The number of backups to keep, which is at least 1.
     pub(super) keep: usize,
+    /// Reads the origin of a backup, if it is known.
+    pub(super) origin_of: fn(&Path) -> Option<ExportOrigin>,
 }
 
 impl Schedule<'_> {
@@ -50,10 +55,10 @@ impl Schedule<'_> {
     ) -> Result<(), ServiceError> {
         let mut stop = Stop::listen(false)?;
         let _lock = self.lock()?;
-        self.prune(PARTIAL, 0)?;
+        self.remove_partial_files()?;
         tokio::select! {
             failed = self.repeat(save) => failed,
-            _ = stop.requested() => self.prune(PARTIAL, 0),
+            _ = stop.requested() => self.remove_partial_files(),
         }
     }
 
@@ -62,7 +67,7 @@ impl Schedule<'_> {
         let mut pause = RETRY_PAUSE;
         loop {
             let due = Instant::now() + self.every;
-            match save(self.next_file(SystemTime::now())?).await.and_then(|()| self.prune(COMPLETE, self.keep)) {
+            match save(self.next_file(SystemTime::now())?).await.and_then(|()| self.prune()) {
                 Ok(()) => {
                     pause = RETRY_PAUSE;
                     sleep_until(due).await;
@@ -120,9 +125,28 @@ impl Schedule<'_> {
         Ok(self.dir.join(format!("backup-{number:06}-{time}{COMPLETE}")))
     }
 
-    /// Removes all but the newest `keep` files with this ending.
-    fn prune(&self, ending: &str, keep: usize) -> Result<(), ServiceError> {
-        let removed = self.list(ending)?.iter().rev().skip(keep).try_for_each(|(_, file)| fs::remove_file(file));
+    /// Removes the superseded backups beyond `keep`, and reports the backups that are not superseded.
+    fn prune(&self) -> Result<(), ServiceError> {
+        let backups = self.list(COMPLETE)?.into_iter().map(|(_, file)| {
+            let origin = (self.origin_of)(&file);
+            (file, origin)
+        });
+        let Retention { removable, protected } = Retention::of(backups.collect(), self.keep);
+        if let Some(latest) = protected.first() {
+            // Backups continue even if standard error is closed.
+            let _ = writeln!(
+                io::stderr(),
+                "kv-service: the new backup may lack data of {} earlier backup(s), the latest of which is {}: they are \
+                 of another or an unknown cluster, or have a higher index; they stay until you remove them",
+                protected.len(),
+                latest.display()
+            );
+        }
+        removable.iter().try_for_each(fs::remove_file).map_err(self.cannot("remove an old file in"))
+    }
+
+    fn remove_partial_files(&self) -> Result<(), ServiceError> {
+        let removed = self.list(PARTIAL)?.iter().try_for_each(|(_, file)| fs::remove_file(file));
         removed.map_err(self.cannot("remove an old file in"))
     }
 
@@ -155,11 +179,16 @@ mod tests {
 
     use std::cell::Cell;
 
+    use consensus_api::{ClusterId, LogIndex};
     use tempfile::TempDir;
 
     use super::*;
 
     const HOUR: Duration = Duration::from_secs(3600);
+
+    fn same_origin(_: &Path) -> Option<ExportOrigin> {
+        Some(ExportOrigin { cluster: ClusterId(1), index: LogIndex(1) })
+    }
 
     fn numbers(schedule: &Schedule<'_>) -> Vec<u64> {
         schedule.list(COMPLETE).unwrap().into_iter().map(|(number, _)| number).collect()
@@ -168,14 +197,14 @@ mod tests {
     #[test]
     fn the_newest_backups_and_all_other_files_stay_although_the_clock_goes_back() {
         let dir = TempDir::new().unwrap();
-        let schedule = Schedule { dir: dir.path(), every: HOUR, keep: 2 };
+        let schedule = Schedule { dir: dir.path(), every: HOUR, keep: 2, origin_of: same_origin };
         for name in ["monday.snap", "backup-2026-03.snap", "backup-999998-20260301T120000Z.snap"] {
             fs::write(dir.path().join(name), "").unwrap();
         }
         for hours in [3, 2, 1] {
             fs::write(schedule.next_file(SystemTime::UNIX_EPOCH + HOUR * hours).unwrap(), "").unwrap();
         }
-        schedule.prune(COMPLETE, 2).unwrap();
+        schedule.prune().unwrap();
         assert_eq!(numbers(&schedule), [1_000_000, 1_000_001]);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4);
     }
@@ -184,7 +213,7 @@ mod tests {
     fn a_backup_that_would_take_half_of_the_free_space_is_refused() {
         let dir = TempDir::new().unwrap();
         let disk = rustix::fs::statvfs(dir.path()).unwrap();
-        let schedule = Schedule { dir: dir.path(), every: HOUR, keep: 2 };
+        let schedule = Schedule { dir: dir.path(), every: HOUR, keep: 2, origin_of: same_origin };
         let error = schedule.check_free_space(disk.f_bavail * disk.f_frsize / 2).unwrap_err();
         assert!(error.to_string().contains("lower --keep"), "{error}");
     }
@@ -192,7 +221,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn neither_failures_nor_restarts_remove_a_backup() {
         let dir = TempDir::new().unwrap();
-        let schedule = Schedule { dir: dir.path(), every: HOUR, keep: 2 };
+        let schedule = Schedule { dir: dir.path(), every: HOUR, keep: 2, origin_of: same_origin };
         let calls = Cell::new(0);
         let save = async |file: PathBuf| match calls.replace(calls.get() + 1) {
             0..3 => fs::write(file, "").map_err(ServiceError::io("cannot write")),

@@ -1,6 +1,8 @@
 //! The commands that open a data directory or a backup. The commands that only need a connection are in `kv-cli`.
 
 #[cfg(feature = "rocksdb")]
+mod backup_retention;
+#[cfg(feature = "rocksdb")]
 mod backup_schedule;
 #[cfg(feature = "rocksdb")]
 mod final_name;

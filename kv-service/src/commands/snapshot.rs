@@ -26,6 +26,7 @@ use kv_client::protocol::{Consistency, SnapshotReply};
 use kv_machine::{RESTORED_REVISIONS_SKIPPED, read_applied, schema};
 use serde_json::json;
 
+use super::backup_retention::origin_of;
 use super::backup_schedule::{self, Schedule};
 use super::final_name::link_or_rename;
 use crate::engines;
@@ -45,7 +46,7 @@ pub(crate) enum SnapshotCommand {
         /// Save a backup at this interval until Ctrl-C, for example 30m or 6h; FILE is then a directory
         #[arg(long, value_name = "TIME", value_parser = backup_schedule::interval)]
         every: Option<Duration>,
-        /// With --every: how many backups stay
+        /// With --every: how many backups of the cluster stay; backups of other clusters are never removed
         #[arg(long, value_name = "N", default_value = "24", requires = "every")]
         keep: NonZeroUsize,
     },
@@ -109,7 +110,7 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<(), ServiceError> {
     match command {
         SnapshotCommand::Save { arguments, every: None, .. } => save(arguments, None).await,
         SnapshotCommand::Save { arguments, every: Some(every), keep } => {
-            let schedule = Schedule { dir: &arguments.file, every, keep: keep.get() };
+            let schedule = Schedule { dir: &arguments.file, every, keep: keep.get(), origin_of };
             schedule.run(async |file| save(SaveArgs { file, ..arguments.clone() }, Some(&schedule)).await).await
         }
         SnapshotCommand::Status { file, json } => status(&file, json),
@@ -195,7 +196,9 @@ fn status(file: &Path, json: bool) -> Result<(), ServiceError> {
     let found: Result<_, kv_machine::KvError> = found;
     let (snapshot, keys, digest) = found.map_err(|error| bad_file(file, &error))?;
     let member = |(node, member): (&NodeId, &Member)| json!({"id": node.0, "address": member.address});
+    let cluster = origin_of(file).map(|origin| origin.cluster.to_string());
     let object = json!({
+        "cluster_id": cluster,
         "snapshot_index": snapshot.position.index.0,
         "id": snapshot.id.to_string(),
         "log_time_ms": snapshot.log_time.millis,
@@ -204,14 +207,16 @@ fn status(file: &Path, json: bool) -> Result<(), ServiceError> {
         "digest": digest,
         "members": snapshot.membership.members.iter().map(member).collect::<Vec<_>>(),
     });
-    Ok(context::print(json, &object, || text(&snapshot, keys, &digest))?)
+    let cluster = cluster.as_deref().unwrap_or("not recorded");
+    Ok(context::print(json, &object, || text(&snapshot, cluster, keys, &digest))?)
 }
 
-fn text(snapshot: &SnapshotManifest, keys: u64, digest: &str) -> String {
+fn text(snapshot: &SnapshotManifest, cluster: &str, keys: u64, digest: &str) -> String {
     let member = |(node, member): (&NodeId, &Member)| format!("{node} ({})", member.address);
     let members: Vec<String> = snapshot.membership.members.iter().map(member).collect();
     let lines = [
         ("id", snapshot.id.to_string()),
+        ("cluster", cluster.to_owned()),
         ("index", snapshot.position.index.to_string()),
         ("log time", format!("{} ms", snapshot.log_time.millis)),
         ("keys", keys.to_string()),

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::sync::Arc;
 
-use consensus_api::{EngineName, SnapshotId, SnapshotManifest, SnapshotStore, Store, StoreIdent, StoreOwner};
+use consensus_api::{ClusterId, EngineName, SnapshotId, SnapshotManifest, SnapshotStore, Store, StoreIdent, StoreOwner};
 use kv_core::BoxError;
 use kv_core::admin::Backups;
 use kv_core::memory::Share;
@@ -48,7 +48,7 @@ impl NodeStore for RocksStore {
     }
 
     fn backups(&self) -> Option<Arc<dyn Backups>> {
-        Some(Arc::new(RocksBackups(self.snapshots())))
+        Some(Arc::new(RocksBackups(self.snapshots(), self.ident().cluster)))
     }
 
     fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
@@ -104,7 +104,8 @@ impl Disk for RocksDisk {
     }
 }
 
-struct RocksBackups(Arc<RocksSnapshots>);
+/// The snapshots of a store, and the cluster that their backups name.
+struct RocksBackups(Arc<RocksSnapshots>, Option<ClusterId>);
 
 impl Backups for RocksBackups {
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, BoxError> {
@@ -112,6 +113,6 @@ impl Backups for RocksBackups {
     }
 
     fn export(&self, id: SnapshotId, mut out: &mut dyn Write) -> Result<(), BoxError> {
-        Ok(self.0.export(id, &mut out)?)
+        Ok(self.0.export_with_cluster(self.1, id, &mut out)?)
     }
 }

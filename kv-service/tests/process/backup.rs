@@ -226,3 +226,28 @@ async fn a_schedule_keeps_the_newest_backups() {
     assert!(names.len() == 2 && !names[0].starts_with("backup-000001-"), "{names:?}");
     assert!(names.iter().all(|name| status(&directory.join(name)).json()["keys"] == 1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_keeps_and_reports_the_backups_of_an_earlier_cluster() {
+    let root = TempDir::new().unwrap();
+    let (directory, log) = (root.path().join("backups"), root.path().join("log"));
+    let good = directory.join("backup-000001-20260301T120000Z.snap");
+    fs::create_dir(&directory).unwrap();
+    let earlier = Cluster::start("raft", 1).await;
+    earlier.http_client(&[1]).put("k", "v").await.unwrap();
+    save(&earlier, 1, &good, &[]).ok();
+    let earlier_id = earlier.wait_until_up(1).await.cluster_id;
+    drop(earlier);
+
+    let empty = Cluster::start("raft", 1).await;
+    let mut command = empty.kv(&["snapshot", "save", "--every", "100ms", "--keep", "1"]);
+    let mut schedule = Running::start(command.arg(&directory).stderr(fs::File::create(&log).unwrap()));
+    let lines = [(); 3].map(|()| schedule.line());
+    assert_eq!(schedule.interrupt(), Some(0));
+    assert!(lines[2].contains("backup-000004-"), "{lines:?}");
+    assert_eq!(file_names(&directory).len(), 2, "each cluster has one backup");
+    let found = status(&good).json();
+    assert_eq!((&found["keys"], &found["cluster_id"]), (&Value::from(1), &Value::from(earlier_id)));
+    let reported = fs::read_to_string(&log).unwrap();
+    assert!(reported.contains("backup-000001-") && reported.contains("until you remove them"), "{reported}");
+}

@@ -4,31 +4,50 @@
 //!   "quorate\0" · version u32 · length u32 · manifest · files, one after another        numbers are little endian
 //! ```
 //!
-//! Nothing follows the last file. The manifest and every file have a checksum.
+//! Nothing follows the last file. The manifest and every file have a checksum. In version 4, the id of the snapshot's
+//! cluster precedes the manifest, within the same length and checksum. A file of version 3 names no cluster.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
-use consensus_api::{SnapshotFile, SnapshotManifest, codec};
+use consensus_api::{ClusterId, LogIndex, SnapshotFile, SnapshotManifest, codec};
 use sha2::{Digest, Sha256};
 
 use super::manifest;
 use crate::error::StorageError;
 
 const MAGIC: &[u8; 8] = b"quorate\0";
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
+const VERSION_WITHOUT_CLUSTER: u32 = 3;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Receives the bytes of the files, with their offset.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), StorageError>;
 
+/// The point in a cluster's history at which an exported snapshot was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ExportOrigin {
+    /// The id of the cluster.
+    pub cluster: ClusterId,
+    /// The last log index that the snapshot covers.
+    pub index: LogIndex,
+}
+
 /// Writes everything before the files.
-pub(crate) fn write_header(snapshot: &SnapshotManifest, out: &mut impl Write) -> Result<(), StorageError> {
-    let encoded = codec::encode(snapshot).map_err(manifest::not_encodable)?;
+pub(crate) fn write_header(
+    cluster: Option<ClusterId>,
+    snapshot: &SnapshotManifest,
+    out: &mut impl Write,
+) -> Result<(), StorageError> {
+    let (version, encoded) = match cluster {
+        Some(cluster) => (VERSION, codec::encode(&(cluster, snapshot.clone()))),
+        None => (VERSION_WITHOUT_CLUSTER, codec::encode(snapshot)),
+    };
+    let encoded = encoded.map_err(manifest::not_encodable)?;
     // The cast is exact: the size limit of an encoded value is far lower.
     let length = encoded.len() as u32;
-    let header = [&MAGIC[..], &VERSION.to_le_bytes(), &length.to_le_bytes(), &encoded].concat();
+    let header = [&MAGIC[..], &version.to_le_bytes(), &length.to_le_bytes(), &encoded].concat();
     write(out, &header)
 }
 
@@ -38,14 +57,30 @@ pub(crate) fn write(out: &mut impl Write, bytes: &[u8]) -> Result<(), StorageErr
 
 /// Reads everything before the files.
 pub(crate) fn read_header(input: &mut impl Read) -> Result<SnapshotManifest, StorageError> {
+    Ok(read_cluster_and_manifest(input)?.1)
+}
+
+/// Reads the origin of an exported snapshot, but not its files. Returns `None` if the export names no cluster.
+///
+/// # Errors
+/// Fails like [`check_export`] if the header is invalid or cannot be read.
+pub fn read_export_origin(mut input: impl Read) -> Result<Option<ExportOrigin>, StorageError> {
+    let (cluster, snapshot) = read_cluster_and_manifest(&mut input)?;
+    Ok(cluster.map(|cluster| ExportOrigin { cluster, index: snapshot.position.index }))
+}
+
+fn read_cluster_and_manifest(input: &mut impl Read) -> Result<(Option<ClusterId>, SnapshotManifest), StorageError> {
     let mut header = [0; 16];
     fill(input, &mut header, "its header")?;
     let number = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
     if header[..8] != *MAGIC {
         return invalid("it does not begin with the magic bytes");
     }
-    if number(8) != VERSION {
-        return invalid(&format!("it has format version {}, but this build reads version {VERSION}", number(8)));
+    let version = number(8);
+    if version != VERSION && version != VERSION_WITHOUT_CLUSTER {
+        return invalid(&format!(
+            "it has format version {version}, but this build reads version {VERSION_WITHOUT_CLUSTER} or {VERSION}"
+        ));
     }
     let length = usize::try_from(number(12)).unwrap_or(usize::MAX);
     if length > codec::VALUE_BYTES_MAX + codec::HEADER_BYTES {
@@ -53,10 +88,14 @@ pub(crate) fn read_header(input: &mut impl Read) -> Result<SnapshotManifest, Sto
     }
     let mut encoded = vec![0; length];
     fill(input, &mut encoded, "its manifest")?;
-    let snapshot = codec::decode(&encoded);
-    let snapshot = snapshot.or_else(|error| invalid(&format!("its manifest is damaged ({error})")))?;
+    let decoded = if version == VERSION {
+        codec::decode::<(ClusterId, SnapshotManifest)>(&encoded).map(|(cluster, snapshot)| (Some(cluster), snapshot))
+    } else {
+        codec::decode::<SnapshotManifest>(&encoded).map(|snapshot| (None, snapshot))
+    };
+    let (cluster, snapshot) = decoded.or_else(|error| invalid(&format!("its manifest is damaged ({error})")))?;
     manifest::check(&snapshot)?;
-    Ok(snapshot)
+    Ok((cluster, snapshot))
 }
 
 /// Reads and checks the files, and checks that nothing follows.

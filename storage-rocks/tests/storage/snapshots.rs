@@ -251,14 +251,29 @@ fn a_truncated_or_corrupt_file_is_rejected_with_the_reason() {
         error(&corrupted);
     }
     let mut newer = file.clone();
-    newer[8] += 1;
-    assert!(error(&newer).contains("version 3"));
+    newer[8] = 5;
+    assert!(error(&newer).contains("version 5, but this build reads version 3 or 4"));
     let mut longer = file.clone();
     longer.push(0);
     assert!(error(&longer).contains("follows"));
     assert!(error(b"<!DOCTYPE html> and so on").contains("magic bytes"));
     assert_eq!(store.tables().get(crate::snapshot_disk::META, b"applied").unwrap(), None, "the tables are unchanged");
     assert_eq!(names(&disk.path().join("snapshots")), [""; 0]);
+}
+
+#[test]
+fn an_export_names_its_cluster_and_an_export_without_one_stays_readable() {
+    let disk = Disk::default();
+    let store = disk.open_store().unwrap();
+    write(&store, 1..=9);
+    let manifest = store.snapshots().take().unwrap();
+    for cluster in [Some(consensus_api::ClusterId(7)), None] {
+        let mut file = Vec::new();
+        store.snapshots().export_with_cluster(cluster, manifest.id, &mut file).unwrap();
+        let expected = cluster.map(|cluster| storage_rocks::ExportOrigin { cluster, index: manifest.position.index });
+        assert_eq!(storage_rocks::read_export_origin(&file[..]).unwrap(), expected);
+        assert_eq!(check_export(&file[..]).unwrap(), *manifest);
+    }
 }
 
 #[test]
