@@ -1,5 +1,6 @@
-//! Loads a node's certificates, and uses them for its HTTP requests to other nodes.
+//! Loads a node's certificates, reloads them on SIGHUP, and uses them for its HTTP requests to other nodes.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use hyper::Method;
@@ -8,6 +9,7 @@ use kv_client::{ClientTls, HttpClient, HttpError};
 use kv_core::certificates::Certificates;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::signal::unix::Signal;
 use transport_quic::{NodePem, NodeTls, dev_certs};
 
 use crate::config::NodeConfig;
@@ -25,6 +27,19 @@ pub(crate) fn load(config: &NodeConfig) -> Result<Certificates, ServiceError> {
         }
         None => dev_certs::node_tls(config.node, None)?,
     })?)
+}
+
+/// Reloads the certificates in `tls_dir` at each of the `hang_ups`. Runs until the future is dropped.
+pub(crate) async fn reload_on(mut hang_ups: Signal, certificates: Certificates, tls_dir: Option<PathBuf>) {
+    while hang_ups.recv().await.is_some() {
+        match tls_dir.clone() {
+            Some(directory) => {
+                tracing::info!("received SIGHUP; reading the certificates");
+                certificates.reload(directory).await;
+            }
+            None => tracing::info!("received SIGHUP; without --tls-dir there is nothing to reload"),
+        }
+    }
 }
 
 /// Sends a request to another node. For `https://host:port` it uses this node's certificate. For `host:port` it uses

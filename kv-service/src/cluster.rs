@@ -121,7 +121,7 @@ pub(crate) async fn run(arguments: ClusterArgs) -> Result<(), ServiceError> {
     drop((lines, killed));
     print(welcome::text(&arguments, &nodes, &pids).as_bytes());
 
-    let mut stop = Stop::listen(false)?;
+    let mut stop = Stop::listen_in_terminal()?;
     let mut deadline = Box::pin(tokio::time::sleep(Duration::MAX));
     let mut stopping = false;
     loop {

@@ -46,9 +46,11 @@ pub(crate) async fn run(config: NodeConfig) -> Result<(), ServiceError> {
 }
 
 async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
+    let hang_ups = kv_cli::stop::hang_ups()?;
     let (mut ports, certificates) = Ports::bind(&config).await?;
     // These tasks are aborted when this function returns.
     let mut background = JoinSet::new();
+    background.spawn(crate::certificates::reload_on(hang_ups, certificates.clone(), config.tls_dir.clone()));
     if let Some(directory) = config.tls_dir.clone() {
         background.spawn(certificates.clone().watch(directory));
     }

@@ -67,6 +67,12 @@ impl Certificates {
         tokio::join!(reload::watch(&self, directory), expiry::warn(&self));
     }
 
+    /// Reloads the certificates from `directory` at once, and logs the outcome. If the files are unusable, the current
+    /// certificates stay in use.
+    pub async fn reload(&self, directory: PathBuf) {
+        reload::at_once(self, directory).await;
+    }
+
     /// Passes the current certificates and every reloaded version to the transport. Runs until the future is dropped.
     pub async fn update_transport(self, transport: Arc<QuicTransport>) {
         let mut versions = self.0.subscribe();

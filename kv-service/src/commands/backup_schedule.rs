@@ -13,7 +13,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use kv_cli::stop::Stop;
+use kv_cli::stop::{Stop, hang_ups};
+use tokio::signal::unix::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::backup_retention::Retention;
@@ -53,11 +54,12 @@ impl Schedule<'_> {
         &self,
         save: impl AsyncFn(PathBuf) -> Result<(), ServiceError>,
     ) -> Result<(), ServiceError> {
-        let mut stop = Stop::listen(false)?;
+        let (mut stop, hang_ups) = (Stop::listen(false)?, hang_ups()?);
         let _lock = self.lock()?;
         self.remove_partial_files()?;
         tokio::select! {
             failed = self.repeat(save) => failed,
+            () = report(hang_ups) => Ok(()),
             _ = stop.requested() => self.remove_partial_files(),
         }
     }
@@ -164,6 +166,14 @@ impl Schedule<'_> {
 
     fn cannot(&self, what: &str) -> impl FnOnce(io::Error) -> ServiceError {
         ServiceError::io(format!("cannot {what} the directory {}", self.dir.display()))
+    }
+}
+
+/// Reports each SIGHUP. There is nothing to reload, because each backup reads the certificates again.
+async fn report(mut hang_ups: Signal) {
+    while hang_ups.recv().await.is_some() {
+        // The terminal may be gone.
+        let _ = writeln!(io::stderr(), "kv-service: received SIGHUP; the next backup reads the certificates again");
     }
 }
 

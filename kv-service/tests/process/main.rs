@@ -80,6 +80,7 @@ mod priority;
 mod quota;
 mod rolling_restart;
 mod sessions;
+mod signals;
 mod switch;
 mod two_clusters;
 mod upgrade;

@@ -95,7 +95,7 @@ async fn execute(arguments: BenchArgs) -> Result<(), CliError> {
         retry_for: arguments.connection.timeout,
         conflicts: Cell::new(0),
     };
-    let mut stop = Stop::listen(false)?;
+    let mut stop = Stop::listen_in_terminal()?;
     let load = tokio::select! {
         load = run_load(&arguments, &pool, &sampled, log) => Some(load?),
         _ = stop.requested() => None,

@@ -31,9 +31,25 @@ pub(super) async fn watch(certificates: &Certificates, directory: PathBuf) {
         if let Err(error) = outcome
             && !std::mem::replace(&mut is_logged, true)
         {
-            tracing::warn!(%error, "certificates not reloaded; the earlier ones stay in use");
+            log_rejection(&error);
         }
     }
+}
+
+/// Reads the files in `directory` once, and loads them if they are new.
+pub(super) async fn at_once(certificates: &Certificates, directory: PathBuf) {
+    let path = directory.clone();
+    // An error means that the runtime is shutting down.
+    let Ok(read) = spawn_blocking(move || NodePem::read(&path)).await else { return };
+    if read.as_ref().ok() == Some(certificates.current().node.pem()) {
+        tracing::info!("the certificates are unchanged");
+    } else if let Err(error) = read.and_then(|pem| replace(certificates, &directory, pem)) {
+        log_rejection(&error);
+    }
+}
+
+fn log_rejection(error: &TransportError) {
+    tracing::warn!(%error, "certificates not reloaded; the earlier ones stay in use");
 }
 
 fn replace(certificates: &Certificates, directory: &Path, pem: NodePem) -> Result<(), TransportError> {
