@@ -167,6 +167,8 @@ fn parser() -> clap::Command {
 fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
     let wrong = |error: clap::Error| ServiceError::Usage(error.to_string());
     let Cli { command, settings, config, init, exit_with_parent } = Cli::from_arg_matches(matches).map_err(wrong)?;
+    #[cfg(feature = "rocksdb")]
+    crate::commands::interruption::clean_up_on_signal(command.as_ref())?;
     match command {
         None => {
             let has_config_file = config.is_some();

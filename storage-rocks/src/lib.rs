@@ -65,6 +65,7 @@ mod snapshots;
 mod space;
 mod store;
 mod tables;
+mod temporary;
 mod wal;
 
 pub use error::StorageError;
@@ -77,3 +78,4 @@ pub use snapshots::{ExportOrigin, RocksSnapshots, check_export, read_export_orig
 pub use space::DiskSpace;
 pub use store::{RocksStore, StoreOptions};
 pub use tables::RocksTables;
+pub use temporary::{TemporaryPath, remove_temporary_paths};

@@ -30,10 +30,10 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use bincode::{Decode, Encode};
-use tempfile::TempDir;
 
 use crate::error::StorageError;
 use crate::files;
+use crate::temporary::PrivateDirectory;
 
 const BLOCK_BYTES: usize = 32 << 10;
 const HEADER_BYTES: usize = 7;
@@ -77,7 +77,7 @@ pub(crate) fn cut_off(directory: &Path, record: Option<&Path>) -> Result<(), Sto
 /// A read-only view of a closed database's files as they would be after [`cut_off`].
 pub(crate) struct RepairedFiles {
     pub(crate) path: PathBuf,
-    _links: Option<TempDir>,
+    _links: Option<PrivateDirectory>,
 }
 
 /// Returns `directory` itself if nothing is torn. Otherwise returns a temporary directory with links to the files and a
@@ -89,7 +89,7 @@ pub(crate) fn view_repaired(directory: &Path, record: Option<&Path>) -> Result<R
     let Some(torn) = find_torn(directory, record)? else {
         return Ok(RepairedFiles { path: directory.to_owned(), _links: None });
     };
-    let links = TempDir::new().map_err(StorageError::io("create a directory in", std::env::temp_dir()))?;
+    let links = PrivateDirectory::new().map_err(StorageError::io("create a directory in", std::env::temp_dir()))?;
     let path = links.path().join("database");
     files::create_directory(&path)?;
     let original = directory.canonicalize().map_err(StorageError::io("access", directory))?;
@@ -178,6 +178,7 @@ fn contains_record_start(bytes: &[u8]) -> bool {
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use rocksdb::DB;
+    use tempfile::TempDir;
 
     use super::*;
 

@@ -8,7 +8,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rocksdb::DB;
-use tempfile::TempDir;
 
 use crate::directory;
 use crate::error::StorageError;
@@ -16,6 +15,7 @@ use crate::manifest_repair::{RepairedFiles, view_repaired};
 use crate::record::{BATCH_KEY, BatchMark, decode};
 use crate::recovery_check::BatchSequence;
 use crate::settings;
+use crate::temporary::PrivateDirectory;
 use crate::wal;
 
 /// The log's database, opened read-only, with the write-ahead log replayed in memory.
@@ -80,8 +80,8 @@ impl ReadOnlyLog {
 }
 
 /// Creates sparse files with the names and lengths of a database's write-ahead log. RocksDB skips their zeros.
-fn blank_wal(database: &Path) -> io::Result<TempDir> {
-    let blank = TempDir::new()?;
+fn blank_wal(database: &Path) -> io::Result<PrivateDirectory> {
+    let blank = PrivateDirectory::new()?;
     for file in wal::files(database)? {
         File::create(blank.path().join(file.file_name().unwrap_or_default()))?.set_len(file.metadata()?.len())?;
     }
@@ -128,6 +128,8 @@ fn exists(path: &Path) -> Result<bool, StorageError> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use tempfile::TempDir;
+
     use super::*;
     use crate::database::{Database, Durability};
 

@@ -31,6 +31,7 @@ use crate::settings::MEMORY_BYTES_DEFAULT;
 use crate::snapshots::{check_applied, unpack};
 use crate::store::{RocksStore, StoreOptions};
 use crate::tables::RocksTables;
+use crate::temporary::{PrivateDirectory, TemporaryPath};
 
 const SUFFIX: &str = ".restoring";
 const LOCK_SUFFIX: &str = ".restoring.lock";
@@ -77,7 +78,10 @@ impl Restore<'_> {
         check_target_empty(target)?;
         directory::check_not_running(work)?;
         files::remove(work)?;
+        let temporary = TemporaryPath::register(work);
         let restored = self.create(input, work).and_then(|snapshot| {
+            // From here on, a signal must not remove any of the files.
+            drop(temporary);
             // The rename replaces an empty directory, and fails if anything else was created there meanwhile.
             fs::rename(work, target).map_err(StorageError::io("rename the restored directory to", target))?;
             Ok(snapshot)
@@ -119,6 +123,7 @@ impl Restore<'_> {
 /// The lock file next to the target, which is removed on drop.
 struct Lock {
     path: PathBuf,
+    _temporary: TemporaryPath,
     // Dropped, and so unlocked, after the file is removed.
     _file: File,
 }
@@ -127,7 +132,7 @@ impl Lock {
     fn acquire(target: &Path) -> Result<Lock, StorageError> {
         let path = sibling(target, LOCK_SUFFIX)?;
         let file = directory::lock_file(&path, target)?;
-        Ok(Lock { path, _file: file })
+        Ok(Lock { _temporary: TemporaryPath::register(&path), path, _file: file })
     }
 }
 
@@ -148,7 +153,7 @@ pub fn read_export<R>(
     applied: ReadApplied<StorageError>,
     read: impl FnOnce(&SnapshotManifest, &dyn TableRead<Error = StorageError>) -> R,
 ) -> Result<R, StorageError> {
-    let unpacked = tempfile::Builder::new().prefix("quorate-snapshot-").tempdir();
+    let unpacked = PrivateDirectory::new();
     let unpacked = unpacked.map_err(StorageError::io("create a directory in", std::env::temp_dir()))?;
     let snapshot = unpack(&mut input, unpacked.path())?;
     let names = tables.iter().map(|name| (*name).to_owned()).collect();

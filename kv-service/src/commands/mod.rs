@@ -9,6 +9,8 @@ mod final_name;
 #[cfg(feature = "rocksdb")]
 pub(crate) mod inspect;
 #[cfg(feature = "rocksdb")]
+pub(crate) mod interruption;
+#[cfg(feature = "rocksdb")]
 mod log_tail;
 #[cfg(not(feature = "rocksdb"))]
 pub(crate) mod no_disk;

@@ -130,6 +130,7 @@ async fn save(arguments: SaveArgs, schedule: Option<&Schedule<'_>>) -> Result<()
     };
     schedule.map_or(Ok(()), |schedule| schedule.check_free_space(taken.bytes))?;
     let partial = partial(&file);
+    let _temporary = store::disk::TemporaryPath::register(&partial);
     let saved = fetch(&context.client, &taken, &partial).await.and_then(|()| put_in_place(&partial, &file));
     // If the removal fails, the file's suffix still marks it as temporary.
     let _ = fs::remove_file(&partial);
