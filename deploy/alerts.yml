@@ -126,7 +126,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: Run kv-service cert renew, and replace the files. The node reloads them.
+          description: Run kv-service cert renew, and replace the files. The node reloads them. If that command warns about the authority, replace the authority; see docs/security.md.
 
       - alert: QuorateManySessions
         expr: quorate_sessions > 0.8 * 65536

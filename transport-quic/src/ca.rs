@@ -16,10 +16,10 @@ use rcgen::{
 };
 use rustls_pki_types::ServerName;
 
-use crate::cert_info::CertificateInfo;
+use crate::cert_info::{CertificateInfo, expires_unix_s};
 use crate::cert_name::{CertificateName, CertificateRole};
 use crate::error::TransportError;
-use crate::tls::{CA_FILE, CLIENT_FILE, CLIENT_KEY_FILE, KEY_FILE, NODE_FILE, NodePem, NodeTls};
+use crate::tls::{CA_FILE, CLIENT_FILE, CLIENT_KEY_FILE, KEY_FILE, NODE_FILE, NodePem, NodeTls, certificates};
 
 pub(crate) const CA_KEY_FILE: &str = "ca.key";
 /// The default validity of a certificate authority: about ten years.
@@ -70,6 +70,12 @@ impl Authority {
         let issuer = Issuer::from_ca_cert_pem(&certificate_pem, key)
             .map_err(|error| unusable(CA_FILE, "CA certificate", error))?;
         Ok(Authority { certificate_pem, issuer })
+    }
+
+    /// Returns the last second of the authority's validity, as Unix time.
+    pub fn expires_unix_s(&self) -> u64 {
+        let found = certificates(self.certificate_pem.as_bytes()).unwrap_or_default();
+        found.first().map_or(0, |der| expires_unix_s(der))
     }
 
     /// Writes `ca.key` and `ca.pem` to `dir`, which is created if necessary.

@@ -14,6 +14,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, fs, io};
 
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
@@ -83,13 +84,12 @@ impl NodeTls {
     /// Parses the contents of the three files. `dir` is only used in error messages.
     pub fn from_pem(dir: &Path, pem: NodePem) -> Result<NodeTls, TransportError> {
         let NodePem { ca, certificate: node, key } = &pem;
-        let mut roots_expire_unix_s = 0;
         let mut roots = RootCertStore::empty();
         let unusable =
             |file: &str, expected, reason: String| TransportError::Content { path: dir.join(file), expected, reason };
-        for certificate in certificates(ca).map_err(|reason| unusable(CA_FILE, "certificate", reason))? {
-            roots_expire_unix_s = roots_expire_unix_s.max(expires_unix_s(&certificate));
-            let added = roots.add(certificate);
+        let authorities = certificates(ca).map_err(|reason| unusable(CA_FILE, "certificate", reason))?;
+        for certificate in &authorities {
+            let added = roots.add(certificate.clone());
             added.map_err(|_| unusable(CA_FILE, "CA certificate", "it is not an X.509 certificate".to_owned()))?;
         }
         let chain = certificates(node).map_err(|reason| unusable(NODE_FILE, "certificate", reason))?;
@@ -97,7 +97,7 @@ impl NodeTls {
             .map_err(|reason| unusable(NODE_FILE, "node certificate", reason))?;
         let key =
             PrivateKeyDer::from_pem_slice(key).map_err(|error| unusable(KEY_FILE, "private key", error.to_string()))?;
-        let expires_unix_s = chain.iter().map(|der| expires_unix_s(der)).fold(roots_expire_unix_s, u64::min);
+        let expires_unix_s = verified_until_unix_s(&chain, &authorities);
         Ok(NodeTls { roots: Arc::new(roots), chain, key: Arc::new(key), info, expires_unix_s, pem })
     }
 
@@ -111,7 +111,7 @@ impl NodeTls {
         &self.info.hosts
     }
 
-    /// Returns when the certificate chain expires, or when the last trusted CA expires if that is earlier.
+    /// Returns when the certificate chain expires, or when the CA that signed it expires if that is earlier.
     pub fn expires_unix_s(&self) -> u64 {
         self.expires_unix_s
     }
@@ -197,6 +197,28 @@ impl fmt::Debug for NodeTls {
     }
 }
 
+/// Returns the last second at which `chain` and an authority that verifies it are both valid. While an authority is
+/// being replaced, the other authority is trusted too, but does not extend the chain. If no authority verifies the
+/// chain, the authority that expires first counts.
+fn verified_until_unix_s(chain: &[CertificateDer<'static>], authorities: &[CertificateDer<'static>]) -> u64 {
+    let chain_unix_s = chain.iter().map(|der| expires_unix_s(der)).min().unwrap_or(0);
+    // Verify at the chain's last second, so that the result does not depend on the clock.
+    let time = UnixTime::since_unix_epoch(Duration::from_secs(chain_unix_s));
+    let signers = authorities.iter().filter(|authority| verifies(authority, chain, time));
+    let first_unix_s = authorities.iter().map(|der| expires_unix_s(der)).min().unwrap_or(0);
+    signers.map(|der| expires_unix_s(der)).max().unwrap_or(first_unix_s).min(chain_unix_s)
+}
+
+/// Returns whether `authority` alone verifies `chain`. Names cannot tell, because a cluster's authorities share a name.
+fn verifies(authority: &CertificateDer<'static>, chain: &[CertificateDer<'static>], time: UnixTime) -> bool {
+    let mut roots = RootCertStore::empty();
+    let (Ok(()), Some((own, intermediates))) = (roots.add(authority.clone()), chain.split_first()) else {
+        return false;
+    };
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
+    verifier.is_ok_and(|verifier| verifier.verify_client_cert(own, intermediates, time).is_ok())
+}
+
 /// Returns the crypto provider. It is named explicitly, because another crate may set the process-wide default.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
@@ -204,7 +226,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 /// Returns all certificates in a PEM file, and fails if there are none. The parser's own errors are dropped, because
 /// they are byte dumps.
-fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(crate) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
         Ok(found) if !found.is_empty() => Ok(found),
         _ => Err("it contains no PEM certificate".to_owned()),
@@ -217,4 +239,25 @@ fn read(path: &Path) -> Result<Vec<u8>, TransportError> {
         path: path.to_owned(),
         source,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+    use crate::ca::Authority;
+
+    #[test]
+    fn the_expiry_is_that_of_the_signing_authority_while_two_are_trusted() {
+        let name: CertificateName = "node-1.test.quorate".parse().unwrap();
+        let (old, new) = (Authority::generate("test", 10).unwrap(), Authority::generate("test", 100).unwrap());
+        let signed_by = |authority: &Authority| authority.node_tls(Path::new(""), &name, 825).unwrap().pem().clone();
+        let both = [signed_by(&old).ca, signed_by(&new).ca].concat();
+        for authority in [&old, &new] {
+            let tls = NodeTls::from_pem(Path::new(""), NodePem { ca: both.clone(), ..signed_by(authority) }).unwrap();
+            assert_eq!(tls.expires_unix_s(), authority.expires_unix_s());
+        }
+        assert!(0 < old.expires_unix_s() && old.expires_unix_s() < new.expires_unix_s());
+    }
 }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use consensus_api::NodeId;
+use kv_client::protocol::DaysLeft;
 use transport_quic::{Authority, CA_VALID_DAYS, CertificateInfo, CertificateName, TransportError, dev_certs};
 
 use super::output;
@@ -126,12 +127,16 @@ pub fn run(command: CertCommand) -> Result<(), CliError> {
             format!("made {0}/ca.pem and {0}/ca.key; now 'kv-service cert node --ca {0} …'", dir.display())
         }
         CertCommand::Node { id, hosts, certificate: Certificate { cluster, dir }, signature } => {
-            issue(&Authority::load(&signature.ca)?, &dir, &node(id, &cluster, hosts)?, signature.validity.days)?;
+            let (authority, days) = (Authority::load(&signature.ca)?, signature.validity.days);
+            issue(&authority, &dir, &node(id, &cluster, hosts)?, days)?;
             format!("made the certificate of node {id}; run it with --tls-dir {}", dir.display())
+                + &expiry_warning(&authority, days)
         }
         CertCommand::Client { name, certificate: Certificate { cluster, dir }, signature } => {
-            issue(&Authority::load(&signature.ca)?, &dir, &client(&name, &cluster)?, signature.validity.days)?;
+            let (authority, days) = (Authority::load(&signature.ca)?, signature.validity.days);
+            issue(&authority, &dir, &client(&name, &cluster)?, days)?;
             format!("made the certificate of client {name}: {0}/ca.pem, {0}/client.pem, {0}/client.key", dir.display())
+                + &expiry_warning(&authority, days)
         }
         CertCommand::Cluster { nodes, certificate, validity } => cluster(nodes, &certificate, validity.days)?,
         CertCommand::Renew { dir, ca, validity } => renew(&dir, &ca.unwrap_or_else(|| dir.join(CA)), validity.days)?,
@@ -182,7 +187,7 @@ fn cluster(nodes: Vec<(u64, Vec<String>)>, certificate: &Certificate, days: u32)
         issue(&authority, &admin_dir, &admin, days)?;
         lines.push(format!("{}: for the --tls-dir of commands", admin_dir.display()));
     }
-    Ok(lines.join("\n"))
+    Ok(lines.join("\n") + &expiry_warning(&authority, days))
 }
 
 /// Renews the certificates in `dir`. Leaves each `ca.pem` unchanged, because it holds both the old and the new
@@ -192,12 +197,31 @@ fn renew(dir: &Path, ca: &Path, days: u32) -> Result<String, CliError> {
     if found.is_empty() {
         return Err(CliError::Failed(format!("{} has no node.pem or client.pem; check --dir", dir.display())));
     }
-    let mut text = String::new();
+    let (mut text, valid_days) = (String::new(), valid_days(&authority, days));
     for (dir, info) in found {
         authority.issue(&dir, &info, days)?;
-        text += &format!("{}: renewed for {days} days\n", dir.display());
+        text += &format!("{}: renewed for {valid_days} days\n", dir.display());
     }
-    Ok(text + "copy the files to their machines; running nodes reload them")
+    Ok(text + "copy the files to their machines; running nodes reload them" + &expiry_warning(&authority, days))
+}
+
+/// Returns how long a new certificate of `days` lasts before it or its authority expires, in days that have begun.
+fn valid_days(authority: &Authority, days: u32) -> i64 {
+    let DaysLeft(whole_days) = DaysLeft::until(authority.expires_unix_s().saturating_sub(1));
+    (whole_days + 1).clamp(0, i64::from(days))
+}
+
+/// Returns a further line of output if the authority expires before a new certificate of `days`, and otherwise nothing.
+fn expiry_warning(authority: &Authority, days: u32) -> String {
+    let state = match valid_days(authority, days) {
+        valid if valid == i64::from(days) => return String::new(),
+        0 => "has expired".to_owned(),
+        valid => format!("expires within {valid} days"),
+    };
+    format!(
+        "\nwarning: the authority {state}, and its certificates expire with it; no renewal changes that, so follow \
+         'Replace the authority' in docs/security.md"
+    )
 }
 
 /// Returns the certificates in `dir` and in the directories right below it.
@@ -234,4 +258,23 @@ fn parse_node(text: &str) -> Result<(u64, Vec<String>), String> {
 
 fn parse_host(host: &str) -> Result<String, String> {
     Authority::check_host(host).map(|()| host.to_owned()).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    #[test]
+    fn a_renewal_reports_an_authority_that_expires_first() {
+        let dir = tempfile::tempdir().unwrap();
+        let (authority, ca) = (Authority::generate("test", 10).unwrap(), dir.path().join(CA));
+        authority.save(&ca).unwrap();
+        issue(&authority, &dir.path().join("ada"), &client("ada", "test").unwrap(), 5).unwrap();
+        let long = renew(dir.path(), &ca, 825).unwrap();
+        assert!(long.contains("renewed for 10 days") && long.contains("'Replace the authority'"), "{long}");
+        let short = renew(dir.path(), &ca, 10).unwrap();
+        assert!(short.contains("renewed for 10 days") && !short.contains("warning"), "{short}");
+    }
 }
