@@ -70,6 +70,7 @@ async fn ask_cluster(
     certificates: &Certificates,
     waiting_for: &watch::Sender<String>,
 ) -> Result<EngineName, ServiceError> {
+    waiting_for.send_replace(bootstrap::waiting_for(config));
     let reply = join::engine(join, certificates, waiting_for).await?;
     if reply.protocol_version != transport_quic::PROTOCOL_VERSION {
         let reason = "its nodes use another protocol version; join with their build, or, to upgrade the cluster, save a \

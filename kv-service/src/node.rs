@@ -10,8 +10,8 @@
 //! [`HttpThreads`](kv_server::http::HttpThreads).
 //!
 //! The startup order is: bind the ports, open the store, bootstrap or join a cluster, start the engine, serve clients.
-//! Until the cluster is known, HTTP requests get a 503 that says what the node waits for. A leader that is asked to
-//! stop transfers leadership first.
+//! Until the last step, the node is live, and HTTP requests get a 503 that says what the node does or waits for. A
+//! leader that is asked to stop transfers leadership first.
 
 mod ports;
 mod service;
@@ -34,6 +34,9 @@ use crate::node_store::NodeStore;
 use crate::store::{self, StoreKind};
 use crate::{bootstrap, engines, features, first_engine};
 use ports::Ports;
+
+/// The response to requests while the store is opened.
+const OPENING: &str = "this node is opening its data directory; retry later";
 
 /// Runs a node until it is asked to stop or fails.
 pub(crate) async fn run(config: NodeConfig) -> Result<(), ServiceError> {
@@ -61,7 +64,10 @@ async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
 
     let connections = transport.clients();
     let http_address = config.advertised_http(ports.http_address().port());
-    let (node, service) = service::start(&config, ready, &store, &transport, certificates, http_address)?;
+    let progress = watch::Sender::new(OPENING.to_owned());
+    let starting = async { service::start(&config, ready, &store, &transport, certificates, http_address, &progress) };
+    let Some(started) = ports.wait_for(starting, &progress, &mut stop).await else { return Ok(()) };
+    let (node, service) = started?;
     log_start(&service, &ports);
     let etcd_url = ports.etcd_address().map(|address| config.advertised_etcd(address));
     let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);
@@ -93,7 +99,7 @@ async fn find_cluster<S: NodeStore>(
     stop: &mut Stop,
     background: &mut JoinSet<()>,
 ) -> Result<Option<InCluster<S>>, ServiceError> {
-    let progress = watch::Sender::new(bootstrap::waiting_for(config));
+    let progress = watch::Sender::new(OPENING.to_owned());
     let opening = first_engine::open_store::<S>(config, certificates, &progress);
     let Some(store) = ports.wait_for(opening, &progress, stop).await else { return Ok(None) };
     let store = Arc::new(store?);
@@ -103,6 +109,7 @@ async fn find_cluster<S: NodeStore>(
     let listening = builder.bind(store.clone()).await?;
     let transport = listening.transport().clone();
     background.spawn(certificates.clone().update_transport(transport.clone()));
+    progress.send_replace(bootstrap::waiting_for(config));
     let finding = bootstrap::find_cluster(config, &ident, listening, certificates, &progress);
     let Some(ready) = ports.wait_for(finding, &progress, stop).await else {
         transport.close().await;

@@ -77,6 +77,7 @@ pub use sessions::{
     SESSION_KEYS_MAX, SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_MAX, SESSION_REPLY_BYTES_SHARE, SESSION_TTL_MS_DEFAULT,
     SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_MAX, SESSIONS_PER_CLIENT_MAX, SESSIONS_REPLY_BYTES_MAX,
 };
+pub use state::IndexProgress;
 pub use state::change_log::CHANGE_LOG_BYTES_DEFAULT;
 pub use state::scan::ScanLimits;
 pub use tables::digest::digest_of;

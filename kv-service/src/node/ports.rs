@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_api::EtcdPort;
 use futures_util::FutureExt;
@@ -12,13 +13,16 @@ use kv_core::certificates::Certificates;
 use kv_core::listener::{Listener, ListenerConfig};
 use kv_server::http::{self, HttpThreads};
 use kv_server::quic;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use transport_quic::ClientConnections;
 
 use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::{certificates, file_limit};
+
+/// How long a step of the start may block before the temporary server responds. Until then, requests wait.
+const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct Ports {
     http: Arc<Listener>,
@@ -57,7 +61,7 @@ impl Ports {
     }
 
     /// Responds to HTTP requests with 503 and `progress` until `step` completes. Returns `None` if the node is
-    /// stopped first.
+    /// stopped first. The step may block its thread, because the responses come from the HTTP threads.
     pub(super) async fn wait_for<R>(
         &self,
         step: impl Future<Output = R>,
@@ -65,14 +69,21 @@ impl Ports {
         stop: &mut Stop,
     ) -> Option<R> {
         let mut temporary_server = JoinSet::new();
+        let (listener, router) = (self.http.clone(), http::waiting_router(progress.subscribe()));
+        let step_waits = Arc::new(Notify::new());
+        let may_serve = step_waits.clone();
+        let server = async move {
+            // A timeout means that the step blocks.
+            let _ = tokio::time::timeout(SILENCE_MAX, may_serve.notified()).await;
+            http::serve(&listener, router, Box::pin(std::future::pending())).await;
+        };
+        temporary_server.spawn_on(server, self.http_threads.handle());
         let serving = async {
-            let (listener, router) = (self.http.clone(), http::waiting_router(progress.subscribe()));
-            let serving = async move { http::serve(&listener, router, Box::pin(std::future::pending())).await };
-            temporary_server.spawn_on(serving, self.http_threads.handle());
+            step_waits.notify_one();
             temporary_server.join_next().await
         };
         let outcome = tokio::select! {
-            // Poll the step first. If the cluster already exists, no connection may reach the temporary server: the
+            // Poll the step first. If it completes quickly, no connection may reach the temporary server: the
             // connection would be closed during the client's first write, whose outcome would then be unknown.
             biased;
             outcome = step => Some(outcome),

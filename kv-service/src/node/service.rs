@@ -8,8 +8,9 @@ use kv_core::memory::Share;
 use kv_core::metrics::{Counts, CountsSource};
 use kv_core::watch::RevisionSignal;
 use kv_core::{Identity, Parts, Service, Settings};
-use kv_machine::KvMachine;
+use kv_machine::{IndexProgress, KvMachine};
 use quorate::{Node, Ready};
+use tokio::sync::watch;
 use transport_quic::QuicTransport;
 
 use crate::config::NodeConfig;
@@ -19,7 +20,7 @@ use crate::peers::QuicPeers;
 use crate::{engines, telemetry};
 
 /// Opens the state machine and starts the node. A blank state machine gets the founders as its first members. Dropping
-/// the node stops the replica.
+/// the node stops the replica. Blocks while it reads the tables and the log, and describes that work in `progress`.
 pub(super) fn start<S: NodeStore>(
     config: &NodeConfig,
     ready: Ready<S>,
@@ -27,9 +28,16 @@ pub(super) fn start<S: NodeStore>(
     transport: &Arc<QuicTransport>,
     certificates: Certificates,
     http_address: String,
+    progress: &watch::Sender<String>,
 ) -> Result<(Node, Arc<Service>), ServiceError> {
     let (settings, revisions) = (settings(config, store.ident(), ready.cluster())?, RevisionSignal::default());
-    let mut machine = KvMachine::open(store.tables())?;
+    let report = |IndexProgress { changes_read, keys }: IndexProgress| {
+        progress.send_replace(format!(
+            "this node is building the index of its {keys} keys, and has read {changes_read} changes; retry later"
+        ));
+    };
+    let mut machine = KvMachine::open_with_progress(store.tables(), &report)?;
+    progress.send_replace("this node is reading its log; retry later".to_owned());
     if machine.applied()?.membership.is_none() {
         machine.bootstrap(Arc::new(ready.founders().clone()))?;
     }

@@ -38,3 +38,21 @@ async fn a_node_is_ready_exactly_while_writes_succeed(engine: &'static str) {
 }
 
 with_each_engine!(a_node_is_ready_exactly_while_writes_succeed);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_start_blocks_is_live_and_says_why_it_is_not_ready() {
+    let mut cluster = Cluster::start("raft", 1).await;
+    cluster.kill(1);
+    let note = cluster.data_dir(1).join("last-run");
+    std::fs::remove_file(&note).unwrap();
+    let writer = crate::signals::blocking_file(&note);
+    cluster.run(1);
+    wait_for("the node is live", async || cluster.try_get::<Value>(1, "/health/live").await).await;
+    let reason = readiness(&cluster, 1).unwrap_err();
+    assert!(reason.contains("opening its data directory"), "{reason}");
+
+    std::fs::remove_file(&note).unwrap();
+    drop(writer);
+    cluster.ensure_leader().await;
+    wait_for("the node is ready", async || readiness(&cluster, 1).ok()).await;
+}

@@ -33,7 +33,7 @@ use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
 use crate::state::change_log::Segment;
 use crate::state::store::{Store, read_progress};
-use crate::state::{MvccState, compacted, flush};
+use crate::state::{IndexProgress, MvccState, ReportProgress, compacted, flush};
 use crate::tables::schema::{
     AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY,
     Progress, VALUES,
@@ -101,9 +101,25 @@ impl KvMachine {
         KvMachine::open_erased(any_tables::erase(tables))
     }
 
+    /// Works like [`KvMachine::open`], and calls `report` before the first stored change and then every few thousand
+    /// changes, possibly on another thread.
+    ///
+    /// # Errors
+    /// If the tables cannot be read or are damaged.
+    pub fn open_with_progress(
+        tables: Arc<impl Tables>,
+        report: &(dyn Fn(IndexProgress) + Sync),
+    ) -> Result<KvMachine, KvError> {
+        KvMachine::load(any_tables::erase(tables), report)
+    }
+
     pub(crate) fn open_erased(tables: Box<any_tables::AnyTables>) -> Result<KvMachine, KvError> {
+        KvMachine::load(tables, &|_| ())
+    }
+
+    fn load(tables: Box<any_tables::AnyTables>, report: ReportProgress<'_>) -> Result<KvMachine, KvError> {
         let applied = applied_state(&*tables)?;
-        let store = Store::open(tables)?;
+        let store = Store::open(tables, report)?;
         let sessions = session_store::load(&*store.tables, &store.read())?;
         let merged_at_bytes = store.read().change_log.end_bytes();
         let written_mvcc = store.read().mvcc.clone();

@@ -36,6 +36,20 @@ use crate::tables::schema::{
     AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES,
 };
 
+/// How far the key index has been built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IndexProgress {
+    /// The number of stored changes that have been read. The tables hold at least one change for each key.
+    pub changes_read: u64,
+    /// The number of keys in the complete index.
+    pub keys: u64,
+}
+
+/// Receives the progress of the index, possibly on another thread.
+pub(crate) type ReportProgress<'a> = &'a (dyn Fn(IndexProgress) + Sync);
+
+/// The number of changes between two reports of the progress.
+const CHANGES_PER_REPORT: u64 = 4096;
 /// The memory that a recent change uses beyond [`change_bytes`], which already covers the allocator's overhead. For
 /// small values, this is most of the memory.
 const RECENT_CHANGE_BYTES: usize = size_of::<Change>();
@@ -124,8 +138,12 @@ pub(crate) struct State {
 
 impl State {
     /// Reads the tables, which are at `progress`.
-    pub(crate) fn load(tables: &(impl TableRead + ?Sized), progress: &Progress) -> Result<State, KvError> {
-        let mut state = State::read_changes(tables, progress)?;
+    pub(crate) fn load(
+        tables: &(impl TableRead + ?Sized),
+        progress: &Progress,
+        report: ReportProgress<'_>,
+    ) -> Result<State, KvError> {
+        let mut state = State::read_changes(tables, progress, report)?;
         state.items.sort();
         let found = (state.change_log.next_number(), state.items.len() as u64, state.items_hash);
         let expected = (progress.changes + 1, progress.keys, progress.items_hash);
@@ -138,7 +156,11 @@ impl State {
         Ok(state)
     }
 
-    fn read_changes(tables: &(impl TableRead + ?Sized), progress: &Progress) -> Result<State, KvError> {
+    fn read_changes(
+        tables: &(impl TableRead + ?Sized),
+        progress: &Progress,
+        report: ReportProgress<'_>,
+    ) -> Result<State, KvError> {
         let start = read::meta(tables, HISTORY_KEY)?.unwrap_or(Segment { number: 1, ..Segment::default() });
         let mut state = State {
             revision: progress.revision,
@@ -159,14 +181,21 @@ impl State {
         if state.mvcc.is_some() {
             state.change_log.keep_previous();
         }
-        load::for_each_change(tables, start.number, progress.keys, |change| state.restore(change))?;
+        let (mut changes_read, keys) = (0_u64, progress.keys);
+        load::for_each_change(tables, start.number, keys, |change| {
+            if changes_read.is_multiple_of(CHANGES_PER_REPORT) {
+                report(IndexProgress { changes_read, keys });
+            }
+            changes_read += 1;
+            state.restore(change);
+        })?;
         state.change_log.restore_previous_from(read::meta(tables, PREVIOUS_KEY)?);
         Ok(state)
     }
 
     /// Returns the number of keys in the tables, and the hash of their items.
     pub(crate) fn summarize(tables: &(impl TableRead + ?Sized)) -> Result<(u64, u64), KvError> {
-        let state = State::read_changes(tables, &Progress::default())?;
+        let state = State::read_changes(tables, &Progress::default(), &|_| ())?;
         Ok((state.items.len() as u64, state.items_hash))
     }
 

@@ -17,7 +17,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::scan::{Page, PageBuilder, ScanLimits};
 use super::summary::Summary;
-use super::{IndexedItem, State};
+use super::{IndexedItem, ReportProgress, State};
 use crate::error::KvError;
 use crate::tables::any_tables::AnyTables;
 use crate::tables::read;
@@ -69,8 +69,8 @@ pub(crate) enum ReadError {
 }
 
 impl Store {
-    pub(crate) fn open(tables: Box<AnyTables>) -> Result<Store, KvError> {
-        let state = State::load(&*tables, &read_progress(&*tables)?)?;
+    pub(crate) fn open(tables: Box<AnyTables>, report: ReportProgress<'_>) -> Result<Store, KvError> {
+        let state = State::load(&*tables, &read_progress(&*tables)?, report)?;
         Ok(Store {
             tables,
             state: RwLock::new(state),
@@ -82,7 +82,7 @@ impl Store {
 
     /// Rebuilds the state after the tables have been replaced.
     pub(crate) fn reload(&self) -> Result<(), KvError> {
-        let mut state = State::load(&*self.tables, &read_progress(&*self.tables)?)?;
+        let mut state = State::load(&*self.tables, &read_progress(&*self.tables)?, &|_| ())?;
         state.change_log.limit(self.read().change_log.bytes_max());
         let old = std::mem::replace(&mut *self.write(), state);
         // Drop the old state outside the lock, because it may take long.

@@ -12,6 +12,20 @@ use proptest::prelude::*;
 use crate::test_kv::{TestKv, append, data, entries, entry, payload, put};
 
 #[test]
+fn building_the_index_reports_its_progress() {
+    let mut kv = TestKv::new();
+    for number in 0..5000 {
+        kv.put(&number.to_string(), "v");
+    }
+    let reports = std::sync::Mutex::new(Vec::new());
+    let report = |progress: kv_machine::IndexProgress| {
+        reports.lock().unwrap().push((progress.changes_read, progress.keys));
+    };
+    KvMachine::open_with_progress(kv.tables.clone(), &report).unwrap();
+    assert_eq!(*reports.lock().unwrap(), [(0, 5000), (4096, 5000)]);
+}
+
+#[test]
 fn replay_after_a_power_failure_restores_the_same_tables() {
     let commands: Vec<_> = (0..10).map(|i| append("log", &i.to_string(), Expect::Any)).collect();
     let log = entries(&commands);

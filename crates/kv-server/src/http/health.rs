@@ -22,7 +22,7 @@ pub(super) async fn live(State(context): SharedContext) -> Response {
     unavailable(&json!({ "live": false, "message": message }))
 }
 
-/// Serves `GET /health/live` on a node that has no cluster yet, and therefore no engine.
+/// Serves `GET /health/live` on a node that is still starting, and therefore has no engine.
 pub(super) async fn live_without_cluster() -> Response {
     json("{\"live\":true}")
 }

@@ -75,7 +75,7 @@ pub fn router(service: Arc<Service>) -> Router {
         .with_state(context)
 }
 
-/// Returns the routes of a node that has no cluster yet. Every request except for the web page and `/health/live` gets
+/// Returns the routes of a node that is still starting. Every request except for the web page and `/health/live` gets
 /// status 503, with the current value of `waiting_for` as its message.
 pub fn waiting_router(waiting_for: tokio::sync::watch::Receiver<String>) -> Router {
     let waiting = move || async move { ApiError::new(ErrorCode::NoLeader, waiting_for.borrow().clone()) };
