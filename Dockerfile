@@ -12,6 +12,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     && cp target/release/kv-service /usr/bin/kv-service
 
 FROM debian:bookworm-slim
+LABEL org.opencontainers.image.description="Quorate, a replicated key-value store. On x86-64 it needs a CPU with SSE 4.2 and PCLMULQDQ."
 RUN useradd --uid 10001 --user-group --home-dir /var/lib/quorate --shell /usr/sbin/nologin quorate \
     && install -d -o quorate -g quorate -m 700 /var/lib/quorate
 COPY --from=build /usr/bin/kv-service /usr/bin/kv-service

@@ -18,6 +18,8 @@ pub mod cli;
 mod cluster;
 mod commands;
 mod config;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod cpu_features;
 mod engine_options;
 pub mod engines;
 mod error;
