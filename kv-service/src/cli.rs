@@ -173,13 +173,12 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         None => {
             let has_config_file = config.is_some();
             let settings = config.map_or(Ok(settings), |file| Settings::load(&file, matches))?;
-            let config = NodeConfig { exit_with_parent, ..NodeConfig::check(settings)? };
+            let config = NodeConfig { exit_with_parent, has_config_file, ..NodeConfig::check(settings)? };
             if init {
                 return crate::init::run(&config).map(|()| ExitCode::SUCCESS);
             }
             let _output = config.telemetry.start();
             file_limit::raise()?;
-            crate::init::check(&config, has_config_file)?;
             block_on(Builder::new_current_thread(), node::run(config))
         }
         // These two commands need several threads, so that a blocked terminal delays neither the cluster's relay nor

@@ -78,6 +78,8 @@ pub(crate) struct NodeConfig {
     pub seed: Option<u64>,
     /// Stop when standard input ends, because the process that started this node holds the other end.
     pub exit_with_parent: bool,
+    /// Whether the node was started with `--config`.
+    pub has_config_file: bool,
 }
 
 /// How a node joins a running cluster.
@@ -147,6 +149,7 @@ impl NodeConfig {
             snapshots,
             seed: settings.seed,
             exit_with_parent: false,
+            has_config_file: false,
         })
     }
 }

@@ -28,6 +28,7 @@ pub(crate) async fn open_store<S: NodeStore>(
     certificates: &Certificates,
     waiting_for: &watch::Sender<String>,
 ) -> Result<S, ServiceError> {
+    crate::init::check(config)?;
     check_closed_store::<S>(config, certificates)?;
     let Some(join) = &config.join else {
         let named = config.engine.ok_or_else(engines::none_chosen)?;

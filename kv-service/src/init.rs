@@ -32,8 +32,8 @@ pub(crate) fn run(config: &NodeConfig) -> Result<(), ServiceError> {
 }
 
 /// Refuses to let a deployed node found a cluster on a blank directory. Writes nothing.
-pub(crate) fn check(config: &NodeConfig, has_config_file: bool) -> Result<(), ServiceError> {
-    let is_deployed = has_config_file || config.tls_dir.is_some();
+pub(crate) fn check(config: &NodeConfig) -> Result<(), ServiceError> {
+    let is_deployed = config.has_config_file || config.tls_dir.is_some();
     if !is_deployed || config.join.is_some() || !is_blank(config) {
         return Ok(());
     }

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::certificates::with_certificates;
 use crate::cli::{Ended, run};
 use crate::harness::Cluster;
 
@@ -39,5 +40,7 @@ async fn a_node_with_a_configuration_file_founds_one_cluster_for_each_init() {
 
 #[test]
 fn a_node_with_certificates_founds_no_cluster_without_init() {
-    assert_refuses_a_blank_directory(&Cluster::new("paxos", 1, &["--tls-dir", "certificates"]));
+    let cluster = with_certificates("paxos", 1);
+    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    assert_refuses_a_blank_directory(&cluster);
 }
