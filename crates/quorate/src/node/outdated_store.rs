@@ -14,6 +14,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use consensus_api::{
     AgreedOptions, ClusterId, InitialCluster, Member, Membership, NodeId, ReplicatedLog, SnapshotId, StoreIdent,
@@ -23,6 +24,9 @@ use transport_quic::{HandshakeRejection, QuicTransport, Rejection, RejectionCaus
 
 use super::error::StopError;
 use super::store::{StartHistory, on_disk};
+
+/// How often the rejections are checked again, because a peer that has rejected this node may have become a member.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Saves the peers' starts whenever they change, until the replica has stopped.
 pub(super) async fn save_peer_starts<S: StartHistory>(store: &Arc<S>, transport: &QuicTransport, replica: &Replica) {
@@ -54,8 +58,9 @@ pub(super) async fn detect(ident: &StoreIdent, transport: &QuicTransport, log: &
         if let Some(error) = found {
             return error;
         }
-        let changed = rejections.changed().await;
-        assert!(changed.is_ok(), "the transport owns the sender");
+        if let Ok(changed) = tokio::time::timeout(RECHECK_INTERVAL, rejections.changed()).await {
+            assert!(changed.is_ok(), "the transport owns the sender");
+        }
     }
 }
 
