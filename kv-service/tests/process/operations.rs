@@ -15,6 +15,11 @@ use crate::namespaces::Network;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const NAMES: [&str; 5] = ["node1", "node2", "node3", "node4", "admin"];
 
+/// Without `peers` in its configuration, a node must not take a missing data directory for a new cluster.
+const REFUSES_A_MISSING_DIRECTORY: &str = "systemctl stop quorate; mv /var/lib/quorate/data{,.away}
+    { runuser -u quorate -- kv-service --config /etc/quorate/quorate.toml 2>&1 || true; } | grep 'missing or blank'
+    mv /var/lib/quorate/data{.away,}; systemctl start quorate; ready";
+
 /// What happens after a section of the page: its heading, the machine, and commands that must succeed. `exit` destroys
 /// the machine.
 const AFTER: &[(&str, &str, &str)] = &[
@@ -32,8 +37,10 @@ const AFTER: &[(&str, &str, &str)] = &[
     ),
     ("Replace a dead node", "node2", "exit"),
     ("Replace a dead node", "node4", "exit"),
+    ("If the majority is lost", "node1", REFUSES_A_MISSING_DIRECTORY),
     ("If the majority is lost", "admin", "test $(kv-service get greeting) = again; kv-service put greeting alone"),
     ("If the majority is lost", "admin", "test $(kv-service get shop/cart --token $token) = 3"),
+    ("Restore a backup", "node1", REFUSES_A_MISSING_DIRECTORY),
     ("Restore a backup", "admin", "test $(kv-service get greeting) = hello"),
 ];
 
