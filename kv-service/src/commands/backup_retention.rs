@@ -9,8 +9,12 @@ use std::path::{Path, PathBuf};
 
 use crate::store::disk::{ExportOrigin, read_export_origin};
 
-/// Returns the origin of a backup, or `None` if its header cannot be read or names no cluster.
+/// Returns the origin of a backup, or `None` if it is no regular file, is unreadable or names no cluster.
 pub(super) fn origin_of(file: &Path) -> Option<ExportOrigin> {
+    // Opening a named pipe whose writer has finished would block forever.
+    if !file.is_file() {
+        return None;
+    }
     read_export_origin(File::open(file).ok()?).ok().flatten()
 }
 

@@ -208,7 +208,7 @@ fn status(file: &Path, json: bool) -> Result<(), ServiceError> {
         "digest": digest,
         "members": snapshot.membership.members.iter().map(member).collect::<Vec<_>>(),
     });
-    let cluster = cluster.as_deref().unwrap_or("not recorded");
+    let cluster = cluster.as_deref().unwrap_or("unknown");
     Ok(context::print(json, &object, || text(&snapshot, cluster, keys, &digest))?)
 }
 
