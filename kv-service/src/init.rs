@@ -1,4 +1,4 @@
-//! `--init`: the explicit act that allows a node to found a cluster.
+//! `--init`: the explicit act that allows a node to bootstrap a cluster.
 //!
 //! A blank data directory may be new, or it may be a lost or unmounted disk. Only the operator knows which. So a
 //! deployed founder, which has `--config` or `--tls-dir`, starts only on a directory that `--init` or a restore has
@@ -31,7 +31,7 @@ pub(crate) fn run(config: &NodeConfig) -> Result<(), ServiceError> {
     Ok(output::line(&format!("{dir}: node {node} of a new cluster\nnext: start the node without --init"))?)
 }
 
-/// Refuses to let a deployed node found a cluster on a blank directory. Writes nothing.
+/// Refuses to let a deployed node bootstrap a cluster on a blank directory. Writes nothing.
 pub(crate) fn check(config: &NodeConfig) -> Result<(), ServiceError> {
     let is_deployed = config.has_config_file || config.tls_dir.is_some();
     if !is_deployed || config.join.is_some() || !is_blank(config) {
@@ -39,7 +39,7 @@ pub(crate) fn check(config: &NodeConfig) -> Result<(), ServiceError> {
     }
     Err(ServiceError::Failed(format!(
         "{} is missing or blank; if this node had data, mount its disk, restore a backup, or join under a new id; to \
-         found a new, empty cluster, run this command once with --init",
+         bootstrap a new, empty cluster, run this command once with --init",
         config.data_dir.display()
     )))
 }

@@ -1,4 +1,4 @@
-//! `--init`, without which a deployed node founds no cluster.
+//! `--init`, without which a deployed node bootstraps no cluster.
 
 use std::fs;
 

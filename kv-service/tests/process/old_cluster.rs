@@ -1,4 +1,4 @@
-//! A member that founds a new cluster while its old cluster still runs.
+//! A member that bootstraps a new cluster while its old cluster still runs.
 
 use std::fs;
 

@@ -60,8 +60,8 @@ pub enum StartError {
     /// The directory that was passed to [`Builder::restart`](crate::Builder::restart) is missing, or has no cluster.
     #[cfg(feature = "rocksdb")]
     #[error(
-        "{} belongs to no cluster; if this node had data, mount its disk or join under a new id; to found a new, empty \
-         cluster, call `start`",
+        "{} belongs to no cluster; if this node had data, mount its disk or join under a new id; to bootstrap a new, \
+         empty cluster, call `start`",
         .directory.display()
     )]
     NoCluster {
@@ -179,7 +179,7 @@ pub enum StopError {
         /// The founder of the new cluster.
         member: NodeId,
     },
-    /// This node has founded a cluster by itself, but its old cluster still runs. The data directory can be used again.
+    /// This node has bootstrapped a cluster by itself, but its old cluster still runs. The data directory stays usable.
     #[error(transparent)]
     OldCluster(OldClusterError),
 }

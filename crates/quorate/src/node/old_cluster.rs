@@ -1,7 +1,7 @@
 //! Keeps a new cluster from running beside the old cluster that still lists one of its founders as a member.
 //!
-//! A member that is started without peers on a blank or restored store founds a new cluster, while the other members
-//! keep dialing it. The new cluster gives way, because the old cluster may have later writes.
+//! A member that is started without peers on a blank or restored store bootstraps a new cluster, while the other
+//! members keep dialing it. The new cluster gives way, because the old cluster may have later writes.
 //!
 //! | the node | when a node of another cluster dials it |
 //! | --- | --- |
