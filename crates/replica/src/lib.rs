@@ -92,7 +92,7 @@ use crate::driver::{Driver, SharedStatus};
 use crate::handle::{ATTEMPT_TIMEOUT_MARGIN, SHUT_DOWN};
 use crate::pending::Pending;
 use crate::receiver::PeerMessage;
-use crate::snapshots::{SnapshotDeps, SnapshotHandle};
+use crate::snapshots::{SnapshotDeps, SnapshotHandle, stored_bytes};
 use crate::transfer_task::TransferTask;
 use crate::watchdog::Watchdog;
 use crate::writer::LogChange;
@@ -163,6 +163,8 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     // A snapshot that was received but not installed covers entries that this node has yet to apply.
     let covered = kept.iter().map(|manifest| manifest.position.index).find(|index| *index <= core.applied());
     let newest = covered.unwrap_or_default();
+    let uncovered_bytes = stored_bytes(&*parts.log, &settings, newest, core.applied())
+        .map_err(|error| ReplicaError::Log(error.into()))?;
     // Connect to the latest members. If other peers are needed too, the engine's first effects name them.
     parts.transport.set_membership(&core.engine().status().membership);
 
@@ -173,8 +175,9 @@ pub fn start<E: Engine>(config: ReplicaConfig, parts: Parts) -> Result<Replica, 
     shared.applied_membership.lock().clone_from(&applied.membership);
     let (completion_sender, completions) = mpsc::unbounded_channel();
     let completion_sender = Completions(completion_sender);
-    let Threads { workers, changes, applier, jobs, log_reads, snapshots, digests, is_stopping } =
+    let Threads { workers, changes, applier, jobs, log_reads, mut snapshots, digests, is_stopping } =
         start_threads(parts, settings, (core.applied(), newest), &pending, &completion_sender, &shared)?;
+    snapshots.policy.count_stored(uncovered_bytes);
 
     let (request_sender, requests) = mpsc::channel(requests_max);
     let (inbox_sender, inbox) = mpsc::channel(INBOX_MAX);

@@ -19,6 +19,7 @@
 mod installations;
 mod policy;
 mod snapshot_worker;
+mod stored_bytes;
 mod transfer_worker;
 
 use std::sync::Arc;
@@ -34,6 +35,7 @@ use parking_lot::Mutex;
 pub use crate::snapshots::installations::Installations;
 pub use crate::snapshots::policy::{SnapshotPolicy, SnapshotSettings, trim_target};
 pub(crate) use snapshot_worker::SnapshotWorker;
+pub(crate) use stored_bytes::stored_bytes;
 pub(crate) use transfer_worker::TransferWorker;
 
 use crate::applier::{ApplierJob, Installed};

@@ -91,6 +91,11 @@ impl SnapshotPolicy {
         self.last
     }
 
+    /// Counts `bytes` bytes of entries that were applied before the start, and that no snapshot covers.
+    pub fn count_stored(&mut self, bytes: u64) {
+        self.bytes += bytes;
+    }
+
     /// Counts entries that go to the state machine.
     pub fn count(&mut self, records: &[Record]) {
         self.bytes += records.iter().map(|record| record.size_bytes() as u64).sum::<u64>();

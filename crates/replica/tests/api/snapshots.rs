@@ -116,6 +116,22 @@ async fn automatic_snapshots_keep_the_log_short() {
 }
 
 #[tokio::test]
+async fn entries_from_before_a_restart_count_towards_the_next_snapshot() {
+    let node = start(without_tail());
+    node.put(50).await;
+    node.replica.shutdown().await;
+    node.replica.stopped().await.unwrap();
+    let entries = node.log.read(LogIndex(1)..=LogIndex(50), usize::MAX).unwrap();
+    let bytes: u64 = record::records(&entries).map(|record| record.size_bytes() as u64).sum();
+
+    let stores = (node.log.clone(), node.tables.clone(), node.store.clone());
+    let settings = SnapshotSettings { bytes: bytes + 1, ..without_tail() };
+    let again = start_over(1, PairedTransport::pair().0, settings, stores);
+    assert_eq!(again.put(1).await, LogIndex(51));
+    until("a snapshot is taken", || again.replica.status().snapshot_index == LogIndex(51)).await;
+}
+
+#[tokio::test]
 async fn a_full_disk_fails_the_snapshot_and_nothing_else() {
     let node = start(without_tail());
     node.put(5).await;
