@@ -74,6 +74,8 @@ pub(crate) struct NodeConfig {
     /// The maximum number of connections from one address. `None` means half of each listener's connections.
     pub connections_per_address: Option<usize>,
     pub snapshots: SnapshotSettings,
+    /// Whether `--snapshot-bytes` is set. If not, the node adapts the default to its disk.
+    pub has_snapshot_bytes: bool,
     /// The seed of random timeouts. `None` means a new seed at each start.
     pub seed: Option<u64>,
     /// Stop when standard input ends, because the process that started this node holds the other end.
@@ -147,6 +149,7 @@ impl NodeConfig {
             quota_bytes: quota_bytes(settings.quota_mb)?,
             connections_per_address: connections_per_address(settings.connections_per_address)?,
             snapshots,
+            has_snapshot_bytes: settings.snapshot_bytes.is_some(),
             seed: settings.seed,
             exit_with_parent: false,
             has_config_file: false,

@@ -32,6 +32,7 @@ mod node;
 mod node_store;
 mod peers;
 mod settings;
+mod snapshot_interval;
 mod store;
 mod telemetry;
 

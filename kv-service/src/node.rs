@@ -39,8 +39,9 @@ use ports::Ports;
 const OPENING: &str = "this node is opening its data directory; retry later";
 
 /// Runs a node until it is asked to stop or fails.
-pub(crate) async fn run(config: NodeConfig) -> Result<(), ServiceError> {
+pub(crate) async fn run(mut config: NodeConfig) -> Result<(), ServiceError> {
     store::keep_files_private();
+    crate::snapshot_interval::adapt(&mut config);
     match config.store {
         #[cfg(feature = "rocksdb")]
         StoreKind::Disk => run_on::<store::disk::RocksStore>(config).await,

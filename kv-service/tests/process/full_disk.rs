@@ -80,6 +80,7 @@ async fn nodes_start_on_full_disks_and_deletes_make_room(engine: &'static str) {
     let mut cluster = Cluster::new(engine, 3, &["--election-timeout-ms", "5000"]);
     NODES.into_iter().for_each(|id| cluster.node(id).data_dir = disk(id).join("data"));
     let leader = cluster.start_all().await;
+    cluster.logged(leader, "snapshot_bytes=33554432").await;
     let value: Bytes = (0..VALUE_BYTES).map(|_| rand::random::<u8>()).collect();
     let count = put_until_full(&cluster, &cluster.client(&[leader]).await, &value).await;
     cluster.logged(leader, "the disk is filling up").await;
