@@ -196,7 +196,7 @@ pub enum StorageError {
         found: String,
     },
     /// A RocksDB call failed.
-    #[error("cannot {doing}: {source}; check the disk's free space and errors, then restart the node")]
+    #[error("cannot {doing}: {source}; {}", remedy(.source))]
     Rocks {
         /// The operation, as a verb phrase.
         doing: &'static str,
@@ -319,4 +319,17 @@ impl StorageError {
             _ => false,
         }
     }
+}
+
+/// Returns whether RocksDB reports a file that is corrupt, missing, or on sectors that the disk cannot read.
+fn is_damage(error: &rocksdb::Error) -> bool {
+    let text: &str = error.as_ref();
+    error.kind() == rocksdb::ErrorKind::Corruption
+        || text.contains("No such file or directory")
+        || (text.contains("While pread") && text.contains("Input/output error"))
+}
+
+/// Returns the advice for an error of RocksDB. A restart does not help against damage.
+fn remedy(error: &rocksdb::Error) -> &'static str {
+    if is_damage(error) { REPLACE_NODE } else { "check the disk's free space and errors, then restart the node" }
 }

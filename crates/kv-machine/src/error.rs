@@ -11,8 +11,8 @@ pub enum KvError {
     /// A record or a reply could not be encoded.
     #[error("cannot encode a record or a reply: {0}")]
     Codec(#[from] CodecError),
-    /// The storage failed to read or write the tables.
-    #[error("the state machine's tables failed: {0}; fix the cause, then restart the node")]
+    /// The storage failed to read or write the tables. Its error names the remedy.
+    #[error("the state machine's tables failed: {0}")]
     Tables(#[source] Box<dyn Error + Send + Sync>),
     /// A stored record is missing, cannot be decoded, or contradicts other records.
     #[error(
