@@ -148,10 +148,10 @@ pub enum StorageError {
         /// The number of the last lost batch.
         through: u64,
     },
-    /// The log has data files, but RocksDB's `CURRENT` file is missing.
+    /// A database has data files, but RocksDB's `CURRENT` file is missing.
     #[error("{path} holds data but no file CURRENT; {}", REPLACE_NODE)]
     MissingCurrentFile {
-        /// The log's directory.
+        /// The directory of the database.
         path: PathBuf,
     },
     /// A RocksDB manifest has damage that a torn last record does not explain.
@@ -159,6 +159,14 @@ pub enum StorageError {
     DamagedManifest {
         /// The manifest file.
         path: PathBuf,
+    },
+    /// A file of a database is missing, or has another length than RocksDB's manifest states.
+    #[error("{path} {what}; {}", REPLACE_NODE)]
+    IncompleteFile {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with the file, as a verb phrase.
+        what: String,
     },
     /// A stored record cannot be decoded.
     #[error("{what} is damaged ({source}); {}", REPLACE_NODE)]
@@ -306,6 +314,31 @@ impl StorageError {
     pub(crate) fn io(doing: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> StorageError {
         let path = path.into();
         move |source| StorageError::Io { doing, path, source }
+    }
+
+    /// Describes the damage to a database that this error reports, without the remedy. Returns `None` if the error says
+    /// nothing about the stored data, such as a lack of space.
+    pub(crate) fn damage(&self) -> Option<String> {
+        match self {
+            StorageError::Rocks { source, .. } if is_damage(source) => Some(source.to_string()),
+            StorageError::IncompleteFile { path, what } => Some(format!("{} {what}", path.display())),
+            StorageError::DamagedManifest { path } => Some(format!("{} is damaged", path.display())),
+            StorageError::DamagedRecord { what, source } => Some(format!("{what} is damaged ({source})")),
+            StorageError::MissingCurrentFile { path } | StorageError::MissingTables { path } => {
+                Some(format!("{} is missing", path.join("CURRENT").display()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Converts damage to the tables of a snapshot to [`StorageError::DamagedSnapshot`], and keeps any other error.
+    pub(crate) fn in_snapshot(self, id: SnapshotId) -> StorageError {
+        self.damage().map_or(self, |what| StorageError::DamagedSnapshot { id, what })
+    }
+
+    /// Converts damage to the tables of a snapshot file to [`StorageError::BadExport`], and keeps any other error.
+    pub(crate) fn in_export(self) -> StorageError {
+        self.damage().map_or(self, |what| StorageError::BadExport { what })
     }
 
     /// Returns whether this is an I/O error, which says nothing about the stored data. A missing file does not count,

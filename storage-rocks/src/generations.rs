@@ -28,6 +28,7 @@ use crate::error::StorageError;
 use crate::file_sizes::{Background, FileSizes};
 use crate::files;
 use crate::manifest_repair;
+use crate::preflight;
 use crate::record::{decode, encode};
 use crate::settings::{self, DEFAULT, MEMORY_BYTES_DEFAULT};
 
@@ -35,6 +36,8 @@ const POINTER: &str = "live";
 const NEXT_POINTER: &str = "live.new";
 /// Files with these extensions never change, so a hard link is as good as a copy.
 const IMMUTABLE: [&str; 2] = ["sst", "blob"];
+/// The open-file limit of read-only tables, which a running node opens beside its own. It is RocksDB's minimum.
+const READ_ONLY_FILES_MAX: i32 = 20;
 
 /// The content of the pointer file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -76,7 +79,7 @@ impl Generation {
         memory_bytes: usize,
     ) -> Result<Generation, StorageError> {
         let options = settings::tables_open(memory_bytes);
-        if path.join("CURRENT").exists() {
+        if preflight::exists(&path)? {
             let known = |found: &String| found == DEFAULT || names.contains(found);
             if let Some(found) = list_tables(&path)?.into_iter().find(|found| !known(found)) {
                 return Err(StorageError::UnknownTable { path, found });
@@ -87,13 +90,15 @@ impl Generation {
         let background = FileSizes::of(&path).background_within(room_bytes);
         let db = DB::open_cf_descriptors(&options, &path, settings::table_families(names, memory_bytes, background))
             .map_err(|source| open_error(&path, "open the tables", source))?;
-        Ok(Generation {
+        let generation = Generation {
             db,
             names: names.clone(),
             background: Mutex::new(background),
             number,
             directory: GenerationDir { path, delete_on_drop: AtomicBool::new(false) },
-        })
+        };
+        generation.check_files()?;
+        Ok(generation)
     }
 
     /// Opens the tables read-only. A missing table reads as empty: a snapshot from an earlier version may lack some
@@ -102,7 +107,8 @@ impl Generation {
         let mut present = list_tables(path)?;
         present.retain(|name| names.contains(name));
         let families = settings::table_families(&present, MEMORY_BYTES_DEFAULT, Background::Nothing);
-        let options = settings::tables_open(MEMORY_BYTES_DEFAULT);
+        let mut options = settings::tables_open(MEMORY_BYTES_DEFAULT);
+        options.set_max_open_files(READ_ONLY_FILES_MAX);
         let db = DB::open_cf_descriptors_read_only(&options, path, families, false)
             .map_err(StorageError::rocks("open the tables of a snapshot"))?;
         let directory = GenerationDir { path: path.to_owned(), delete_on_drop: AtomicBool::new(false) };

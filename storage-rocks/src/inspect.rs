@@ -121,7 +121,11 @@ pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied<StorageError>)
     let lock = directory::lock_shared(path)?;
     let mut inspection = Inspection::default();
     inspection.record_error(last_run::check(path, &lock));
+    let earlier_damage = inspection.damage.len();
     inspect_tables(&mut inspection, path, tables, applied);
+    if inspection.damage.len() == earlier_damage {
+        inspection.record_error(check_tables(path, tables));
+    }
     inspect_snapshots(&mut inspection, path);
     let log = ReadOnlyLog::open(path);
     let Some(log) = inspection.record_error(log) else { return Ok(inspection) };
@@ -204,6 +208,18 @@ fn inspect_tables(inspection: &mut Inspection, root: &Path, names: &[&str], appl
         let state = inspection.record_error(read_applied(&files.path, names, applied));
         (inspection.applied, inspection.members) = (state.position.index, state.membership);
     }
+}
+
+/// Reads every record of the live tables.
+fn check_tables(root: &Path, names: &[&str]) -> Result<(), StorageError> {
+    let path = generations::live_path(root, generations::read_pointer(root)?)?;
+    if !preflight::exists(&path)? {
+        return Ok(());
+    }
+    let files = view_repaired(&path, None)?;
+    let names: Arc<[String]> = names.iter().map(|name| (*name).to_owned()).collect();
+    let tables = Generation::open_to_read(&files.path, &names)?;
+    tables.check_records()
 }
 
 fn read_applied(

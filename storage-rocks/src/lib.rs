@@ -51,6 +51,7 @@ mod files;
 mod generations;
 mod identity;
 mod inspect;
+mod integrity;
 mod last_run;
 mod log;
 mod manifest_repair;

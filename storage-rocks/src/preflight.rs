@@ -105,7 +105,7 @@ pub(crate) fn get<T>(
 
 /// Returns whether a database exists at `path`. Data files without the file `CURRENT` are an error, because a new
 /// database must not replace them.
-fn exists(path: &Path) -> Result<bool, StorageError> {
+pub(crate) fn exists(path: &Path) -> Result<bool, StorageError> {
     if path.join("CURRENT").exists() {
         return Ok(true);
     }

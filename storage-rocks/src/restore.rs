@@ -157,7 +157,8 @@ pub fn read_export<R>(
     let unpacked = unpacked.map_err(StorageError::io("create a directory in", std::env::temp_dir()))?;
     let snapshot = unpack(&mut input, unpacked.path())?;
     let names = tables.iter().map(|name| (*name).to_owned()).collect();
-    let tables = Generation::open_to_read(unpacked.path(), &names)?;
+    let tables = Generation::open_to_read(unpacked.path(), &names).map_err(StorageError::in_export)?;
+    tables.check_records().map_err(StorageError::in_export)?;
     let unreadable = |source| StorageError::UnreadableAppliedState { what: "the snapshot file".into(), source };
     let found = applied(&tables).map_err(unreadable)?;
     check_applied(&snapshot, &found).map_err(|what| StorageError::BadExport { what })?;

@@ -47,6 +47,9 @@ use incoming::Incoming;
 /// crash leaves of either.
 const TAKING: &str = "taking";
 const EXPORT_BYTES: usize = 1 << 20;
+/// The number of steps in which an export reads records before it writes a part. Records are larger than their
+/// compressed files.
+const STEPS_PER_EXPORTED_PART: usize = 4;
 /// The maximum number of attempts to read the applied state between two batches.
 const READS_MAX: usize = 100;
 
@@ -62,8 +65,9 @@ pub struct RocksSnapshots {
 }
 
 impl RocksSnapshots {
-    /// Writes a snapshot to `out` as one file, verifying it along the way. Newer snapshots do not evict it during the
-    /// export.
+    /// Writes a snapshot to `out` as one file, verifying it along the way. The file is completed only after every
+    /// record of the snapshot was read, because the checksums of its files do not show damage that is older than the
+    /// snapshot. Newer snapshots do not evict it during the export.
     ///
     /// # Errors
     /// Returns [`StorageError::MissingSnapshot`] if the snapshot does not exist, [`StorageError::DamagedSnapshot`] if
@@ -84,12 +88,26 @@ impl RocksSnapshots {
     ) -> Result<(), StorageError> {
         let missing = || StorageError::MissingSnapshot { id, have: 0 };
         let pin = self.retained.pin(id).ok_or_else(missing)?;
+        let unreadable = |error: StorageError| {
+            let error = error.in_snapshot(id);
+            if matches!(error, StorageError::DamagedSnapshot { .. }) {
+                self.discard_damaged(&pin.snapshot);
+            }
+            error
+        };
+        let names = self.tables.live().names.clone();
+        let tables = Generation::open_to_read(&self.retained.path_of(id), &names).map_err(unreadable)?;
+        tables.check_files().map_err(unreadable)?;
+        let mut records = tables.cursor();
         archive::write_header(cluster, &pin.snapshot, out)?;
         let mut offset = 0;
         while offset < pin.snapshot.bytes() {
             let bytes = self.read(id, offset, EXPORT_BYTES)?.ok_or_else(missing)?;
-            archive::write(out, &bytes)?;
             offset += bytes.len() as u64;
+            // Read the records between the parts, so that the receiver does not wait long for any part.
+            let steps = if offset < pin.snapshot.bytes() { STEPS_PER_EXPORTED_PART } else { usize::MAX };
+            records.advance(&tables.db, steps).map_err(unreadable)?;
+            archive::write(out, &bytes)?;
         }
         out.flush().map_err(|source| StorageError::ExportIo { doing: "write", source })
     }
@@ -215,10 +233,13 @@ impl RocksSnapshots {
         Ok(kept)
     }
 
-    /// Opens the files of a snapshot as the next generation, and checks its applied state against the manifest.
+    /// Opens the files of a snapshot as the next generation, reads every record, and checks its applied state against
+    /// the manifest.
     fn open_as_tables(&self, snapshot: &SnapshotManifest) -> Result<Generation, StorageError> {
         let directory = self.retained.path_of(snapshot.id);
-        let next = self.generations.prepare(&directory, &snapshot.files)?;
+        let next = self.generations.prepare(&directory, &snapshot.files);
+        let next = next.map_err(|error| error.in_snapshot(snapshot.id))?;
+        next.check_records().map_err(|error| error.in_snapshot(snapshot.id))?;
         let what = format!("snapshot {}", snapshot.id);
         let found = self.read_applied(&next, &what)?;
         check_applied(snapshot, &found).map_err(|what| StorageError::DamagedSnapshot { id: snapshot.id, what })?;
@@ -233,6 +254,7 @@ impl SnapshotStore for RocksSnapshots {
         let _lock = self.taking.lock();
         let retained = &self.retained;
         let live = self.tables.live();
+        live.check_files()?;
         let applied = self.applied_state()?;
         if applied.membership.is_none() {
             return Err(StorageError::NoMembers);

@@ -15,4 +15,5 @@ mod snapshot_damage;
 mod snapshot_disk;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod snapshots;
+mod table_damage;
 mod tables;
