@@ -259,6 +259,12 @@ pub enum StorageError {
         /// The name of the damaged file.
         file: String,
     },
+    /// The tables are damaged; see [`RocksStore::open_for_repair`](crate::RocksStore::open_for_repair).
+    #[error("the tables are damaged: {what}; unless the node repairs them, {}", REPLACE_NODE)]
+    NeedsRepair {
+        /// A description of the damage.
+        what: String,
+    },
     /// A snapshot's files or tables do not match its manifest.
     #[error("snapshot {id} is damaged: {what}; take or fetch a new one")]
     DamagedSnapshot {
@@ -321,6 +327,7 @@ impl StorageError {
     pub(crate) fn damage(&self) -> Option<String> {
         match self {
             StorageError::Rocks { source, .. } if is_damage(source) => Some(source.to_string()),
+            StorageError::NeedsRepair { what } => Some(what.clone()),
             StorageError::IncompleteFile { path, what } => Some(format!("{} {what}", path.display())),
             StorageError::DamagedManifest { path } => Some(format!("{} is damaged", path.display())),
             StorageError::DamagedRecord { what, source } => Some(format!("{what} is damaged ({source})")),

@@ -14,8 +14,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bincode::{Decode, Encode};
 use consensus_api::{LogId, SnapshotFile};
@@ -34,6 +34,8 @@ use crate::settings::{self, DEFAULT, MEMORY_BYTES_DEFAULT};
 
 const POINTER: &str = "live";
 const NEXT_POINTER: &str = "live.new";
+/// The directory of the blank tables that stand in for damaged tables. The pointer never names it.
+const PLACEHOLDER: &str = "tables-blank";
 /// Files with these extensions never change, so a hard link is as good as a copy.
 const IMMUTABLE: [&str; 2] = ["sst", "blob"];
 /// The open-file limit of read-only tables, which a running node opens beside its own. It is RocksDB's minimum.
@@ -53,6 +55,8 @@ pub(crate) struct Generation {
     pub(crate) names: Arc<[String]>,
     /// The background compaction setting. The mutex is held during a manual compaction.
     pub(crate) background: Mutex<Background>,
+    /// A description of the damage, once the tables are known to need a [repair](crate::repair).
+    pub(crate) damage: OnceLock<String>,
     number: u64,
     directory: GenerationDir,
 }
@@ -94,6 +98,7 @@ impl Generation {
             db,
             names: names.clone(),
             background: Mutex::new(background),
+            damage: OnceLock::new(),
             number,
             directory: GenerationDir { path, delete_on_drop: AtomicBool::new(false) },
         };
@@ -112,11 +117,16 @@ impl Generation {
         let db = DB::open_cf_descriptors_read_only(&options, path, families, false)
             .map_err(StorageError::rocks("open the tables of a snapshot"))?;
         let directory = GenerationDir { path: path.to_owned(), delete_on_drop: AtomicBool::new(false) };
-        Ok(Generation { db, names: names.clone(), background: Mutex::new(Background::Nothing), number: 0, directory })
+        let (background, damage) = (Mutex::new(Background::Nothing), OnceLock::new());
+        Ok(Generation { db, names: names.clone(), background, damage, number: 0, directory })
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.directory.path
+    }
+
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.path().ends_with(PLACEHOLDER)
     }
 
     fn set_delete_on_drop(&self, delete_on_drop: bool) {
@@ -151,6 +161,25 @@ impl Generations {
         let generation = Generation::open(path, live.number, &names, memory_bytes)?;
         let pointer = Mutex::new(PointerState { live, uncertain: false });
         Ok((Generations { root: root.to_owned(), names, memory_bytes, pointer }, generation))
+    }
+
+    /// Opens blank tables in place of the live generation, which is damaged. The pointer and all generations stay as
+    /// they are until the next [`switch`](Generations::switch).
+    pub(crate) fn open_placeholder(
+        root: &Path,
+        names: &[&str],
+        memory_bytes: usize,
+    ) -> Result<(Generations, Generation), StorageError> {
+        let names: Arc<[String]> = names.iter().map(|name| (*name).to_owned()).collect();
+        // The next generation must not overwrite any other, nor be named by the old pointer before it is complete.
+        let on_disk = generations_in(root)?.iter().filter_map(|path| number_of(path)).max();
+        let number = on_disk.max(read_pointer(root).ok().map(|live| live.number)).unwrap_or(0);
+        let path = root.join(PLACEHOLDER);
+        files::remove(&path)?;
+        let placeholder = Generation::open(path, number, &names, memory_bytes)?;
+        placeholder.set_delete_on_drop(true);
+        let pointer = Mutex::new(PointerState { live: LivePointer { number, installed: None }, uncertain: false });
+        Ok((Generations { root: root.to_owned(), names, memory_bytes, pointer }, placeholder))
     }
 
     pub(crate) fn live(&self) -> LivePointer {
@@ -214,6 +243,7 @@ impl Generations {
             files::discard(&path);
         }
         files::discard(&self.root.join(NEXT_POINTER));
+        files::discard(&self.root.join(PLACEHOLDER));
         Ok(())
     }
 }
@@ -248,6 +278,11 @@ fn path_of(root: &Path, number: u64) -> PathBuf {
         0 => root.join(directory::TABLES),
         _ => root.join(format!("{}-{number:06}", directory::TABLES)),
     }
+}
+
+/// Returns the number in the name of a generation's directory. The name of generation 0 has none.
+fn number_of(path: &Path) -> Option<u64> {
+    path.file_name()?.to_str()?.rsplit_once('-')?.1.parse().ok()
 }
 
 fn generations_in(root: &Path) -> Result<Vec<PathBuf>, StorageError> {

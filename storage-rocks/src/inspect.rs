@@ -21,6 +21,7 @@ use crate::log::{LogReader, Recovery};
 use crate::manifest_repair::view_repaired;
 use crate::preflight::{self, ReadOnlyLog};
 use crate::record::IDENT_KEY;
+use crate::repair;
 use crate::settings::{DEFAULT, ENTRIES};
 use crate::snapshots;
 
@@ -213,6 +214,7 @@ fn inspect_tables(inspection: &mut Inspection, root: &Path, names: &[&str], appl
 /// Reads every record of the live tables.
 fn check_tables(root: &Path, names: &[&str]) -> Result<(), StorageError> {
     let path = generations::live_path(root, generations::read_pointer(root)?)?;
+    repair::check_mark(&path)?;
     if !preflight::exists(&path)? {
         return Ok(());
     }

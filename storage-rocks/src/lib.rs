@@ -11,13 +11,16 @@
 //! DIR/reserve        empty, with allocated blocks: space for a start on a full disk
 //! DIR/tables/        another RocksDB, without a write-ahead log: the node replays its own log instead
 //!                    (tables-000001/ and so on once a snapshot was installed)
+//!   DAMAGED            marks tables in which a read has found damage
+//! DIR/tables-blank/  stands in for damaged tables until they are replaced
 //! DIR/live           which of these directories is in use
 //! DIR/snapshots/ID/  the files of a snapshot (hard links where possible) and its manifest
 //!   incoming/          the snapshot that is being received
 //!   damaged            files that a snapshot shares with the tables and that are damaged
 //! ```
 //!
-//! A note is not needed to start, so a damaged note counts as missing. Damage to anything else in use is an error.
+//! A note is not needed to start, so a damaged note counts as missing. Damage to anything else in use is an error,
+//! except that [`RocksStore::open_for_repair`] accepts damaged tables.
 //!
 //! [`RocksStore::open`] checks everything before it changes anything. The exception is the torn end of a RocksDB
 //! manifest, which it truncates because RocksDB could not read the database otherwise.
@@ -59,6 +62,7 @@ mod new_cluster;
 mod preflight;
 mod record;
 mod recovery_check;
+mod repair;
 mod reserve;
 mod restore;
 mod settings;
@@ -73,6 +77,7 @@ pub use error::StorageError;
 pub use identity::{FORMAT, is_between_clusters};
 pub use inspect::{InspectedSnapshot, Inspection, inspect, inspect_members, read_ident};
 pub use log::RocksLog;
+pub use repair::has_marked_tables;
 pub use restore::{ChangeTables, Restore, read_export};
 pub use settings::{MEMORY_BYTES_DEFAULT, open_files_max};
 pub use snapshots::{ExportOrigin, RocksSnapshots, check_export, read_export_origin};

@@ -79,6 +79,18 @@ impl RocksLog {
         *self.base.lock() = base;
     }
 
+    /// Durably adopts the ballot of a snapshot that ends exactly at the base. Two Multi-Paxos nodes may hold the same
+    /// chosen value under different ballots, and recovery requires that the log and the tables agree.
+    pub(crate) fn adopt_base_ballot(&self, position: LogId) -> Result<(), StorageError> {
+        let base = self.base();
+        if position.index != base.index || position.ballot == base.ballot {
+            return Ok(());
+        }
+        self.database.commit(0, None, Durability::Synced, |batch| batch.put(BASE_KEY, &(self.store, position)))?;
+        self.set_base(position);
+        Ok(())
+    }
+
     pub(crate) fn highest(&self) -> LogIndex {
         LogIndex(self.highest.load(Ordering::Acquire))
     }

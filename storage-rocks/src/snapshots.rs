@@ -245,6 +245,23 @@ impl RocksSnapshots {
         check_applied(snapshot, &found).map_err(|what| StorageError::DamagedSnapshot { id: snapshot.id, what })?;
         Ok(next)
     }
+
+    /// Makes a prepared generation the live tables. They end at `position`.
+    pub(crate) fn switch_to(&self, next: Generation, position: LogId) -> Result<(), StorageError> {
+        self.generations.switch(&next, position)?;
+        let old = self.tables.replace(next);
+        self.damaged.retain_files_of(self.tables.live().path());
+        self.generations.retire(&old);
+        if old.damage.get().is_some() {
+            tracing::warn!(index = position.index.0, "damaged tables replaced");
+        }
+        let was_placeholder = old.is_placeholder();
+        drop(old);
+        if was_placeholder && let Err(error) = self.generations.remove_orphans() {
+            tracing::warn!(%error, "cannot remove the damaged tables; the next start tries again");
+        }
+        Ok(())
+    }
 }
 
 impl SnapshotStore for RocksSnapshots {
@@ -254,7 +271,8 @@ impl SnapshotStore for RocksSnapshots {
         let _lock = self.taking.lock();
         let retained = &self.retained;
         let live = self.tables.live();
-        live.check_files()?;
+        live.check_undamaged()?;
+        live.check_files().map_err(|error| live.note_damage(error))?;
         let applied = self.applied_state()?;
         if applied.membership.is_none() {
             return Err(StorageError::NoMembers);
@@ -303,9 +321,11 @@ impl SnapshotStore for RocksSnapshots {
 
     fn install(&self, id: SnapshotId) -> Result<(), StorageError> {
         let mut incoming = self.retained.incoming.lock();
-        let applied = self.applied_state()?.position.index;
+        // Damaged tables are replaced by any snapshot from which the log continues.
+        let is_repair = self.tables.live().damage.get().is_some();
+        let applied = if is_repair { self.log.base().index } else { self.applied_state()?.position.index };
         let snapshot = self.check_and_keep(&mut incoming, id, applied)?;
-        if snapshot.position.index == applied {
+        if snapshot.position.index == applied && !is_repair {
             return Ok(());
         }
         let next = self.open_as_tables(&snapshot).inspect_err(|error| {
@@ -313,11 +333,10 @@ impl SnapshotStore for RocksSnapshots {
                 self.retained.discard(id);
             }
         })?;
-        self.generations.switch(&next, snapshot.position)?;
-        let old = self.tables.replace(next);
-        self.damaged.retain_files_of(self.tables.live().path());
-        self.generations.retire(&old);
-        Ok(())
+        if is_repair {
+            self.log.adopt_base_ballot(snapshot.position)?;
+        }
+        self.switch_to(next, snapshot.position)
     }
 
     fn cancel_receive(&self) {

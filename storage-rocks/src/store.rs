@@ -20,6 +20,7 @@ use crate::log::RocksLog;
 use crate::manifest_repair;
 use crate::preflight::{self, ReadOnlyLog};
 use crate::record::IDENT_KEY;
+use crate::repair;
 use crate::reserve::Reserve;
 use crate::settings;
 use crate::snapshots::{DamagedFiles, RetainedSnapshots, RocksSnapshots, SNAPSHOTS};
@@ -61,6 +62,31 @@ impl RocksStore {
     /// copy. The directory is then unchanged, with three exceptions: a torn last record of a RocksDB manifest is
     /// truncated, other users lose access, and the reserve is released if the disk is full.
     pub fn open(path: &Path, owner: StoreOwner, options: StoreOptions<'_>) -> Result<RocksStore, StorageError> {
+        RocksStore::open_with(path, owner, options, false)
+    }
+
+    /// Works like [`open`](RocksStore::open), but also succeeds if only the tables are damaged. If
+    /// [`table_damage`](RocksStore::table_damage) then reports damage, the tables must not be used until
+    /// [`repair_tables`](RocksStore::repair_tables) or an installed snapshot has replaced them.
+    ///
+    /// # Errors
+    /// Fails like [`open`](RocksStore::open) for any other reason, such as a damaged log.
+    pub fn open_for_repair(
+        path: &Path,
+        owner: StoreOwner,
+        options: StoreOptions<'_>,
+    ) -> Result<RocksStore, StorageError> {
+        let store = RocksStore::open_with(path, owner, options, true)?;
+        store.check_tables_reach_log();
+        Ok(store)
+    }
+
+    fn open_with(
+        path: &Path,
+        owner: StoreOwner,
+        options: StoreOptions<'_>,
+        accepts_damaged_tables: bool,
+    ) -> Result<RocksStore, StorageError> {
         let lock = directory::lock(path)?;
         last_run::check(path, &lock)?;
         let reserve = Mutex::new(Reserve::open(path, options.memory_bytes)?);
@@ -71,7 +97,11 @@ impl RocksStore {
             Some(log) => check_log(path, &log, owner)?,
             None => (None, 0),
         };
-        let (generations, tables) = Generations::open(path, options.tables, options.memory_bytes)?;
+        // Without an identity the log is lost too, and the node must not start as if it were new.
+        let (generations, tables) = match accepts_damaged_tables && ident.is_some() {
+            true => repair::open_tables(path, options)?,
+            false => Generations::open(path, options.tables, options.memory_bytes)?,
+        };
         if ident.is_none() && !tables.is_blank()? {
             return Err(StorageError::NotADataDirectory {
                 path: path.to_owned(),
@@ -90,7 +120,9 @@ impl RocksStore {
         database.last_run = Some(LastRun::begin(path, &lock)?);
         let log = Arc::new(RocksLog::open(database, ident.store)?);
         let tables = Arc::new(RocksTables::new(tables));
-        generations.remove_orphans()?;
+        if !tables.live().is_placeholder() {
+            generations.remove_orphans()?;
+        }
         let damaged = DamagedFiles::load(&path.join(SNAPSHOTS), tables.live().path())?;
         let retained = RetainedSnapshots::open(path)?;
         tracing::info!(path = %path.display(), store = %ident.store, boots = ident.boots, "store opened");

@@ -9,6 +9,8 @@
 //! log is trimmed no further than [`get_persisted`](Tables::get_persisted) allows. All column families are flushed
 //! together, so the files always contain the state after some batch.
 //!
+//! An error that reports damage marks the tables for a [repair](crate::repair).
+//!
 //! Installing a snapshot replaces the database atomically. Readers keep the old database until they are done.
 
 use std::ops::ControlFlow;
@@ -89,6 +91,11 @@ impl Generation {
         family
     }
 
+    /// Returns a `map_err` adapter for a failed RocksDB operation on the live tables.
+    fn failed(&self, doing: &'static str) -> impl FnOnce(rocksdb::Error) -> StorageError + '_ {
+        move |source| self.note_damage(StorageError::Rocks { doing, source })
+    }
+
     pub(crate) fn families(&self) -> Vec<&ColumnFamily> {
         (0..=u8::MAX).map(Table).take(self.names.len()).map(|table| self.family(table)).collect()
     }
@@ -113,11 +120,13 @@ impl TableRead for RocksTables {
     type Error = StorageError;
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.live().get(table, key)
+        let live = self.live();
+        live.get(table, key).map_err(|error| live.note_damage(error))
     }
 
     fn scan(&self, table: Table, start: &[u8], end: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StorageError> {
-        self.live().scan(table, start, end, visit)
+        let live = self.live();
+        live.scan(table, start, end, visit).map_err(|error| live.note_damage(error))
     }
 }
 
@@ -141,7 +150,7 @@ impl Tables for RocksTables {
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        live.db.write_opt(changes, &options).map_err(StorageError::rocks("write to the tables"))?;
+        live.db.write_opt(changes, &options).map_err(live.failed("write to the tables"))?;
         self.writes.fetch_add(1, Ordering::Relaxed);
         check_background(&live.db)
     }
@@ -153,7 +162,7 @@ impl Tables for RocksTables {
         options.set_read_tier(ReadTier::Persisted);
         let live = self.live();
         let value = live.db.get_pinned_cf_opt(live.family(table), key, &options);
-        Ok(value.map_err(StorageError::rocks("read a table"))?.map(|value| Bytes::copy_from_slice(&value)))
+        Ok(value.map_err(live.failed("read a table"))?.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn discard(&self, table: Table, last: &[u8]) -> Result<(), StorageError> {
@@ -166,7 +175,7 @@ impl Tables for RocksTables {
         let mut options = FlushOptions::default();
         options.set_wait(true);
         let live = self.live();
-        live.db.flush_cfs_opt(&live.families(), &options).map_err(StorageError::rocks("flush the tables"))
+        live.db.flush_cfs_opt(&live.families(), &options).map_err(live.failed("flush the tables"))
     }
 }
 
@@ -185,13 +194,15 @@ impl TableRead for View {
     type Error = StorageError;
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let value = self.0.borrow_dependent().get_pinned_cf(self.0.borrow_owner().family(table), key);
-        Ok(value.map_err(StorageError::rocks("read a table"))?.map(|value| Bytes::copy_from_slice(&value)))
+        let live = self.0.borrow_owner();
+        let value = self.0.borrow_dependent().get_pinned_cf(live.family(table), key);
+        Ok(value.map_err(live.failed("read a table"))?.map(|value| Bytes::copy_from_slice(&value)))
     }
 
     fn scan(&self, table: Table, start: &[u8], end: Option<&[u8]>, visit: Visit<'_>) -> Result<(), StorageError> {
         let family = self.0.borrow_owner().family(table);
         iterate(self.0.borrow_dependent().raw_iterator_cf_opt(family, read_until(end)), start, visit)
+            .map_err(|error| self.0.borrow_owner().note_damage(error))
     }
 }
 

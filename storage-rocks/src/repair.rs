@@ -1,0 +1,133 @@
+//! Replaces damaged tables, and leaves the entries, the hard state and the identity as they are.
+//!
+//! ```text
+//!   a read finds damage ──▶ tables/DAMAGED ──▶ next start ──▶ blank placeholder ──▶ a snapshot is installed
+//!   the tables cannot be opened ─────────────────▶┘           old files stay        old files are removed
+//! ```
+//!
+//! The tables are derived from the log. Any snapshot that reaches the log's base can replace them, even one that is
+//! older than they are, because the node then applies the later entries again. The mark lies in the directory of the
+//! tables, so the atomic switch to new tables also removes the mark.
+
+use std::io;
+use std::path::Path;
+
+use consensus_api::{LogId, LogIndex, LogStore, SnapshotStore, Store};
+
+use crate::error::StorageError;
+use crate::files;
+use crate::generations::{self, Generation, Generations};
+use crate::store::{RocksStore, StoreOptions};
+
+/// The file that marks tables as damaged. It contains the reason as text.
+const MARK: &str = "DAMAGED";
+
+/// Returns whether the tables of the data directory `root` were marked as damaged while they were in use.
+pub fn has_marked_tables(root: &Path) -> bool {
+    let live = generations::read_pointer(root).and_then(|live| generations::live_path(root, live));
+    live.is_ok_and(|path| path.join(MARK).exists())
+}
+
+/// Fails with [`StorageError::NeedsRepair`] if the tables in `path` are marked as damaged.
+pub(crate) fn check_mark(path: &Path) -> Result<(), StorageError> {
+    match files::read_if_exists(&path.join(MARK))? {
+        Some(what) => Err(StorageError::NeedsRepair { what: String::from_utf8_lossy(&what).into_owned() }),
+        None => Ok(()),
+    }
+}
+
+/// Opens the live tables, or a placeholder if they are damaged.
+pub(crate) fn open_tables(root: &Path, options: StoreOptions<'_>) -> Result<(Generations, Generation), StorageError> {
+    let opened = generations::read_pointer(root)
+        .and_then(|live| check_mark(&generations::live_path(root, live)?))
+        .and_then(|()| Generations::open(root, options.tables, options.memory_bytes));
+    let error = match opened {
+        Ok(opened) => return Ok(opened),
+        Err(error) => error,
+    };
+    let Some(what) = error.damage().or_else(|| bad_manifest_name(&error)) else { return Err(error) };
+    let (generations, placeholder) = Generations::open_placeholder(root, options.tables, options.memory_bytes)?;
+    placeholder.damage.get_or_init(|| what);
+    Ok((generations, placeholder))
+}
+
+/// Describes the damage if the error shows that the file `CURRENT` is empty, or contains no valid file name.
+fn bad_manifest_name(error: &StorageError) -> Option<String> {
+    let StorageError::Io { source, .. } = error else { return None };
+    let is_bad = matches!(source.kind(), io::ErrorKind::IsADirectory | io::ErrorKind::InvalidInput);
+    is_bad.then(|| "their file CURRENT names no manifest".to_owned())
+}
+
+impl Generation {
+    /// Marks the tables as damaged, so that the next start replaces them. The first reason stays.
+    pub(crate) fn mark_damaged(&self, what: &str) {
+        self.damage.get_or_init(|| {
+            tracing::error!(damage = what, "the tables are damaged");
+            if let Err(error) = files::replace(&self.path().join(MARK), what.as_bytes()) {
+                tracing::warn!(%error, "the tables are not marked as damaged; the next start may use them again");
+            }
+            what.to_owned()
+        });
+    }
+
+    /// Marks the tables if an error of theirs reports damage. Returns the error to pass on.
+    pub(crate) fn note_damage(&self, error: StorageError) -> StorageError {
+        let Some(what) = error.damage() else { return error };
+        self.mark_damaged(&what);
+        StorageError::NeedsRepair { what }
+    }
+
+    /// Fails if the tables are known to be damaged.
+    pub(crate) fn check_undamaged(&self) -> Result<(), StorageError> {
+        self.damage.get().map_or(Ok(()), |what| Err(StorageError::NeedsRepair { what: what.clone() }))
+    }
+}
+
+impl RocksStore {
+    /// Describes the known damage to the tables, or returns `None` if none is known. Does not access the disk.
+    pub fn table_damage(&self) -> Option<String> {
+        self.tables().live().damage.get().cloned()
+    }
+
+    /// Replaces damaged tables without a peer: by the newest intact snapshot that reaches the log's base, or else by
+    /// blank tables if the log still has all entries. Deletes the snapshots that turn out to be damaged. Call it before
+    /// a state machine uses the tables.
+    ///
+    /// Returns false if the tables are still damaged. Then a peer's snapshot that reaches the log's base must be
+    /// [installed](SnapshotStore::install).
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn repair_tables(&self) -> Result<bool, StorageError> {
+        if self.table_damage().is_none() {
+            return Ok(true);
+        }
+        let (snapshots, base) = (self.snapshots(), self.log().base().index);
+        for snapshot in snapshots.retained.list().into_iter().filter(|snapshot| snapshot.position.index >= base) {
+            match snapshots.install(snapshot.id) {
+                Ok(()) => return Ok(true),
+                Err(error) if snapshots.is_fatal(&error) => return Err(error),
+                // A snapshot shares files with the tables, so it often has the same damage.
+                Err(error) => tracing::warn!(%error, "a stored snapshot cannot replace the tables"),
+            }
+        }
+        // A restored or recovered cluster did not begin with blank tables.
+        if base > LogIndex::ZERO || self.ident().initial.restored_from.is_some() {
+            return Ok(false);
+        }
+        snapshots.switch_to(snapshots.generations.prepare(&self.path, &[])?, LogId::default())?;
+        Ok(true)
+    }
+
+    /// Notes damage if the tables end before the log begins, as they do if their directory or a part of their manifest
+    /// is lost. A failed read is left to the state machine, which reads the same records.
+    pub(crate) fn check_tables_reach_log(&self) {
+        let (tables, base) = (self.tables(), self.log().base().index);
+        let Ok(applied) = (self.snapshots().applied)(&*tables) else { return };
+        let applied = applied.position.index;
+        if applied < base {
+            let what = format!("they end at entry {applied}, but the log begins after {base}");
+            tables.live().damage.get_or_init(|| what);
+        }
+    }
+}
