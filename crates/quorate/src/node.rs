@@ -19,6 +19,7 @@ mod join;
 mod members;
 mod old_cluster;
 mod outdated_store;
+mod repair;
 mod security;
 mod settings;
 mod startup;

@@ -311,6 +311,13 @@ impl<E: Engine> Driver<E> {
                 }
             }
             PeerContent::EarlyReply(message) => self.on_early_reply(from, message),
+            PeerContent::SnapshotWanted { at_least } => {
+                let is_member = self.shared.status.borrow().engine.membership.members.contains_key(&from);
+                // A node that lags would take one useless snapshot for each request.
+                if is_member && at_least <= self.core.applied() {
+                    self.snapshots.send(SendSnapshot { to: from, at_least });
+                }
+            }
         }
         Ok(None)
     }

@@ -17,7 +17,7 @@ pub enum ReplicaError {
     /// The state machine could not report its applied state.
     #[error("state machine: {0}")]
     Machine(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The snapshot store could not be read.
+    /// The snapshot store could not be read, or a snapshot could not be fetched.
     #[error("snapshots: {0}")]
     Snapshots(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The log does not match the last applied entry: the disk has lost confirmed writes.

@@ -68,6 +68,7 @@ mod pending;
 mod reader;
 mod receiver;
 mod recovery;
+mod repair;
 mod role_metrics;
 mod snapshots;
 pub mod transfer;
@@ -105,6 +106,7 @@ pub use handle::Replica;
 pub use histogram::Histogram;
 pub use holes::Holes;
 pub use recovery::recover;
+pub use repair::fetch_snapshot;
 pub use snapshots::{Installations, NoSnapshots, NoSnapshotsError, SnapshotPolicy, SnapshotSettings, trim_target};
 pub use watchdog::ITERATIONS;
 

@@ -1,6 +1,7 @@
 //! The messages between replicas that do not concern their engines. They use the bulk lane.
 
 use bincode::{Decode, Encode};
+use consensus_api::LogIndex;
 
 use crate::consistency_check::AppliedHash;
 use crate::transfer::TransferMessage;
@@ -11,4 +12,6 @@ pub(crate) enum ReplicaMessage {
     Transfer(TransferMessage),
     /// The sender's recent hashes; see [`crate::consistency_check`].
     AppliedHashes(Vec<AppliedHash>),
+    /// The sender's tables are damaged, and it needs a snapshot that covers this index; see [`crate::repair`].
+    SnapshotWanted { at_least: LogIndex },
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use consensus_api::codec::CodecError;
-use consensus_api::{Engine, Incoming, Lane, NodeId, Transport, codec};
+use consensus_api::{Engine, Incoming, Lane, LogIndex, NodeId, Transport, codec};
 use tokio::sync::mpsc::Sender;
 
 use crate::clock;
@@ -25,6 +25,7 @@ pub(crate) enum PeerContent<M> {
     Engine(M),
     AppliedHashes(Vec<AppliedHash>),
     EarlyReply(EarlyReplyMessage),
+    SnapshotWanted { at_least: LogIndex },
 }
 
 /// Runs until the transport is closed or the engine's task has ended. If the engine falls behind, this waits, and the
@@ -66,6 +67,7 @@ fn decode<M: bincode::Decode<()>>(
     }
     match codec::decode(&incoming.payload)? {
         ReplicaMessage::AppliedHashes(hashes) => Ok(Some(PeerContent::AppliedHashes(hashes))),
+        ReplicaMessage::SnapshotWanted { at_least } => Ok(Some(PeerContent::SnapshotWanted { at_least })),
         ReplicaMessage::Transfer(message) => {
             // Drop the message if the queue is full: transfers resend lost messages, and the engine's messages must not
             // wait for a slow disk.

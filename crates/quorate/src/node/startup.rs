@@ -130,6 +130,18 @@ impl<S: StartHistory> Ready<S> {
         &self.founders
     }
 
+    /// Replaces the store's damaged tables by a snapshot of a peer. Waits without a time limit until a member has
+    /// applied all entries that this node has trimmed. Call it only for damaged tables, before a state machine opens
+    /// them. The node does not vote meanwhile.
+    ///
+    /// # Errors
+    /// Fails if the store fails fatally, or if a peer has seen a later start of it.
+    pub async fn fetch_tables(&self) -> Result<(), StartError> {
+        let Listening { settings, store, transport, .. } = &self.node;
+        transport.set_cluster(self.cluster, &self.founders);
+        super::repair::fetch_tables(store, transport, &settings.snapshots.transfer).await
+    }
+
     /// Starts the node with a state machine in memory. The store must have been opened with
     /// [`TABLES`](crate::machine::TABLES) and [`read_applied`](crate::machine::read_applied). Blocks while it reads the
     /// saved state and the log.

@@ -10,5 +10,6 @@ mod consistency;
 mod driver;
 mod effects;
 mod recovery;
+mod repair;
 mod snapshots;
 mod transfer;
