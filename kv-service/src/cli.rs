@@ -150,6 +150,7 @@ pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
         Err(error) => Err(ServiceError::Usage(one_line(&error, &parser(), &arguments))),
     };
     outcome.unwrap_or_else(|error| {
+        let error = crate::restart::if_requested(error, &arguments);
         telemetry::print_last_line(format!("kv-service: {error}"));
         ExitCode::from(error.exit_status())
     })

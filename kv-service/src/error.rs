@@ -65,6 +65,9 @@ pub enum ServiceError {
         /// The message of the failure.
         reason: String,
     },
+    /// The node has stopped because its tables are damaged, and its next start repairs them.
+    #[error("the tables are damaged; start the node again, which repairs them")]
+    Restart,
     /// A client command failed.
     #[error(transparent)]
     Cli(#[from] kv_cli::CliError),

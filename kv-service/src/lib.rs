@@ -31,6 +31,7 @@ mod join;
 mod node;
 mod node_store;
 mod peers;
+mod restart;
 mod settings;
 mod snapshot_interval;
 mod store;

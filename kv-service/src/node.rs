@@ -14,6 +14,7 @@
 //! leader that is asked to stop transfers leadership first.
 
 mod ports;
+mod repair;
 mod service;
 
 use std::sync::Arc;
@@ -42,11 +43,13 @@ const OPENING: &str = "this node is opening its data directory; retry later";
 pub(crate) async fn run(mut config: NodeConfig) -> Result<(), ServiceError> {
     store::keep_files_private();
     crate::snapshot_interval::adapt(&mut config);
-    match config.store {
+    let run = crate::restart::Run::begin(&config);
+    let outcome = match config.store {
         #[cfg(feature = "rocksdb")]
         StoreKind::Disk => run_on::<store::disk::RocksStore>(config).await,
         StoreKind::Memory => run_on::<MemoryStore>(config).await,
-    }
+    };
+    outcome.map_err(|error| run.failed(error))
 }
 
 async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
@@ -62,6 +65,13 @@ async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let found = find_cluster::<S>(&config, &ports, &certificates, &mut stop, &mut background).await?;
     let Some(InCluster { store, transport, ready }) = found else { return Ok(()) };
     transport.require_features(store.required_features());
+    let damage = store.table_damage();
+    if let Some(damage) = &damage
+        && !repair::replace_tables(&store, &ready, damage, &ports, &mut stop).await?
+    {
+        transport.close().await;
+        return Ok(());
+    }
 
     let connections = transport.clients();
     let http_address = config.advertised_http(ports.http_address().port());
@@ -69,6 +79,10 @@ async fn run_on<S: NodeStore>(config: NodeConfig) -> Result<(), ServiceError> {
     let starting = async { service::start(&config, ready, &store, &transport, certificates, http_address, &progress) };
     let Some(started) = ports.wait_for(starting, &progress, &mut stop).await else { return Ok(()) };
     let (node, service) = started?;
+    if damage.is_some() && !repair::apply_log(&node, &ports, &mut stop).await {
+        node.replica().shutdown().await;
+        return node.stopped().await.map_err(stop_error);
+    }
     log_start(&service, &ports);
     let etcd_url = ports.etcd_address().map(|address| config.advertised_etcd(address));
     let wants_vote = config.join.as_ref().is_some_and(|join| !join.learner);

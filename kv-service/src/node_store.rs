@@ -28,7 +28,7 @@ pub(crate) struct StoredEngine {
 
 /// A store that a node can run on.
 pub(crate) trait NodeStore: StartHistory + Sized {
-    /// Opens the node's store. Fails if the data belongs to another node or first engine, or is damaged.
+    /// Opens the node's store. Fails if the data belongs to another node or first engine, or if the log is damaged.
     fn open(config: &NodeConfig, first_engine: EngineName) -> Result<Self, ServiceError>;
 
     /// Reads the engine from the node's closed store. Returns `None` if the store is blank, and fails if it is
@@ -45,6 +45,17 @@ pub(crate) trait NodeStore: StartHistory + Sized {
     /// Returns the store's disk, if it has one.
     fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
         None
+    }
+
+    /// Describes the known damage to the tables, which must then be replaced before they are used.
+    fn table_damage(&self) -> Option<String> {
+        None
+    }
+
+    /// Replaces damaged tables from the store's own snapshots or log. Returns false if a peer's snapshot is needed.
+    /// Blocks on the disk.
+    fn repair_tables(&self) -> Result<bool, ServiceError> {
+        Ok(false)
     }
 
     /// Returns the set of [features](crate::features) that a build needs to open the store.

@@ -59,6 +59,15 @@ pub(crate) fn open_files_max() -> u64 {
     return 0;
 }
 
+/// Returns whether a node has marked the tables in this data directory as damaged.
+#[cfg_attr(not(feature = "rocksdb"), allow(unused_variables))]
+pub(crate) fn has_marked_tables(data_dir: &std::path::Path) -> bool {
+    #[cfg(feature = "rocksdb")]
+    return disk::has_marked_tables(data_dir);
+    #[cfg(not(feature = "rocksdb"))]
+    return false;
+}
+
 /// Lets only the owner of this process read the files that it creates from now on. RocksDB has no setting for that.
 pub(crate) fn keep_files_private() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);

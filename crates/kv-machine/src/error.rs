@@ -16,8 +16,8 @@ pub enum KvError {
     Tables(#[source] Box<dyn Error + Send + Sync>),
     /// A stored record is missing, cannot be decoded, or contradicts other records.
     #[error(
-        "{what} is damaged: {reason}; stop the node, delete the folder \"tables\" in its data directory, and start the \
-         node again to rebuild the tables from the log"
+        "{what} is damaged: {reason}; stop the node, move the folders \"tables*\" and \"snapshots\" out of its data \
+         directory, and start the node again to rebuild the tables from its log or a peer"
     )]
     Damaged {
         /// The record that is damaged.

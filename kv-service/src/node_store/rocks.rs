@@ -23,7 +23,7 @@ impl NodeStore for RocksStore {
         let memory_bytes = config.memory.bytes(Share::Store);
         let options = StoreOptions { sync: config.sync, tables: &schema::TABLES, applied: read_applied, memory_bytes };
         let owner = StoreOwner::new(config.node, first_engine);
-        let store = RocksStore::open(&config.data_dir, owner, options).map_err(ServiceError::storage)?;
+        let store = RocksStore::open_for_repair(&config.data_dir, owner, options).map_err(ServiceError::storage)?;
         if !config.log_delay.is_zero() {
             let delay_ms = config.log_delay.as_millis();
             tracing::warn!(delay_ms, "every write to the log is delayed: this node is for experiments only");
@@ -53,6 +53,14 @@ impl NodeStore for RocksStore {
 
     fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
         Some(Arc::new(RocksDisk(self)))
+    }
+
+    fn table_damage(&self) -> Option<String> {
+        RocksStore::table_damage(self)
+    }
+
+    fn repair_tables(&self) -> Result<bool, ServiceError> {
+        RocksStore::repair_tables(self).map_err(ServiceError::storage)
     }
 
     fn required_features(&self) -> u8 {

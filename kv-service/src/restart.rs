@@ -1,0 +1,54 @@
+//! Restarts a node that has found damage in its tables while it ran, so that its next start repairs them.
+//!
+//! The process replaces itself by the same program with the same arguments. It keeps its process id, so it needs no
+//! supervisor, and nothing that was read from the damaged tables stays in memory.
+
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::config::NodeConfig;
+use crate::error::ServiceError;
+use crate::store;
+
+/// A run that began with marked tables must last this long to be restarted. Otherwise a node whose repair fails, or
+/// whose disk damages the new tables too, would restart in a tight loop.
+const UPTIME_MIN: Duration = Duration::from_secs(60);
+
+/// One run of a node.
+pub(crate) struct Run {
+    /// `None` for a store in memory.
+    data_dir: Option<PathBuf>,
+    began: Instant,
+    began_with_marked_tables: bool,
+}
+
+impl Run {
+    pub(crate) fn begin(config: &NodeConfig) -> Run {
+        let data_dir = (!config.store.is_volatile()).then(|| config.data_dir.clone());
+        let began_with_marked_tables = data_dir.as_deref().is_some_and(store::has_marked_tables);
+        Run { data_dir, began: Instant::now(), began_with_marked_tables }
+    }
+
+    /// Converts the error that has ended the run to [`ServiceError::Restart`] if a restart can repair the node.
+    pub(crate) fn failed(&self, error: ServiceError) -> ServiceError {
+        let is_marked = self.data_dir.as_deref().is_some_and(store::has_marked_tables);
+        if !is_marked || (self.began_with_marked_tables && self.began.elapsed() < UPTIME_MIN) {
+            return error;
+        }
+        tracing::warn!(%error, "restarting to repair the tables");
+        ServiceError::Restart
+    }
+}
+
+/// Replaces this process if the error asks for a restart. Otherwise, or if that fails, returns the error to report.
+pub(crate) fn if_requested(error: ServiceError, arguments: &[OsString]) -> ServiceError {
+    let (ServiceError::Restart, [name, rest @ ..]) = (&error, arguments) else { return error };
+    let source = match std::env::current_exe() {
+        Ok(program) => Command::new(program).arg0(name).args(rest).exec(),
+        Err(source) => source,
+    };
+    ServiceError::Failed(format!("the node cannot restart itself ({source}): {error}"))
+}
