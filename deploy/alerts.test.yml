@@ -150,6 +150,16 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'quorate_table_repairs_total{instance="bad"}', values: 1+0x40}
+      - {series: 'quorate_damaged_snapshots_total{instance="bad"}', values: 0+0x40}
+      - {series: 'quorate_table_repairs_total{instance="good"}', values: 0+0x40}
+      - {series: 'quorate_damaged_snapshots_total{instance="good"}', values: 0+0x40}
+    promql_expr_test:
+      - <<: *firing
+        exp_samples: [{labels: '{alertname="QuorateDamagedData",instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
       - {series: 'process_open_fds{instance="bad"}', values: 900+0x40}
       - {series: 'process_max_fds{instance="bad"}', values: 1024+0x40}
       - {series: 'quorate_node_info{instance="bad"}', values: 1+0x40}

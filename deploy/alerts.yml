@@ -128,6 +128,14 @@ groups:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: Run kv-service cert renew, and replace the files. The node reloads them. If that command warns about the authority, replace the authority; see docs/security.md.
 
+      - alert: QuorateDamagedData
+        expr: quorate_table_repairs_total + quorate_damaged_snapshots_total > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data on its disk"
+          description: The node has replaced or deleted the data. Check its disk; a restart of the node clears this alert.
+
       - alert: QuorateManySessions
         expr: quorate_sessions > 0.8 * 65536
         for: 5m

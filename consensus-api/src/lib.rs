@@ -83,7 +83,7 @@ pub use record::Record;
 pub use replicated_log::{Applied, Event, EventStream, ReplicaStatus, ReplicatedLog, RequestError, Stalls};
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
 pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine};
-pub use store::{LogCounter, LogCounts, ReadApplied, Store, StoreCounts};
+pub use store::{LogCounter, LogCounts, ReadApplied, ScrubCounts, ScrubStep, Store, StoreCounts};
 pub use tables::{Table, TableBatch, TableRead, Tables};
 pub use time::{LogTime, MonoTime};
 pub use timing::{LeaseTiming, Timing};

@@ -66,6 +66,34 @@ pub struct StoreCounts {
     pub table_writes: u64,
     /// The current memory use of the buffers and caches, in bytes. It is zero if the store itself is in memory.
     pub memory_bytes: u64,
+    /// The statistics of the search for damage, and of repairs.
+    pub scrub: ScrubCounts,
+}
+
+/// Statistics of a store's scrub since the store was opened. A scrub reads all stored data to find damage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScrubCounts {
+    /// The number of bytes that were read.
+    pub bytes: u64,
+    /// The number of completed passes.
+    pub passes: u64,
+    /// The number of snapshots that were deleted because they were damaged.
+    pub damaged_snapshots: u64,
+    /// How often damaged tables were replaced.
+    pub table_repairs: u64,
+}
+
+/// The result of one step of a scrub.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScrubStep {
+    /// The step has read this many bytes, and found no damage.
+    Read(u64),
+    /// A snapshot had this damage, and was deleted. The pass can continue.
+    DamagedSnapshot(String),
+    /// The log or the tables have this damage, so the node must stop. The text includes the remedy.
+    Damaged(String),
+    /// The pass is complete.
+    Done,
 }
 
 /// Write statistics of a log since it was opened.

@@ -8,6 +8,7 @@
 //!   kv-service user | auth | cert
 //!   kv-service relay                           network faults         → udp-fault-proxy
 //!   kv-service snapshot | inspect | recover    backups, directories   → commands
+//!   kv-service verify                          a running node's data  → commands
 //!   kv-service completions | man               for shells, for man    → here
 //! ```
 //!
@@ -37,6 +38,7 @@ use udp_fault_proxy::cli::ControlCommand;
 use crate::cluster::{self, ClusterArgs};
 #[cfg(not(feature = "rocksdb"))]
 use crate::commands::no_disk::{self, NeedsDisk};
+use crate::commands::verify::{self, VerifyArgs};
 #[cfg(feature = "rocksdb")]
 use crate::commands::{inspect, recover, snapshot};
 use crate::config::NodeConfig;
@@ -97,6 +99,8 @@ pub(crate) enum Command {
     /// Not in this build: backups need the feature rocksdb
     #[cfg(not(feature = "rocksdb"))]
     Snapshot(NeedsDisk),
+    /// Make a running node read all its data, and report damage
+    Verify(VerifyArgs),
     /// Measure the throughput and latency of a running cluster
     Bench(BenchArgs),
     /// Print a completion script for a shell: source <(kv-service completions bash)
@@ -212,6 +216,7 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         Some(Command::Recover(arguments)) => recover::run(&arguments),
         #[cfg(not(feature = "rocksdb"))]
         Some(Command::Recover(_)) => no_disk::refuse("recover"),
+        Some(Command::Verify(arguments)) => block_on(Builder::new_current_thread(), verify::run(arguments)),
         Some(Command::Bench(arguments)) => block_on(Builder::new_current_thread(), bench::run(arguments)),
         Some(Command::Cert(command)) => Ok(cert::run(command)?),
         Some(Command::Completions { shell }) => {

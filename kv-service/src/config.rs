@@ -4,6 +4,7 @@ mod addresses;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ use crate::settings::Settings;
 use crate::store::{self, StoreKind};
 use crate::telemetry::Telemetry;
 use addresses::Addresses;
+
+const SCRUB_RATE_DEFAULT: u64 = 4 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeConfig {
@@ -76,6 +79,8 @@ pub(crate) struct NodeConfig {
     pub snapshots: SnapshotSettings,
     /// Whether `--snapshot-bytes` is set. If not, the node adapts the default to its disk.
     pub has_snapshot_bytes: bool,
+    /// The rate of the background scrub, or `None` if the node scrubs only on request.
+    pub scrub_bytes_per_second: Option<NonZeroU64>,
     /// The seed of random timeouts. `None` means a new seed at each start.
     pub seed: Option<u64>,
     /// Stop when standard input ends, because the process that started this node holds the other end.
@@ -150,6 +155,7 @@ impl NodeConfig {
             connections_per_address: connections_per_address(settings.connections_per_address)?,
             snapshots,
             has_snapshot_bytes: settings.snapshot_bytes.is_some(),
+            scrub_bytes_per_second: NonZeroU64::new(settings.scrub_bytes_per_second.unwrap_or(SCRUB_RATE_DEFAULT)),
             seed: settings.seed,
             exit_with_parent: false,
             has_config_file: false,

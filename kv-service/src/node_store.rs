@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use consensus_api::{EngineName, Era, StoreId, StoreIdent, StoreOwner};
 use kv_core::admin::Backups;
+use kv_core::scrub::Scrub;
 use kv_core::space::Disk;
 use kv_machine::read_applied;
 use quorate::StartHistory;
@@ -44,6 +45,11 @@ pub(crate) trait NodeStore: StartHistory + Sized {
 
     /// Returns the store's disk, if it has one.
     fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
+        None
+    }
+
+    /// Returns the search for damage, if the store has a disk.
+    fn scrub(self: Arc<Self>) -> Option<Arc<dyn Scrub>> {
         None
     }
 

@@ -167,6 +167,9 @@ pub(crate) struct Settings {
     /// The total rate of snapshot transfers, in bytes per second [default: 67108864]
     #[arg(long, env = "QUORATE_SNAPSHOT_BYTES_PER_SECOND", value_name = "BYTES")]
     pub(crate) snapshot_bytes_per_second: Option<u64>,
+    /// The rate of the background search for damage, in bytes per second; 0: no search [default: 4194304]
+    #[arg(long, env = "QUORATE_SCRUB_BYTES_PER_SECOND", value_name = "BYTES")]
+    pub(crate) scrub_bytes_per_second: Option<u64>,
     /// The seed of random timeouts [default: random]
     #[arg(long, env = "QUORATE_SEED", value_name = "NUMBER")]
     pub(crate) seed: Option<u64>,

@@ -65,6 +65,7 @@ mod recovery_check;
 mod repair;
 mod reserve;
 mod restore;
+mod scrub;
 mod settings;
 mod snapshots;
 mod space;
@@ -79,6 +80,7 @@ pub use inspect::{InspectedSnapshot, Inspection, inspect, inspect_members, read_
 pub use log::RocksLog;
 pub use repair::has_marked_tables;
 pub use restore::{ChangeTables, Restore, read_export};
+pub use scrub::ScrubPass;
 pub use settings::{MEMORY_BYTES_DEFAULT, open_files_max};
 pub use snapshots::{ExportOrigin, RocksSnapshots, check_export, read_export_origin};
 pub use space::DiskSpace;

@@ -12,6 +12,7 @@
 
 mod archive;
 mod background_io;
+mod check;
 mod damaged;
 mod incoming;
 mod manifest;
@@ -23,14 +24,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::{
-    AppliedState, LogId, LogIndex, LogStore, Membership, ReadApplied, SnapshotId, SnapshotManifest, SnapshotStore,
-    TableRead, Tables,
+    AppliedState, LogId, LogIndex, LogStore, Membership, ReadApplied, ScrubCounts, SnapshotId, SnapshotManifest,
+    SnapshotStore, TableRead, Tables,
 };
 use parking_lot::Mutex;
 use rocksdb::checkpoint::Checkpoint;
 
 pub(crate) use archive::unpack;
 pub use archive::{ExportOrigin, check_export, read_export_origin};
+pub(crate) use check::SnapshotCheck;
 pub(crate) use damaged::DamagedFiles;
 pub(crate) use manifest::{check_applied, check_files};
 pub(crate) use retained::{RetainedSnapshots, SNAPSHOTS, has_snapshot_name, list, load};
@@ -62,6 +64,7 @@ pub struct RocksSnapshots {
     pub(crate) log: Arc<RocksLog>,
     pub(crate) taking: Mutex<()>,
     pub(crate) applied: ReadApplied<StorageError>,
+    pub(crate) scrub_counts: Mutex<ScrubCounts>,
 }
 
 impl RocksSnapshots {
@@ -137,7 +140,10 @@ impl RocksSnapshots {
         let RocksSnapshots { retained, damaged, tables, .. } = self;
         let directory = retained.path_of(snapshot.id);
         match damaged.record(&directory, snapshot, &[tables.live().path(), &directory.with_file_name(TAKING)]) {
-            Ok(()) => retained.discard(snapshot.id),
+            Ok(()) => {
+                retained.discard(snapshot.id);
+                self.scrub_counts.lock().damaged_snapshots += 1;
+            }
             Err(error) => tracing::error!(%error, "cannot record damaged files; the damaged snapshot is kept"),
         }
     }
@@ -254,6 +260,7 @@ impl RocksSnapshots {
         self.generations.retire(&old);
         if old.damage.get().is_some() {
             tracing::warn!(index = position.index.0, "damaged tables replaced");
+            self.scrub_counts.lock().table_repairs += 1;
         }
         let was_placeholder = old.is_placeholder();
         drop(old);

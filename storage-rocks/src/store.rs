@@ -126,8 +126,8 @@ impl RocksStore {
         let damaged = DamagedFiles::load(&path.join(SNAPSHOTS), tables.live().path())?;
         let retained = RetainedSnapshots::open(path)?;
         tracing::info!(path = %path.display(), store = %ident.store, boots = ident.boots, "store opened");
-        let (taking, applied) = (Mutex::default(), options.applied);
-        let snapshots = RocksSnapshots { generations, retained, damaged, tables, log, taking, applied };
+        let (taking, applied, scrub_counts) = (Mutex::default(), options.applied, Mutex::default());
+        let snapshots = RocksSnapshots { generations, retained, damaged, tables, log, taking, applied, scrub_counts };
         Ok(RocksStore {
             snapshots: Arc::new(snapshots),
             ident: Mutex::new((ident, features)),
@@ -239,7 +239,9 @@ impl Store for RocksStore {
 
     fn counts(&self) -> StoreCounts {
         let (log, tables) = (self.log(), self.tables().live());
+        let scrub = *self.snapshots.scrub_counts.lock();
         StoreCounts {
+            scrub,
             log: self.log().counts(),
             table_writes: self.tables().writes(),
             memory_bytes: memory_bytes(&log.database().db, &[settings::ENTRIES, settings::DEFAULT])

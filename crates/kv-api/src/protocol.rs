@@ -24,7 +24,7 @@ pub use members::{FounderReply, MemberAddedReply, MemberReply, MemberRequest, Me
 pub use quorum::{missing_quorum, quorums_of};
 pub use status::{
     BallotReply, DigestReply, EngineOptionReply, OptionValueReply, QuorumReply, QuorumsReply, RoleReply, SnapshotReply,
-    StatusReply, TransferReply,
+    StatusReply, TransferReply, VerifyReply,
 };
 
 /// The response header that holds the key's version.

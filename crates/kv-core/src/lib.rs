@@ -29,6 +29,7 @@ pub mod listener;
 pub mod memory;
 pub mod metrics;
 pub mod read;
+pub mod scrub;
 mod service;
 pub mod space;
 mod status;

@@ -13,6 +13,7 @@ use crate::certificates::Certificates;
 use crate::memory::Memory;
 use crate::metrics::{CountsSource, Metrics};
 use crate::read::Reader;
+use crate::scrub::{ScrubSettings, Scrubber};
 use crate::space::{Disk, SpaceMonitor};
 use crate::status::Status;
 use crate::tasks::{lease_expiry, membership_monitor, publish};
@@ -33,6 +34,8 @@ pub struct Parts {
     pub disk: Option<Arc<dyn Disk>>,
     /// The store's snapshots, or `None` if they cannot be downloaded.
     pub backups: Option<Arc<dyn Backups>>,
+    /// The search for damage on the disk, or `None` for a store in memory.
+    pub scrub: Option<ScrubSettings>,
     /// The node's certificates. Login tokens are signed and verified with them.
     pub certificates: Certificates,
     /// The source of the statistics for the metrics.
@@ -53,12 +56,13 @@ pub struct Service {
     status: Status,
     metrics: Arc<Metrics>,
     memory: Memory,
+    scrubber: Scrubber,
 }
 
 impl Service {
     /// Creates the service. It starts no task: see [`Service::run`].
     pub fn new(parts: Parts) -> Service {
-        let Parts { log, kv, revisions, peers, disk, backups, certificates, counts, settings } = parts;
+        let Parts { log, kv, revisions, peers, disk, backups, scrub, certificates, counts, settings } = parts;
         let memory = Memory::new(settings.memory);
         let backend = Arc::new(Backend::new(log, kv, peers, settings));
         let space = Arc::new(SpaceMonitor::new(backend.clone(), disk));
@@ -71,7 +75,8 @@ impl Service {
         let status = Status::new(backend.clone(), space.clone(), certificates.clone());
         let metrics =
             Metrics::new(backend.clone(), space.clone(), watches.clone(), memory.clone(), certificates, counts);
-        Service { backend, space, writer, auth, reader, watches, admin, status, metrics: Arc::new(metrics), memory }
+        let (metrics, scrubber) = (Arc::new(metrics), Scrubber::new(backend.clone(), scrub));
+        Service { backend, space, writer, auth, reader, watches, admin, status, metrics, memory, scrubber }
     }
 
     /// Runs the node's background tasks until the future is dropped: it monitors disk space, expires leases, records
@@ -80,6 +85,7 @@ impl Service {
     pub async fn run(&self, wants_vote: bool, etcd_url: Option<String>) {
         tokio::join!(
             self.space.run(),
+            self.scrubber.run(),
             self.metrics.record_history(),
             membership_monitor::run(&self.backend, wants_vote),
             lease_expiry::run(&self.backend, &self.writer),
@@ -111,6 +117,11 @@ impl Service {
     /// Returns the interface for administration.
     pub fn admin(&self) -> &Admin {
         &self.admin
+    }
+
+    /// Returns the search for damage on this node's disk.
+    pub fn scrub(&self) -> &Scrubber {
+        &self.scrubber
     }
 
     /// Returns the state of this node.

@@ -196,6 +196,7 @@ impl FakeLog {
             peers: self.clone(),
             disk: None,
             backups: None,
+            scrub: None,
             certificates: Certificates::new(dev_certs::insecure_node_tls(NodeId(1)).unwrap()).unwrap(),
             counts: Box::new(Counts::default),
             settings: settings(),

@@ -95,6 +95,6 @@ impl Store for MemoryStore {
     }
 
     fn counts(&self) -> StoreCounts {
-        StoreCounts { log: self.log.counts(), table_writes: self.tables.writes(), memory_bytes: 0 }
+        StoreCounts { log: self.log.counts(), table_writes: self.tables.writes(), ..StoreCounts::default() }
     }
 }

@@ -1,4 +1,4 @@
-//! The commands that open a data directory or a backup. The commands that only need a connection are in `kv-cli`.
+//! The commands for data directories and backups. The other commands for a running cluster are in `kv-cli`.
 
 #[cfg(feature = "rocksdb")]
 mod backup_retention;
@@ -18,3 +18,4 @@ pub(crate) mod no_disk;
 pub(crate) mod recover;
 #[cfg(feature = "rocksdb")]
 pub(crate) mod snapshot;
+pub(crate) mod verify;

@@ -7,6 +7,7 @@ use consensus_api::{ClusterId, EngineName, SnapshotId, SnapshotManifest, Snapsho
 use kv_core::BoxError;
 use kv_core::admin::Backups;
 use kv_core::memory::Share;
+use kv_core::scrub::{Scrub, ScrubPass};
 use kv_core::space::{Disk, DiskSpace};
 use kv_machine::{read_applied, schema};
 use storage_rocks::{RocksSnapshots, RocksStore, StoreOptions};
@@ -52,6 +53,10 @@ impl NodeStore for RocksStore {
     }
 
     fn disk(self: Arc<Self>) -> Option<Arc<dyn Disk>> {
+        Some(Arc::new(RocksDisk(self)))
+    }
+
+    fn scrub(self: Arc<Self>) -> Option<Arc<dyn Scrub>> {
         Some(Arc::new(RocksDisk(self)))
     }
 
@@ -109,6 +114,17 @@ impl Disk for RocksDisk {
 
     fn rewrite_all_values(&self) -> Result<bool, BoxError> {
         Ok(self.0.rewrite_all_values()?)
+    }
+}
+
+impl Scrub for RocksDisk {
+    fn begin(&self) -> ScrubPass {
+        let (store, mut pass) = (self.0.clone(), self.0.begin_scrub());
+        Box::new(move || pass.step(&store).map_err(BoxError::from))
+    }
+
+    fn table_damage(&self) -> Option<String> {
+        RocksStore::table_damage(&self.0)
     }
 }
 

@@ -116,6 +116,11 @@ impl DamagedFiles {
         files.iter().find(is_damaged).map(|file| file.name.clone())
     }
 
+    /// Returns a file that is recorded as damaged, and that the tables in `live` still have.
+    pub(crate) fn first_in(&self, live: &Path) -> Option<String> {
+        self.files.lock().iter().find(|file| file.is_in(live)).map(|file| file.name.clone())
+    }
+
     fn save_or_warn(&self, files: &[DamagedFile]) {
         if let Err(error) = self.save(files) {
             tracing::warn!(%error, "cannot update the list of damaged files; the next start tries again");

@@ -11,6 +11,7 @@ mod log;
 mod repair;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod restore;
+mod scrub;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod snapshot_damage;
 mod snapshot_disk;

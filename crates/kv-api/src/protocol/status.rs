@@ -143,6 +143,17 @@ pub struct DigestReply {
     pub digest: String,
 }
 
+/// The response to `POST /v1/verify`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifyReply {
+    /// The node whose data was read.
+    pub node_id: u64,
+    /// The number of bytes that were read.
+    pub checked_bytes: u64,
+    /// A description of each damage that was found. The check ends at the first damage to the tables or the log.
+    pub damage: Vec<String>,
+}
+
 /// The response to `POST /v1/snapshot`. It describes a snapshot that the same node offers for download.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotReply {

@@ -93,6 +93,19 @@ impl Reading {
         Ok(())
     }
 
+    fn encode_scrub(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let scrub = &self.counts.store.scrub;
+        for (name, help, value) in [
+            ("quorate_scrub_bytes", "Bytes that the scrub has read", scrub.bytes),
+            ("quorate_scrub_passes", "Completed passes of the scrub", scrub.passes),
+            ("quorate_damaged_snapshots", "Snapshots deleted because they were damaged", scrub.damaged_snapshots),
+            ("quorate_table_repairs", "Times that damaged tables were replaced", scrub.table_repairs),
+        ] {
+            ConstCounter::new(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
+        }
+        Ok(())
+    }
+
     fn encode_peers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let connected = self.peers().map(|peer| (peer, u64::from(self.is_connected(peer))));
         gauges_by(encoder, "quorate_peer_connected", "1 if connected in both directions", "peer", connected)?;
@@ -128,6 +141,7 @@ impl Collector for Reading {
         self.encode_queues(&mut encoder)?;
         self.encode_memory(&mut encoder)?;
         self.encode_limits(&mut encoder)?;
+        self.encode_scrub(&mut encoder)?;
         self.encode_peers(&mut encoder)?;
         self.encode_durations(&mut encoder)?;
         encode_process(&mut encoder)?;

@@ -53,6 +53,13 @@ pub(super) async fn digest(State(context): SharedContext, request: Request) -> A
     read_response(&DigestReply { index: index.0, digest })
 }
 
+/// Serves `POST /v1/verify`, which reads all of this node's data.
+pub(super) async fn verify(State(context): SharedContext, request: Request) -> ApiResult {
+    Query::parse(request.uri(), &[])?;
+    let reply = context.service.scrub().verify().await?;
+    read_response(&reply)
+}
+
 /// Serves `POST /v1/leader/transfer`, which transfers leadership to `?to=ID` or to the most up-to-date other voter.
 pub(super) async fn transfer(State(context): SharedContext, request: Request) -> ApiResult {
     let query = Query::parse(request.uri(), &["to", REDIRECT_PARAMETER])?;

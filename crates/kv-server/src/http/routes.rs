@@ -68,6 +68,7 @@ pub(super) fn operations() -> Vec<Operation> {
         operation(Delete, "/v1/sessions/{id}", sessions::end),
         operation(Get, "/v1/status", admin::status),
         operation(Get, "/v1/digest", admin::digest),
+        operation(Post, "/v1/verify", admin::verify),
         operation(Get, "/v1/members", members::members),
         operation(Post, "/v1/members", members::add),
         operation(Delete, "/v1/members/{id}", members::remove),

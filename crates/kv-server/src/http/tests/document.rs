@@ -299,6 +299,7 @@ async fn real_answers_fit_their_schemas() {
     check("TxnReply", node.post("/v1/txn", txn.to_string()).await.ok());
     check("DeleteReply", node.delete("/v1/kv/k2").await.ok());
     check("StatusReply", node.get("/v1/status").await.ok());
+    check("VerifyReply", node.post("/v1/verify", "").await.ok());
     check("MembersReply", node.get("/v1/members").await.ok());
     node.add_to_history();
     node.add_to_history();
