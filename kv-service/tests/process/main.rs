@@ -97,6 +97,8 @@ mod blocked_output;
 #[cfg(target_os = "linux")]
 mod clock_steps;
 #[cfg(target_os = "linux")]
+mod damage;
+#[cfg(target_os = "linux")]
 mod full_disk;
 #[cfg(target_os = "linux")]
 mod history_clients;

@@ -1,0 +1,189 @@
+//! Files of a leader and of a follower are missing, short or corrupt. A node repairs its tables under the same id, and
+//! does not start with a damaged log.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::cli::run;
+use crate::harness::{Cluster, QUICK_ELECTIONS, wait_for};
+use crate::observe::{data_files, file_names};
+use crate::quota::gauge;
+use crate::snapshot_test::flip_bit;
+
+const KEYS: usize = 20;
+
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    Missing,
+    Short,
+    FlippedBit,
+}
+
+impl Damage {
+    fn apply(self, path: &Path) {
+        let bytes = fs::metadata(path).unwrap().len();
+        match self {
+            Damage::Missing => fs::remove_file(path).unwrap(),
+            Damage::Short => fs::File::options().write(true).open(path).unwrap().set_len(bytes / 2).unwrap(),
+            // Near the start, which belongs to the first records of a large file.
+            Damage::FlippedBit => flip_bit(path, bytes - (bytes / 2).min(100)),
+        }
+    }
+}
+
+/// Returns a value that is large enough for a value file.
+fn value(key: usize) -> String {
+    (0..1000).map(|part| format!("{:04}", (part * (key + 7)) % 9973)).collect()
+}
+
+/// Starts a cluster in which every node has a snapshot of all values, and has trimmed its log.
+async fn start(engine: &'static str, count: u64) -> Cluster {
+    let flags = [&QUICK_ELECTIONS[..], &["--log-tail-entries", "0"]].concat();
+    let cluster = Cluster::start_with(engine, count, &flags).await;
+    let client = cluster.http_client(&cluster.running());
+    for key in 0..KEYS {
+        client.put_until_ok(&format!("k{key}"), &value(key)).await;
+    }
+    cluster.assert_same_tables().await;
+    for id in cluster.running() {
+        let index = wait_for("a snapshot", async || cluster.http_client(&[id]).snapshot().await.ok()).await;
+        wait_for("a trim", async || (gauge(&cluster, id, "quorate_trimmed_index") >= index).then_some(())).await;
+    }
+    cluster
+}
+
+async fn node_with_role(cluster: &Cluster, is_leader: bool) -> u64 {
+    let leader = cluster.leader().await;
+    if is_leader { leader } else { cluster.others(leader)[0] }
+}
+
+/// Returns the largest file in a directory of the node whose name contains `part`.
+fn file_of(cluster: &Cluster, id: u64, directory: &str, part: &str) -> PathBuf {
+    let directory = cluster.data_dir(id).join(directory);
+    let names = file_names(&directory).into_iter().filter(|name| name.contains(part));
+    names.map(|name| directory.join(name)).max_by_key(|path| fs::metadata(path).unwrap().len()).unwrap()
+}
+
+/// Asserts that the node returns every value as it was written, and has no damage any more.
+async fn assert_intact(cluster: &Cluster, id: u64) {
+    for key in 0..KEYS {
+        let get = async || cluster.http_client(&[id]).get(&format!("k{key}")).await.ok();
+        assert_eq!(wait_for("a get succeeds", get).await, Some(value(key)), "k{key}");
+    }
+    assert!(run(&mut cluster.kv_at(&[id], &["verify"])).ok().contains("no damage"));
+    cluster.assert_same_tables().await;
+}
+
+/// Damages one file of the tables while the node is down. The node's snapshot shares the content of a data file, so the
+/// node needs a peer if that content is damaged.
+async fn tables_are_repaired(engine: &'static str, is_leader: bool, part: &str, damage: Damage) {
+    let mut cluster = start(engine, 3).await;
+    let id = node_with_role(&cluster, is_leader).await;
+    cluster.kill(id);
+    damage.apply(&file_of(&cluster, id, "tables", part));
+    cluster.run(id);
+    assert_intact(&cluster, id).await;
+    // A manifest that is short may only lack its last records, which the log replaces.
+    if !matches!((part, damage), ("MANIFEST", Damage::Short)) {
+        assert_eq!(gauge(&cluster, id, "quorate_table_repairs_total"), 1);
+    }
+    // The node is a full voter again: no write succeeds without it.
+    let other = cluster.others(id)[0];
+    cluster.kill(other);
+    cluster.http_client(&[id]).put_until_ok("after", "v").await;
+}
+
+/// Damages one file of the log while the node is down.
+async fn the_node_stops(engine: &'static str, is_leader: bool, part: &str, damage: Damage) {
+    let mut cluster = start(engine, 3).await;
+    let id = node_with_role(&cluster, is_leader).await;
+    let client = cluster.http_client(&[id]);
+    for key in 0..KEYS {
+        client.put_until_ok(&format!("k{key}"), &value(key)).await;
+    }
+    // A start moves the entries from the write-ahead log to a data file.
+    if part == ".sst" {
+        cluster.kill(id);
+        cluster.run(id);
+        cluster.wait_until_up(id).await;
+    }
+    cluster.signal(id, "TERM");
+    assert!(cluster.wait_for_exit(id).await.success());
+    damage.apply(&file_of(&cluster, id, "log", part));
+    let mark = cluster.mark(id);
+    cluster.run(id);
+    assert_eq!(cluster.wait_for_exit(id).await.code(), Some(1));
+    assert!(!cluster.lines_since(mark).iter().any(|line| line.contains("serving")));
+}
+
+/// Makes a module of tests for each file, with each kind of damage at a leader and at a follower.
+macro_rules! with_each_damage {
+    ($check:ident: $($module:ident $part:literal),*) => {$(
+        mod $module {
+            with_each_damage!(@test $check $part missing_at_a_raft_leader "raft" true Missing);
+            with_each_damage!(@test $check $part missing_at_a_paxos_follower "paxos" false Missing);
+            with_each_damage!(@test $check $part short_at_a_paxos_leader "paxos" true Short);
+            with_each_damage!(@test $check $part short_at_a_raft_follower "raft" false Short);
+            with_each_damage!(@test $check $part corrupt_at_a_raft_leader "raft" true FlippedBit);
+            with_each_damage!(@test $check $part corrupt_at_a_paxos_follower "paxos" false FlippedBit);
+        }
+    )*};
+    (@test $check:ident $part:literal $name:ident $engine:literal $is_leader:literal $damage:ident) => {
+        #[tokio::test(flavor = "multi_thread")]
+        async fn $name() {
+            super::$check($engine, $is_leader, $part, super::Damage::$damage).await;
+        }
+    };
+}
+
+with_each_damage!(tables_are_repaired:
+    a_node_repairs_a_value_file ".blob",
+    a_node_repairs_a_sorted_file ".sst",
+    a_node_repairs_the_manifest_of_its_tables "MANIFEST",
+    a_node_repairs_the_file_current_of_its_tables "CURRENT"
+);
+with_each_damage!(the_node_stops:
+    a_node_stops_at_the_write_ahead_log ".log",
+    a_node_stops_at_a_sorted_file_of_its_log ".sst",
+    a_node_stops_at_the_manifest_of_its_log "MANIFEST",
+    a_node_stops_at_the_file_current_of_its_log "CURRENT"
+);
+
+async fn verify_finds_a_flipped_bit_and_the_running_leader_repairs_itself(engine: &'static str) {
+    let cluster = start(engine, 3).await;
+    let id = cluster.leader().await;
+    Damage::FlippedBit.apply(&file_of(&cluster, id, "tables", ".blob"));
+    run(&mut cluster.kv_at(&[id], &["verify"])).fails(1, &["has found damage"]);
+    cluster.logged(id, "tables repaired").await;
+    assert_intact(&cluster, id).await;
+    assert!(!cluster.has_exited(id));
+}
+
+async fn a_node_with_damaged_tables_serves_nothing_until_a_peer_helps(engine: &'static str) {
+    let mut cluster = start(engine, 3).await;
+    cluster.kill_all();
+    Damage::Short.apply(&file_of(&cluster, 1, "tables", ".blob"));
+    cluster.run(1);
+    cluster.logged(1, "needs a snapshot from another member").await;
+    let response = cluster.fetch(1, "/v1/kv/k0?consistency=stale").await.unwrap_err().to_string();
+    assert!(response.contains("503") && response.contains("damaged"), "{response}");
+    // One peer is no quorum, but it has the state.
+    cluster.run(2);
+    assert_intact(&cluster, 1).await;
+}
+
+async fn a_single_node_without_an_intact_snapshot_stops_and_keeps_its_files(engine: &'static str) {
+    let mut cluster = start(engine, 1).await;
+    cluster.kill(1);
+    let tables = cluster.data_dir(1).join("tables");
+    Damage::Short.apply(&file_of(&cluster, 1, "tables", ".blob"));
+    let files = data_files(&tables);
+    run(&mut cluster.command(1, &cluster.data_dir(1))).fails(1, &[".blob has", "restore a backup"]);
+    assert_eq!(data_files(&tables), files);
+}
+
+with_each_engine!(
+    verify_finds_a_flipped_bit_and_the_running_leader_repairs_itself,
+    a_node_with_damaged_tables_serves_nothing_until_a_peer_helps,
+    a_single_node_without_an_intact_snapshot_stops_and_keeps_its_files,
+);
