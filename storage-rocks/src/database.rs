@@ -152,10 +152,12 @@ impl Database {
     }
 
     fn close(&self) -> Result<(), StorageError> {
+        // The batch that seals the log is empty, so it may be lost.
+        let last_batch = self.writer.lock().last.number;
         self.seal()?;
         let has_failed = self.writer.lock().failed;
         match &self.last_run {
-            Some(run) if !has_failed => run.close(),
+            Some(run) if !has_failed => run.close(last_batch),
             _ => Ok(()),
         }
     }

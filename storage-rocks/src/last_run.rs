@@ -13,6 +13,9 @@
 //! The files are recognised by the lock file, which is never replaced. The device number is left out, because it may
 //! change with a restart. A snapshot of the whole file system keeps the inodes. Only the peers can recognise such a
 //! copy, by its [start number](consensus_api::identity::StoreStart), and only if the original has started again since.
+//!
+//! A clean stop also records the log's last batch. Without it, a write-ahead log that was cut short later would look
+//! like the torn tail that a crash leaves.
 
 use std::fs::File;
 use std::io;
@@ -34,6 +37,9 @@ enum State {
     /// A peer knows a later start of this store.
     Outdated,
 }
+
+/// The state, the lock file, and the last batch with content if the state is `Closed`, or else zero.
+type Note = (State, FileId, u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 struct FileId {
@@ -60,15 +66,21 @@ impl FileId {
 /// # Errors
 /// Returns [`StorageError::UnsafeCopy`] or [`StorageError::OutdatedStore`] if the directory must not be started.
 pub(crate) fn check(root: &Path, lock: &File) -> Result<(), StorageError> {
-    let last: Option<(State, FileId)> = files::read_note(&root.join(directory::LAST_RUN))?;
+    let last: Option<Note> = files::read_note(&root.join(directory::LAST_RUN))?;
     let path = root.to_owned();
     match last {
-        Some((State::Outdated, _)) => Err(StorageError::OutdatedStore { path }),
-        Some((State::Running, original)) if !original.is_same(&lock_file_id(root, lock)?) => {
+        Some((State::Outdated, _, _)) => Err(StorageError::OutdatedStore { path }),
+        Some((State::Running, original, _)) if !original.is_same(&lock_file_id(root, lock)?) => {
             Err(StorageError::UnsafeCopy { path })
         }
         _ => Ok(()),
     }
+}
+
+/// Returns the last batch that the log of the data directory `root` had at its clean stop, or zero after a crash.
+pub(crate) fn closed_batch(root: &Path) -> Result<u64, StorageError> {
+    let last: Option<Note> = files::read_note(&root.join(directory::LAST_RUN))?;
+    Ok(last.map_or(0, |(_, _, batch)| batch))
 }
 
 fn lock_file_id(root: &Path, lock: &File) -> Result<FileId, StorageError> {
@@ -87,24 +99,24 @@ impl LastRun {
     pub(crate) fn begin(root: &Path, lock: &File) -> Result<LastRun, StorageError> {
         let lock_file = lock_file_id(root, lock)?;
         let run = LastRun { path: root.join(directory::LAST_RUN), lock_file, state: Mutex::new(State::Closed) };
-        run.change_to(State::Running)?;
+        run.change_to(State::Running, 0)?;
         Ok(run)
     }
 
-    /// Records that every write is on the disk.
-    pub(crate) fn close(&self) -> Result<(), StorageError> {
-        self.change_to(State::Closed)
+    /// Records that every write is on the disk, up to the batch `last_batch`.
+    pub(crate) fn close(&self, last_batch: u64) -> Result<(), StorageError> {
+        self.change_to(State::Closed, last_batch)
     }
 
     /// Records durably that the store must never be opened again.
     pub(crate) fn mark_outdated(&self) -> Result<(), StorageError> {
-        self.change_to(State::Outdated)
+        self.change_to(State::Outdated, 0)
     }
 
-    fn change_to(&self, next: State) -> Result<(), StorageError> {
+    fn change_to(&self, next: State, last_batch: u64) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         if *state != State::Outdated {
-            files::write_note(&self.path, &(next, self.lock_file))?;
+            files::write_note(&self.path, &(next, self.lock_file, last_batch))?;
             *state = next;
         }
         Ok(())

@@ -52,11 +52,13 @@ impl ReadOnlyLog {
             wal: wal::scan(&self.files.path, recovered)
                 .map_err(StorageError::io("read the write-ahead log in", &self.path))?,
         };
-        sequence.check().map_err(|missing| StorageError::LostBatches {
-            path: self.path.clone(),
-            first: missing.first,
-            through: missing.through,
-        })
+        let lost = |first: u64, through: u64| StorageError::LostBatches { path: self.path.clone(), first, through };
+        let torn = sequence.check().map_err(|missing| lost(missing.first, missing.through))?;
+        let closed = crate::last_run::closed_batch(self.path.parent().unwrap_or(&self.path))?;
+        if recovered < closed {
+            return Err(lost(recovered + 1, closed));
+        }
+        Ok(torn)
     }
 
     /// Returns the last batch that is in table files. To see only those files, it opens the database with a write-ahead

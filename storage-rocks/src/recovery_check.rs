@@ -11,7 +11,8 @@
 //! **The assumption**: a damaged *last* batch was torn by the crash. It could also have been synced and damaged later;
 //! the two cases cannot be told apart. A batch is written only after the previous batch is synced, so only the last
 //! batch can be torn, and no client received a response that depends on it. A clean stop writes an empty last batch, so
-//! damage to any earlier batch is detected.
+//! damage to any earlier batch is detected. It also records the log's end in [`last-run`](crate::last_run), so a
+//! write-ahead log that is cut short afterwards is detected too.
 //!
 //! Without the [`sync`](crate::StoreOptions::sync) option a power failure may remove any number of batches at the end.
 

@@ -103,6 +103,17 @@ fn a_missing_synced_batch_is_detected_at_every_start() {
     }
 }
 
+#[test]
+fn a_write_ahead_log_that_is_cut_short_after_a_clean_stop_is_detected() {
+    let (disk, ends) = log_of(5, true);
+    edit(&disk.wal(), |wal| wal.truncate(ends[1]));
+    assert!(inspect(&disk.path()).unwrap().damage.iter().any(|text| text.contains("synced batches 4 to 6")));
+    for _ in 0..2 {
+        let error = disk.open_log().err().expect("an error");
+        assert!(matches!(error, StorageError::LostBatches { first: 4, through: 6, .. }), "{error}");
+    }
+}
+
 /// The manifest of the log's RocksDB.
 fn manifest_of(disk: &Disk) -> PathBuf {
     let current = fs::read_to_string(disk.log_path().join("CURRENT")).unwrap();
