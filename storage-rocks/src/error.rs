@@ -148,6 +148,14 @@ pub enum StorageError {
         /// The number of the last lost batch.
         through: u64,
     },
+    /// Damaged tables show that the log has lost entries, so they must not be repaired.
+    #[error("the tables have applied entry {applied}, but the log ends at entry {last}; {}", REPLACE_NODE)]
+    LostEntries {
+        /// The last entry that the tables have applied.
+        applied: LogIndex,
+        /// The last entry of the log.
+        last: LogIndex,
+    },
     /// A database has data files, but RocksDB's `CURRENT` file is missing.
     #[error("{path} holds data but no file CURRENT; {}", REPLACE_NODE)]
     MissingCurrentFile {

@@ -197,7 +197,12 @@ pub fn read_ident(path: &Path) -> Result<Option<StoreIdent>, StorageError> {
     Ok(ident)
 }
 
-fn inspect_tables(inspection: &mut Inspection, root: &Path, names: &[&str], applied: ReadApplied<StorageError>) {
+pub(crate) fn inspect_tables(
+    inspection: &mut Inspection,
+    root: &Path,
+    names: &[&str],
+    applied: ReadApplied<StorageError>,
+) {
     let live = inspection.record_error(generations::read_pointer(root).map(Some));
     let Some(live) = live else { return };
     inspection.installed = live.installed;

@@ -17,6 +17,7 @@ use consensus_api::{LogId, LogIndex, LogStore, SnapshotStore, Store};
 use crate::error::StorageError;
 use crate::files;
 use crate::generations::{self, Generation, Generations};
+use crate::inspect::{Inspection, inspect_tables};
 use crate::store::{RocksStore, StoreOptions};
 
 /// The file that marks tables as damaged. It contains the reason as text.
@@ -117,6 +118,23 @@ impl RocksStore {
         }
         snapshots.switch_to(snapshots.generations.prepare(&self.path, &[])?, LogId::default())?;
         Ok(true)
+    }
+
+    /// Fails if the damaged tables have applied entries that the log lacks, and no installed snapshot explains that. A
+    /// repair would remove this evidence of a short log. Tables whose applied index is unreadable give no evidence.
+    pub(crate) fn check_log_reaches_damaged_tables(&self, options: StoreOptions<'_>) -> Result<(), StorageError> {
+        let log = self.log();
+        if !log.is_synced() || !self.tables().live().is_placeholder() {
+            return Ok(());
+        }
+        let mut damaged = Inspection::default();
+        inspect_tables(&mut damaged, &self.path, options.tables, options.applied);
+        let is_installed = damaged.installed.is_some_and(|installed| installed.index > log.base().index);
+        let (applied, last) = (damaged.applied, log.highest());
+        if applied > last && !is_installed {
+            return Err(StorageError::LostEntries { applied, last });
+        }
+        Ok(())
     }
 
     /// Notes damage if the tables end before the log begins, as they do if their directory or a part of their manifest

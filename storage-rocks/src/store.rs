@@ -77,6 +77,7 @@ impl RocksStore {
         options: StoreOptions<'_>,
     ) -> Result<RocksStore, StorageError> {
         let store = RocksStore::open_with(path, owner, options, true)?;
+        store.check_log_reaches_damaged_tables(options)?;
         store.check_tables_reach_log();
         Ok(store)
     }

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use consensus_api::engine::encode_ballot;
 use consensus_api::store::REPLACE_NODE;
 use consensus_api::{Ballot, LogId, LogIndex, LogStore, NodeId, SnapshotStore, Store, Table, TableRead, Write};
-use storage_rocks::{RocksStore, has_marked_tables};
+use storage_rocks::{RocksStore, StorageError, has_marked_tables};
 use testkit::log_store::{entry, put};
 
-use crate::disk::{Disk, OPTIONS, OWNER};
+use crate::disk::{Disk, OPTIONS, OWNER, length, truncate};
 use crate::snapshot_disk::{exported, index_of, names};
 use crate::table_damage::{Damage, corrupt, halve, largest, remove, write_values};
 
@@ -150,4 +150,21 @@ fn damaged_tables_without_their_log_are_not_replaced() {
     fs::remove_dir_all(disk.log_path()).unwrap();
     fs::remove_dir_all(disk.path().join("snapshots")).unwrap();
     assert!(RocksStore::open_for_repair(&disk.path(), OWNER, OPTIONS).is_err());
+}
+
+#[test]
+fn damaged_tables_that_are_ahead_of_a_short_log_are_not_replaced() {
+    let mut disk = Disk::default();
+    let store = open(&disk);
+    let wal_bytes = length(&disk.wal());
+    store.log().write(&[put(1, (1..=20).map(|index| entry(index, 1, "x")))]).unwrap();
+    write_values(&store, 1..=20);
+    disk.freeze();
+    drop(store);
+    truncate(&disk.wal(), wal_bytes);
+    halve(&largest(&disk, "blob"));
+    for _ in 0..2 {
+        let error = RocksStore::open_for_repair(&disk.path(), OWNER, OPTIONS).err().unwrap();
+        assert!(matches!(error, StorageError::LostEntries { applied: LogIndex(20), last: LogIndex(0) }), "{error}");
+    }
 }
