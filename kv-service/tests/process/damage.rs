@@ -70,13 +70,16 @@ async fn assert_intact(cluster: &Cluster, id: u64) {
         let get = async || cluster.http_client(&[id]).get(&format!("k{key}")).await.ok();
         assert_eq!(wait_for("a get succeeds", get).await, Some(value(key)), "k{key}");
     }
-    assert!(run(&mut cluster.kv_at(&[id], &["verify"])).ok().contains("no damage"));
+    // Damage to a record that no get has read is found only now, and the node then repairs it.
+    let is_intact = || run(&mut cluster.kv_at(&[id], &["verify"])).stdout.contains("no damage");
+    wait_for("verify finds no damage", async || is_intact().then_some(())).await;
     cluster.assert_same_tables().await;
 }
 
 /// Damages one file of the tables while the node is down. The node's snapshot shares the content of a data file, so the
 /// node needs a peer if that content is damaged.
 async fn tables_are_repaired(engine: &'static str, is_leader: bool, part: &str, damage: Damage) {
+    println!("{part}: {damage:?}, at the leader: {is_leader}");
     let mut cluster = start(engine, 3).await;
     let id = node_with_role(&cluster, is_leader).await;
     cluster.kill(id);
@@ -95,6 +98,7 @@ async fn tables_are_repaired(engine: &'static str, is_leader: bool, part: &str, 
 
 /// Damages one file of the log while the node is down.
 async fn the_node_stops(engine: &'static str, is_leader: bool, part: &str, damage: Damage) {
+    println!("{part}: {damage:?}, at the leader: {is_leader}");
     let mut cluster = start(engine, 3).await;
     let id = node_with_role(&cluster, is_leader).await;
     let client = cluster.http_client(&[id]);
@@ -116,38 +120,93 @@ async fn the_node_stops(engine: &'static str, is_leader: bool, part: &str, damag
     assert!(!cluster.lines_since(mark).iter().any(|line| line.contains("serving")));
 }
 
-/// Makes a module of tests for each file, with each kind of damage at a leader and at a follower.
-macro_rules! with_each_damage {
-    ($check:ident: $($module:ident $part:literal),*) => {$(
-        mod $module {
-            with_each_damage!(@test $check $part missing_at_a_raft_leader "raft" true Missing);
-            with_each_damage!(@test $check $part missing_at_a_paxos_follower "paxos" false Missing);
-            with_each_damage!(@test $check $part short_at_a_paxos_leader "paxos" true Short);
-            with_each_damage!(@test $check $part short_at_a_raft_follower "raft" false Short);
-            with_each_damage!(@test $check $part corrupt_at_a_raft_leader "raft" true FlippedBit);
-            with_each_damage!(@test $check $part corrupt_at_a_paxos_follower "paxos" false FlippedBit);
-        }
-    )*};
-    (@test $check:ident $part:literal $name:ident $engine:literal $is_leader:literal $damage:ident) => {
-        #[tokio::test(flavor = "multi_thread")]
-        async fn $name() {
-            super::$check($engine, $is_leader, $part, super::Damage::$damage).await;
-        }
-    };
+/// Returns each kind of damage, at a leader and at a follower.
+fn cases() -> impl Iterator<Item = (bool, Damage)> {
+    let damages = [Damage::Missing, Damage::Short, Damage::FlippedBit];
+    damages.into_iter().flat_map(|damage| [(true, damage), (false, damage)])
 }
 
-with_each_damage!(tables_are_repaired:
-    a_node_repairs_a_value_file ".blob",
-    a_node_repairs_a_sorted_file ".sst",
-    a_node_repairs_the_manifest_of_its_tables "MANIFEST",
-    a_node_repairs_the_file_current_of_its_tables "CURRENT"
-);
-with_each_damage!(the_node_stops:
-    a_node_stops_at_the_write_ahead_log ".log",
-    a_node_stops_at_a_sorted_file_of_its_log ".sst",
-    a_node_stops_at_the_manifest_of_its_log "MANIFEST",
-    a_node_stops_at_the_file_current_of_its_log "CURRENT"
-);
+async fn a_node_repairs_any_damage_to_a_value_file(engine: &'static str) {
+    for (is_leader, damage) in cases() {
+        tables_are_repaired(engine, is_leader, ".blob", damage).await;
+    }
+}
+
+async fn a_node_repairs_any_damage_to_a_sorted_file(engine: &'static str) {
+    for (is_leader, damage) in cases() {
+        tables_are_repaired(engine, is_leader, ".sst", damage).await;
+    }
+}
+
+async fn a_node_repairs_any_damage_to_the_manifest_of_its_tables(engine: &'static str) {
+    for (is_leader, damage) in cases() {
+        tables_are_repaired(engine, is_leader, "MANIFEST", damage).await;
+    }
+}
+
+async fn a_node_repairs_any_damage_to_the_file_current_of_its_tables(engine: &'static str) {
+    for (is_leader, damage) in cases() {
+        tables_are_repaired(engine, is_leader, "CURRENT", damage).await;
+    }
+}
+
+async fn a_node_stops_at_any_damage_to_the_write_ahead_log(engine: &'static str) {
+    for (is_leader, damage) in cases() {
+        the_node_stops(engine, is_leader, ".log", damage).await;
+    }
+}
+
+async fn a_node_stops_at_any_damage_to_a_sorted_file_of_its_log(engine: &'static str) {
+    for (is_leader, damage) in cases() {
+        the_node_stops(engine, is_leader, ".sst", damage).await;
+    }
+}
+
+async fn a_node_stops_at_any_damage_to_the_manifest_of_its_log(engine: &'static str) {
+    for (is_leader, damage) in cases() {
+        the_node_stops(engine, is_leader, "MANIFEST", damage).await;
+    }
+}
+
+async fn a_node_stops_at_any_damage_to_the_file_current_of_its_log(engine: &'static str) {
+    for (is_leader, damage) in cases() {
+        the_node_stops(engine, is_leader, "CURRENT", damage).await;
+    }
+}
+
+async fn a_node_repairs_its_tables_from_a_stored_snapshot(engine: &'static str) {
+    tables_are_repaired(engine, false, "CURRENT", Damage::Missing).await;
+}
+
+async fn a_node_stops_at_a_short_write_ahead_log_even_if_its_tables_are_damaged(engine: &'static str) {
+    let mut cluster = start(engine, 3).await;
+    let id = node_with_role(&cluster, false).await;
+    cluster.signal(id, "TERM");
+    assert!(cluster.wait_for_exit(id).await.success());
+    Damage::Short.apply(&file_of(&cluster, id, "log", ".log"));
+    Damage::Missing.apply(&file_of(&cluster, id, "tables", "CURRENT"));
+    run(&mut cluster.command(id, &cluster.data_dir(id))).fails(1, &["has lost the synced batches"]);
+}
+
+/// The blank tables begin in the first era, while the hard state is of the second era.
+async fn a_node_repairs_its_tables_from_a_log_that_spans_a_switch(engine: &'static str) {
+    let mut cluster = Cluster::start_with(engine, 3, &QUICK_ELECTIONS).await;
+    let client = cluster.http_client(&[1, 2, 3]);
+    for key in 0..KEYS {
+        if key == KEYS / 2 {
+            cluster.switch_to_era(1, &[1, 2, 3]).await;
+            cluster.wait_for_era(1).await;
+        }
+        client.put_until_ok(&format!("k{key}"), &value(key)).await;
+    }
+    cluster.assert_same_tables().await;
+    cluster.kill(1);
+    Damage::Missing.apply(&file_of(&cluster, 1, "tables", "CURRENT"));
+    cluster.run(1);
+    assert_intact(&cluster, 1).await;
+    assert_eq!(gauge(&cluster, 1, "quorate_table_repairs_total"), 1);
+    cluster.wait_for_era(1).await;
+}
 
 async fn verify_finds_a_flipped_bit_and_the_running_leader_repairs_itself(engine: &'static str) {
     let cluster = start(engine, 3).await;
@@ -183,6 +242,17 @@ async fn a_single_node_without_an_intact_snapshot_stops_and_keeps_its_files(engi
 }
 
 with_each_engine!(
+    a_node_repairs_any_damage_to_a_value_file,
+    a_node_repairs_any_damage_to_a_sorted_file,
+    a_node_repairs_any_damage_to_the_manifest_of_its_tables,
+    a_node_repairs_any_damage_to_the_file_current_of_its_tables,
+    a_node_stops_at_any_damage_to_the_write_ahead_log,
+    a_node_stops_at_any_damage_to_a_sorted_file_of_its_log,
+    a_node_stops_at_any_damage_to_the_manifest_of_its_log,
+    a_node_stops_at_any_damage_to_the_file_current_of_its_log,
+    a_node_repairs_its_tables_from_a_stored_snapshot,
+    a_node_stops_at_a_short_write_ahead_log_even_if_its_tables_are_damaged,
+    a_node_repairs_its_tables_from_a_log_that_spans_a_switch,
     verify_finds_a_flipped_bit_and_the_running_leader_repairs_itself,
     a_node_with_damaged_tables_serves_nothing_until_a_peer_helps,
     a_single_node_without_an_intact_snapshot_stops_and_keeps_its_files,
