@@ -14,6 +14,11 @@ SEED ?=
 # `make soak-long` divides its load by about this.
 THROTTLE ?= 1
 
+# The only target that `make fuzz` runs; by default it runs each target for MINUTES. The variable is not exported, because Cargo would
+# run the build scripts that read a variable of this name again.
+TARGET ?=
+unexport TARGET
+
 # For `make bench`: short measurements, a regular expression for the names of cases, and the subject that the ratios refer to.
 QUICK ?=
 FILTER ?=
@@ -74,6 +79,7 @@ help:
 	@echo "make build     release build of every program"
 	@echo "make sim [SEEDS=5000]   both engines, and switches between them, through random faults"
 	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos]   clusters of real nodes with random faults"
+	@echo "make fuzz [MINUTES=10] [TARGET=name]   coverage-guided fuzzing, for this long per target; needs cargo-fuzz"
 	@echo "make schemathesis [ENGINE=raft|paxos]   generated requests against the OpenAPI document"
 	@echo "make soak-long [MINUTES=30] [THROTTLE=1]   five nodes per engine with random faults; memory must stay flat"
 	@echo "make overload  latency beside 5,000 idle connections, slow clients, garbage and hostile users"
@@ -182,6 +188,13 @@ switch: deps
 schemathesis: deps
 	$(BUILD) --bin kv-service
 	ENGINE=$(ENGINE) scripts/schemathesis/run
+
+# testing/fuzz/README.md.
+.PHONY: fuzz
+fuzz: deps
+	@$(CARGO) fuzz --version >/dev/null 2>&1 || { echo "cargo-fuzz is not installed; run: cargo install cargo-fuzz" >&2; exit 1; }
+	$(BUILD) --bin fuzz-seeds
+	scripts/fuzz $(MINUTES) $(TARGET)
 
 sim:
 	$(CARGO) run --release --package simulator -- --engine all --seeds 1..$$(( $(SEEDS) + 1 ))

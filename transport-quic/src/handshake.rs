@@ -24,7 +24,7 @@ use crate::link::LinkError;
 /// The maximum size of an encoded hello. Only its two addresses and its options have a variable size.
 const HELLO_BYTES_MAX: usize = 1536;
 /// The size of a hello's prefix: magic, version, feature levels and length.
-const PREFIX_BYTES: usize = 6;
+pub(crate) const PREFIX_BYTES: usize = 6;
 
 /// The dialer's part: sends a hello and receives the peer's.
 pub(crate) async fn exchange(connection: &Connection, hello: &Hello) -> Result<Hello, LinkError> {
@@ -63,6 +63,13 @@ async fn write(connection: &Connection, send: &mut SendStream, hello: &Hello) ->
 async fn read(connection: &Connection, receive: &mut RecvStream) -> Result<Hello, LinkError> {
     let mut prefix = [0; PREFIX_BYTES];
     receive.read_exact(&mut prefix).await.map_err(|error| stream_error(connection, &error))?;
+    let mut body = vec![0; body_bytes(prefix)?];
+    receive.read_exact(&mut body).await.map_err(|error| stream_error(connection, &error))?;
+    decode(prefix, &body)
+}
+
+/// Checks the prefix of a hello, and returns the length of the body that follows.
+pub(crate) fn body_bytes(prefix: [u8; PREFIX_BYTES]) -> Result<usize, LinkError> {
     if prefix[..2] != MAGIC {
         return Err(malformed(&"another protocol"));
     }
@@ -73,9 +80,12 @@ async fn read(connection: &Connection, receive: &mut RecvStream) -> Result<Hello
     if length > HELLO_BYTES_MAX {
         return Err(malformed(&format_args!("{length} bytes, over the limit of {HELLO_BYTES_MAX}")));
     }
-    let mut body = vec![0; length];
-    receive.read_exact(&mut body).await.map_err(|error| stream_error(connection, &error))?;
-    let hello: Hello = codec::decode(&body).map_err(|error| malformed(&error))?;
+    Ok(length)
+}
+
+/// Decodes and validates the body of a hello.
+pub(crate) fn decode(prefix: [u8; PREFIX_BYTES], body: &[u8]) -> Result<Hello, LinkError> {
+    let hello: Hello = codec::decode(body).map_err(|error| malformed(&error))?;
     let hello = Hello { levels: FeatureLevels::from_byte(prefix[3]), ..hello };
     if hello.is_printable() { Ok(hello) } else { Err(malformed(&"an address with spaces or control characters")) }
 }

@@ -77,6 +77,8 @@ mod peers;
 mod rejections;
 mod runtime;
 mod signature;
+#[cfg(feature = "testing")]
+pub mod testing;
 #[allow(clippy::disallowed_methods)] // Files are read before the start, or on a thread that may wait.
 mod tls;
 mod transport;

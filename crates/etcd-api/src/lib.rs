@@ -19,8 +19,11 @@ mod lease;
 mod maintenance;
 mod port;
 mod server;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), allow(dead_code))]
 mod test_node;
+#[cfg(feature = "testing")]
+pub mod testing;
 mod watch;
 
 use backend::{Client, NodeState, Store};

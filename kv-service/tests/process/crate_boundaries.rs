@@ -153,7 +153,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
 /// The tests of every crate may depend on these crates.
 const FOR_ALL_TESTS: [&str; 2] = ["engine-core", "testkit"];
 /// May depend on every crate.
-const UNRESTRICTED: [&str; 4] = ["benches", "criterion-benches", "kv-engines", "soak"];
+const UNRESTRICTED: [&str; 5] = ["benches", "criterion-benches", "fuzz-targets", "kv-engines", "soak"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()

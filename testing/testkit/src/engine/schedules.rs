@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use consensus_api::random::SeededRandom;
 use consensus_api::{Engine, Limits};
 
 use super::Capabilities;
@@ -107,7 +108,7 @@ impl<E: Engine> Cluster<E> {
     }
 }
 
-fn run_with_random_faults<E: Engine>(seed: u64) -> Cluster<E> {
+fn cluster_with_small_limits<E: Engine>(seed: u64) -> Cluster<E> {
     let limits = Limits {
         message_bytes_max: 300,
         cache_bytes_max: 400,
@@ -118,8 +119,29 @@ fn run_with_random_faults<E: Engine>(seed: u64) -> Cluster<E> {
     let mut cluster = Cluster::<E>::seeded(seed, if seed % 4 == 3 { 5 } else { 3 }, limits);
     cluster.batched_percent = 20 * (seed % 3);
     cluster.flushes_tables = false;
+    cluster
+}
+
+fn run_with_random_faults<E: Engine>(seed: u64) -> Cluster<E> {
+    let mut cluster = cluster_with_small_limits::<E>(seed);
     (0..EVENTS).for_each(|_| cluster.random_step_or_fault());
     cluster
+}
+
+/// Runs the schedule that any bytes describe, for a fuzzer. The first byte chooses the cluster, and each further pair
+/// of bytes is the seed of one event.
+///
+/// # Panics
+/// If an invariant is broken, or if the cluster makes no progress once the faults have ended.
+pub fn follow_schedule<E: Engine>(schedule: &[u8]) {
+    let Some((seed, events)) = schedule.split_first() else { return };
+    let mut cluster = cluster_with_small_limits::<E>(u64::from(*seed));
+    for event in events.as_chunks::<2>().0 {
+        cluster.random = SeededRandom::new(u64::from(u16::from_le_bytes(*event)));
+        cluster.random_step_or_fault();
+    }
+    cluster.heal();
+    cluster.assert_progress();
 }
 
 /// Checks that the invariants hold under random faults with 120 seeds, and that the cluster then makes progress again.

@@ -1,0 +1,72 @@
+//! Tables in memory that limit the bytes read from them. Unlike time, this measure of work is the same in every run.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use consensus_api::tables::Visit;
+use consensus_api::{Table, TableBatch, TableRead, Tables};
+use storage_memory::MemoryTables;
+
+/// Tables whose reads panic beyond a limit, so that a command with unbounded work fails at once.
+#[derive(Debug)]
+pub(crate) struct MeteredTables {
+    tables: MemoryTables,
+    read_bytes: AtomicUsize,
+    read_bytes_max: usize,
+}
+
+impl MeteredTables {
+    pub(crate) fn new(read_bytes_max: usize) -> MeteredTables {
+        MeteredTables { tables: MemoryTables::new(), read_bytes: AtomicUsize::new(0), read_bytes_max }
+    }
+
+    /// Starts to count from zero again.
+    pub(crate) fn reset(&self) {
+        self.read_bytes.store(0, Ordering::Relaxed);
+    }
+
+    fn charge(&self, bytes: usize) {
+        let (total, limit) = (self.read_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes, self.read_bytes_max);
+        assert!(total <= limit, "one entry reads more than {limit} bytes from the tables");
+    }
+}
+
+impl TableRead for MeteredTables {
+    type Error = Infallible;
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Infallible> {
+        let value = self.tables.get(table, key)?;
+        self.charge(key.len() + value.as_ref().map_or(0, Bytes::len));
+        Ok(value)
+    }
+
+    fn scan(&self, table: Table, start: &[u8], end: Option<&[u8]>, visit: Visit<'_>) -> Result<(), Infallible> {
+        self.tables.scan(table, start, end, &mut |key, value| {
+            self.charge(key.len() + value.len());
+            visit(key, value)
+        })
+    }
+}
+
+impl Tables for MeteredTables {
+    fn view(&self) -> Box<dyn TableRead<Error = Infallible> + '_> {
+        self.tables.view()
+    }
+
+    fn write(&self, batch: TableBatch) -> Result<(), Infallible> {
+        self.tables.write(batch)
+    }
+
+    fn get_persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Infallible> {
+        self.tables.get_persisted(table, key)
+    }
+
+    fn discard(&self, table: Table, last: &[u8]) -> Result<(), Infallible> {
+        self.tables.discard(table, last)
+    }
+
+    fn flush(&self) -> Result<(), Infallible> {
+        self.tables.flush()
+    }
+}
