@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bincode::Encode;
 use bytes::Bytes;
 use consensus_api::{Ballot, Data, Entry, LogIndex, LogTime, NodeId, Payload, RequestId, StateMachine};
-use kv_api::{BATCH_WRITTEN_BYTES_MAX, Batch, Command, Operation, Reply, Request, SessionTag, Txn, mvcc};
+use kv_api::{BATCH_WRITTEN_BYTES_MAX, Batch, Command, Compare, Operation, Reply, Request, SessionTag, Txn, mvcc};
 use kv_machine::{AuthChange, KvMachine};
 
 use crate::encoding::{SEPARATOR, decode, parts, payload_of, values};
@@ -163,6 +163,7 @@ fn seeds() -> Vec<Vec<u8>> {
         seeds.push([part(AUTH_CHANGE, 0, 0, change), entry.clone()].join(SEPARATOR));
     }
     seeds.push(session_seed());
+    seeds.extend(heavy_read_seeds());
     seeds
 }
 
@@ -178,4 +179,14 @@ fn session_seed() -> Vec<u8> {
     let write = batch_of(request);
     let writes = [(0, 1), (RESTART, 1), (0, 60)].map(|(flags, seconds)| part(BATCH, flags, seconds, &write));
     [part(BATCH, 0, 0, &open), writes.join(SEPARATOR)].join(SEPARATOR)
+}
+
+/// Returns inputs whose transactions would read a gigabyte or more if a read were not charged to the batch.
+fn heavy_read_seeds() -> [Vec<u8>; 2] {
+    let mut is_not_empty = Compare::value(LONG_KEY, "");
+    is_not_empty.relation = kv_api::Relation::Greater;
+    let comparisons = (0..128).fold(Txn::new(), |txn, _| txn.when(is_not_empty.clone()));
+    // The results exceed their limit, so each copy is rejected after its reads.
+    let gets = (0..128).fold(Txn::new(), |txn, _| txn.then(Operation::get(LONG_KEY)));
+    [comparisons, gets].map(|txn| part(BATCH, COPIES_256, 0, &batch_of(Command::Txn(txn))))
 }
