@@ -93,6 +93,16 @@ async fn json_has_exact_numbers_and_ignores_unknown_fields_but_not_unknown_enum_
 }
 
 #[tokio::test]
+async fn the_version_the_health_and_the_members_need_no_user() {
+    let node = Node::new();
+    node.test.set_denied(true);
+    for (verb, path) in [("GET", "/version"), ("GET", "/health"), ("POST", "/v3/cluster/member/list")] {
+        assert_eq!(node.json(verb, path, "").await.0, 200, "{path}");
+    }
+    assert_ne!(node.json("POST", "/v3/kv/range", json!({ "key": "YQ==" })).await.0, 200);
+}
+
+#[tokio::test]
 async fn an_unsupported_call_is_named_with_its_replacement() {
     let (node, text) = (Node::new(), "UserAdd is not supported; use 'kv-service user add'");
     assert_eq!(node.failed_grpc("/etcdserverpb.Auth/UserAdd", Body::empty()).await, (Code::Unimplemented, text.into()));

@@ -120,6 +120,113 @@ async fn a_certificate_is_a_user_and_https_needs_one_until_authentication_is_ena
 }
 
 #[tokio::test]
+async fn a_token_overrides_the_certificate_and_is_checked_once_a_user_exists() {
+    let node = Node::new();
+    let with_admin_certificate = async |header: &str| {
+        let certificate = Some("client-admin.test.quorate".parse().unwrap());
+        let caller = Caller { address: [10, 0, 0, 1].into(), certificate, is_encrypted: true };
+        let request = Request::get("/v1/users").header("authorization", header).extension(caller);
+        node.send(request.body(Body::empty()).unwrap()).await.status.as_u16()
+    };
+    assert_eq!(with_admin_certificate("Bearer ada.wrong").await, 200);
+    let ada = node.anonymous().add("ada", &[]).await;
+    assert_eq!(with_admin_certificate("Bearer ada.wrong").await, 401);
+    node.enable_auth().await;
+    assert_eq!(with_admin_certificate(&ada.1).await, 403);
+}
+
+#[tokio::test]
+async fn the_public_routes_show_no_key_and_no_value() {
+    let node = Node::new();
+    node.put("/v1/kv/zebra", "zebra").await.ok();
+    node.enable_auth().await;
+    node.service.add_to_history();
+    for path in ["/", "/v1/overview", "/v1/openapi.json", "/metrics", "/health/live", "/health/ready"] {
+        let text = String::from_utf8_lossy(&node.get(path).await.ok().body).into_owned();
+        // The second form is base64.
+        assert!(!text.contains("zebra") && !text.contains("emVicmE"), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_with_another_label_leaves_the_first_token_valid() {
+    let node = Node::new();
+    let root = node.enable_auth().await;
+    let first = root.add("ada", &[]).await;
+    let created = root.change(json!({"action": "create_token", "user": "ada", "label": "b"})).await.ok().json();
+    let second = User(&node, format!("Bearer {}", created["token"].as_str().unwrap()));
+    assert_eq!([first.status("GET /v1/auth").await, second.status("GET /v1/auth").await], [200, 200]);
+    root.change(json!({"action": "revoke_token", "user": "ada", "label": "a"})).await.ok();
+    assert_eq!([first.status("GET /v1/auth").await, second.status("GET /v1/auth").await], [401, 200]);
+}
+
+#[tokio::test]
+async fn a_password_is_stored_as_a_salted_hash_of_600_000_iterations() {
+    let node = Node::new();
+    for user in ["ada", "eve"] {
+        node.anonymous().change(json!({"action": "add_user", "user": user, "password": "p".repeat(256)})).await.ok();
+    }
+    let [ada, eve] = ["ada", "eve"].map(|user| node.log.kv.auth().users[user].password.unwrap());
+    assert_eq!([ada.iterations.get(), eve.iterations.get()], [600_000; 2]);
+    assert!(ada.salt != eve.salt && ada.hash != eve.hash);
+}
+
+#[tokio::test]
+async fn a_token_has_256_bits_and_is_stored_as_its_sha_256() {
+    const SHA_256_OF_ADA_DOT_KNOWN: &str = "47e35c46e962654484d37c0bfcec3ca9cb7d080b0c05d2dcaf2933e36f5dad96";
+    let node = Node::new();
+    let created = node.enable_auth().await.add("ada", &[]).await;
+    let secret = created.1.strip_prefix("Bearer ada.").unwrap();
+    assert!(secret.len() == 64 && secret.bytes().all(|byte| byte.is_ascii_hexdigit()), "{secret}");
+
+    let byte = |at: usize| u8::from_str_radix(&SHA_256_OF_ADA_DOT_KNOWN[2 * at..2 * at + 2], 16).unwrap();
+    let mut user = kv_machine::User::clone(&node.log.kv.auth().users["ada"]);
+    user.tokens.insert("known".to_owned(), std::array::from_fn(byte));
+    node.log.change_users(&AuthChange::PutUser { name: "ada".to_owned(), user });
+    assert_eq!(User(&node, "Bearer ada.known".to_owned()).status("GET /v1/auth").await, 200);
+}
+
+#[tokio::test]
+async fn users_tokens_prefixes_and_passwords_have_limits() {
+    let node = Node::new();
+    let root = node.enable_auth().await;
+    for number in 2..1024 {
+        node.log.change_users(&AuthChange::PutUser { name: format!("user-{number}"), user: Default::default() });
+    }
+    for (user, expected) in [("number-1024", 200), ("number-1025", 409)] {
+        assert_eq!(root.change(json!({"action": "add_user", "user": user})).await.status, expected, "{user}");
+    }
+    for number in 2..=17 {
+        let request = json!({"action": "create_token", "user": "root", "label": format!("label-{number}")});
+        assert_eq!(root.change(request).await.status.as_u16(), if number <= 16 { 200 } else { 409 }, "{number}");
+    }
+    for (bytes, expected) in [(255, 200), (256, 400)] {
+        assert_eq!(root.change_role("grant", "root", "read", &"p".repeat(bytes)).await.status, expected, "{bytes}");
+    }
+    for characters in [7, 257] {
+        let request = json!({"action": "set_password", "user": "root", "password": "p".repeat(characters)});
+        assert_eq!(root.change(request).await.status.as_u16(), 400, "{characters}");
+    }
+}
+
+#[tokio::test]
+async fn a_prefix_need_not_end_at_a_slash() {
+    let node = Node::new();
+    let ada = node.enable_auth().await.add("ada", &[("write", "shop")]).await;
+    assert_eq!([ada.status("PUT /v1/kv/shopping").await, ada.status("PUT /v1/kv/Shop").await], [200, 403]);
+}
+
+#[tokio::test]
+async fn a_session_without_a_user_looks_expired_once_authentication_is_enabled() {
+    let node = Node::new();
+    let id = node.post("/v1/sessions", Body::empty()).await.json()["session"].as_str().unwrap().to_owned();
+    let ada = node.enable_auth().await.add("ada", &[("write", "")]).await;
+    let tag = [("quorate-session", &*id), ("quorate-request", "1")];
+    ada.ask("PUT /v1/kv/k", &tag, "").await.is_error(409, ErrorCode::SessionExpired);
+    assert_eq!(ada.status(&format!("POST /v1/sessions/{id}/keep-alive")).await, 409);
+}
+
+#[tokio::test]
 async fn each_key_of_a_request_needs_its_role() {
     let node = Node::new();
     let ada = node.enable_auth().await.add("ada", &[("read", "r/"), ("write", "w/"), ("admin", "a/")]).await;
