@@ -140,6 +140,24 @@ async fn oversized_keys_and_values_are_rejected() {
 }
 
 #[tokio::test]
+async fn a_node_with_a_full_disk_stays_ready_and_rejects_only_puts() {
+    let node = Node::new();
+    node.put("/v1/kv/k", "v").await.ok();
+    node.service.fill_disk();
+    node.put("/v1/kv/k", "v").await.is_error(507, ErrorCode::NoSpace);
+    for (method, path, body) in [
+        (Method::GET, "/health/ready", ""),
+        (Method::GET, "/v1/kv/k", ""),
+        (Method::DELETE, "/v1/kv/k", ""),
+        (Method::POST, "/v1/sessions", ""),
+        (Method::POST, "/v1/members", r#"{"id":4,"address":"127.0.0.1:7004","store":"2c"}"#),
+    ] {
+        let response = node.ask(method, path, body).await;
+        assert!(response.status.is_success(), "{path}: {response:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_body_without_a_length_is_limited_too() {
     let node = Node::with(KvLimits { value_bytes_max: 16, ..KvLimits::default() });
     let chunks = std::iter::repeat_n(Ok::<_, std::convert::Infallible>(Bytes::from_static(b"12345678")), 3);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use kv_client::{Expect, HttpClient, HttpError, ReadOptions, WriteOptions};
 use kv_core::listener::{Listener, ListenerConfig};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 
 use super::*;
@@ -100,6 +100,28 @@ async fn a_stopping_server_closes_idle_connections() {
     tokio::time::timeout(Duration::from_secs(4), serving).await.expect("the server did not stop").unwrap();
     let rejected = client.put(b"k", "v".into(), WriteOptions::default()).await;
     assert!(matches!(rejected, Err(HttpError::Unreachable { .. } | HttpError::Unknown { .. })), "{rejected:?}");
+}
+
+#[tokio::test]
+async fn a_connection_is_closed_two_minutes_after_its_last_request() {
+    let node = Node::new();
+    let (address, _stop, _serving) = served(&node).await;
+    let mut idle = tokio::net::TcpStream::connect(address).await.unwrap();
+    idle.write_all(b"GET /health/live HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+    idle.read_u8().await.unwrap();
+    tokio::time::pause();
+    let mut rest = Vec::new();
+    assert!(tokio::time::timeout(Duration::from_secs(100), idle.read_to_end(&mut rest)).await.is_err());
+    assert!(tokio::time::timeout(Duration::from_secs(30), idle.read_to_end(&mut rest)).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_takes_longer_than_the_request_timeout_is_rejected() {
+    let node = Node::new();
+    let (since, limit) = (tokio::time::Instant::now(), node.service.settings().request_timeout);
+    let body = Body::from_stream(futures_util::stream::pending::<Result<Bytes, std::convert::Infallible>>());
+    node.put("/v1/kv/k", body).await.is_error(400, ErrorCode::BadInput);
+    assert!((limit..2 * limit).contains(&since.elapsed()), "{:?}", since.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
