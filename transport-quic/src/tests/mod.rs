@@ -6,6 +6,7 @@ mod bootstrap;
 mod clients;
 mod conformance;
 mod counters;
+mod handshakes;
 mod hostile;
 mod members;
 mod misconfigured;

@@ -1,0 +1,68 @@
+//! The TLS versions, the expired certificates and the number of handshakes that a node accepts.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use consensus_api::NodeId;
+use quinn::{ConnectionError, Endpoint};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConnection, RootCertStore, ServerConnection};
+use rustls_pki_types::ServerName;
+
+use super::{TIMEOUT, TestCluster, within};
+use crate::TransportConfig;
+
+#[test]
+fn a_client_without_tls_1_3_is_rejected() {
+    let acceptor = Arc::new(TestCluster::new(1).tls(1).acceptor_config(&[]).unwrap());
+    for (version, is_accepted) in [(&TLS12, false), (&TLS13, true)] {
+        let builder = rustls::ClientConfig::builder_with_provider(crate::tls::provider());
+        let builder = builder.with_protocol_versions(&[version]).unwrap();
+        let config = builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
+        let mut client = ClientConnection::new(Arc::new(config), ServerName::try_from("localhost").unwrap()).unwrap();
+        let mut hello: Vec<u8> = Vec::new();
+        client.write_tls(&mut hello).unwrap();
+        let mut server = ServerConnection::new(acceptor.clone()).unwrap();
+        server.read_tls(&mut hello.as_slice()).unwrap();
+        assert_eq!(server.process_new_packets().is_ok(), is_accepted, "{version:?}");
+    }
+}
+
+#[test]
+fn an_expired_certificate_is_not_loaded_and_its_signatures_are_rejected() {
+    let cluster = TestCluster::new(1);
+    let valid = cluster.tls(1);
+    let expired = cluster.authority.node_tls(Path::new("memory"), valid.name(), 0).unwrap();
+    while SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() <= expired.expires_unix_s() {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    for (tls, is_accepted) in [(cluster.tls(1), true), (expired, false)] {
+        assert_eq!(tls.check_replaces(&valid).is_ok(), is_accepted);
+        assert_eq!(valid.is_signed_by_a_node(b"claim", &tls.sign(b"claim").unwrap()), is_accepted);
+    }
+}
+
+#[tokio::test]
+async fn one_address_has_at_most_256_unfinished_handshakes() {
+    let cluster = TestCluster::new(1);
+    let without_timeouts = |config: &mut TransportConfig| {
+        config.timing.handshake_timeout = 10 * TIMEOUT;
+        config.timing.idle_timeout = 10 * TIMEOUT;
+        config.timing.keep_alive_interval = TIMEOUT / 4;
+    };
+    let _one = cluster.bind(1, without_timeouts).await;
+    let address: SocketAddr = cluster.addresses[&NodeId(1)].parse().unwrap();
+    let endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+    let client = quinn::ClientConfig::new(Arc::new(cluster.tls(2).client_config().unwrap()));
+    let dial = || within(endpoint.connect_with(client.clone(), address, "node-1.test.quorate").unwrap());
+    // These connections never send a hello.
+    let mut connections = Vec::new();
+    for _ in 0..256 {
+        connections.push(dial().await.unwrap());
+    }
+    let refused = dial().await;
+    assert!(matches!(refused, Err(ConnectionError::ConnectionClosed(_))), "{refused:?}");
+    drop(connections);
+}
