@@ -186,3 +186,55 @@ impl Placement {
             || view.relieves_slow_disk(node) && has_written && has_passed(SLOW_DISK_WAIT_TIMEOUTS)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use consensus_api::{Ballot, Limits, Member, StoreId, WriteQuorum};
+
+    use super::*;
+    use crate::probe::Report;
+
+    /// Checks once per election timeout. Returns the number of timeouts until the next transfer.
+    fn wait_for_transfer(placement: &mut Placement, view: &ClusterView<'_>, now: &mut MonoTime) -> Option<u32> {
+        (0..10_000).find(|_| {
+            *now = *now + view.config.timing.election_timeout;
+            placement.check(view, *now).is_some()
+        })
+    }
+
+    #[test]
+    fn the_wait_doubles_up_to_128_times_the_first_wait_and_is_reset_after_2560_timeouts() {
+        let config = EngineConfig {
+            node: NodeId(1),
+            store: None,
+            boot: 1,
+            seed: 0,
+            timing: Timing::default(),
+            limits: Limits::default(),
+            write_quorum: WriteQuorum::Majority,
+            options: Default::default(),
+        };
+        let member = |id: u8| {
+            (NodeId(id.into()), Member { address: format!("node{id}:7000"), store: StoreId(id.into()), priority: id })
+        };
+        let members = Membership::of_voters([1, 2].map(member));
+        let (applied, disk_latency, reached) = (LogIndex::ZERO, Duration::ZERO, [NodeId(1)].into());
+        let report = Report { requested_at_micros: 0, ballot: Ballot::ZERO, applied, disk_latency, reached };
+        let (mut placement, mut reports, mut now) = (Placement::default(), Reports::default(), MonoTime::default());
+        reports.record(NodeId(2), report, now);
+        let view = ClusterView {
+            config: &config,
+            members: &members,
+            reports: &reports,
+            commit_index: applied,
+            disk_latency,
+            persisted: WriteId(0),
+        };
+
+        for expected in [10, 20, 40, 80, 160, 320, 640, 1280, 1280] {
+            assert_eq!(wait_for_transfer(&mut placement, &view, &mut now), Some(expected));
+        }
+        now = now + 2560 * config.timing.election_timeout;
+        assert_eq!(wait_for_transfer(&mut placement, &view, &mut now), Some(10));
+    }
+}
