@@ -73,6 +73,45 @@ async fn a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns
     cluster.assert_same_tables().await;
 }
 
+async fn old_members_start_again_after_a_recovery_by_mistake(engine: &'static str) {
+    let mut cluster = Cluster::start_with(engine, 3, &QUICK_ELECTIONS).await;
+    cluster.http_client(&[1]).put_until_ok("k", "v").await;
+    cluster.kill_all();
+    run(recover(&cluster, 2).arg("--confirm")).ok();
+    run_without_peers(&mut cluster, 2);
+    cluster.leader_of(&[2]).await;
+    for id in [1, 3] {
+        run_without_peers(&mut cluster, id);
+        cluster.wait_for_exit(id).await;
+    }
+
+    cluster.kill(2);
+    for id in [1, 3] {
+        std::fs::remove_file(cluster.data_dir(id).join("last-run")).unwrap();
+        cluster.run(id);
+    }
+    let leader = cluster.leader_of(&[1, 3]).await;
+    assert_eq!(value(&cluster, leader, "k").await.as_deref(), Some("v"));
+}
+
+async fn a_recovered_cluster_has_the_first_engine_majority_quorums_and_no_priorities(engine: &'static str) {
+    let mut cluster = Cluster::new(engine, 1, &[]);
+    cluster.node(1).environment.push(("QUORATE_WRITE_QUORUM", "1".into()));
+    cluster.start_all().await;
+    cluster.output_of("members priority 1 7");
+    cluster.switch_to_era(1, &[1]).await;
+    cluster.wait_for_era(1).await;
+    cluster.kill(1);
+    run(recover(&cluster, 1).arg("--confirm")).ok();
+    cluster.node(1).environment.pop();
+    cluster.start_all().await;
+
+    cluster.add_joining_node(2, 1, &[]);
+    cluster.run(2);
+    let status = cluster.wait_for_status(1, "node 2 votes", |status| status.quorums.election.size == 2).await;
+    assert_eq!((status.engine.as_str(), status.quorums.write.size, status.members[0].priority), (engine, 2, 0));
+}
+
 /// Under Raft, the later leader has kept the first of the two uncommitted entries. Under Multi-Paxos, it may have replaced it.
 async fn stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced(engine: &'static str) {
     let mut cluster = Cluster::start(engine, 1).await;
@@ -105,6 +144,8 @@ fn repeat_under_two_ballots(cluster: &Cluster, last: LogIndex) {
 
 with_each_engine!(
     a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns,
+    old_members_start_again_after_a_recovery_by_mistake,
+    a_recovered_cluster_has_the_first_engine_majority_quorums_and_no_priorities,
     stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced,
 );
 
