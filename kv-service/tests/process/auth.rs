@@ -177,6 +177,20 @@ async fn the_audit_log_has_each_administrative_request_but_no_secret_and_no_forg
 }
 
 #[tokio::test]
+async fn the_audit_log_omits_requests_for_keys_and_can_be_turned_off() {
+    for (level, is_on) in [("info", true), ("info,audit=off", false)] {
+        let mut cluster = Cluster::start_with("raft", 1, &["--log-level", level]).await;
+        cluster.output_of("put k v");
+        cluster.output_of("user list");
+        // A node that stops writes its last lines.
+        cluster.signal(1, "TERM");
+        cluster.wait_for_exit(1).await;
+        let log = cluster.log_of(1);
+        assert!(log.contains("GET /v1/users") == is_on && !log.contains("/v1/kv/k"), "{log}");
+    }
+}
+
+#[tokio::test]
 async fn every_client_command_sends_its_credentials() {
     let cluster = Cluster::start("paxos", 1).await;
     let root = cluster.enable_auth().await;

@@ -156,6 +156,18 @@ async fn the_expiry_is_reported_and_half_written_files_change_nothing() {
 }
 
 #[test]
+fn a_certificate_lasts_for_825_days_and_an_authority_for_ten_years() {
+    let cluster = Cluster::new("raft", 0, &[]);
+    cert(&cluster, "cluster --dir certs 1=a.example").ok();
+    let node = NodeTls::from_dir(&path(&cluster, "certs/node-1")).unwrap();
+    let authority = Authority::load(&path(&cluster, "certs/ca")).unwrap();
+    // The authority expires before this certificate, and so decides the expiry.
+    let longest = authority.node_tls(cluster.directory.path(), node.name(), 5000).unwrap();
+    let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    assert_eq!([node, longest].map(|tls| (tls.expires_unix_s() - now_s).div_ceil(86_400)), [825, 3650]);
+}
+
+#[test]
 fn a_second_run_adds_nodes_and_a_renewal_keeps_the_names() {
     let cluster = with_certificates("raft", 0);
     let read = |name| fs::read(path(&cluster, name)).unwrap();

@@ -134,6 +134,24 @@ fn every_block_names_its_machines_and_every_check_has_its_section() {
     assert_eq!(AFTER.iter().find(|(heading, ..)| !page.contains(&format!("\n## {heading}\n"))), None);
 }
 
+#[test]
+fn the_page_names_the_data_format_and_the_protocol_version_of_this_build() {
+    let (format, version) = (storage_rocks::FORMAT, transport_quic::PROTOCOL_VERSION);
+    assert!(read("docs/operations.md").contains(&format!("This build has format {format} and version {version}")));
+}
+
+#[test]
+fn the_package_lists_its_files_and_starts_nothing() {
+    let manifest = read("kv-service/Cargo.toml");
+    for place in ["usr/bin/", "usr/share/man/", "usr/share/bash-completion/", "usr/lib/systemd/system/"] {
+        assert!(manifest.contains(place), "{place}");
+    }
+    // With this setting, cargo-deb would add commands that start the units.
+    assert!(!manifest.contains("systemd-units"));
+    let script = read("deploy/debian/postinst");
+    assert!(script.lines().filter(|line| line.contains("systemctl")).all(|line| line.ends_with("daemon-reload")));
+}
+
 async fn systemd_accepts_the_units() {
     let directory = TempDir::new().unwrap();
     let units = ["quorate.service", "quorate-backup.service"].map(|name| {
