@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use consensus_api::{LogStore, NodeId};
+use consensus_api::{LogStore, NodeId, StoreIdent};
 use replica::transfer::TransferSettings;
-use transport_quic::{HandshakeRejection, QuicTransport, Rejection, RejectionCause};
+use transport_quic::{HandshakeRejection, QuicTransport, Rejection};
 
 use super::error::StartError;
 use super::outdated_store;
@@ -26,18 +26,16 @@ pub(super) async fn fetch_tables<S: StartHistory>(
         fetched = replica::fetch_snapshot(store.snapshots(), transport, base, settings) => {
             return fetched.map(drop).map_err(StartError::Replica);
         }
-        cause = until_outdated(ident.owner.node, &known, transport) => cause,
+        cause = until_outdated(&ident, &known, transport) => cause,
     };
     outdated_store::mark(store.clone()).await;
     Err(StartError::Outdated(cause))
 }
 
-/// Waits until one of the `known` peers reports a later start of this node.
-async fn until_outdated(node: NodeId, known: &BTreeSet<NodeId>, transport: &QuicTransport) -> HandshakeRejection {
+/// Waits until one of the `known` peers reports a later start of this node's store.
+async fn until_outdated(ident: &StoreIdent, known: &BTreeSet<NodeId>, transport: &QuicTransport) -> HandshakeRejection {
     let went_back = |(peer, rejection): (&NodeId, &Rejection)| {
-        let RejectionCause::Hello(cause) = &rejection.cause else { return None };
-        let is_this_node = matches!(cause, HandshakeRejection::StoreWentBack { node: named, .. } if *named == node);
-        (is_this_node && rejection.by_peer && known.contains(peer)).then(|| cause.clone())
+        outdated_store::as_outdated(ident, rejection).filter(|_| known.contains(peer))
     };
     let mut rejections = transport.rejections();
     loop {
