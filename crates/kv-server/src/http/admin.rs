@@ -57,6 +57,7 @@ pub(super) async fn digest(State(context): SharedContext, request: Request) -> A
 pub(super) async fn verify(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let reply = context.service.scrub().verify().await?;
+    context.check_still_admin()?;
     read_response(&reply)
 }
 
