@@ -109,6 +109,11 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// stream, and `None` if the snapshot no longer exists.
     fn read(&self, id: SnapshotId, offset: u64, bytes_max: usize) -> Result<Option<Bytes>, Self::Error>;
 
+    /// Reports that a peer could not install a snapshot of this store. The cause may be damage to the tables from which
+    /// the snapshot was taken, so a store may check them in its next [`take`](Self::take). Must not block. The default
+    /// does nothing.
+    fn report_failed_install(&self) {}
+
     /// Starts or resumes receiving a snapshot, and returns the next expected offset. Only one snapshot is received at a
     /// time, so this cancels any other transfer.
     fn receive(&self, manifest: &SnapshotManifest) -> Result<u64, Self::Error>;

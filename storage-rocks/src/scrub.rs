@@ -60,9 +60,7 @@ impl ScrubPass {
 
     fn advance(&mut self, store: &RocksStore) -> Result<ScrubStep, StorageError> {
         let (live, log, snapshots) = (store.tables().live(), store.log(), store.snapshots());
-        if let Some(file) = snapshots.damaged.first_in(live.path()) {
-            live.mark_damaged(&format!("their file {file} does not match its checksum in a snapshot"));
-        }
+        snapshots.mark_tables_with_damaged_file();
         live.check_undamaged()?;
         let Some(stages) = &mut self.stages else {
             live.check_files().map_err(|error| live.note_damage(error))?;

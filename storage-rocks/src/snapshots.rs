@@ -17,10 +17,12 @@ mod damaged;
 mod incoming;
 mod manifest;
 mod retained;
+mod source_damage;
 
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use consensus_api::{
@@ -65,6 +67,8 @@ pub struct RocksSnapshots {
     pub(crate) taking: Mutex<()>,
     pub(crate) applied: ReadApplied<StorageError>,
     pub(crate) scrub_counts: Mutex<ScrubCounts>,
+    /// Whether every record of the tables must be read before the next snapshot is taken.
+    pub(crate) needs_check: AtomicBool,
 }
 
 impl RocksSnapshots {
@@ -74,7 +78,8 @@ impl RocksSnapshots {
     ///
     /// # Errors
     /// Returns [`StorageError::MissingSnapshot`] if the snapshot does not exist, [`StorageError::DamagedSnapshot`] if
-    /// it is damaged, or an I/O error.
+    /// it is damaged, or an I/O error. If the tables have the same damage, they are marked for a
+    /// [repair](crate::RocksStore::open_for_repair).
     pub fn export(&self, id: SnapshotId, out: &mut impl Write) -> Result<(), StorageError> {
         self.export_with_cluster(None, id, out)
     }
@@ -95,6 +100,9 @@ impl RocksSnapshots {
             let error = error.in_snapshot(id);
             if matches!(error, StorageError::DamagedSnapshot { .. }) {
                 self.discard_damaged(&pin.snapshot);
+                if let Err(error) = self.check_tables() {
+                    tracing::warn!(%error, "the tables have failed their check after a failed export");
+                }
             }
             error
         };
@@ -135,7 +143,8 @@ impl RocksSnapshots {
     }
 
     /// Deletes a damaged snapshot, after recording which of its damaged files the tables share. If recording fails, the
-    /// snapshot stays, because its checksums are the only evidence of the damage.
+    /// snapshot stays, because its checksums are the only evidence of the damage. Tables that share a damaged file are
+    /// marked for a repair.
     fn discard_damaged(&self, snapshot: &SnapshotManifest) {
         let RocksSnapshots { retained, damaged, tables, .. } = self;
         let directory = retained.path_of(snapshot.id);
@@ -146,6 +155,7 @@ impl RocksSnapshots {
             }
             Err(error) => tracing::error!(%error, "cannot record damaged files; the damaged snapshot is kept"),
         }
+        self.mark_tables_with_damaged_file();
     }
 
     /// Deletes all snapshots.
@@ -277,6 +287,9 @@ impl SnapshotStore for RocksSnapshots {
     fn take(&self) -> Result<Arc<SnapshotManifest>, StorageError> {
         let _lock = self.taking.lock();
         let retained = &self.retained;
+        if self.needs_check.swap(false, Ordering::AcqRel) {
+            self.check_tables()?;
+        }
         let live = self.tables.live();
         live.check_undamaged()?;
         live.check_files().map_err(|error| live.note_damage(error))?;
@@ -309,6 +322,10 @@ impl SnapshotStore for RocksSnapshots {
                 self.discard_damaged(&kept);
             }
         })
+    }
+
+    fn report_failed_install(&self) {
+        self.needs_check.store(true, Ordering::Release);
     }
 
     fn receive(&self, manifest: &SnapshotManifest) -> Result<u64, StorageError> {

@@ -128,7 +128,9 @@ impl RocksStore {
         let retained = RetainedSnapshots::open(path)?;
         tracing::info!(path = %path.display(), store = %ident.store, boots = ident.boots, "store opened");
         let (taking, applied, scrub_counts) = (Mutex::default(), options.applied, Mutex::default());
-        let snapshots = RocksSnapshots { generations, retained, damaged, tables, log, taking, applied, scrub_counts };
+        let needs_check = std::sync::atomic::AtomicBool::new(false);
+        let snapshots =
+            RocksSnapshots { generations, retained, damaged, tables, log, taking, applied, scrub_counts, needs_check };
         Ok(RocksStore {
             snapshots: Arc::new(snapshots),
             ident: Mutex::new((ident, features)),

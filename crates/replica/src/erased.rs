@@ -149,6 +149,10 @@ impl<N: SnapshotStore> SnapshotStore for Erased<Arc<N>> {
         self.0.read(id, offset, bytes_max).map_err(erase)
     }
 
+    fn report_failed_install(&self) {
+        self.0.report_failed_install();
+    }
+
     fn receive(&self, manifest: &SnapshotManifest) -> Result<u64, PartError> {
         self.0.receive(manifest).map_err(erase)
     }

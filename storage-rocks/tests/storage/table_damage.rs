@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use consensus_api::random::SeededRandom;
 use consensus_api::{SnapshotManifest, SnapshotStore, Store, Table, Tables, codec};
-use storage_rocks::{RocksStore, StorageError, check_export, read_export};
+use storage_rocks::{RocksStore, StorageError, check_export, has_marked_tables, read_export};
 
 use crate::disk::{Disk, OPTIONS, files_of, invert, length, truncate};
 use crate::snapshot_disk::{applied, inspect, numbered};
@@ -94,6 +94,48 @@ fn a_snapshot_with_a_damaged_value_is_not_exported() {
     let error = store.snapshots().export(taken.id, &mut file).unwrap_err();
     assert!(matches!(error, StorageError::DamagedSnapshot { .. }), "{error}");
     assert!(check_export(&file[..]).is_err(), "the exported part is invalid");
+}
+
+#[test]
+fn an_export_that_fails_at_a_damaged_value_marks_the_tables() {
+    let disk = Disk::default();
+    let store = disk.open_store().unwrap();
+    let taken = snapshot_of_a_damaged_value(&disk, &store);
+    assert!(!has_marked_tables(&disk.path()));
+    store.snapshots().export(taken.id, &mut std::io::sink()).unwrap_err();
+    assert!(store.table_damage().is_some() && has_marked_tables(&disk.path()));
+}
+
+#[test]
+fn a_transfer_that_fails_at_a_damaged_file_marks_the_tables_only_if_they_share_the_file() {
+    for is_shared in [true, false] {
+        let disk = Disk::default();
+        let store = disk.open_store().unwrap();
+        write_values(&store, 1..=20);
+        let id = store.snapshots().take().unwrap().id;
+        let own_file = disk.path().join("snapshots").join(id.to_string()).join("CURRENT");
+        let file = if is_shared { largest(&disk, "blob") } else { own_file };
+        corrupt(&file);
+        let error = store.snapshots().read(id, 0, 1 << 20).unwrap_err();
+        assert!(matches!(error, StorageError::DamagedSnapshot { .. }), "{error}");
+        assert_eq!((store.table_damage().is_some(), has_marked_tables(&disk.path())), (is_shared, is_shared));
+    }
+}
+
+#[test]
+fn a_failed_installation_at_a_peer_marks_the_tables_only_if_they_are_damaged() {
+    for is_damaged in [true, false] {
+        let disk = Disk::default();
+        let store = disk.open_store().unwrap();
+        write_values(&store, 1..=20);
+        if is_damaged {
+            corrupt(&largest(&disk, "blob"));
+        }
+        let snapshots = store.snapshots();
+        snapshots.take().unwrap();
+        snapshots.report_failed_install();
+        assert_eq!((snapshots.take().is_err(), has_marked_tables(&disk.path())), (is_damaged, is_damaged));
+    }
 }
 
 #[test]

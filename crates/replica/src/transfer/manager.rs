@@ -208,6 +208,7 @@ impl<N: SnapshotStore + ?Sized> TransferManager<N> {
                 // The peer's text must not forge lines of the log.
                 tracing::warn!(to = peer.0, index = index.0, ?why, "snapshot rejected");
                 if matches!(why, RejectReason::InstallFailed(_)) {
+                    self.store.report_failed_install();
                     self.mark_unusable(sending.manifest().id);
                 }
             }

@@ -247,6 +247,16 @@ fn a_snapshot_that_a_peer_cannot_install_is_not_sent_again() {
 }
 
 #[test]
+fn the_store_of_the_sender_learns_of_a_failed_installation_before_its_next_snapshot() {
+    let mut sim = Simulation::new(1, Network::default(), 2);
+    sim.keep(NodeId(1), 100, 1000);
+    sim.node(NodeId(2)).store.reject_installation(100);
+    sim.request(NodeId(1), NodeId(2), LogIndex(100));
+    sim.run_until(at(20_000), |sim| sim.takes > 0);
+    assert_eq!([1, 2].map(|id| sim.node(NodeId(id)).store.failed_installs()), [1, 0]);
+}
+
+#[test]
 fn a_peer_that_has_left_gets_no_snapshot_and_holds_no_log() {
     let mut sim = Simulation::new(1, Network::default(), 2);
     sim.keep(NodeId(1), 100, 3000);

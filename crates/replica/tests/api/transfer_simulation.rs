@@ -1,7 +1,7 @@
 //! Transfer managers on a simulated network in virtual time, over snapshot stores that check nothing.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -38,6 +38,7 @@ pub struct UncheckedStore {
     incoming: Mutex<Option<(SnapshotManifest, Vec<u8>)>>,
     rejected: Mutex<Option<u64>>,
     full: AtomicBool,
+    failed_installs: AtomicU64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +61,11 @@ impl UncheckedStore {
         self.kept.lock().unwrap().retain(|(manifest, _)| manifest.position.index.0 != index);
     }
 
+    /// Returns how often this store was told that a peer could not install its snapshot.
+    pub fn failed_installs(&self) -> u64 {
+        self.failed_installs.load(Ordering::SeqCst)
+    }
+
     pub fn reject_installation(&self, index: u64) {
         *self.rejected.lock().unwrap() = Some(index);
     }
@@ -73,6 +79,10 @@ impl SnapshotStore for UncheckedStore {
     }
 
     fn set_in_transfer(&self, _: &[SnapshotId]) {}
+
+    fn report_failed_install(&self) {
+        self.failed_installs.fetch_add(1, Ordering::SeqCst);
+    }
 
     fn list(&self) -> Result<Vec<Arc<SnapshotManifest>>, Failure> {
         Ok(self.kept.lock().unwrap().iter().map(|(manifest, _)| manifest.clone()).collect())
