@@ -18,6 +18,7 @@ use power_loss::{Clock, Disk, UnsyncedData, library_beside};
 use tokio::net::unix::pipe;
 
 use crate::BoxError;
+use crate::damage::damage_table_file;
 use crate::schedule::Profile;
 
 pub(crate) const PERMANENT: [u64; 2] = [1, 2];
@@ -155,6 +156,25 @@ impl Cluster {
         self.processes.kill(id)?;
         self.disks[&id].lose_power(unsynced)?;
         Ok(())
+    }
+
+    /// Kills a node and damages a file of its tables. Returns a description of the damage.
+    pub(crate) fn damage_tables(&mut self, id: u64, seed: u64) -> Result<String, BoxError> {
+        self.processes.kill(id)?;
+        let damage = damage_table_file(&self.processes.data_dir(id), seed)?;
+        // Make the damage durable, because a later power loss cannot handle synced bytes that have changed.
+        self.disks.insert(id, Disk::new(&disk_dir(&self.directory, id))?);
+        Ok(damage)
+    }
+
+    /// Waits until `kv-service verify` finds no damage at a node. Returns `None` if `limit` passes first.
+    pub(crate) async fn wait_until_intact(&self, id: u64, limit: Duration) -> Option<()> {
+        let is_intact = async || {
+            let mut command = tokio::process::Command::from(self.processes.program_command());
+            command.arg("verify").env("QUORATE_ENDPOINTS", self.processes.http(id)).kill_on_drop(true);
+            command.output().await.ok()?.status.success().then_some(())
+        };
+        within(limit, is_intact).await
     }
 
     /// Adds a line to a node's log.

@@ -21,6 +21,10 @@ pub(crate) const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 pub(crate) const DISK_FULL: &str = "soak: the disk is full";
 /// This line is added to a node's log once its disk has free space again.
 pub(crate) const DISK_HAS_ROOM: &str = "soak: the disk has room";
+/// This line is added to a node's log once a file of its tables is damaged.
+pub(crate) const TABLES_DAMAGED: &str = "soak: the tables are damaged";
+/// This line is added to a node's log once the node finds no damage any more.
+pub(crate) const TABLES_INTACT: &str = "soak: the tables are intact";
 const DAY_SECONDS: u64 = 86_400;
 
 /// Injects and repairs the fault of a step. Returns how long it took until a write succeeded after the fault, or an
@@ -38,6 +42,9 @@ pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findi
     }
     tokio::time::sleep_until((since + step.duration).into()).await;
     repair(cluster, step.fault, target)?;
+    if step.fault == Fault::DamagedTable {
+        wait_for_table_repair(cluster, target).await?;
+    }
     restart_ended(cluster, findings)?;
     let missing = cluster.not_ready(RECOVERY_LIMIT).await;
     if !missing.is_empty() {
@@ -49,14 +56,14 @@ pub(crate) async fn perform(cluster: &mut Cluster, step: &Step, findings: &Findi
 }
 
 /// Chooses the leader or another member as the target. The permanent members are never removed, and the long profile
-/// never kills them or fills their disks. Only the links of an initial member can be cut, because only those links use
-/// the relay.
+/// never kills them, damages their tables or fills their disks. Only the links of an initial member can be cut, because
+/// only those links use the relay.
 async fn choose_target(cluster: &Cluster, step: &Step) -> u64 {
     let mut candidates = cluster.members();
     match step.fault {
         Fault::RemoveMember | Fault::ReplaceMember => candidates.retain(|id| !PERMANENT.contains(id)),
         Fault::CutLinks => candidates.retain(|id| cluster.founders.contains(id)),
-        Fault::Kill | Fault::FullDisk if cluster.profile == Profile::Long => {
+        Fault::Kill | Fault::FullDisk | Fault::DamagedTable if cluster.profile == Profile::Long => {
             candidates.retain(|id| !PERMANENT.contains(id))
         }
         _ => {}
@@ -110,6 +117,10 @@ async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Find
         Fault::FullDisk => {
             cluster.log(target, DISK_FULL)?;
             cluster.disks[&target].fill()?;
+        }
+        Fault::DamagedTable => {
+            let damage = cluster.damage_tables(target, step.number)?;
+            cluster.log(target, &format!("{TABLES_DAMAGED}\nsoak: {damage}"))?;
         }
         Fault::ClockStep => {
             let seconds = (step.number % (2 * DAY_SECONDS)).cast_signed() - DAY_SECONDS.cast_signed();
@@ -172,7 +183,7 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
     cluster.disks.values().try_for_each(|disk| disk.end_sync_delay().and(disk.thaw()))?;
     cluster.read_output()?;
     match fault {
-        Fault::Kill | Fault::PowerLoss | Fault::UnreadOutput => cluster.processes.start(target)?,
+        Fault::Kill | Fault::PowerLoss | Fault::UnreadOutput | Fault::DamagedTable => cluster.processes.start(target)?,
         Fault::Pause => cluster.processes.signal(target, Signal::CONT)?,
         Fault::FullDisk => {
             cluster.processes.kill(target)?;
@@ -184,6 +195,14 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
         _ => {}
     }
     Ok(())
+}
+
+/// Waits until a node has repaired its tables. A failure ends the run, so that at most one node has damage at a time.
+async fn wait_for_table_repair(cluster: &Cluster, id: u64) -> Result<(), BoxError> {
+    if cluster.wait_until_intact(id, RECOVERY_LIMIT).await.is_none() {
+        return Err(format!("node {id} has not repaired its tables within {RECOVERY_LIMIT:?}; see node{id}.log").into());
+    }
+    cluster.log(id, TABLES_INTACT)
 }
 
 /// Reports each node that exited by itself as a finding, and restarts it so that the run can continue.

@@ -12,6 +12,7 @@
 
 mod clients;
 mod cluster;
+mod damage;
 mod faults;
 mod findings;
 mod flood;

@@ -13,7 +13,7 @@ use local_cluster::Access;
 use crate::BoxError;
 use crate::clients::{Clients, PREFIX, REQUEST_TIMEOUT, Recorded};
 use crate::cluster::{Cluster, PERMANENT};
-use crate::faults::{DISK_FULL, DISK_HAS_ROOM, RECOVERY_LIMIT, SERVICE_LIMIT, perform};
+use crate::faults::{DISK_FULL, DISK_HAS_ROOM, RECOVERY_LIMIT, SERVICE_LIMIT, TABLES_DAMAGED, TABLES_INTACT, perform};
 use crate::findings::{Finding, Findings};
 use crate::resources::{Resources, Usage};
 use crate::schedule::{Profile, steps};
@@ -176,17 +176,27 @@ pub(crate) fn scan_logs(directory: &Path, findings: &Findings) -> Result<(), Box
     Ok(())
 }
 
-/// Returns the unexpected errors in a log. While its disk is full, a node may log errors and exit, but not panic.
+/// Returns the unexpected errors in a log. While its disk is full, a node may log errors and exit, but not panic. While
+/// its tables are damaged, it may log errors, but neither exit nor panic.
 fn unexpected_errors(log: &str) -> impl Iterator<Item = &str> {
-    let mut is_full = false;
+    let (mut is_full, mut is_damaged) = (false, false);
     log.lines().filter(move |line| {
         is_full = (is_full || *line == DISK_FULL) && *line != DISK_HAS_ROOM;
-        if is_full { line.contains("panicked at") } else { is_error(line) }
+        is_damaged = (is_damaged || *line == TABLES_DAMAGED) && *line != TABLES_INTACT;
+        match (is_full, is_damaged) {
+            (true, _) => line.contains("panicked at"),
+            (false, true) => is_panic_or_exit(line),
+            (false, false) => is_error(line),
+        }
     })
 }
 
 fn is_error(line: &str) -> bool {
-    line.contains("panicked at") || line.contains(" ERROR ") || line.starts_with("kv-service: ")
+    is_panic_or_exit(line) || line.contains(" ERROR ")
+}
+
+fn is_panic_or_exit(line: &str) -> bool {
+    line.contains("panicked at") || line.starts_with("kv-service: ")
 }
 
 #[cfg(test)]
@@ -197,6 +207,12 @@ mod tests {
     fn errors_are_expected_only_while_the_disk_is_full() {
         let log = [" ERROR 1", DISK_FULL, " ERROR 2", "panicked at 3", DISK_HAS_ROOM, " ERROR 4"].join("\n");
         assert_eq!(unexpected_errors(&log).collect::<Vec<_>>(), [" ERROR 1", "panicked at 3", " ERROR 4"]);
+    }
+
+    #[test]
+    fn a_node_with_damaged_tables_may_log_errors_but_neither_exit_nor_panic() {
+        let log = [TABLES_DAMAGED, " ERROR 1", "kv-service: 2", "panicked at 3", TABLES_INTACT, " ERROR 4"].join("\n");
+        assert_eq!(unexpected_errors(&log).collect::<Vec<_>>(), ["kv-service: 2", "panicked at 3", " ERROR 4"]);
     }
 
     #[test]

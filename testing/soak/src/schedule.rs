@@ -40,6 +40,8 @@ pub(crate) enum Fault {
     FullDisk,
     /// The node's wall clock steps by up to a day in either direction, and then back.
     ClockStep,
+    /// The node is killed, and a file of its tables is removed, cut short or changed. Its log stays intact.
+    DamagedTable,
 }
 
 /// The kind of cluster, and its faults.
@@ -57,9 +59,16 @@ const VOTERS_MIN: usize = 3;
 const VOTERS_MAX: usize = 5;
 
 impl Fault {
-    const LONG: [Fault; 6] =
-        [Fault::Kill, Fault::Pause, Fault::CutLinks, Fault::SlowDisk, Fault::FullDisk, Fault::ClockStep];
-    const CHANGING: [Fault; 12] = [
+    const LONG: [Fault; 7] = [
+        Fault::Kill,
+        Fault::Pause,
+        Fault::CutLinks,
+        Fault::SlowDisk,
+        Fault::FullDisk,
+        Fault::ClockStep,
+        Fault::DamagedTable,
+    ];
+    const CHANGING: [Fault; 13] = [
         Fault::Kill,
         Fault::PowerLoss,
         Fault::PowerLossEverywhere,
@@ -72,6 +81,7 @@ impl Fault {
         Fault::RemoveMember,
         Fault::ReplaceMember,
         Fault::SwitchEngine,
+        Fault::DamagedTable,
     ];
 }
 
@@ -93,6 +103,7 @@ impl fmt::Display for Fault {
             Fault::SlowDisk => "slow disk",
             Fault::FullDisk => "full disk",
             Fault::ClockStep => "clock step",
+            Fault::DamagedTable => "damaged table",
         })
     }
 }

@@ -7,19 +7,31 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-#[test]
-fn a_short_run_injects_faults_and_sums_up_what_its_clients_did() {
+/// Runs the first steps of a seed, asserts that nothing is found, and returns the summary.
+fn run_briefly(engine: &str, seed: &str) -> String {
     let soak = Path::new(env!("CARGO_BIN_EXE_soak"));
     assert!(soak.with_file_name("kv-service").exists(), "build it first: cargo build --release --package kv-service");
     let out = TempDir::new().unwrap();
     let mut command = Command::new(soak);
-    command.args(["--minutes", "0.05", "--engine", "raft", "--seed", "880", "--out"]).arg(out.path());
+    command.args(["--minutes", "0.05", "--engine", engine, "--seed", seed, "--out"]).arg(out.path());
     let output = command.output().unwrap();
     let (summary, log) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{log}{summary}");
     assert!(summary.contains("1 clusters") && summary.contains("nothing found"), "{summary}");
+    summary.into_owned()
+}
+
+#[test]
+fn a_short_run_injects_faults_and_sums_up_what_its_clients_did() {
+    let summary = run_briefly("raft", "880");
     assert!(summary.contains("switch engine") && summary.contains("Rust client "), "{summary}");
     assert!(summary.contains("etcd's API "), "{summary}");
+}
+
+#[test]
+fn a_cluster_serves_while_a_node_with_a_damaged_table_file_returns() {
+    let summary = run_briefly("paxos", "95");
+    assert!(summary.contains("damaged table 1"), "{summary}");
 }
 
 /// The tool fails if a request or a health check does.
