@@ -1,13 +1,15 @@
 //! The clients of a run. Clients of every API share one [`Workload`], whose history is checked for linearizability.
 //! Other clients check transactions and sessions.
 
+pub(crate) mod load;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kv_client::{Operation as TxnOperation, OperationResult, ReadOptions, Txn, WriteOptions};
-use linearizability::Operation;
+use linearizability::{Operation, Outcome};
 use local_cluster::{Access, Api, Worker, Workload, Write};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -36,6 +38,7 @@ const CLIENTS: [(Api, u64, u64); 5] = [
 pub(crate) struct Clients {
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
+    started: Instant,
 }
 
 struct Shared {
@@ -46,6 +49,8 @@ struct Shared {
     stop: AtomicBool,
     workload: Workload,
     counts: Mutex<BTreeMap<&'static str, u64>>,
+    /// The number of successful operations of the steady [`load`].
+    load_operations: AtomicU64,
 }
 
 /// What the clients did.
@@ -53,6 +58,8 @@ pub(crate) struct Recorded {
     pub(crate) history: Vec<Operation>,
     /// The number of operations for each API.
     pub(crate) counts: BTreeMap<&'static str, u64>,
+    /// The average rate of successful operations in the history and in the steady load.
+    pub(crate) operations_per_second: f64,
 }
 
 impl Clients {
@@ -64,6 +71,7 @@ impl Clients {
             throttle,
             stop: AtomicBool::new(false),
             counts: Mutex::default(),
+            load_operations: AtomicU64::new(0),
         });
         let mut tasks = JoinSet::new();
         let apis = CLIENTS.iter().flat_map(|(api, count, pause_ms)| (0..*count).map(move |_| (*api, *pause_ms)));
@@ -72,7 +80,7 @@ impl Clients {
         }
         tasks.spawn(write_pairs(shared.clone()));
         tasks.spawn(end_sessions(shared.clone()));
-        Clients { shared, tasks }
+        Clients { shared, tasks, started: Instant::now() }
     }
 
     /// Adds a client whose larger values fill the nodes' caches early in a long run.
@@ -92,12 +100,17 @@ impl Clients {
     /// every key. On an unusable cluster those requests would only time out.
     pub(crate) async fn finish(self, is_usable: bool) -> Recorded {
         self.shared.stop.store(true, Ordering::Relaxed);
+        let (elapsed, stopped_at) = (self.started.elapsed(), self.shared.workload.recorder.now());
         self.tasks.join_all().await;
         if is_usable {
             self.shared.write_through_every_api().await;
             self.shared.read_every_key().await;
         }
-        Recorded { history: self.shared.workload.recorder.take(), counts: self.shared.counts.lock().clone() }
+        let history = self.shared.workload.recorder.take();
+        let succeeded = history.iter().filter(|done| done.outcome == Outcome::Ok && done.call < stopped_at).count();
+        let operations = succeeded as u64 + self.shared.load_operations.load(Ordering::Relaxed);
+        let counts = self.shared.counts.lock().clone();
+        Recorded { history, counts, operations_per_second: operations as f64 / elapsed.as_secs_f64() }
     }
 }
 

@@ -11,7 +11,7 @@ use linearizability::{CheckResult, Limits, Model, Operation, check, page, write_
 use local_cluster::Access;
 
 use crate::BoxError;
-use crate::clients::{Clients, PREFIX, REQUEST_TIMEOUT, Recorded};
+use crate::clients::{Clients, PREFIX, REQUEST_TIMEOUT, Recorded, load};
 use crate::cluster::{Cluster, PERMANENT};
 use crate::faults::{DISK_FULL, DISK_HAS_ROOM, RECOVERY_LIMIT, SERVICE_LIMIT, TABLES_DAMAGED, TABLES_INTACT, perform};
 use crate::findings::{Finding, Findings};
@@ -40,6 +40,8 @@ pub(crate) struct Report {
     pub(crate) faults: BTreeMap<String, u64>,
     /// The number of operations for each API.
     pub(crate) operations: BTreeMap<&'static str, u64>,
+    /// The average rate of successful operations in a long run.
+    pub(crate) operations_per_second: Option<f64>,
     /// The longest time from a fault until a write succeeded.
     pub(crate) longest_outage: Duration,
     /// The reason why the linearizability check could not decide, if it could not.
@@ -90,6 +92,7 @@ impl Run {
         let mut clients = Clients::start(access, self.throttle, findings.clone());
         if self.profile == Profile::Long {
             clients.fill_caches();
+            clients.add_load();
         }
         let mut resources = Resources::default();
         let end = Instant::now() + self.duration;
@@ -110,11 +113,15 @@ impl Run {
             }
         }
         // Check the history even if the cluster cannot be used any more.
-        let Recorded { history, counts } = clients.finish(outcome.is_ok()).await;
+        let Recorded { history, counts, operations_per_second } = clients.finish(outcome.is_ok()).await;
         report.operations = counts;
         report.undecided = check_history(history, directory, findings).await?;
         if self.profile == Profile::Long {
             report.resources = resources.check(findings);
+            report.operations_per_second = Some(operations_per_second);
+            if let Some(finding) = load::check_rate(operations_per_second, self.throttle) {
+                findings.add(finding);
+            }
             // This run has only one history, so an undecided result is a finding.
             report.undecided.iter().for_each(|reason| findings.add(format!("the history is undecided: {reason}")));
         }

@@ -17,6 +17,7 @@ pub(crate) struct Summary {
     /// The engine and seed of each undecided history, and why.
     undecided: Vec<String>,
     resources: Vec<String>,
+    rates: Vec<String>,
     found: Vec<(Run, Report)>,
 }
 
@@ -34,6 +35,9 @@ impl Summary {
         self.undecided
             .extend(report.undecided.iter().map(|reason| format!("{}, seed {}: {reason}", run.engine, run.seed)));
         self.resources.extend(report.resources.iter().map(|line| format!("{}, {line}", run.engine)));
+        if let Some(rate) = report.operations_per_second {
+            self.rates.push(format!("{}: {rate:.0} successful operations per second", run.engine));
+        }
         if !report.findings.is_empty() {
             self.found.push((run.clone(), report));
         }
@@ -50,7 +54,7 @@ impl fmt::Display for Summary {
         counts(f, "faults", &self.faults)?;
         counts(f, "operations", &self.operations)?;
         writeln!(f, "longest time from a fault to a write: {:.1} s", self.longest_outage.as_secs_f64())?;
-        self.resources.iter().try_for_each(|line| writeln!(f, "{line}"))?;
+        self.rates.iter().chain(&self.resources).try_for_each(|line| writeln!(f, "{line}"))?;
         for history in &self.undecided {
             writeln!(f, "undecided history: {history}")?;
         }
