@@ -147,7 +147,7 @@ fn a_membership_change_completes_despite_a_transfer() {
     cluster.cut = [4, 5].into();
     cluster.node(1).change(2, members(1, &[1, 4, 5], &[]));
     cluster.settle();
-    assert!(cluster.nodes[&1].engine.status().is_changing, "the new voters are cut off");
+    assert!(cluster.nodes[&1].engine.status().is_changing, "the new voters are partitioned");
     cluster.node(1).transfer(3, Some(2));
     cluster.settle();
     cluster.cut.clear();

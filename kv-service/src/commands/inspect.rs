@@ -111,7 +111,7 @@ fn text(found: &Inspection) -> String {
 fn identity(ident: &StoreIdent, era: Era, lines: &mut Vec<(&'static str, String)>) {
     lines.push(("node", ident.owner.node.to_string()));
     lines.push(("engine", engines::catalog().in_era(ident.owner.engine, era).to_string()));
-    lines.push(("era", format!("{}, founded with {}", era.0, ident.owner.engine)));
+    lines.push(("era", format!("{}, bootstrapped with {}", era.0, ident.owner.engine)));
     lines.push(("cluster", ident.cluster.map_or_else(|| "none yet".into(), |cluster| cluster.to_string())));
     lines.push(("store", ident.store.to_string()));
     lines.push(("starts", ident.boots.to_string()));
@@ -126,7 +126,7 @@ fn identity(ident: &StoreIdent, era: Era, lines: &mut Vec<(&'static str, String)
 /// Describes the members in the tables, and the previous members, which may still be in force.
 fn applied_members(told: &AppliedMembership, lines: &mut Vec<(&'static str, String)>) {
     let since = match told.since {
-        LogIndex::ZERO => "from the founding on".into(),
+        LogIndex::ZERO => "since the bootstrap".into(),
         since => format!("by entry {since}"),
     };
     lines.push(("members", format!("{} {since}", of(&told.latest))));
@@ -173,7 +173,7 @@ fn batches(found: &Inspection) -> String {
     match found.torn_batches {
         0 => format!("the last one is {}", found.last_batch),
         torn => format!(
-            "the last one is {}; {torn} torn ones behind it will be cut off at the next start",
+            "the last one is {}; {torn} torn batches after it will be removed at the next start",
             found.last_batch
         ),
     }

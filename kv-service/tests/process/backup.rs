@@ -181,7 +181,7 @@ async fn nodes_restored_from_different_snapshots_form_no_cluster() {
     for id in 1..=3 {
         cluster.logged(id, "from the same snapshot").await;
     }
-    assert!((1..=3).all(|id| !cluster.log_of(id).contains("cluster founded")));
+    assert!((1..=3).all(|id| !cluster.log_of(id).contains("cluster bootstrapped")));
 
     // No node belongs to a cluster yet, so it is enough to restore that node again.
     cluster.kill(3);

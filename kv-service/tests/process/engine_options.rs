@@ -85,7 +85,7 @@ async fn neither_a_restart_nor_a_new_node_changes_an_option_that_must_agree(engi
     cluster.node(2).engine_flags = Some(Vec::new());
     start_fails(&mut cluster, 2, ("window", 64), 2, "there is no engine option 'window'");
     assert!(!cluster.data_dir(2).exists());
-    start_fails(&mut cluster, 2, (WINDOW, 32), 1, "this cluster was founded with 64");
+    start_fails(&mut cluster, 2, (WINDOW, 32), 1, "this cluster was bootstrapped with 64");
     assert_eq!(cluster.wait_until_up(1).await.members.len(), 1);
     cluster.run(2);
     cluster.logged(2, "this node votes").await;
@@ -94,7 +94,7 @@ async fn neither_a_restart_nor_a_new_node_changes_an_option_that_must_agree(engi
     cluster.kill_all();
     for id in 1..=2 {
         let before = file_versions(&cluster.data_dir(id));
-        start_fails(&mut cluster, id, (WINDOW, 4096), 2, "this cluster was founded with 64");
+        start_fails(&mut cluster, id, (WINDOW, 4096), 2, "this cluster was bootstrapped with 64");
         assert_eq!(file_versions(&cluster.data_dir(id)), before);
     }
     set_options(&mut cluster, 2, &[(WINDOW, 64), (UNCOMMITTED, 10)]);
@@ -111,7 +111,7 @@ async fn founders_with_different_options_form_no_cluster(engine: &'static str) {
         cluster.logged(id, "start all founders with the same values").await;
         let log = cluster.log_of(id);
         assert!([64, 4096].iter().all(|slots| log.contains(&format!("{WINDOW}={slots}"))), "{log}");
-        assert!(!log.contains("cluster founded"));
+        assert!(!log.contains("cluster bootstrapped"));
     }
 
     cluster.kill(1);

@@ -90,7 +90,8 @@ async fn connections_sessions_watches_and_revisions_continue(engine: &'static st
 async fn the_command_checks_the_members_and_can_be_repeated(engine: &'static str) {
     let mut cluster = Cluster::start_with(engine, 3, &["--election-timeout-ms", "10000"]).await;
     let other = engine_of_era(engine, 1);
-    assert_eq!(cluster.output_of("engine"), format!("{engine}, era 0; founded with {engine}, can switch to {other}\n"));
+    let shown = cluster.output_of("engine");
+    assert_eq!(shown, format!("{engine}, era 0; bootstrapped with {engine}, can switch to {other}\n"));
     run(&mut cluster.kv(&["engine", "switch", "pigeon"])).fails(2, &["'pigeon'", "raft, paxos"]);
     run(&mut cluster.kv(&["engine", "switch"])).fails(2, &["ENGINE"]);
     for id in 1..=3 {

@@ -1,4 +1,4 @@
-//! A watch resumes at another node if its node is cut off from the others.
+//! A watch resumes at another node if its node is partitioned from the others.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use udp_fault_proxy::{Change as LinkChange, LinkPattern};
 use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT};
 use crate::links::{change_links, start_behind_relay};
 
-/// Far more than a node takes to notice that it is cut off, and far less than the silence of a lost connection.
+/// Far more than a node takes to notice that it is partitioned, and far less than the silence of a lost connection.
 const MOVED_WITHIN: Duration = Duration::from_secs(15);
 
 fn cut(cluster: &Cluster, node: u64, is_cut: bool) {

@@ -86,7 +86,7 @@ async fn founders_with_different_write_quorums_form_no_cluster() {
     for id in 1..=2 {
         cluster.logged(id, "with the same write quorum").await;
     }
-    assert!((1..=2).all(|id| !cluster.log_of(id).contains("cluster founded")));
+    assert!((1..=2).all(|id| !cluster.log_of(id).contains("cluster bootstrapped")));
 
     cluster.kill(2);
     set_write_quorum(&mut cluster, 2, Some("1"));

@@ -62,7 +62,7 @@ async fn show(context: &CommandContext) -> Result<(), CliError> {
     let reply = context.client.engine(context.timeout()).await?;
     let EngineReply { engine, era, first_engine, can_switch_to, .. } = &reply;
     context.print(&reply, || match can_switch_to {
-        Some(other) => format!("{engine}, era {era}; founded with {first_engine}, can switch to {other}"),
+        Some(other) => format!("{engine}, era {era}; bootstrapped with {first_engine}, can switch to {other}"),
         None => format!("{engine}, era {era}; cannot switch"),
     })
 }

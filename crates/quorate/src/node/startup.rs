@@ -72,7 +72,7 @@ impl<S: StartHistory> Listening<S> {
         let initial = bootstrap::wait_for_founders(&self.settings, &*self.store, &self.transport).await?;
         old_cluster::check_before_bootstrap(&initial, &self.transport, since).await?;
         let ready = self.enter(initial)?;
-        tracing::info!(cluster = %ready.cluster, founders = ready.founders.members.len(), "cluster founded");
+        tracing::info!(cluster = %ready.cluster, founders = ready.founders.members.len(), "cluster bootstrapped");
         Ok(ready)
     }
 

@@ -1,4 +1,4 @@
-//! Leases, locks and watches while a node is cut off, and after it has caught up.
+//! Leases, locks and watches while a node is partitioned, and after it has caught up.
 
 use std::time::{Duration, Instant};
 
@@ -106,7 +106,7 @@ async fn a_leader_that_is_cut_off_renews_no_lease_ends_none_and_grants_no_lock(e
     cluster.assert_same_tables().await;
 }
 
-/// Cuts off the leader, and returns the next one, which has no messages on their way to it.
+/// Partitions the leader, and returns the next one, which has no messages on their way to it.
 async fn disconnect_leader(cluster: &Cluster, id: u64) -> u64 {
     set_cut_off(cluster, id, true);
     let leader = cluster.elect_one_of(&cluster.others(id)).await;

@@ -73,7 +73,7 @@ fn a_slow_follower_does_not_need_one_snapshot_after_another<P: MessageNames>() {
     sim.converges(&[ONE, TWO, THREE]);
 }
 
-/// Node 3 is cut off after it has received its snapshot, for less than the time for which the log is kept.
+/// Node 3 is partitioned after it has received its snapshot, for less than the time for which the log is kept.
 fn the_log_is_kept_until_a_peer_continues_from_its_snapshot<P: MessageNames>() {
     let mut snapshots = frequent_snapshots(40);
     snapshots.transfer.keep_log_for = Duration::from_secs(5);

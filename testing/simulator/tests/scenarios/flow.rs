@@ -60,7 +60,7 @@ fn a_follower_that_has_caught_up_gets_pipelined_entries<P: MessageNames>() {
         sim.append(ONE, "k", letter);
         sim.run(1);
     }
-    assert_eq!(sim.value(THREE, "k"), None, "node 3 was not cut off");
+    assert_eq!(sim.value(THREE, "k"), None, "node 3 was not partitioned");
     sim.world.restore_links();
     sim.converges(&[ONE, TWO, THREE]);
     assert!(sim.leads(ONE));

@@ -64,8 +64,8 @@ fn taken_over<P: MessageNames>(sim: &mut Sim<P>) -> Takeover {
     Takeover { served, elected: elected.expect("node 2 was not elected") }
 }
 
-/// Node 1 is cut off. Its clock is as slow as allowed and the others' as fast, or the reverse. In the first case node 2
-/// is elected just after the lease has ended.
+/// Node 1 is partitioned. Its clock is as slow as allowed and the others' as fast, or the reverse. In the first case
+/// node 2 is elected just after the lease has ended.
 fn clock_drift_within_the_bound_never_allows_a_stale_read<P: MessageNames>() {
     for (bound, is_one_slow) in [(0, true), (10_000, true), (10_000, false), (200_000, true), (200_000, false)] {
         let mut sim = led::<P>(leased(bound));

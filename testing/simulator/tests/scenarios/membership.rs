@@ -41,8 +41,8 @@ fn led_by_one<P: MessageNames>(nodes: u64, spare_nodes: u64) -> Sim<P> {
     sim
 }
 
-/// Node 1 adds a voter and is cut off, another leader removes node 1, and node 1 returns. Their quorums use different
-/// configurations, but must overlap.
+/// Node 1 adds a voter and is partitioned, another leader removes node 1, and node 1 returns. Their quorums use
+/// different configurations, but must overlap.
 fn interrupted_changes_of_two_leaders_never_allow_disjoint_majorities<P: MessageNames>() {
     let mut sim = led_by_one::<P>(4, 1);
     sim.change_members(&[ONE, TWO, THREE, FOUR], &[FIVE]);
@@ -93,7 +93,7 @@ fn a_new_leader_completes_an_unfinished_change<P: MessageNames>() {
     sim.converges(&[ONE, FOUR, FIVE]);
 }
 
-/// Node 3 is removed while it is cut off. After its return it campaigns constantly.
+/// Node 3 is removed while it is partitioned. After its return it campaigns constantly.
 fn a_node_removed_while_partitioned_does_not_disrupt_the_cluster<P: MessageNames>() {
     let mut sim = led_by_one::<P>(3, 0);
     sim.isolate(THREE);

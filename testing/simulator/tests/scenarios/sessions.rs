@@ -26,7 +26,7 @@ scenarios! {
 const SHORT: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(60);
 
-/// Cuts a node off. The others trim the entries that it misses when they take snapshots.
+/// Partitions a node. The others trim the entries that it misses when they take snapshots.
 fn cut_off<P: MessageNames>(sim: &mut Sim<P>, node: NodeId) {
     no_violation(sim.world.flush_tables(node));
     sim.isolate(node);

@@ -337,7 +337,7 @@ impl<P: MessageNames> Sim<P> {
         self.world.cut(other, one);
     }
 
-    /// Cuts a node off from all others.
+    /// Partitions a node from all others.
     pub(crate) fn isolate(&mut self, node: NodeId) {
         for other in self.world.ids().into_iter().filter(|other| *other != node) {
             self.disconnect(node, other);

@@ -34,7 +34,7 @@ fn cluster<P: MessageNames>(size: u8, nodes: u64) -> Sim<P> {
     sim
 }
 
-/// Nodes 1 and 2 are cut off from the other three, and have committed "x" to the key "k" since.
+/// Nodes 1 and 2 are partitioned from the other three, and have committed "x" to the key "k" since.
 fn split_after_two<P: MessageNames>() -> Sim<P> {
     let mut sim = cluster::<P>(2, 5);
     for other in [THREE, FOUR, FIVE] {
