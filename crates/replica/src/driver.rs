@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use consensus_api::{
     Applied, AppliedMembership, Engine, EngineName, EngineStatus, Input, Lane, LogId, LogIndex, LogRead, Membership,
-    MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot, SharedEntry,
-    Transport, Write, WriteId, codec,
+    MonoTime, NodeId, Outgoing, ReadMode, Record, Rejected, Rejection, RequestId, RoleChange, SendSnapshot,
+    SharedEntry, Transport, Write, WriteId, codec,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};

@@ -3,7 +3,9 @@
 use std::io::Write;
 use std::sync::Arc;
 
-use consensus_api::{ClusterId, EngineName, SnapshotId, SnapshotManifest, SnapshotStore, Store, StoreIdent, StoreOwner};
+use consensus_api::{
+    ClusterId, EngineName, SnapshotId, SnapshotManifest, SnapshotStore, Store, StoreIdent, StoreOwner,
+};
 use kv_core::BoxError;
 use kv_core::admin::Backups;
 use kv_core::memory::Share;

@@ -183,7 +183,9 @@ fn repair(cluster: &mut Cluster, fault: Fault, target: u64) -> Result<(), BoxErr
     cluster.disks.values().try_for_each(|disk| disk.end_sync_delay().and(disk.thaw()))?;
     cluster.read_output()?;
     match fault {
-        Fault::Kill | Fault::PowerLoss | Fault::UnreadOutput | Fault::DamagedTable => cluster.processes.start(target)?,
+        Fault::Kill | Fault::PowerLoss | Fault::UnreadOutput | Fault::DamagedTable => {
+            cluster.processes.start(target)?
+        }
         Fault::Pause => cluster.processes.signal(target, Signal::CONT)?,
         Fault::FullDisk => {
             cluster.processes.kill(target)?;

@@ -184,19 +184,20 @@ impl WatchStream {
             )));
         }
         let account = self.client.account();
-        let acquire = |slots: &Arc<Semaphore>, users: &AccountLimits, limit: usize, what: &str| -> Result<Slot, Error> {
-            let of_user = users.try_acquire(account).ok_or_else(|| {
-                Limit::Watches.report();
-                Error::Invalid(format!("this user has half of the {limit} {what} that a node allows; end some"))
-            })?;
-            let of_node = slots.clone().try_acquire_owned().map_err(|_| {
-                Limit::Watches.report();
-                Error::Invalid(format!(
-                    "this node has {limit} {what}, which is its limit; end some, or use another node"
-                ))
-            })?;
-            Ok((of_node, of_user))
-        };
+        let acquire =
+            |slots: &Arc<Semaphore>, users: &AccountLimits, limit: usize, what: &str| -> Result<Slot, Error> {
+                let of_user = users.try_acquire(account).ok_or_else(|| {
+                    Limit::Watches.report();
+                    Error::Invalid(format!("this user has half of the {limit} {what} that a node allows; end some"))
+                })?;
+                let of_node = slots.clone().try_acquire_owned().map_err(|_| {
+                    Limit::Watches.report();
+                    Error::Invalid(format!(
+                        "this node has {limit} {what}, which is its limit; end some, or use another node"
+                    ))
+                })?;
+                Ok((of_node, of_user))
+            };
         let Limits { watches, streams, watches_of_users, streams_of_users } = &*self.limits;
         if self.slot.is_none() {
             self.slot = Some(acquire(streams, streams_of_users, STREAMS_MAX, "watch streams")?);

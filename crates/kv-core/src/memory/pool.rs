@@ -85,7 +85,8 @@ impl MemoryPool {
         };
         let more = self.permits_for(more);
         let of_account = self.account_permits.clone().map(|permits| permits.try_acquire_many_owned(more));
-        let of_account = of_account.transpose().map_err(|_| ACCOUNT_EXHAUSTED).inspect_err(|_| Limit::Memory.report())?;
+        let of_account =
+            of_account.transpose().map_err(|_| ACCOUNT_EXHAUSTED).inspect_err(|_| Limit::Memory.report())?;
         let of_pool = self.permits.clone().try_acquire_many_owned(more).map_err(|_| self.report_exhausted())?;
         merge(&mut reservation.of_account, of_account);
         merge(&mut reservation.of_pool, Some(of_pool));

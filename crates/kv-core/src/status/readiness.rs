@@ -72,7 +72,10 @@ type Outcome = Result<(), Failure>;
 enum Failure {
     Log(RequestError),
     /// The cluster commits entries, but this node does not apply them in time.
-    Lags { applied: LogIndex, committed: LogIndex },
+    Lags {
+        applied: LogIndex,
+        committed: LogIndex,
+    },
 }
 
 /// Commits an empty entry, and waits until this node has applied it.

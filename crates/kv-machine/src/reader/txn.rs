@@ -4,7 +4,9 @@
 //! limit of the results bounds their number. The values are read afterwards, and only for the branch that runs.
 
 use consensus_api::Data;
-use kv_api::{CommandError, KeyRange, Operation, OperationResult, Quantity, Reply, ScanItem, TXN_RESULT_BYTES_MAX, Txn};
+use kv_api::{
+    CommandError, KeyRange, Operation, OperationResult, Quantity, Reply, ScanItem, TXN_RESULT_BYTES_MAX, Txn,
+};
 
 use super::KvReader;
 use crate::error::KvError;

@@ -212,7 +212,8 @@ impl Leases {
 
     /// Checks that the lease exists and has capacity for another key.
     pub(crate) fn check_attach(&self, id: LeaseId) -> Result<(), Rejection> {
-        let lease = self.granted.get(&id).filter(|lease| !lease.record.is_orphaned()).ok_or(Rejection::LeaseNotFound)?;
+        let lease =
+            self.granted.get(&id).filter(|lease| !lease.record.is_orphaned()).ok_or(Rejection::LeaseNotFound)?;
         if lease.keys.len() >= LEASE_KEYS_MAX || lease.key_bytes >= LEASE_KEY_BYTES_MAX {
             return Err(Rejection::LeaseFull { keys: lease.keys.len() as u64 });
         }

@@ -48,7 +48,9 @@ impl IncomingFrames {
     /// [`IncomingFrames::next_requests`] until it returns `None` before the next read. This method is cancel-safe.
     pub(super) async fn read(&mut self, stream: &mut RecvStream, chunks: &mut [Bytes]) -> Result<bool, ReceiveError> {
         let count = match self.reserve().await? {
-            Some(deadline) => timeout_at(deadline, stream.read_chunks(chunks)).await.map_err(|_| ReceiveError::Late)??,
+            Some(deadline) => {
+                timeout_at(deadline, stream.read_chunks(chunks)).await.map_err(|_| ReceiveError::Late)??
+            }
             None => stream.read_chunks(chunks).await?,
         };
         for chunk in &mut chunks[..count.unwrap_or(0)] {
