@@ -86,9 +86,9 @@ impl Generation {
         let background = self.background.lock();
         self.configure(family, Background::Nothing, age_cutoff)?;
         let mut options = CompactOptions::default();
-        if age_cutoff > 0.0 {
-            options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        }
+        // Without this, RocksDB may only move the files to the last level. It does so even if one file ends with the
+        // tombstone of the other file's first key, and the deleted value then stays.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         self.db.compact_range_cf_opt(family, UNBOUNDED, UNBOUNDED, &options);
         self.configure(family, *background, background.age_cutoff())?;
         check_background(&self.db)
