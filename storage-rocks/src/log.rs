@@ -79,8 +79,8 @@ impl RocksLog {
         *self.base.lock() = base;
     }
 
-    /// Durably adopts the ballot of a snapshot that ends exactly at the base. Two Multi-Paxos nodes may hold the same
-    /// chosen value under different ballots, and recovery requires that the log and the tables agree.
+    /// Durably adopts the ballot of a snapshot that ends exactly at the base. Two nodes may hold the same
+    /// committed entry under different ballots, and recovery requires that the log and the tables agree.
     pub(crate) fn adopt_base_ballot(&self, position: LogId) -> Result<(), StorageError> {
         let base = self.base();
         if position.index != base.index || position.ballot == base.ballot {
