@@ -49,7 +49,8 @@ pub(crate) fn run(arguments: &InspectArgs) -> Result<(), ServiceError> {
         return Ok(());
     }
     Err(ServiceError::Failed(format!(
-        "{} is damaged in {} places, listed above; {REPLACE_NODE}",
+        "{} is damaged in {} places, listed above; if only the tables or snapshots are damaged, start the node, which \
+         repairs them; otherwise {REPLACE_NODE}",
         arguments.dir.display(),
         found.damage.len()
     )))
