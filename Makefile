@@ -32,7 +32,7 @@ AGAINST ?=
 FLAGS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
-PREVIOUS ?= 95c0335
+PREVIOUS ?= beecec2a
 # The builds that `make test-old-format` runs: data format 9 with protocol version 8, and format 8 with version 7.
 OLD_FORMAT ?= 96937799 c990115
 
