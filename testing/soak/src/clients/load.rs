@@ -1,13 +1,14 @@
 //! The steady load of a long run, and the check that the cluster has served enough operations.
 //!
 //! These clients are not part of the history, which would grow to millions of operations. Instead, each client is the
-//! only writer of its key, so each of its gets must return the value that it has just put. A client that has fallen
+//! only writer of its keys, so each of its gets must return the value that it has just put. A client that has fallen
 //! behind during a fault catches up afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use local_cluster::{Api, ApiClient, Write};
 
 use super::{Clients, OPERATIONS_PER_CONNECTION, RETRY_PAUSE, Shared};
@@ -18,8 +19,11 @@ const OPERATIONS_PER_SECOND_MIN: u32 = 1000;
 const CLIENT_COUNT: u32 = 32;
 /// The clients take their APIs from this list in turn.
 const APIS: [Api; 4] = [Api::Etcd, Api::Quic, Api::Etcd, Api::Http];
-/// A round of a client is one put and one get.
-const OPERATIONS_PER_ROUND: u32 = 2;
+/// The number of keys that a client uses at the same time. With one request per client, the clients could not offer the
+/// load: while each sync takes half a second, 32 requests in progress are at most 128 operations per second.
+const KEYS_PER_CLIENT: u32 = 8;
+/// A round of a client is one put and one get for each of its keys.
+const OPERATIONS_PER_ROUND: u32 = 2 * KEYS_PER_CLIENT;
 
 impl Clients {
     /// Adds the clients of the steady load.
@@ -56,15 +60,16 @@ async fn run_rounds(api: Api, number: u32, shared: Arc<Shared>) {
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         };
-        for _ in 0..OPERATIONS_PER_CONNECTION {
+        for _ in 0..OPERATIONS_PER_CONNECTION / KEYS_PER_CLIENT {
             tokio::time::sleep_until(due).await;
             if shared.is_stopped() {
                 return;
             }
             value += 1;
-            // A put that has failed may still be applied later, so the client continues with another key.
-            let key = format!("load-{number}-{failures}");
-            if put_and_get(&*client, &key, value.to_string(), &shared).await.is_some() {
+            // A put that has failed may still be applied later, so the client continues with other keys.
+            let keys = (0..KEYS_PER_CLIENT).map(|key| format!("load-{number}-{failures}-{key}"));
+            let results = join_all(keys.map(|key| put_and_get(&*client, key, value.to_string(), &shared))).await;
+            if results.iter().all(Option::is_some) {
                 shared.load_operations.fetch_add(OPERATIONS_PER_ROUND.into(), Ordering::Relaxed);
                 due += interval;
             } else {
@@ -76,9 +81,9 @@ async fn run_rounds(api: Api, number: u32, shared: Arc<Shared>) {
 }
 
 /// Puts a value, and checks that a get returns it. Returns `None` if a request fails.
-async fn put_and_get(client: &dyn ApiClient, key: &str, value: String, shared: &Shared) -> Option<()> {
-    client.write(key, &Write::Put(value.clone())).await.ok()?;
-    let found = client.get(key).await.ok()?;
+async fn put_and_get(client: &dyn ApiClient, key: String, value: String, shared: &Shared) -> Option<()> {
+    client.write(&key, &Write::Put(value.clone())).await.ok()?;
+    let found = client.get(&key).await.ok()?;
     if found.as_ref() != Some(&value) {
         shared.findings.add(format!("a get of {key} has returned {found:?} after its only writer put {value}"));
     }
