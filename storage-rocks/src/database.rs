@@ -10,9 +10,11 @@ use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions, properties};
 
 use crate::error::StorageError;
 use crate::last_run::LastRun;
+use crate::last_synced::LastSynced;
 use crate::preflight;
 use crate::record::{BATCH_KEY, BatchMark, encode, entry_key, key_after};
 use crate::settings::{self, ENTRIES};
+use crate::wal;
 
 /// The size of a batch without its entries.
 const BATCH_FLAT_BYTES: usize = 256;
@@ -30,6 +32,7 @@ pub(crate) struct Database {
     pub(crate) counter: LogCounter,
     /// The record of this run, which is closed together with the database. It is `None` until the store is open.
     pub(crate) last_run: Option<LastRun>,
+    last_synced: LastSynced,
     sync: bool,
     // A panic during a batch leaves `failed` set.
     writer: Mutex<Writer>,
@@ -69,7 +72,19 @@ impl Database {
         }
         let writer =
             Writer { synced: last.number, last, unsealed: false, failed: false, buffer: Vec::with_capacity(4096) };
-        Ok(Database { db, sync, counter: LogCounter::default(), last_run: None, writer: Mutex::new(writer) })
+        let (last_synced, writer) = (LastSynced::create(path), Mutex::new(writer));
+        Ok(Database { db, sync, counter: LogCounter::default(), last_run: None, last_synced, writer })
+    }
+
+    /// Checks that the write-ahead log in `path` has not been removed or emptied. A batch must have been written since
+    /// the database was opened.
+    pub(crate) fn check_wal(&self, path: &Path) -> Result<(), StorageError> {
+        // RocksDB starts a new file only at the beginning of a write. So between writes the newest file has a batch.
+        let writer = self.writer.lock();
+        if writer.failed || wal::newest_has_record(path).map_err(StorageError::io("read the files in", path))? {
+            return Ok(());
+        }
+        Err(wal::lost(path))
     }
 
     pub(crate) fn is_synced(&self) -> bool {
@@ -102,6 +117,7 @@ impl Database {
         self.write_batch(&mut writer, bytes, commit, durability, fill)?;
         writer.failed = false;
         writer.unsealed = true;
+        self.last_synced.record(writer.synced);
         Ok(())
     }
 
@@ -139,16 +155,17 @@ impl Database {
     /// Writes an empty last batch, which records that all earlier batches are synced. Damage to any of them can then be
     /// distinguished from a torn tail.
     fn seal(&self) -> Result<(), StorageError> {
-        let unsealed = {
-            let mut writer = self.writer.lock();
-            if writer.unsealed && !writer.failed && writer.synced < writer.last.number {
-                self.db.flush_wal(true).map_err(StorageError::rocks("sync the log"))?;
-                self.counter.add_sync();
-                writer.synced = writer.last.number;
-            }
-            writer.unsealed && !writer.failed
-        };
-        if unsealed { self.commit(0, None, Durability::Synced, |_| Ok(())) } else { Ok(()) }
+        let mut writer = self.writer.lock();
+        if !writer.unsealed || writer.failed {
+            return Ok(());
+        }
+        if writer.synced < writer.last.number {
+            self.db.flush_wal(true).map_err(StorageError::rocks("sync the log"))?;
+            self.counter.add_sync();
+            writer.synced = writer.last.number;
+        }
+        // This batch is not recorded in `last_synced`, because its loss does no harm.
+        self.write_batch(&mut writer, 0, None, Durability::Synced, |_| Ok(()))
     }
 
     fn close(&self) -> Result<(), StorageError> {

@@ -5,6 +5,7 @@
 //! DIR/log/           one RocksDB, with a write-ahead log: one sync per group of writes
 //!   default            batch mark · identity · base · hard state
 //!   entries            index ──▶ record
+//!   last-synced        note: a batch that is known to be synced
 //! DIR/log.manifest   note: how many bytes of that database's MANIFEST were synced when it was opened
 //! DIR/last-run       note: whether the store was closed, and which files it had
 //! DIR/peer-starts    note: the latest starts of the peers' stores
@@ -56,6 +57,7 @@ mod identity;
 mod inspect;
 mod integrity;
 mod last_run;
+mod last_synced;
 mod log;
 mod manifest_repair;
 mod new_cluster;

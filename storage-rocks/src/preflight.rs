@@ -55,8 +55,13 @@ impl ReadOnlyLog {
         let lost = |first: u64, through: u64| StorageError::LostBatches { path: self.path.clone(), first, through };
         let torn = sequence.check().map_err(|missing| lost(missing.first, missing.through))?;
         let closed = crate::last_run::closed_batch(self.path.parent().unwrap_or(&self.path))?;
-        if recovered < closed {
-            return Err(lost(recovered + 1, closed));
+        let synced = closed.max(crate::last_synced::read(&self.path)?);
+        if recovered < synced {
+            return Err(lost(recovered + 1, synced));
+        }
+        // This needs no note: RocksDB deletes a file only after the name of the next file is durable.
+        if recovered > 0 && wal::files(&self.path).map_err(StorageError::io("list", &self.path))?.is_empty() {
+            return Err(wal::lost(&self.path));
         }
         Ok(torn)
     }

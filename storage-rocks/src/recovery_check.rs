@@ -12,7 +12,8 @@
 //! the two cases cannot be told apart. A batch is written only after the previous batch is synced, so only the last
 //! batch can be torn, and no client received a response that depends on it. A clean stop writes an empty last batch, so
 //! damage to any earlier batch is detected. It also records the log's end in [`last-run`](crate::last_run), so a
-//! write-ahead log that is cut short afterwards is detected too.
+//! write-ahead log that is cut short afterwards is detected too. After a crash, [`last-synced`](crate::last_synced) may
+//! prove that the last batches were synced; the assumption applies only to later batches.
 //!
 //! Without the [`sync`](crate::StoreOptions::sync) option a power failure may remove any number of batches at the end.
 

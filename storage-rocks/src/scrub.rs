@@ -4,7 +4,7 @@
 //!   lengths of the files ──▶ records of the tables ──▶ records of the log ──▶ checksums of each snapshot
 //! ```
 //!
-//! The scrub does not read the log's write-ahead log, which only a start reads and checks.
+//! The scrub checks that the log's write-ahead log was not removed or emptied. Only a start reads all of it.
 
 use std::collections::VecDeque;
 
@@ -65,6 +65,7 @@ impl ScrubPass {
         let Some(stages) = &mut self.stages else {
             live.check_files().map_err(|error| live.note_damage(error))?;
             integrity::check_files(&log.database().db, &store.path.join(directory::LOG), &[DEFAULT, ENTRIES])?;
+            log.database().check_wal(&store.path.join(directory::LOG))?;
             self.stages = Some(stages_of(store));
             return Ok(ScrubStep::Read(0));
         };

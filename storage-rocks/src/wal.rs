@@ -18,11 +18,12 @@
 //! which is safer than overlooking a synced batch.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use consensus_api::codec;
 
+use crate::error::StorageError;
 use crate::record::{BATCH_KEY, BatchMark};
 
 const BLOCK_BYTES: usize = 32 << 10;
@@ -82,6 +83,20 @@ pub(crate) fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     }
     files.sort_unstable();
     Ok(files.into_iter().map(|(_, path)| path).collect())
+}
+
+/// Returns whether the newest file in `directory` begins with a record. A file that was emptied while it was open
+/// begins with zeros after the next write.
+pub(crate) fn newest_has_record(directory: &Path) -> io::Result<bool> {
+    let Some(newest) = files(directory)?.pop() else { return Ok(false) };
+    let mut header = Vec::new();
+    fs::File::open(newest)?.take(HEADER_BYTES as u64).read_to_end(&mut header)?;
+    Ok(header.iter().any(|byte| *byte != 0))
+}
+
+/// Returns the error for a database in `directory` whose write-ahead log was removed or emptied.
+pub(crate) fn lost(directory: &Path) -> StorageError {
+    StorageError::IncompleteFile { path: directory.to_owned(), what: "has lost its write-ahead log".into() }
 }
 
 /// Reads the marks of a file up to batch `last`, each with the end of its record.

@@ -100,7 +100,7 @@ fn the_starts_of_the_peers_are_remembered() {
 
 #[test]
 fn a_damaged_note_does_not_prevent_a_start() {
-    for note in ["log.manifest", "last-run", "peer-starts"] {
+    for note in ["log.manifest", "last-run", "peer-starts", "log/last-synced"] {
         let disk = Disk::default();
         disk.open_store().unwrap().save_peer_starts(&starts()).unwrap();
         let path = disk.path().join(note);

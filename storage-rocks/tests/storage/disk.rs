@@ -128,12 +128,14 @@ fn listing(directory: &Path) -> BTreeMap<PathBuf, u64> {
 }
 
 /// Copies a directory like [`copy_files`]. The copy stands for the original after a crash, so it lacks the note by which
-/// a store recognises a copy.
+/// a store recognises a copy. It also lacks the note of the last synced batch, as it may after a power failure, so that
+/// a test can tear the last batch.
 pub(crate) fn copy(from: &Path, to: &Path) {
     copy_files(from, to);
-    let note = to.join("last-run");
-    if note.exists() {
-        fs::remove_file(note).unwrap();
+    for note in [to.join("last-run"), to.join("log/last-synced")] {
+        if note.exists() {
+            fs::remove_file(note).unwrap();
+        }
     }
 }
 

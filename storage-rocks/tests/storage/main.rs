@@ -8,6 +8,7 @@ mod disk;
 mod identity;
 mod inspect;
 mod log;
+mod lost_wal;
 mod repair;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod restore;
