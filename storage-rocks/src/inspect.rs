@@ -16,6 +16,7 @@ use crate::directory;
 use crate::error::StorageError;
 use crate::generations::{self, Generation};
 use crate::identity;
+use crate::integrity::Cursor;
 use crate::last_run;
 use crate::log::{LogReader, Recovery};
 use crate::manifest_repair::view_repaired;
@@ -140,7 +141,12 @@ pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied<StorageError>)
         && let Some(entries) = log.db.cf_handle(ENTRIES)
     {
         let reader = LogReader { db: &log.db, entries, store: ident.store };
+        let earlier_damage = inspection.damage.len();
         inspect_log(&mut inspection, &reader);
+        if inspection.damage.len() == earlier_damage {
+            // The files may also contain trimmed entries.
+            inspection.record_error(Cursor::new(&[DEFAULT, ENTRIES]).advance(&log.db, usize::MAX));
+        }
     }
     Ok(inspection)
 }

@@ -68,17 +68,15 @@ pub(crate) fn check_files(db: &DB, directory: &Path, families: &[impl AsRef<str>
 pub(crate) struct Cursor {
     /// The families that remain. The last one is being read.
     families: Vec<String>,
-    /// The key at which each family begins.
-    first: Vec<u8>,
     /// The next and the last key of the family that is being read. The last key is fixed by the first step, because
     /// records may be appended faster than they are read.
     rest: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Cursor {
-    pub(crate) fn new(families: &[impl AsRef<str>], first: &[u8]) -> Cursor {
+    pub(crate) fn new(families: &[impl AsRef<str>]) -> Cursor {
         let families = families.iter().map(|name| name.as_ref().to_owned()).collect();
-        Cursor { families, first: first.to_vec(), rest: None }
+        Cursor { families, rest: None }
     }
 
     /// Reads the next records. Returns their size, or `None` if all records were read before.
@@ -107,13 +105,17 @@ impl Cursor {
     fn read(&mut self, db: &DB, family: &ColumnFamily) -> Result<u64, rocksdb::Error> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
+        // A compaction reads the trimmed entries that are still in files, and fails if they are damaged. No other
+        // option makes an iterator read them.
+        #[allow(deprecated)]
+        options.set_ignore_range_deletions(true);
         let mut iterator = db.raw_iterator_cf_opt(family, options);
         let (next, last) = match self.rest.take() {
             Some(rest) => rest,
             None => {
                 iterator.seek_to_last();
                 iterator.status()?;
-                (self.first.clone(), iterator.key().unwrap_or_default().to_vec())
+                (Vec::new(), iterator.key().unwrap_or_default().to_vec())
             }
         };
         iterator.seek(&next);
@@ -143,7 +145,7 @@ impl Generation {
 
     /// Returns a cursor at the first record of the tables.
     pub(crate) fn cursor(&self) -> Cursor {
-        Cursor::new(&self.names[..], &[])
+        Cursor::new(&self.names[..])
     }
 
     /// Checks the files, and reads every record of the tables.

@@ -8,12 +8,11 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{LogStore, ScrubStep, Store};
+use consensus_api::{ScrubStep, Store};
 
 use crate::directory;
 use crate::error::StorageError;
 use crate::integrity::{self, Cursor};
-use crate::record::entry_key;
 use crate::settings::{DEFAULT, ENTRIES};
 use crate::snapshots::SnapshotCheck;
 use crate::store::RocksStore;
@@ -85,11 +84,8 @@ impl ScrubPass {
 }
 
 fn stages_of(store: &RocksStore) -> VecDeque<Stage> {
-    let mut stages = VecDeque::from([
-        Stage::Tables(store.tables().live().cursor()),
-        Stage::Log(Cursor::new(&[DEFAULT], &[])),
-        Stage::Log(Cursor::new(&[ENTRIES], &entry_key(store.log().base().index.next()))),
-    ]);
+    let mut stages =
+        VecDeque::from([Stage::Tables(store.tables().live().cursor()), Stage::Log(Cursor::new(&[DEFAULT, ENTRIES]))]);
     let snapshots = store.snapshots().retained.list();
     stages.extend(snapshots.into_iter().map(|snapshot| Stage::Snapshot(Box::new(SnapshotCheck::new(snapshot)))));
     stages

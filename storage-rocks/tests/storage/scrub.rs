@@ -1,10 +1,11 @@
 //! The scrub finds damage to the tables, the log and the snapshots of an open store.
 
-use consensus_api::{LogStore, ScrubStep, SnapshotStore, Store};
+use consensus_api::{LogId, LogIndex, LogStore, ScrubStep, SnapshotStore, Store};
 use storage_rocks::{RocksStore, has_marked_tables};
 use testkit::log_store::{entry, put};
 
 use crate::disk::{Disk, files_of, length};
+use crate::snapshot_disk::inspect;
 use crate::table_damage::{Damage, corrupt, halve, largest, remove, write_values};
 
 const DAMAGES: [Damage; 3] = [remove, halve, corrupt];
@@ -77,4 +78,19 @@ fn a_snapshot_with_damage_to_a_file_of_its_own_is_deleted() {
             assert_eq!(store.counts().scrub.damaged_snapshots, 1);
         }
     }
+}
+
+#[test]
+fn damage_to_trimmed_entries_that_are_still_in_a_file_is_found() {
+    let disk = Disk::default();
+    let entries = (1..=4000).map(|index| entry(index, 1, "an entry of some bytes"));
+    disk.open_store().unwrap().log().write(&[put(1, entries)]).unwrap();
+    let store = disk.open_store().unwrap();
+    store.log().trim(LogId { index: LogIndex(3998), ..LogId::default() }).unwrap();
+    assert_eq!(scrub(&store), [ScrubStep::Done]);
+    corrupt(&files_of(&disk.log_path(), "sst").into_iter().max_by_key(|file| length(file)).unwrap());
+    let found = scrub(&store);
+    assert!(matches!(found[..], [ScrubStep::Damaged(_)]), "{found:?}");
+    drop(store);
+    assert_eq!(inspect(&disk.path()).unwrap().damage.len(), 1);
 }
