@@ -278,7 +278,8 @@ pub enum ErrorCode {
     NoLiveMajority,
     /// 409: the session has ended or never existed. This copy was not applied; an earlier copy may have been.
     SessionExpired,
-    /// 409: the client has already acknowledged the reply to this request. The request was not applied again.
+    /// 409: the client has already acknowledged the reply to this request, or its user has since lost a role to read.
+    /// The request was not applied again.
     RequestForgotten,
     /// 410: the node no longer has all changes from this revision on. The response names the first available revision.
     Compacted,

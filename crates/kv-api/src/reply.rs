@@ -108,7 +108,8 @@ pub enum Reply {
         /// The limit that was reached.
         limit: SessionLimit,
     },
-    /// The client has already acknowledged the reply to this request number. The request is not applied again.
+    /// The client has already acknowledged the reply to this request number, or its user has since lost a role to read.
+    /// The request is not applied again.
     Forgotten,
     /// An ephemeral write needs a session. Nothing changed.
     SessionNeeded,

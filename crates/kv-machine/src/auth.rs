@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::codec::{self, CodecError};
-use kv_api::{Batch, Grant};
+use kv_api::{Batch, Grant, UserRole};
 
 /// The reply to a void entry. Nothing changed; check the permissions again.
 pub const AUTH_CHANGED_REPLY: &[u8] = b"auth changed";
@@ -125,6 +125,14 @@ impl AuthState {
     pub(crate) fn user_removed_by(&self, change: &AuthChange) -> Option<u32> {
         let AuthChange::RemoveUser { name } = change else { return None };
         self.users.get(name).map(|user| user.id)
+    }
+
+    /// Returns the id of the user from whom the change takes the permission to read some keys, if any.
+    pub(crate) fn reader_restricted_by(&self, change: &AuthChange) -> Option<u32> {
+        let AuthChange::PutUser { name, user: next } = change else { return None };
+        let reads = |user: &User, prefix: &[u8]| user.grants.iter().any(|grant| grant.covers(UserRole::Read, prefix));
+        let user: &User = self.users.get(name)?;
+        user.grants.iter().any(|grant| reads(user, &grant.prefix) && !reads(next, &grant.prefix)).then_some(user.id)
     }
 
     pub(crate) fn content_of<'a>(&self, data: &'a [u8]) -> EntryContent<'a> {

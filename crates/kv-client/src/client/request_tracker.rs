@@ -325,7 +325,8 @@ impl<W: Waiter> RequestTracker<W> {
             answer if matches!(self.pending[&id].kind, RequestKind::Open) => self.on_open_answer(id, answer, now),
             Answer::Failed(failure) => self.on_failure(id, failure, now),
             Answer::Reply(Reply::SessionExpired) => self.on_session_expired(id),
-            // The client acknowledges only numbers whose reply it has. So the cluster has lost the session's state.
+            // The client acknowledges only numbers whose reply it has. So the user has lost a role to read, or the
+            // cluster has lost the session's state.
             Answer::Reply(Reply::Forgotten) => {
                 let reason = "the cluster has already discarded its reply".to_owned();
                 self.complete(id, Err(ClientError::Unknown { reason }));

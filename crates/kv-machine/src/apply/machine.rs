@@ -367,6 +367,9 @@ impl StateMachine for KvMachine {
                             executor.end_sessions_of(user);
                             executor.end_leases_of(user);
                         }
+                        if let Some(user) = auth.reader_restricted_by(&change) {
+                            executor.forget_reads_of(user);
+                        }
                         auth = Arc::new(auth.after(change));
                         self.set_auth(auth.clone());
                         Bytes::new()

@@ -326,6 +326,24 @@ impl Sessions {
         }
     }
 
+    /// Replaces the user's stored replies that contain data by [`Reply::Forgotten`]. A duplicate is authorized by its
+    /// own command, so it could otherwise fetch data that the user may no longer read. It is still not executed again.
+    pub(crate) fn forget_reads_of(&mut self, user: u32) {
+        let account = Account::User(user);
+        for (id, session) in &mut self.open {
+            if Account::of(*id, session.head.client) != account {
+                continue;
+            }
+            for (number, reply) in session.replies.iter_mut().filter(|(_, reply)| reply.result_bytes() > 0) {
+                let released = reply_bytes(reply) - reply_bytes(&Reply::Forgotten);
+                *reply = Reply::Forgotten;
+                session.reply_bytes -= released;
+                self.accounts.change_replies(account, 0, released);
+                self.modified.pages.insert((*id, *number / PAGE_NUMBERS));
+            }
+        }
+    }
+
     /// Ends a session whose keys were deleted before. Returns the number of its replies.
     pub(crate) fn end(&mut self, id: SessionId) -> usize {
         let Some(session) = self.open.remove(&id) else { return 0 };

@@ -1,8 +1,9 @@
-//! The sessions of a removed user.
+//! The sessions of a user who is removed or loses a role.
 
+use kv_api::{Grant, Operation, UserRole};
 use kv_machine::{AuthChange, Batch, Command, Expect, Reply, SessionOwner, User};
 
-use crate::test_kv::{TestKv, data, open, payload, tag};
+use crate::test_kv::{TestKv, data, open, payload, tag, unconditional};
 
 fn change(kv: &mut TestKv, change: &AuthChange) {
     let entry = kv.reader().auth().encode_change(change).unwrap();
@@ -51,4 +52,26 @@ fn the_sessions_that_the_removal_cannot_end_at_once_stay_expired_after_a_restart
     assert_eq!(kv.keep_alive(session_of(1)), Reply::SessionExpired);
     kv.tick(kv.now());
     assert_eq!(kv.reader().try_session_count(), Some(0));
+}
+
+fn let_read(kv: &mut TestKv, prefixes: &[&str]) {
+    let grants = prefixes.iter().map(|prefix| Grant { role: UserRole::Read, prefix: data(prefix) }).collect();
+    change(kv, &AuthChange::PutUser { name: "ada".into(), user: User { id: 1, grants, ..User::default() } });
+}
+
+#[test]
+fn a_stored_reply_with_data_is_not_repeated_after_its_user_has_lost_a_read_role() {
+    let mut kv = kv_with_user();
+    let_read(&mut kv, &["a/"]);
+    kv.put("a/s", "secret");
+    kv.open(session_of(1), 60_000);
+    let request = |kv: &mut TestKv| kv.request(tag(session_of(1), 1, 0), unconditional(vec![Operation::get("a/s")]));
+    let first = request(&mut kv);
+    assert!(first.result_bytes() > 0);
+    let_read(&mut kv, &["a/", "z/"]);
+    assert_eq!(request(&mut kv), first);
+    let mut kv = kv.restart();
+    let_read(&mut kv, &["z/"]);
+    assert_eq!(request(&mut kv), Reply::Forgotten);
+    assert_eq!(request(&mut kv.restart()), Reply::Forgotten);
 }

@@ -8,7 +8,7 @@
 //! | 403 | `forbidden` | the user lacks a role, or a web page may have sent the request; see [`super::web_pages`] |
 //! | 404 | `not_found` | no such key, member, snapshot or path |
 //! | 409 | `session_expired` | the session has ended or never existed; *this* copy of the write was not applied |
-//! | 409 | `request_forgotten` | the client has acknowledged the response; not applied again |
+//! | 409 | `request_forgotten` | the client has acknowledged the response, or lost a role; not applied again |
 //! | 409 | `change_pending` | another membership change is in progress (\*) |
 //! | 409 | `learner_lags` | a learner has not caught up yet, so it cannot vote; it keeps catching up (\*) |
 //! | 409 | `id_in_use` | the node id belongs to another data directory, or has voted with one |
@@ -105,8 +105,8 @@ impl ApiError {
             ),
             Reply::Forgotten => (
                 ErrorCode::RequestForgotten,
-                "the client has acknowledged the response to this request, so it was not applied again; use a new \
-                 Quorate-Request",
+                "the client has acknowledged the response to this request, or its user has since lost a role to read, \
+                 so it was not applied again; use a new Quorate-Request",
             ),
             Reply::SessionFull { limit } => return Err(ApiError::new(ErrorCode::TooBusy, limit.to_string())),
             // This should not happen, because a command is validated by the same rules before it is proposed.

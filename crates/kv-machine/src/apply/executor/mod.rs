@@ -112,6 +112,11 @@ impl<'a> Executor<'a> {
         self.end_expired_sessions();
     }
 
+    /// Discards the data in the stored replies of a user; see [`Sessions::forget_reads_of`].
+    pub(crate) fn forget_reads_of(&mut self, user: u32) {
+        self.sessions.forget_reads_of(user);
+    }
+
     /// Ends as many sessions and leases as one batch may. Returns false if there were none.
     pub(crate) fn end_sessions(&mut self, now: LogTime) -> bool {
         self.now = now;
