@@ -46,9 +46,27 @@ impl Run {
 /// Replaces this process if the error asks for a restart. Otherwise, or if that fails, returns the error to report.
 pub(crate) fn if_requested(error: ServiceError, arguments: &[OsString]) -> ServiceError {
     let (ServiceError::Restart, [name, rest @ ..]) = (&error, arguments) else { return error };
-    let source = match std::env::current_exe() {
-        Ok(program) => Command::new(program).arg0(name).args(rest).exec(),
-        Err(source) => source,
-    };
+    let source = Command::new(program(std::env::current_exe().ok())).arg0(name).args(rest).exec();
     ServiceError::Failed(format!("the node cannot restart itself ({source}): {error}"))
+}
+
+/// Returns a path to the running program, even if its file was replaced, so that a repair never becomes an upgrade.
+/// The file's own path is preferred, because the process is named after it.
+fn program(file: Option<PathBuf>) -> PathBuf {
+    // Linux appends " (deleted)" to the path of a replaced file.
+    file.filter(|file| file.exists()).unwrap_or_else(|| PathBuf::from("/proc/self/exe"))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_running_program_is_found_after_its_file_was_replaced() {
+        let file = std::env::current_exe().unwrap();
+        assert_eq!(program(Some(file.clone())), file);
+        let replaced = PathBuf::from(format!("{} (deleted)", file.display()));
+        assert_eq!(program(Some(replaced)).canonicalize().unwrap(), file);
+    }
 }

@@ -273,7 +273,7 @@ pub(crate) fn live_path(root: &Path, live: LivePointer) -> Result<PathBuf, Stora
     Ok(path)
 }
 
-fn path_of(root: &Path, number: u64) -> PathBuf {
+pub(crate) fn path_of(root: &Path, number: u64) -> PathBuf {
     match number {
         0 => root.join(directory::TABLES),
         _ => root.join(format!("{}-{number:06}", directory::TABLES)),

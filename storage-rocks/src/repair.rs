@@ -25,8 +25,7 @@ const MARK: &str = "DAMAGED";
 
 /// Returns whether the tables of the data directory `root` were marked as damaged while they were in use.
 pub fn has_marked_tables(root: &Path) -> bool {
-    let live = generations::read_pointer(root).and_then(|live| generations::live_path(root, live));
-    live.is_ok_and(|path| path.join(MARK).exists())
+    generations::read_pointer(root).is_ok_and(|live| generations::path_of(root, live.number).join(MARK).exists())
 }
 
 /// Fails with [`StorageError::NeedsRepair`] if the tables in `path` are marked as damaged.
@@ -64,7 +63,9 @@ impl Generation {
     pub(crate) fn mark_damaged(&self, what: &str) {
         self.damage.get_or_init(|| {
             tracing::error!(damage = what, "the tables are damaged");
-            if let Err(error) = files::replace(&self.path().join(MARK), what.as_bytes()) {
+            // The damage may be that the directory was removed.
+            let created = files::create_directory(self.path());
+            if let Err(error) = created.and_then(|()| files::replace(&self.path().join(MARK), what.as_bytes())) {
                 tracing::warn!(%error, "the tables are not marked as damaged; the next start may use them again");
             }
             what.to_owned()

@@ -1,10 +1,12 @@
 //! The scrub finds damage to the tables, the log and the snapshots of an open store.
 
+use std::fs;
+
 use consensus_api::{LogId, LogIndex, LogStore, ScrubStep, SnapshotStore, Store};
 use storage_rocks::{RocksStore, has_marked_tables};
 use testkit::log_store::{entry, put};
 
-use crate::disk::{Disk, files_of, length};
+use crate::disk::{Disk, OPTIONS, OWNER, files_of, length};
 use crate::snapshot_disk::inspect;
 use crate::table_damage::{Damage, corrupt, halve, largest, remove, write_values};
 
@@ -93,4 +95,22 @@ fn damage_to_trimmed_entries_that_are_still_in_a_file_is_found() {
     assert!(matches!(found[..], [ScrubStep::Damaged(_)]), "{found:?}");
     drop(store);
     assert_eq!(inspect(&disk.path()).unwrap().damage.len(), 1);
+}
+
+#[test]
+fn tables_whose_directory_was_removed_are_marked() {
+    for was_repaired in [false, true] {
+        let disk = Disk::default();
+        if was_repaired {
+            write_values(&disk.open_store().unwrap(), 1..=20);
+            remove(&disk.path().join("tables/CURRENT"));
+        }
+        let store = RocksStore::open_for_repair(&disk.path(), OWNER, OPTIONS).unwrap();
+        assert!(store.repair_tables().unwrap());
+        write_values(&store, 1..=20);
+        fs::remove_dir_all(disk.path().join(if was_repaired { "tables-000001" } else { "tables" })).unwrap();
+        let found = scrub(&store);
+        assert!(matches!(found[..], [ScrubStep::Damaged(_)]), "{found:?}");
+        assert!(has_marked_tables(&disk.path()));
+    }
 }
