@@ -56,7 +56,10 @@ pub enum HttpError {
         first_revision: u64,
     },
     /// A download was interrupted. It is safe to repeat.
-    #[error("the download from {endpoint} was interrupted ({reason}); start it again")]
+    #[error(
+        "the download from {endpoint} was interrupted ({reason}); the connection failed, or the node found damage in \
+         its data, which its log then names; start it again, with another node first among the endpoints"
+    )]
     Interrupted {
         /// The node that served the download.
         endpoint: String,
@@ -104,4 +107,15 @@ impl HttpError {
 /// gives its own advice.
 pub(crate) fn without_advice(text: &str) -> &str {
     text.split_once("; ").map_or(text, |(cause, _)| cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interrupted_download_names_damage_as_a_cause_and_advises_another_node() {
+        let message = HttpError::Interrupted { endpoint: "a:1".into(), reason: "EOF".into() }.to_string();
+        assert!(message.contains("found damage") && message.contains("another node"), "{message}");
+    }
 }
