@@ -7,6 +7,10 @@ use consensus_api::codec::CodecError;
 use consensus_api::store::REPLACE_NODE;
 use consensus_api::{ClusterId, EngineName, LogIndex, NodeId, SnapshotId};
 
+/// The remedy for damaged tables. Unlike a damaged log, they do not cost the node its id.
+pub(crate) const REPAIR_TABLES: &str = "the tables need a repair from the log, a snapshot or a peer; restore a backup \
+                                        only if no node has an intact copy";
+
 /// The reason why a store cannot be opened, read or written.
 ///
 /// Most errors are fatal: the replica stops. An error while taking, receiving or installing a snapshot is fatal only if
@@ -262,13 +266,13 @@ pub enum StorageError {
         what: String,
     },
     /// A file that the tables share with an earlier snapshot is damaged. A new snapshot would contain it too.
-    #[error("cannot take a snapshot: the file {file} of the tables is damaged; check the disk, then {}", REPLACE_NODE)]
+    #[error("cannot take a snapshot: the file {file} of the tables is damaged; check the disk; {}", REPAIR_TABLES)]
     DamagedTables {
         /// The name of the damaged file.
         file: String,
     },
     /// The tables are damaged; see [`RocksStore::open_for_repair`](crate::RocksStore::open_for_repair).
-    #[error("the tables are damaged: {what}; unless the node repairs them, {}", REPLACE_NODE)]
+    #[error("the tables are damaged: {what}; {}", REPAIR_TABLES)]
     NeedsRepair {
         /// A description of the damage.
         what: String,

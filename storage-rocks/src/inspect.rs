@@ -7,13 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::ballot_index::{BallotIndex, BallotRange};
 use consensus_api::engine::decode_ballot;
+use consensus_api::store::REPLACE_NODE;
 use consensus_api::{
     AppliedMembership, AppliedState, Ballot, EngineError, Era, LogId, LogIndex, Member, Membership, ReadApplied,
     SnapshotId, StoreIdent,
 };
 
 use crate::directory;
-use crate::error::StorageError;
+use crate::error::{REPAIR_TABLES, StorageError};
 use crate::generations::{self, Generation};
 use crate::identity;
 use crate::integrity::Cursor;
@@ -127,6 +128,10 @@ pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied<StorageError>)
     inspect_tables(&mut inspection, path, tables, applied);
     if inspection.damage.len() == earlier_damage {
         inspection.record_error(check_tables(path, tables));
+    }
+    // The log and the tables have the same kinds of errors, whose remedy is meant for the log.
+    for damage in &mut inspection.damage[earlier_damage..] {
+        *damage = damage.replace(REPLACE_NODE, REPAIR_TABLES);
     }
     inspect_snapshots(&mut inspection, path);
     let log = ReadOnlyLog::open(path);

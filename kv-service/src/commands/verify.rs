@@ -49,7 +49,8 @@ pub(crate) async fn run(arguments: VerifyArgs) -> Result<(), ServiceError> {
         return Ok(());
     }
     Err(ServiceError::Failed(format!(
-        "node {} has found damage, listed above; check its disk, and read in its log whether it has repaired itself",
+        "node {} has found damage, listed above; check its disk; the node deletes a damaged snapshot, restarts to \
+         repair damaged tables, and stops if its log is damaged",
         reply.node_id
     )))
 }

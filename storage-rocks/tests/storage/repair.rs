@@ -94,7 +94,7 @@ fn a_read_that_finds_damage_marks_the_tables_and_gives_one_advice() {
     let store = open(&disk);
     assert!(store.table_damage().is_none() && !has_marked_tables(&disk.path()));
     let message = store.tables().get(Table(0), b"value 00001").unwrap_err().to_string();
-    assert!(message.ends_with(REPLACE_NODE) && message.matches(REPLACE_NODE).count() == 1, "{message}");
+    assert!(message.matches("need a repair").count() == 1 && !message.contains(REPLACE_NODE), "{message}");
     assert!(has_marked_tables(&disk.path()) && store.snapshots().take().is_err());
     drop(store);
     assert!(open(&disk).table_damage().is_some());

@@ -63,7 +63,9 @@ fn an_inspection_finds_any_damage_to_a_file_of_the_tables() {
             write_values(&disk.open_store().unwrap(), 1..=20);
             assert_eq!(inspect(&disk.path()).unwrap().damage, [""; 0]);
             damage(&largest(&disk, extension));
-            assert!(!inspect(&disk.path()).unwrap().damage.is_empty(), "{extension}");
+            let found = inspect(&disk.path()).unwrap().damage;
+            assert!(!found.is_empty(), "{extension}");
+            assert!(!found.iter().any(|text| text.contains("remove this node")), "a start repairs this: {found:?}");
         }
     }
 }
