@@ -76,15 +76,19 @@ impl Database {
         Ok(Database { db, sync, counter: LogCounter::default(), last_run: None, last_synced, writer })
     }
 
-    /// Checks that the write-ahead log in `path` has not been removed or emptied. A batch must have been written since
-    /// the database was opened.
+    /// Checks that the write-ahead log in `path` has not been removed or emptied.
     pub(crate) fn check_wal(&self, path: &Path) -> Result<(), StorageError> {
-        // RocksDB starts a new file only at the beginning of a write. So between writes the newest file has a batch.
         let writer = self.writer.lock();
-        if writer.failed || wal::newest_has_record(path).map_err(StorageError::io("read the files in", path))? {
+        if writer.failed || wal::has_record(path).map_err(StorageError::io("read the files in", path))? {
             return Ok(());
         }
-        Err(wal::lost(path))
+        // A compaction of the log flushes the write buffers, and then only an empty file is left. It does not take the
+        // lock, so the buffers are checked last: RocksDB deletes a file only after it has flushed the file's batches.
+        let unflushed = self.db.property_int_value(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE);
+        match unflushed.map_err(StorageError::rocks("read the size of the log's write buffer"))? {
+            None | Some(0) => Ok(()),
+            Some(_) => Err(wal::lost(path)),
+        }
     }
 
     pub(crate) fn is_synced(&self) -> bool {

@@ -85,13 +85,22 @@ pub(crate) fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files.into_iter().map(|(_, path)| path).collect())
 }
 
-/// Returns whether the newest file in `directory` begins with a record. A file that was emptied while it was open
-/// begins with zeros after the next write.
-pub(crate) fn newest_has_record(directory: &Path) -> io::Result<bool> {
-    let Some(newest) = files(directory)?.pop() else { return Ok(false) };
-    let mut header = Vec::new();
-    fs::File::open(newest)?.take(HEADER_BYTES as u64).read_to_end(&mut header)?;
-    Ok(header.iter().any(|byte| *byte != 0))
+/// Returns whether a file in `directory` begins with a record. A file that was emptied while it was open begins with
+/// zeros after the next write.
+pub(crate) fn has_record(directory: &Path) -> io::Result<bool> {
+    for path in files(directory)? {
+        let mut header = Vec::new();
+        match fs::File::open(path) {
+            Ok(file) => file.take(HEADER_BYTES as u64).read_to_end(&mut header)?,
+            // RocksDB has flushed the file's batches meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) => return Err(error),
+        };
+        if header.iter().any(|byte| *byte != 0) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the error for a database in `directory` whose write-ahead log was removed or emptied.

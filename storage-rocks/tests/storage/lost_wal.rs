@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{LogStore, ScrubStep, Store};
+use consensus_api::{LogId, LogIndex, LogStore, ScrubStep, Store};
 use testkit::log_store::{entry, put};
 
-use crate::disk::{Disk, truncate};
+use crate::disk::{Disk, length, truncate};
 use crate::snapshot_disk::inspect;
 use crate::table_damage::{Damage, halve, remove};
 
@@ -70,4 +70,15 @@ fn the_scrub_finds_a_write_ahead_log_that_was_removed_or_emptied() {
         let step = store.begin_scrub().step(&store).unwrap();
         assert!(matches!(&step, ScrubStep::Damaged(text) if text.ends_with(REPLACE_NODE)), "{step:?}");
     }
+}
+
+#[test]
+fn the_empty_write_ahead_log_after_a_compaction_is_no_damage() {
+    let disk = Disk::default();
+    let store = disk.open_store().unwrap();
+    store.log().write(&[put(1, (1..=5).map(|index| entry(index, 1, "x")))]).unwrap();
+    store.log().trim(LogId { index: LogIndex(3), ..LogId::default() }).unwrap();
+    store.compact_log().unwrap();
+    assert_eq!(length(&disk.wal()), 0);
+    assert_eq!(store.begin_scrub().step(&store).unwrap(), ScrubStep::Read(0));
 }
