@@ -171,10 +171,11 @@ bench: deps
 	BASELINE='$(BASELINE)' $(CARGO) bench --workspace --bench parts -- $(if $(FILTER),'$(FILTER)') \
 		$(if $(QUICK),--sample-size 10 --warm-up-time 0.03 --measurement-time 0.1 --nresamples 1001)
 
-# What has been measured already is not measured again; FLAGS=--fresh begins anew. etcd is fetched first, because the first build
-# takes minutes.
+# What has been measured already is not measured again; FLAGS=--fresh begins anew. etcd and Kubernetes are fetched first, because
+# the first build takes minutes.
 compare: deps
-	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN)),scripts/get-etcd)
+	$(if $(filter all,$(PLAN))$(findstring -etcd-,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-etcd)
+	$(if $(filter all,$(PLAN))$(findstring kubernetes,$(PLAN)),scripts/get-kubernetes)
 	$(BUILD) --bin kv-engines --bin compare
 	target/release/compare $(addprefix --plan ,$(patsubst all,benches/experiments,$(PLAN))) $(HOSTS:%=--hosts '%') $(AGAINST:%=--against '%') $(FLAGS)
 

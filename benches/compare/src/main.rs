@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A *subject* is a system with its settings, and a *case* is a cluster with its load and its faults. A *point* is one
-//! subject in one case, on a new cluster. A *round* measures every point of a plan once.
+//! subject in one case, usually on a new cluster. A *round* measures every point of a plan once.
 
 mod analysis;
 mod estimate;

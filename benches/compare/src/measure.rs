@@ -2,21 +2,29 @@
 //!
 //! ```text
 //!   round ──▶ cluster (nodes, links) ─┬─▶ load: generator, backlog, event, readings ──▶ load_figures ─┬─▶ Point
+//!                                     ├─▶ ranges, or kubernetes with apiserver ──▶ closed_loop ───────┤
 //!                                     └─▶ open_tail ─────────────────────────────────────────────────┘
 //! ```
 
+mod apiserver;
+mod closed_loop;
 mod cluster;
 mod command_line;
 mod event;
 mod generator;
+mod kubernetes;
 mod load;
 mod load_figures;
 mod metrics;
 mod open_tail;
 mod operator;
+mod ranges;
 mod round;
 
 pub(crate) use self::round::Round;
+
+/// The size of a page of a list, as in kubectl.
+const PAGE_ITEMS: u64 = 500;
 
 /// A wrong response of a cluster. Unlike other failures, it is a bug of the subject.
 #[derive(Debug, thiserror::Error)]

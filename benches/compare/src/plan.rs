@@ -6,6 +6,7 @@
 
 mod case;
 mod expand;
+mod own_load;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use measurements::BoxError;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::{Backlog, Case, Event, LinkFaults, OpenTail, Protocol};
+pub(crate) use self::own_load::{Kubernetes, Ranges};
 use crate::estimate;
 use crate::figure::Figure;
 
@@ -214,6 +216,10 @@ impl Plan {
 
     pub(crate) fn subject(&self, name: &str) -> Option<&Subject> {
         self.subjects.iter().find(|subject| subject.name == name)
+    }
+
+    pub(crate) fn needs_apiserver(&self) -> bool {
+        self.cases.iter().any(|case| case.kubernetes.is_some())
     }
 
     /// Returns the name of the A/A control, which is a second run of the baseline.

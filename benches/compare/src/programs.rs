@@ -17,6 +17,8 @@ use crate::plan::{Case, Plan, Subject};
 
 /// Where `scripts/get-etcd` puts etcd.
 const ETCD_PATH: &str = "target/etcd/etcd";
+/// Where `scripts/get-kubernetes` puts the apiserver.
+pub(crate) const APISERVER_PATH: &str = "target/kubernetes/bin/kube-apiserver";
 
 /// A program, as the results record it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +65,9 @@ impl Programs {
     }
 
     fn add_plan(&mut self, plan: &Plan) -> Result<(), BoxError> {
+        if plan.needs_apiserver() {
+            self.add(Path::new(APISERVER_PATH), "run scripts/get-kubernetes")?;
+        }
         let mut unknown: BTreeSet<&String> = plan.cases.iter().flat_map(|case| case.options.keys()).collect();
         let has_case_options = !unknown.is_empty();
         for subject in &plan.subjects {
@@ -110,6 +115,7 @@ impl Programs {
     /// Returns the programs that measure a plan.
     pub(crate) fn of_plan(&self, plan: &Plan) -> BTreeSet<Program> {
         let paths = plan.subjects.iter().map(|subject| self.path_of(subject)).chain([self.default.as_path()]);
+        let paths = paths.chain(plan.needs_apiserver().then_some(Path::new(APISERVER_PATH)));
         paths.map(|path| self.all[path].clone()).collect()
     }
 

@@ -99,7 +99,7 @@ fn read_plans(arguments: &Arguments) -> Result<BTreeMap<String, Plan>, BoxError>
     for (name, plan) in plans.iter_mut().filter(|_| arguments.hosts.is_some()) {
         for case in plan.cases.extract_if(.., |case| case.needs_one_machine()) {
             eprintln!(
-                "{name}: \"{}\" is left out, because links and hanging disks are emulated on one machine",
+                "{name}: \"{}\" is left out, because links, hanging disks, ranges and kubernetes need one machine",
                 case.name
             );
         }

@@ -100,6 +100,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
         "compare",
         &[
             "consensus-api",
+            "etcd-proto",
             "kv-client",
             "linearizability",
             "local-cluster",

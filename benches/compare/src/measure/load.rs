@@ -74,7 +74,7 @@ async fn run_event(cluster: &mut Cluster<'_>, began: Instant) -> Result<Figures,
     }
 }
 
-async fn check_leader(cluster: &Cluster<'_>) -> Result<(), BoxError> {
+pub(super) async fn check_leader(cluster: &Cluster<'_>) -> Result<(), BoxError> {
     match cluster.leads(cluster.leader).await? {
         true => Ok(()),
         false => Err(LEADERSHIP_MOVED.into()),
@@ -82,14 +82,14 @@ async fn check_leader(cluster: &Cluster<'_>) -> Result<(), BoxError> {
 }
 
 /// The state of the machines and of some nodes at one moment.
-struct Reading {
+pub(super) struct Reading {
     machines: Vec<Usage>,
     /// The usage and the metrics of each node, by id.
     nodes: BTreeMap<u64, (ProcessUse, Metrics)>,
 }
 
 impl Reading {
-    async fn take(cluster: &Cluster<'_>, ids: Vec<u64>) -> Result<Reading, BoxError> {
+    pub(super) async fn take(cluster: &Cluster<'_>, ids: Vec<u64>) -> Result<Reading, BoxError> {
         let machines = cluster.setup.hosts.usage(&cluster.name).await?;
         let usage = |id| machines.iter().find_map(|machine| machine.nodes.get(&cluster.process_of(id)).copied());
         let metrics = cluster.metrics(&ids).await?;
@@ -98,7 +98,7 @@ impl Reading {
     }
 
     /// Returns the figures of the nodes in this reading. A figure is missing if the nodes lack its metric, as etcd does.
-    fn figures_since(&self, earlier: &Reading, operations: Option<f64>) -> Figures {
+    pub(super) fn figures_since(&self, earlier: &Reading, operations: Option<f64>) -> Figures {
         let pairs = || self.nodes.iter().filter_map(|(id, later)| Some((earlier.nodes.get(id)?, later)));
         let (before, after): (Vec<Metrics>, Vec<Metrics>) =
             pairs().map(|(one, other)| (one.1.clone(), other.1.clone())).unzip();

@@ -94,7 +94,7 @@ fn mean(histogram: &Histogram) -> Option<f64> {
 }
 
 /// Returns the lowest latency that at least this share of the operations did not exceed.
-fn quantile(histogram: &Histogram, share: f64) -> Option<f64> {
+pub(super) fn quantile(histogram: &Histogram, share: f64) -> Option<f64> {
     let (rank, mut seen) = (share * histogram.values().sum::<u64>() as f64, 0);
     let is_reached = |(_, count): &(&u64, &u64)| {
         seen += **count;

@@ -1,4 +1,4 @@
-//! One round of a plan: every subject in every case, each on a new cluster.
+//! One round of a plan: every subject in every case, each on a new cluster unless consecutive cases share one.
 
 use std::fs;
 use std::path::Path;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use measurements::BoxError;
 
+use super::apiserver::Apiserver;
 use super::cluster::{Cluster, Setup};
-use super::{Violation, load, open_tail};
+use super::{Violation, kubernetes, load, open_tail, ranges};
 use crate::hosts::{Host, Hosts};
 use crate::plan::{Case, Plan, Subject};
 use crate::programs::Programs;
@@ -39,10 +40,10 @@ impl Round<'_> {
     /// unless the round keeps going.
     pub(crate) async fn measure(&self, failures: &mut Vec<FailedPoint>) -> Result<Vec<Point>, BoxError> {
         let (subjects, mut points) = (in_order(self.plan.subjects_and_control(), self.number), Vec::new());
-        for case in &self.plan.cases {
+        for cases in self.plan.cases.chunk_by(Case::shares_cluster_with) {
             for together in subjects.chunks(if self.plan.concurrent { subjects.len() } else { 1 }) {
                 let failed_before = failures.len();
-                self.measure_together(together, case, &mut points, failures).await?;
+                self.measure_together(together, cases, &mut points, failures).await?;
                 if failures.len() > failed_before && !self.keeps_going {
                     return Err("a point failed; fix the cause and repeat the command, or add --keep-going".into());
                 }
@@ -51,29 +52,29 @@ impl Round<'_> {
         Ok(points)
     }
 
-    /// All clusters are ready before the case begins, and no cluster stops before the case has ended on all of them.
+    /// All clusters are ready before the first case begins, and no cluster stops before all have ended the last case.
     async fn measure_together(
         &self,
         subjects: &[Subject],
-        case: &Case,
+        cases: &[Case],
         points: &mut Vec<Point>,
         failures: &mut Vec<FailedPoint>,
     ) -> Result<(), BoxError> {
-        let (hosts, programs, seed) = (self.hosts, self.programs, self.number as u64);
+        let (hosts, programs, seed, case) = (self.hosts, self.programs, self.number as u64, &cases[0]);
         let new_cluster = |subject| Cluster::new(Setup { hosts, programs, subject, case, seed, out: self.out });
         let mut clusters: Vec<Cluster<'_>> = subjects.iter().map(new_cluster).collect();
         let started = clusters.iter_mut().map(|it| within(START_TIMEOUT, "the cluster is not ready", it.start()));
         let started = join_all(started).await;
-        let limit =
-            OVERTIME_MAX + Duration::from_millis(case.warmup_ms + case.window_ms + case.keys * PRELOAD_PER_KEY_MS);
+        let load_ms: u64 = cases.iter().map(|case| case.warmup_ms + case.window_ms).sum();
+        let limit = OVERTIME_MAX + Duration::from_millis(load_ms + case.keys * PRELOAD_PER_KEY_MS);
         let outcomes = clusters.iter_mut().zip(started).map(async |(cluster, started)| {
             started?;
-            within(limit, "there is no result", self.measure_point(cluster)).await
+            within(limit, "there is no result", self.measure_cases(cluster, cases)).await
         });
         let outcomes = join_all(outcomes).await;
         for (cluster, outcome) in clusters.iter().zip(outcomes) {
             match outcome {
-                Ok(point) => points.push(point),
+                Ok(measured) => points.extend(measured),
                 // A lost host says nothing about the subject.
                 Err(error) if hosts.all.iter().any(Host::is_lost) => return Err(error),
                 Err(error) => failures.push(self.on_failure(cluster, &error).await),
@@ -83,11 +84,27 @@ impl Round<'_> {
         Ok(())
     }
 
-    async fn measure_point(&self, cluster: &mut Cluster<'_>) -> Result<Point, BoxError> {
+    /// Prepares a cluster for the cases that share it, and measures them in order.
+    async fn measure_cases<'a>(&self, cluster: &mut Cluster<'a>, cases: &'a [Case]) -> Result<Vec<Point>, BoxError> {
+        let apiserver = if cases[0].kubernetes.is_some() { Some(kubernetes::start(cluster).await?) } else { None };
+        if cases[0].ranges.is_some() {
+            ranges::write_keys(cluster).await?;
+        }
+        let mut points = Vec::new();
+        for case in cases {
+            cluster.setup.case = case;
+            points.push(self.measure_point(cluster, apiserver.as_ref()).await?);
+        }
+        Ok(points)
+    }
+
+    async fn measure_point(&self, cluster: &mut Cluster<'_>, apiserver: Option<&Apiserver>) -> Result<Point, BoxError> {
         let Setup { subject, case, .. } = cluster.setup;
-        let mut point = match &case.open_tail {
-            Some(tail) => Point { figures: open_tail::measure(tail, cluster).await?, ..Point::default() },
-            None => load::measure(cluster).await?,
+        let mut point = match (&case.open_tail, case.ranges, case.kubernetes.zip(apiserver)) {
+            (Some(tail), ..) => Point { figures: open_tail::measure(tail, cluster).await?, ..Point::default() },
+            (_, Some(load), _) => ranges::measure(load, cluster).await?,
+            (.., Some((load, apiserver))) => kubernetes::measure(load, cluster, apiserver).await?,
+            (None, None, None) => load::measure(cluster).await?,
         };
         (point.subject, point.case) = (subject.name.clone(), case.name.clone());
         point.figures.values_mut().for_each(|value| *value = (*value * 1e5).round() / 1e5);

@@ -7,7 +7,7 @@ use kv_client::protocol::OptionValueReply;
 use serde::{Deserialize, Serialize};
 use udp_fault_proxy::Change;
 
-use super::Subject;
+use super::{Kubernetes, Ranges, Subject};
 use crate::figure::Figure;
 
 const TIME_MS_MAX: u64 = 3_600_000;
@@ -58,6 +58,9 @@ pub(crate) struct Case {
     pub load_flags: Vec<String>,
     pub warmup_ms: u64,
     pub window_ms: u64,
+    /// The loads that replace `kv-service bench`. At most one of them is set.
+    pub ranges: Option<Ranges>,
+    pub kubernetes: Option<Kubernetes>,
 
     pub backlog: Option<Backlog>,
     pub event: Option<Event>,
@@ -97,6 +100,8 @@ impl Default for Case {
             load_flags: Vec::new(),
             warmup_ms: 1000,
             window_ms: 5000,
+            ranges: None,
+            kubernetes: None,
             backlog: None,
             event: None,
             event_at_ms: 0,
@@ -215,9 +220,9 @@ pub(crate) struct OpenTail {
 }
 
 impl Case {
-    /// Returns whether the case needs the relay or the simulated disk, which run in this process's machine.
+    /// Returns whether the case needs the relay, the simulated disk or a load that runs on this process's machine.
     pub(crate) fn needs_one_machine(&self) -> bool {
-        !self.links.is_empty() || self.event == Some(Event::HangDisk)
+        !self.links.is_empty() || self.event == Some(Event::HangDisk) || self.has_own_load()
     }
 
     /// Returns whether the case is part of a sweep over the load, which gives a curve of latency against throughput.
@@ -237,8 +242,8 @@ impl Case {
 
     /// Fails with the remedy if this subject cannot be measured in this case.
     pub(super) fn check(&self, subject: &Subject) -> Result<(), &'static str> {
-        let mut rules =
-            self.cluster_rules().into_iter().chain(self.load_rules(subject)).chain(self.fault_rules(subject));
+        let rules = self.cluster_rules().into_iter().chain(self.load_rules(subject)).chain(self.fault_rules(subject));
+        let mut rules = rules.chain(self.own_load_rules(subject));
         rules.try_for_each(|(holds, remedy)| if holds { Ok(()) } else { Err(remedy) })
     }
 

@@ -49,6 +49,16 @@ fn the_guide_has_only_valid_plans_and_names_every_field_and_figure() {
 }
 
 #[test]
+fn only_cases_with_the_same_preparation_share_a_cluster() {
+    let plans = Plan::read_all(&root().join("benches/experiments"), &[]).unwrap();
+    let sizes = |name: &str| plans[name].cases.chunk_by(Case::shares_cluster_with).map(<[Case]>::len).collect();
+    let sizes: [Vec<usize>; 3] = ["17-etcd-api", "19-etcd-lists", "20-kubernetes"].map(sizes);
+    assert_eq!(sizes, [vec![1, 1, 1, 1], vec![3, 1], vec![4]]);
+    assert!(plans["20-kubernetes"].needs_apiserver() && !plans["19-etcd-lists"].needs_apiserver());
+    assert!(plans["20-kubernetes"].cases.iter().all(Case::needs_one_machine));
+}
+
+#[test]
 fn one_line_is_a_plan() {
     let plan = Plan::parse("subjects = [\"paxos\", \"raft\"]", &["fixed".to_owned(), "raft".to_owned()]).unwrap();
     let names: Vec<String> = plan.subjects_and_control().into_iter().map(|subject| subject.name).collect();
@@ -96,6 +106,11 @@ fn a_wrong_plan_is_rejected_with_the_remedy() {
         ("nodes = 4", "event = { pause = { node = 1, for_ms = 5000 } }", "raise window_ms"),
         ("nodes = 4", "clients = 1, rate_per_s = 1", "choose one"),
         ("nodes = 4", "watchers = 1", "protocol to \"etcd\""),
+        ("nodes = 4", "kubernetes = 'list'", "protocol to \"etcd\""),
+        ("nodes = 4", "protocol = 'etcd', kubernetes = 'list', ranges = 'all'", "one of ranges and kubernetes"),
+        ("nodes = 4", "protocol = 'etcd', kubernetes = 'create', rate_per_s = 5", "other loads"),
+        ("nodes = 4", "protocol = 'etcd', ranges = 'pages', value_bytes = '64..99'", "a number from 16"),
+        ("nodes = 4", "protocol = 'etcd', ranges = 'all', keys = 0", "1 to 10000000 keys"),
         ("\"b\"", "\"a\"", "rename one"),
         ("name = \"other\"", "name = \"raft again\"", "its own name"),
         ("\"paxos\" }]\n", "\"etcd\", options = { a = 1 } }]\n", "only flags"),

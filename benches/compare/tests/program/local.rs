@@ -32,6 +32,23 @@ fn each_kind_of_case_has_its_figures_and_a_second_run_resumes() {
 }
 
 #[test]
+fn every_kind_of_range_is_measured_and_pages_come_in_whole_passes() {
+    let workspace = Workspace::new(
+        "subjects = ['raft']\n\
+         concurrent = true\n\
+         sweep = { ranges = ['pages', 'older-pages', 'first', 'all'] }\n\
+         defaults = { nodes = 1, leader = 1, protocol = 'etcd', keys = 1100, warmup_ms = 0, window_ms = 100 }",
+    );
+    let said = said(workspace.compare().output().unwrap(), true);
+    assert!(said.contains("8 points, 0 failed"), "{said}");
+    for point in workspace.experiment()["rounds"][0].as_array().unwrap() {
+        let operations = point["figures"]["operations"].as_f64().unwrap() as u64;
+        assert!(operations.is_multiple_of(3) || !point["case"].as_str().unwrap().ends_with("pages"), "{point}");
+        assert!(point["figures"]["cpu_per_operation_us"].is_number(), "{point}");
+    }
+}
+
+#[test]
 fn the_keys_that_precede_a_backlog_do_not_count_as_catching_up() {
     let workspace = Workspace::new(
         "subjects = ['raft']\n\
@@ -70,6 +87,7 @@ fn an_option_without_an_effect_is_rejected_before_anything_is_measured() {
         ("subjects = ['raft']\ndefaults = { options = { alpha = 1 } }", "no engine of the plan has the option alpha"),
         ("subjects = [{ engine = 'raft', options = { promise-ranges = false } }]", "raft does not use the option"),
         ("subjects = ['etcd']", "run scripts/get-etcd"),
+        ("subjects = ['raft']\ndefaults = { protocol = 'etcd', kubernetes = 'list' }", "run scripts/get-kubernetes"),
     ] {
         let said = said(Workspace::new(plan).compare().output().unwrap(), false);
         assert!(said.contains(expected) && !said.contains("round 1"), "{said}");
