@@ -31,6 +31,9 @@ HOSTS ?=
 AGAINST ?=
 FLAGS ?=
 
+# The only steps that `make test-kubernetes` runs, separated by spaces; by default it runs all.
+STEPS ?=
+
 # The git ref of the build that `make test-upgrade` runs beside this one.
 PREVIOUS ?= beecec2a
 # The builds that `make test-old-format` runs: data format 9 with protocol version 8, and format 8 with version 7.
@@ -72,6 +75,7 @@ help:
 	@echo "make test-old-format  check that data and peers of earlier formats are refused, and their backups restored"
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
+	@echo "make test-kubernetes [ENGINE=raft|paxos] [STEPS=names]   fetch Kubernetes' control plane, and run it on each engine"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
 	@echo "make lint      format, clippy, rustdoc, licences of dependencies, links and words of the documentation"
@@ -116,7 +120,7 @@ test-long: deps
 	$(FIND_SKIPPED_TESTS)
 	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG),$(SKIPPED))
 
-.PHONY: test-upgrade test-old-format test-recovery test-etcd deb
+.PHONY: test-upgrade test-old-format test-recovery test-etcd test-kubernetes deb
 
 # This build comes first, because the previous one links its RocksDB.
 test-upgrade: deps
@@ -142,6 +146,15 @@ test-etcd: deps
 	$(CARGO) test --release --workspace --test process -- --include-ignored --test-threads=1 --nocapture etcd:: \
 		$$(awk '/ is skipped; / { print "--skip", $$1 }' target/skipped-tests)
 	@sed -n '/^etcd::.* is skipped; /p' target/skipped-tests
+
+# testing/kubernetes/README.md. Both engines, unless one is chosen on the command line. The downloads come first, because the first
+# build takes minutes.
+test-kubernetes: ENGINE = both
+test-kubernetes: deps
+	scripts/get-kubernetes
+	$(if $(filter migration etcd,$(or $(STEPS),migration) $(ENGINE)),scripts/get-etcd)
+	$(BUILD) --bin kv-service
+	testing/kubernetes/run.py --engine $(ENGINE) $(STEPS)
 
 deb: deps
 	@$(CARGO) deb --version >/dev/null 2>&1 || { echo "cargo-deb is not installed; run: cargo install cargo-deb" >&2; exit 1; }
