@@ -1,6 +1,10 @@
 //! The port of `--etcd`: HTTP/2 and HTTP/1.1, with the HTTP server's connection limits and rules for TLS and web pages.
 
 mod authority;
+#[cfg(test)]
+mod filter_tests;
+mod filtered_socket;
+mod frames;
 mod metrics;
 mod threads;
 mod unsent;
@@ -35,7 +39,7 @@ use tonic::body::Body;
 
 use crate::server::{self, Server};
 use crate::{Client, Error, Store};
-use authority::AuthorityRepair;
+use filtered_socket::FilteredSocket;
 use threads::EtcdThreads;
 use unsent::Unsent;
 
@@ -134,7 +138,7 @@ fn protocols() -> auto::Builder<TokioExecutor> {
 }
 
 async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut stopped }: Accepted) {
-    let stream = AuthorityRepair::new(stream);
+    let stream = FilteredSocket::new(stream);
     let state = Arc::new(ConnectionState {
         context,
         caller,

@@ -1,137 +1,152 @@
-//! Accepts the invalid `:authority` of etcd's Go client 3.4.
+//! Replaces an invalid `:authority` in the header blocks of an HTTP/2 connection (HPACK, RFC 7541).
 //!
-//! For Status, HashKV and Defragment, that client opens a connection with the whole URL as the authority. h2 resets
-//! such a stream as malformed, and has no option to accept it. So this module replaces `://` with `x--` before h2 reads
-//! it. Both strings have the same length as text and in HPACK's Huffman code, so the frames and the dynamic table keep
-//! their sizes. Later requests refer to the repaired entry in that table. gRPC calls do not depend on the authority.
-//! `findings/etcdctl-authority-h2.sh` reproduces the reset.
+//! gRPC clients send whatever they were given as the target: a list of addresses, a URL, or nothing. h2 resets such a
+//! stream as malformed, and has no option to accept it; `findings/etcdctl-authority-h2.sh` reproduces that.
+//!
+//! Only literal authorities are decoded. All other strings are copied, and this module keeps no copy of the dynamic
+//! table. An invalid authority never enters h2's table, so the indexes of older entries are lowered accordingly. h2
+//! then evicts an entry no earlier than the client does, and has every entry to which the client may refer.
 
-use std::io::{self, IoSlice};
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use httlib_huffman::DecoderSpeed;
+use http::uri::Authority;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+/// The literal field `:authority: .`, without indexing. The check of host names never accepts this name.
+const REPLACEMENT: [u8; 3] = [0x01, 0x01, b'.'];
+const NAME: &[u8] = b":authority";
+/// [`NAME`] in the Huffman code, in which each string has exactly one encoding.
+const HUFFMAN_NAME: &[u8] = &[0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
+/// The index of `:authority` in the static table. Its value there is empty.
+const STATIC_INDEX: usize = 1;
+/// The index of the newest entry of the dynamic table.
+pub(super) const FIRST_DYNAMIC_INDEX: usize = 62;
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The number of bytes at the start of a connection that are inspected.
-const START_BYTES_MAX: usize = 256;
-const HEADERS_FRAME: u8 = 1;
-const END_HEADERS_FLAG: u8 = 4;
-/// `http://` and `https://` in the code of RFC 7541, appendix B, with their lengths in bits.
-const SCHEMES: [(u64, u32); 2] = [(0x013a_535d_c618, 41), (0x274a_6b45_c618, 46)];
-/// The XOR of the codes of `://` and `x--`.
-const CHANGED_BITS: u64 = 0x5_c618 ^ 0x7_9596;
-
-/// A connection whose first authority is repaired. The repair is skipped if the authority's first eight bytes are split
-/// across two reads.
-pub(super) struct AuthorityRepair<S> {
-    stream: S,
-    /// The first bytes that were read.
-    start: Vec<u8>,
+/// What is known about the client's dynamic table. Bit `n` stands for the entry that has `n` newer entries. The table
+/// has at most 4,096 bytes and an entry at least 32, so 128 bits cover the table.
+#[derive(Default)]
+pub(super) struct AuthorityRepair {
+    /// The entries whose name is `:authority`.
+    authorities: u128,
+    /// The entries with an invalid authority, which h2's table lacks.
+    omitted: u128,
 }
 
-impl<S> AuthorityRepair<S> {
-    pub(super) fn new(stream: S) -> AuthorityRepair<S> {
-        AuthorityRepair { stream, start: Vec::new() }
-    }
-}
-
-/// Repairs the authority in `read`, the bytes that follow `start`, and appends those bytes to `start`.
-fn repair(start: &mut Vec<u8>, read: &mut [u8]) {
-    let before = start.len();
-    start.extend(read.iter().take(START_BYTES_MAX - before));
-    if let Some(offset) = authority_offset(start).and_then(|offset| offset.checked_sub(before))
-        && let Some(bytes) = read[offset..].first_chunk_mut()
-    {
-        let code = u64::from_be_bytes(*bytes);
-        if let Some((_, bits)) = SCHEMES.iter().find(|(scheme, bits)| code >> (64 - bits) == *scheme) {
-            *bytes = (code ^ (CHANGED_BITS << (64 - bits))).to_be_bytes();
-        }
-    }
-}
-
-/// Returns the offset of the first request's authority, if the headers are encoded exactly as grpc-go encodes them.
-fn authority_offset(start: &[u8]) -> Option<usize> {
-    let mut frames = start.strip_prefix(PREFACE)?;
-    loop {
-        let (&[0, 0, length, kind, flags, ..], payload) = frames.split_first_chunk::<9>()? else { return None };
-        let length = usize::from(length);
-        if kind != HEADERS_FRAME {
-            frames = payload.get(length..)?;
-            continue;
-        }
-        // Expect POST, the scheme, and the path as a literal. The high bit of a length marks Huffman coding.
-        let &[0x83, 0x86 | 0x87, 0x44 | 0x45, path_length @ 0x80..=0xfe, ..] = payload else { return None };
-        let path_end = 4 + usize::from(path_length & 0x7f);
-        let [0x41, 0x88..=0xfe, authority @ ..] = payload.get(path_end..)? else { return None };
-        let is_in_frame = payload.len() - authority.len() + size_of::<u64>() <= length;
-        return (flags == END_HEADERS_FLAG && is_in_frame).then_some(start.len() - authority.len());
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRepair<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        if self.start.len() < START_BYTES_MAX {
-            repair(&mut self.start, &mut buffer.filled_mut()[before..]);
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for AuthorityRepair<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The start of `https://www.example.com` in RFC 7541, C.6.1, and of `httpsx--www.example.com`.
-    const URL: u64 = 0x9d29_ad17_1863_c78f;
-    const REPAIRED: u64 = 0x9d29_ad1e_565b_c78f;
-
-    fn connection(kind: u8, authority: u64) -> Vec<u8> {
-        let (settings, head) = ([0, 0, 0, 4, 0, 0, 0, 0, 0], [0, 0, 15, kind, 4, 0, 0, 0, 1]);
-        [PREFACE, &settings, &head, &[0x83, 0x87, 0x45, 0x81, 0x63, 0x41, 0x88], &authority.to_be_bytes()].concat()
-    }
-
-    #[test]
-    fn only_a_url_in_the_headers_is_changed_and_never_in_part() {
-        for (kind, sent, expected) in [(HEADERS_FRAME, URL, REPAIRED), (HEADERS_FRAME, !URL, !URL), (0, URL, URL)] {
-            for split in 0..connection(kind, sent).len() {
-                let (mut bytes, mut start) = (connection(kind, sent), Vec::new());
-                repair(&mut start, &mut bytes[..split]);
-                repair(&mut start, &mut bytes[split..]);
-                assert_eq!(bytes, connection(kind, if split + 8 <= bytes.len() { expected } else { sent }), "{split}");
+impl AuthorityRepair {
+    /// Returns the block with only valid authorities, or `None` if it cannot be parsed. The result has at most three
+    /// times the block's length. Pass all blocks of the connection, in their order.
+    pub(super) fn repair(&mut self, mut block: &[u8]) -> Option<Vec<u8>> {
+        let mut output = Vec::with_capacity(block.len());
+        while let Some(&first) = block.first() {
+            match first {
+                0x80..=0xff => self.copy_indexed(take_integer(&mut block, 7)?, &mut output)?,
+                0x40..=0x7f => self.copy_literal(&mut block, 0x40, 6, &mut output)?,
+                // The client changes the size of its table. h2 checks the new size.
+                0x20..=0x3f => put_integer(&mut output, 0x20, 5, take_integer(&mut block, 5)?),
+                0x00..=0x1f => self.copy_literal(&mut block, first & 0x10, 4, &mut output)?,
             }
         }
+        Some(output)
     }
+
+    fn copy_indexed(&self, index: usize, output: &mut Vec<u8>) -> Option<()> {
+        if index == STATIC_INDEX || self.omitted & bit_of(index)? != 0 {
+            output.extend_from_slice(&REPLACEMENT);
+        } else {
+            put_integer(output, 0x80, 7, self.index_in_h2(index)?);
+        }
+        Some(())
+    }
+
+    /// Copies a field with a literal value. Its first byte has `flags`, followed by `bits` of the name's index.
+    fn copy_literal(&mut self, block: &mut &[u8], flags: u8, bits: u32, output: &mut Vec<u8>) -> Option<()> {
+        let index = take_integer(block, bits)?;
+        let strings = *block;
+        let is_authority = match index {
+            0 => take_string(block)?.is_authority_name(),
+            _ => index == STATIC_INDEX || self.authorities & bit_of(index)? != 0,
+        };
+        let value = take_string(block)?;
+        let is_invalid = is_authority && !value.is_valid_authority();
+        if is_invalid {
+            output.extend_from_slice(&REPLACEMENT);
+        } else {
+            // The entry that gives an authority its name may be missing in h2's table.
+            let index = if is_authority && index != 0 { STATIC_INDEX } else { self.index_in_h2(index)? };
+            put_integer(output, flags, bits, index);
+            output.extend_from_slice(&strings[..strings.len() - block.len()]);
+        }
+        let enters_table = flags == 0x40;
+        if enters_table {
+            self.authorities = (self.authorities << 1) | u128::from(is_authority);
+            self.omitted = (self.omitted << 1) | u128::from(is_invalid);
+        }
+        Some(())
+    }
+
+    fn index_in_h2(&self, index: usize) -> Option<usize> {
+        let newer_entries = bit_of(index)?.saturating_sub(1);
+        Some(index - (self.omitted & newer_entries).count_ones() as usize)
+    }
+}
+
+/// Returns the bit of an entry: zero for the static table, and `None` beyond the largest dynamic table.
+fn bit_of(index: usize) -> Option<u128> {
+    let Some(position) = index.checked_sub(FIRST_DYNAMIC_INDEX) else { return Some(0) };
+    1_u128.checked_shl(u32::try_from(position).ok()?)
+}
+
+/// A string as the client has encoded it.
+struct Literal<'a> {
+    bytes: &'a [u8],
+    is_huffman: bool,
+}
+
+impl Literal<'_> {
+    fn is_authority_name(&self) -> bool {
+        self.bytes == if self.is_huffman { HUFFMAN_NAME } else { NAME }
+    }
+
+    /// Applies the same check as h2.
+    fn is_valid_authority(&self) -> bool {
+        if !self.is_huffman {
+            return Authority::try_from(self.bytes).is_ok();
+        }
+        let mut text = Vec::with_capacity(2 * self.bytes.len());
+        httlib_huffman::decode(self.bytes, &mut text, DecoderSpeed::OneBit).is_ok() && Authority::try_from(text).is_ok()
+    }
+}
+
+/// Removes a string from the start of `input` (RFC 7541, 5.2).
+fn take_string<'a>(input: &mut &'a [u8]) -> Option<Literal<'a>> {
+    let is_huffman = *input.first()? >= 0x80;
+    let length = take_integer(input, 7)?;
+    Some(Literal { bytes: input.split_off(..length)?, is_huffman })
+}
+
+/// Removes an integer with a prefix of `bits` from the start of `input` (RFC 7541, 5.1). It may have five bytes.
+fn take_integer(input: &mut &[u8], bits: u32) -> Option<usize> {
+    let prefix_max: usize = (1 << bits) - 1;
+    let mut value = usize::from(*input.split_off_first()?) & prefix_max;
+    if value < prefix_max {
+        return Some(value);
+    }
+    for shift in [0_u32, 7, 14, 21] {
+        let byte = *input.split_off_first()?;
+        value += usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// Appends an integer whose first byte has `flags`, followed by a prefix of `bits`.
+pub(super) fn put_integer(output: &mut Vec<u8>, flags: u8, bits: u32, value: usize) {
+    let prefix_max: usize = (1 << bits) - 1;
+    output.push(flags | value.min(prefix_max) as u8);
+    let Some(mut rest) = value.checked_sub(prefix_max) else { return };
+    while rest >= 0x80 {
+        output.push(0x80 | (rest & 0x7f) as u8);
+        rest >>= 7;
+    }
+    output.push(rest as u8);
 }
