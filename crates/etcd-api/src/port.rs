@@ -2,6 +2,8 @@
 
 mod authority;
 #[cfg(test)]
+mod burst_tests;
+#[cfg(test)]
 mod filter_tests;
 mod filtered_socket;
 mod frames;

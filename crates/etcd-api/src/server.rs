@@ -14,6 +14,7 @@ mod json;
 mod json_splitter;
 mod memory;
 mod methods;
+mod read_ahead;
 mod response_body;
 #[cfg(test)]
 mod tests;
@@ -51,6 +52,7 @@ use converter::Converter;
 use health::Health;
 use memory::Memory;
 use methods::{Kind, Method};
+use read_ahead::read_ahead;
 use response_body::ResponseBody;
 
 /// The size of the prefix of each gRPC message, which holds the compression flag and the length.
@@ -178,6 +180,7 @@ impl Server {
         sender: Arc<Client>,
     ) -> Result<Response<Body>, Error> {
         if method.kind == Kind::Bidirectional {
+            let request = request.map(|body| read_ahead(body, self.memory.requests.clone(), sender.clone()));
             return self.dispatch(method, request, sender).await;
         }
         let (head, body) = request.into_parts();

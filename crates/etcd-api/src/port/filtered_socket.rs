@@ -26,9 +26,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for FilteredSocket<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let FilteredSocket { socket, filter } = self.get_mut();
         loop {
-            if !filter.output.is_empty() {
-                move_bytes(&mut filter.output, into);
+            let next = filter.before_pauses.front_mut().unwrap_or(&mut filter.output);
+            if !next.is_empty() {
+                move_bytes(next, into);
                 return Poll::Ready(Ok(()));
+            }
+            if filter.before_pauses.pop_front().is_some() {
+                // The streams of a connection run on its thread, so those that have received frames run first.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
             }
             // Read into the caller's buffer, so that an idle connection needs no second buffer.
             let before = into.filled().len();

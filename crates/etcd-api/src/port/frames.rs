@@ -2,6 +2,11 @@
 //!
 //! The frames of a header block are collected, [repaired](super::authority), and passed on without padding and
 //! priority. All other frames, and connections with HTTP/1.1, pass unchanged and without waiting for their payload.
+//!
+//! h2 reads for as long as it gets bytes, and closes the connection when about 2,000 small DATA frames are unread. So
+//! the filter inserts pauses between such frames, in which the tasks of the streams can take them.
+
+use std::collections::VecDeque;
 
 use bytes::{BufMut, BytesMut};
 
@@ -14,7 +19,12 @@ const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// The maximum size of all frames of a header block. It is four times the size of the headers that hyper accepts.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
 const PRIORITY_BYTES: usize = 5;
+/// h2 counts a DATA frame towards its limit if the payload is smaller than this, unless the frame ends its stream.
+const SMALL_PAYLOAD_BYTES: usize = 256;
+/// The number of small frames between two pauses. A new stream needs several pauses before it reads its first frame.
+const SMALL_FRAMES_PER_PAUSE: usize = 128;
 
+const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
 pub(super) const CONTINUATION: u8 = 9;
 
@@ -85,7 +95,11 @@ pub(super) struct FrameFilter {
     frame: Vec<u8>,
     block: Option<Block>,
     authority: AuthorityRepair,
-    /// The bytes that h2 has yet to read.
+    /// The number of small frames since the last pause.
+    small_frames: usize,
+    /// The parts of the output that precede `output`. A pause follows each part.
+    pub(super) before_pauses: VecDeque<BytesMut>,
+    /// The bytes that h2 has yet to read after the last pause.
     pub(super) output: BytesMut,
 }
 
@@ -96,6 +110,8 @@ impl FrameFilter {
             frame: Vec::new(),
             block: None,
             authority: AuthorityRepair::default(),
+            small_frames: 0,
+            before_pauses: VecDeque::new(),
             output: BytesMut::new(),
         }
     }
@@ -157,6 +173,12 @@ impl FrameFilter {
     }
 
     fn pass_head(&mut self, head: Head) {
+        let is_small = head.kind == DATA && head.length < SMALL_PAYLOAD_BYTES && head.flags & END_STREAM == 0;
+        self.small_frames += usize::from(is_small);
+        if self.small_frames == SMALL_FRAMES_PER_PAUSE {
+            self.small_frames = 0;
+            self.before_pauses.push_back(self.output.split());
+        }
         head.put(&mut self.output);
         self.state = State::Payload(head.length);
     }
