@@ -33,7 +33,7 @@ use kv_core::auth::Need;
 pub use maintenance::bytes_before_trailer;
 pub use port::EtcdPort;
 
-/// The version of etcd that the API follows and reports.
-pub const ETCD_VERSION: &str = "3.5.1";
+/// The version of etcd that the API follows and reports. `scripts/get-etcd` fetches this version for the tests.
+pub const ETCD_VERSION: &str = "3.5.30";
 /// The maximum size of a request in bytes. It equals etcd's default of 1.5 MiB.
 pub const REQUEST_BYTES_MAX: usize = 1536 << 10;

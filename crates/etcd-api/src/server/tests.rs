@@ -93,6 +93,15 @@ async fn json_has_exact_numbers_and_ignores_unknown_fields_but_not_unknown_enum_
 }
 
 #[tokio::test]
+async fn the_reported_version_is_one_that_kubeadm_accepts() {
+    let (node, version) = (Node::new(), crate::ETCD_VERSION);
+    assert_eq!(node.json("GET", "/version", "").await.1, json!({ "etcdserver": version, "etcdcluster": "3.5.0" }));
+    assert_eq!(node.json("POST", "/v3/maintenance/status", "").await.1["version"], version);
+    let numbers: Vec<u32> = version.split('.').map(|number| number.parse().unwrap()).collect();
+    assert!(numbers >= vec![3, 5, 24], "kubeadm 1.34.3 rejects {version}");
+}
+
+#[tokio::test]
 async fn the_version_the_health_and_the_members_need_no_user() {
     let node = Node::new();
     node.test.set_denied(true);

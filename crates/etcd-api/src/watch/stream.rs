@@ -138,7 +138,8 @@ impl WatchStream {
             }
             Some(Request::ProgressRequest(_)) => {
                 self.client.authorize(Need::User).await?;
-                self.progress_revision = Some(self.store.revision());
+                // As in etcd, a stream without watches gets no response.
+                self.progress_revision = (!self.watchers.is_empty()).then(|| self.store.revision());
             }
             None => {}
         }

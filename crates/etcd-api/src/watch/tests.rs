@@ -194,16 +194,30 @@ async fn watches_take_turns_with_whole_revisions_and_progress_waits_for_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_progress_request_is_answered_without_watches_but_not_before_a_future_start() {
+async fn a_progress_request_gets_no_response_without_watches_or_before_a_future_start() {
     let node = Node::new();
     let mut stream = node.open();
     stream.send(PROGRESS);
-    assert_eq!(stream.summary().await, [(-1, 1, 0)]);
+    assert_eq!(stream.next().await, None);
     assert_eq!(revision(&stream.create(Create { start_revision: 3, ..key("a") }).await), 1);
     stream.send(PROGRESS);
     assert_eq!(stream.next().await, None);
     node.put("b");
     assert_eq!(stream.summary().await, [(-1, 2, 0)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_progress_request_on_a_quiet_range_gets_the_current_revision_after_all_events() {
+    let node = Node::new();
+    let mut stream = node.watch(key("quiet")).await;
+    for _ in 0..3 {
+        let current = node.put("other");
+        stream.send(PROGRESS);
+        assert_eq!(stream.summary().await, [(-1, current, 0)]);
+    }
+    let current = node.put("quiet");
+    stream.send(PROGRESS);
+    assert_eq!(stream.summary().await, [(0, current, 1), (-1, current, 0)]);
 }
 
 #[tokio::test(start_paused = true)]

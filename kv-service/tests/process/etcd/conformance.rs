@@ -9,10 +9,10 @@ use super::{Endpoint, PATIENT};
 use crate::harness::{Cluster, free_port};
 use crate::tools::{Background, assert_succeeds};
 
-/// Starts etcd with one member.
+/// Starts the etcd of `scripts/get-etcd` with one member.
 async fn start_real_etcd(directory: &Path) -> (Endpoint, Background) {
     let (client, peer) = (Endpoint { port: free_port() }, Endpoint { port: free_port() }.url());
-    let mut command = Command::new("etcd");
+    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/etcd/etcd"));
     command.current_dir(directory).stderr(File::create(directory.join("etcd.log")).unwrap());
     command.args(["--listen-client-urls", &client.url(), "--advertise-client-urls", &client.url()]);
     command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
