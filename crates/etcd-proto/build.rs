@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 8] = ["auth", "cluster", "election", "kv", "lease", "lock", "maintenance", "watch"];
+const FILES: [&str; 9] = ["auth", "cluster", "election", "health", "kv", "lease", "lock", "maintenance", "watch"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");

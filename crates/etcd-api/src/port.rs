@@ -240,7 +240,7 @@ impl ConnectionState {
 /// Returns whether the request is exempt from the limits for users. A request with a body is not exempt, because the
 /// node would wait for that body.
 fn is_health_check(request: &Request<impl hyper::body::Body>) -> bool {
-    request.uri().path() == "/health" && request.body().is_end_stream()
+    server::is_monitoring_path(request.uri().path()) && request.body().is_end_stream()
 }
 
 /// Finds the token in the headers. gRPC clients use the first header name, and JSON clients one of the others.
@@ -262,7 +262,13 @@ mod tests {
 
     #[test]
     fn only_a_health_check_without_a_body_is_exempt_from_the_limits() {
-        for (path, body, is_exempt) in [("/health", "", true), ("/health", "x", false), ("/version", "", false)] {
+        for (path, body, is_exempt) in [
+            ("/health", "", true),
+            ("/readyz/non_learner", "", true),
+            ("/metrics", "", true),
+            ("/health", "x", false),
+            ("/version", "", false),
+        ] {
             let request = Request::get(path).body(body.to_owned());
             assert!(request.is_ok_and(|request| is_health_check(&request) == is_exempt), "{path} {body}");
         }

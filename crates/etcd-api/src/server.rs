@@ -1,4 +1,4 @@
-//! Serves HTTP requests: gRPC calls, the same calls as JSON, `/version` and `/health`.
+//! Serves HTTP requests: gRPC calls, the same calls as JSON, `/version`, health checks and metrics.
 //!
 //! ```text
 //!   request ─▶ method ─▶ body, within limits ─▶ (JSON to gRPC) ─▶ service ─▶ response, within limits ─▶ (gRPC to JSON)
@@ -9,11 +9,13 @@
 mod converter;
 mod direct;
 mod gateway;
+mod grpc_health;
 mod health;
 mod json;
 mod json_splitter;
 mod memory;
 mod methods;
+mod monitoring;
 mod read_ahead;
 mod response_body;
 #[cfg(test)]
@@ -26,6 +28,7 @@ use bytes::Bytes;
 use etcd_proto::auth_server::AuthServer;
 use etcd_proto::cluster_server::ClusterServer;
 use etcd_proto::election::election_server::ElectionServer;
+use etcd_proto::health::health_server::HealthServer;
 use etcd_proto::kv_server::KvServer;
 use etcd_proto::lease_server::LeaseServer;
 use etcd_proto::lock::lock_server::LockServer;
@@ -49,9 +52,11 @@ use crate::maintenance::MaintenanceService;
 use crate::watch::WatchService;
 use crate::{Client, Error, REQUEST_BYTES_MAX, Store};
 use converter::Converter;
+use grpc_health::HealthService;
 use health::Health;
 use memory::Memory;
 use methods::{Kind, Method};
+pub(crate) use monitoring::is_monitoring_path;
 use read_ahead::read_ahead;
 use response_body::ResponseBody;
 
@@ -94,6 +99,7 @@ impl Server {
             route(KvServer::new(KvService::new(store.clone()))),
             route(WatchServer::new(WatchService::new(store.clone())).max_decoding_message_size(STREAMED_BYTES_MAX)),
             route(LeaseServer::new(leases).max_decoding_message_size(STREAMED_BYTES_MAX)),
+            route(HealthServer::new(HealthService)),
             route(LockServer::new(LockService::new(store.clone()))),
             route(ElectionServer::new(ElectionService::new(store.clone()))),
             route(ClusterServer::new(ClusterService::new(store.clone()))),

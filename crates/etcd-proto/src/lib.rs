@@ -19,6 +19,10 @@ pub mod election {
     tonic::include_proto!("v3electionpb");
 }
 
+pub mod health {
+    tonic::include_proto!("grpc.health.v1");
+}
+
 pub mod lock {
     tonic::include_proto!("v3lockpb");
 }

@@ -6,6 +6,9 @@ use tonic::{Code, Status};
 
 /// Returns the operation of a path, or `None` for monitoring, unknown paths, and calls that wait for another client.
 pub(super) fn operation(path: &str) -> Option<Operation> {
+    if path.starts_with("/grpc.health.") {
+        return None;
+    }
     Some(match crate::server::method_name(path)? {
         "Range" => Operation::Get,
         "Put" => Operation::Put,

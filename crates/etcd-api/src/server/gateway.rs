@@ -20,12 +20,14 @@ use super::json::{self, EncodedMessages};
 use super::json_splitter::JsonSplitter;
 use super::memory::Memory;
 use super::methods::{self, Kind, Method};
+use super::monitoring::{Checks, is_monitoring_path};
 use super::{HAS_LEADER, Server};
 use crate::{Client, ETCD_VERSION, REQUEST_BYTES_MAX};
 
 /// The maximum size of a JSON request: the largest request in base64, plus the names of its fields.
 const JSON_BYTES_MAX: usize = REQUEST_BYTES_MAX * 3 / 2;
 const JSON: &str = "application/json";
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
 impl Server {
     pub(super) async fn call_json(&self, request: Request<Body>, sender: Arc<Client>) -> Response<Body> {
@@ -39,11 +41,15 @@ impl Server {
         }
         // Drain the body, because an unread body would close the connection. Its content does not matter.
         let _ = self.memory.read(body, 0, &sender).await;
+        if let (Some(checks), "GET" | "HEAD") = (Checks::at(path), verb) {
+            return self.run_checks(checks, head.uri.query().unwrap_or_default()).await;
+        }
         match (path, verb) {
             ("/version", "GET" | "HEAD") => version(),
             ("/health", "GET" | "HEAD") => self.health(head.uri.query().unwrap_or_default()).await,
-            ("/version" | "/health", _) => plain(StatusCode::METHOD_NOT_ALLOWED),
-            _ if method.is_some() => plain(StatusCode::METHOD_NOT_ALLOWED),
+            ("/metrics", "GET" | "HEAD") => self.metrics(&head.headers, &sender),
+            ("/version", _) => plain(StatusCode::METHOD_NOT_ALLOWED),
+            _ if method.is_some() || is_monitoring_path(path) => plain(StatusCode::METHOD_NOT_ALLOWED),
             _ => match methods::unsupported_at(path) {
                 Some(name) => failure(methods::unimplemented(name).into(), json::error),
                 None => plain(StatusCode::NOT_FOUND),
@@ -166,14 +172,14 @@ pub(super) fn failure(status: Status, format: fn(&Status) -> String) -> Response
 }
 
 fn plain(status: StatusCode) -> Response<Body> {
-    respond(status, "text/plain; charset=utf-8", whole(format!("{}\n", status.canonical_reason().unwrap_or_default())))
+    respond(status, TEXT, whole(format!("{}\n", status.canonical_reason().unwrap_or_default())))
 }
 
-fn whole(text: impl Into<Bytes>) -> Body {
+pub(super) fn whole(text: impl Into<Bytes>) -> Body {
     Body::new(Full::new(text.into()))
 }
 
-fn respond(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
+pub(super) fn respond(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));

@@ -26,7 +26,8 @@ pub(super) struct Method {
     pub(super) kind: Kind,
 }
 
-/// The service, name, JSON path and kind of each supported method. The most frequent methods come first.
+/// The service, name, JSON path and kind of each supported method. The most frequent methods come first. A
+/// method with an empty JSON path is only served as gRPC.
 const METHODS: &[(&str, &str, &str, Kind)] = &[
     ("etcdserverpb.KV", "Range", "kv/range", Read),
     ("etcdserverpb.KV", "Put", "kv/put", Write),
@@ -42,6 +43,8 @@ const METHODS: &[(&str, &str, &str, Kind)] = &[
     ("etcdserverpb.Lease", "LeaseTimeToLive", "kv/lease/timetolive", Read),
     ("etcdserverpb.Lease", "LeaseLeases", "lease/leases", Read),
     ("etcdserverpb.Lease", "LeaseLeases", "kv/lease/leases", Read),
+    ("grpc.health.v1.Health", "Check", "", Read),
+    ("grpc.health.v1.Health", "Watch", "", ServerStream),
     ("v3lockpb.Lock", "Lock", "lock/lock", Write),
     ("v3lockpb.Lock", "Unlock", "lock/unlock", Write),
     ("v3electionpb.Election", "Campaign", "election/campaign", Write),
@@ -93,7 +96,7 @@ impl Method {
     }
 
     pub(super) fn at_json_path(path: &str) -> Option<Method> {
-        let wanted = without_version(path)?;
+        let wanted = without_version(path).filter(|wanted| !wanted.is_empty())?;
         let &(service, name, _, kind) = METHODS.iter().find(|(_, _, path, _)| *path == wanted)?;
         Some(Method { service, name, kind })
     }

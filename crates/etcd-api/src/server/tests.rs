@@ -247,6 +247,56 @@ async fn health_checks_share_a_read_barrier_and_need_a_leader() {
     assert_eq!(node.json("GET", "/version", "").await.1["etcdcluster"], "3.5.0");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_leader_is_live_but_not_ready() {
+    let node = Node::new();
+    node.test.set_denied(true);
+    let all = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n";
+    assert_eq!(node.json("GET", "/readyz?verbose", "").await, (200, json!(all)));
+    node.test.set_partitioned(true);
+    for (path, status, text) in [
+        ("/livez", 200, "ok\n"),
+        ("/livez?verbose=1", 200, "[+]serializable_read ok\nok\n"),
+        ("/readyz?exclude=unknown&exclude=linearizable_read", 200, "ok\n"),
+        ("/readyz/non_learner", 200, "ok\n"),
+        ("/readyz/linearizable_read", 503, "[-]linearizable_read failed: etcdserver: no leader\n"),
+        ("/livez/linearizable_read", 404, "Not Found\n"),
+    ] {
+        assert_eq!(node.json("GET", path, "").await, (status, json!(text)), "{path}");
+    }
+    assert_eq!(node.json("GET", "/readyz", "").await.0, 503);
+    assert_eq!(node.json("POST", "/readyz", "").await.0, 405);
+}
+
+#[tokio::test]
+async fn the_metrics_need_no_user() {
+    let node = Node::new();
+    node.test.set_denied(true);
+    let (status, text) = node.json("GET", "/metrics", "").await;
+    assert!(status == 200 && text.as_str().unwrap().contains("\nquorate_watches 0\n"), "{status} {text}");
+}
+
+#[tokio::test]
+async fn grpc_health_knows_only_the_empty_service_name_and_needs_no_user() {
+    use etcd_proto::health::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
+
+    let node = Node::new();
+    node.test.set_denied(true);
+    let body = |service: &str| Body::new(Full::new(direct::encode(&HealthCheckRequest { service: service.into() })));
+    for (name, service, status) in [
+        ("Check", "", ServingStatus::Serving),
+        ("Watch", "", ServingStatus::Serving),
+        ("Watch", "other", ServingStatus::ServiceUnknown),
+    ] {
+        let request = Request::post(format!("/grpc.health.v1.Health/{name}")).version(Version::HTTP_2);
+        let (_, mut responses) = node.send(request.header(CONTENT_TYPE, "application/grpc"), body(service)).await;
+        let first = responses.frame().await.unwrap().unwrap().into_data().unwrap();
+        assert_eq!(direct::decode::<HealthCheckResponse>(&first).unwrap().status(), status, "{name} {service}");
+    }
+    assert_eq!(node.failed_grpc("/grpc.health.v1.Health/Check", body("other")).await.0, Code::NotFound);
+    assert_eq!(node.json("POST", "/v3/", "").await.0, 404);
+}
+
 #[tokio::test]
 async fn put_and_range_get_the_same_answers_with_and_without_the_generated_server() {
     let put = etcd_proto::PutRequest { key: "k".into(), value: "v".into(), prev_kv: true, ..Default::default() };
