@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -39,6 +40,12 @@ impl Answer {
         let body = self.json();
         assert_eq!((found, &body["error"]), (status, &Value::from(code)), "{body}");
         body
+    }
+
+    /// Returns whether a stream sends nothing within this time.
+    pub fn is_quiet_for(mut self, time: Duration) -> bool {
+        self.stream.get_ref().set_read_timeout(Some(time)).unwrap();
+        !self.stream.fill_buf().is_ok_and(|bytes| !bytes.is_empty())
     }
 
     /// The next line of a stream; `None` at its end.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::clients::python;
-use super::{Endpoint, PATIENT};
+use super::{Endpoint, PATIENT, recorded_cases};
 use crate::harness::{Cluster, free_port};
 use crate::tools::{Background, assert_succeeds};
 
@@ -43,22 +43,25 @@ async fn many_random_requests_get_the_answers_of_etcd() {
     }
 }
 
-/// `ETCD_CASES` names a directory with recorded cases and `run-cases.py`, which are not part of this repository.
-async fn recorded_cases_pass_through_each_node(engine: &'static str) {
-    let directory = std::env::var_os("ETCD_CASES").expect("set ETCD_CASES to a directory with run-cases.py");
-    for (nodes, id) in [(1, 1), (3, 1), (3, 2), (3, 3)] {
-        let cluster = Cluster::start_with_etcd(engine, nodes, &PATIENT).await;
-        let script = Path::new(&directory).join("run-cases.py");
-        let output = Command::new("python3").arg(script).arg(cluster.etcd(id).url()).output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        println!("{engine}, node {id} of {nodes}: {text}");
-        // One case expects a list of exactly one member. etcd with three members fails it too.
-        let lists_more_members = nodes > 1
-            && matches!(text.lines().collect::<Vec<_>>()[..], [_, reason, summary]
-                if reason.contains("member/list.members: want 1 items") && summary.ends_with(" passed, 1 failed"));
-        assert!(output.status.success() || lists_more_members, "cases fail through node {id} of {nodes}");
-    }
+async fn recorded_cases_pass_through_a_leader(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    recorded_cases::assert_pass(cluster.etcd(1), &[]);
 }
 
+async fn recorded_cases_pass_through_a_follower(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
+    let follower = cluster.others(cluster.leader().await)[0];
+    // This case expects exactly one member.
+    let member_list = "member list: ID, peerURLs, clientURLs; the header has no revision";
+    recorded_cases::assert_pass(cluster.etcd(follower), &[member_list]);
+}
+
+async fn recorded_cases_hold_for_etcd() {
+    let directory = tempfile::tempdir().unwrap();
+    let (etcd, _process) = start_real_etcd(directory.path()).await;
+    recorded_cases::assert_pass(etcd, &[]);
+}
+
+with_each_engine!(recorded_cases_pass_through_a_leader, recorded_cases_pass_through_a_follower);
+with_prerequisites!(needs_etcd, once: [recorded_cases_hold_for_etcd]);
 with_prerequisites!(needs_etcd_and_python, each_engine: [random_requests_get_the_answers_of_etcd]);
-with_prerequisites!(needs_etcd_cases, each_engine: [recorded_cases_pass_through_each_node]);
