@@ -11,16 +11,21 @@
 //!
 //! An [`AuthChange`] is not a command, so no request of a client can contain one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
+use consensus_api::Data;
 use consensus_api::codec::{self, CodecError};
 use kv_api::{Batch, Grant, UserRole};
 
 /// The reply to a void entry. Nothing changed; check the permissions again.
 pub const AUTH_CHANGED_REPLY: &[u8] = b"auth changed";
+
+/// The named role that gives the role `admin` on the empty prefix, whether or not it has been added.
+pub const ROOT_ROLE: &str = "root";
+static ROOT_GRANT: Grant = Grant { role: UserRole::Admin, prefix: Data(Bytes::new()) };
 
 /// A batch itself begins with [`codec::VERSION`].
 const BATCH_TAG: u8 = 0xa1;
@@ -36,6 +41,10 @@ pub struct AuthState {
     pub is_enabled: bool,
     /// The users, by name.
     pub users: BTreeMap<String, Arc<User>>,
+    /// The grants of each named role, by the role's name.
+    pub named_roles: BTreeMap<String, Arc<Vec<Grant>>>,
+    /// The names of each user's named roles, by the user's id.
+    pub roles_of_users: BTreeMap<u32, BTreeSet<String>>,
 }
 
 /// A user's credentials and permissions.
@@ -47,7 +56,7 @@ pub struct User {
     pub password: Option<PasswordHash>,
     /// The SHA-256 of each token, by its label.
     pub tokens: BTreeMap<String, [u8; 32]>,
-    /// The permissions that the user has been granted.
+    /// The permissions that the user has been granted directly. [`AuthState::grants_of`] adds those of named roles.
     pub grants: Vec<Grant>,
 }
 
@@ -67,7 +76,7 @@ pub struct PasswordHash {
 pub enum AuthChange {
     /// Enables or disables authentication.
     SetEnabled(bool),
-    /// Adds or replaces a user.
+    /// Adds or replaces a user. A user whose id stays the same keeps its named roles.
     PutUser {
         /// The name of the user to add or replace.
         name: String,
@@ -77,6 +86,27 @@ pub enum AuthChange {
     /// Removes a user, if the user exists, and ends the user's sessions and leases.
     RemoveUser {
         /// The name of the user to remove.
+        name: String,
+    },
+    /// Adds or replaces a user, and replaces its named roles.
+    PutUserWithRoles {
+        /// The name of the user to add or replace.
+        name: String,
+        /// The complete new record of the user.
+        user: User,
+        /// The names of all named roles of the user.
+        roles: BTreeSet<String>,
+    },
+    /// Adds or replaces a named role.
+    PutRole {
+        /// The name of the role.
+        name: String,
+        /// All grants of the role.
+        grants: Vec<Grant>,
+    },
+    /// Removes a named role, and takes it away from all users.
+    RemoveRole {
+        /// The name of the role.
         name: String,
     },
 }
@@ -116,9 +146,42 @@ impl AuthState {
         match change {
             AuthChange::SetEnabled(is_enabled) => next.is_enabled = is_enabled,
             AuthChange::PutUser { name, user } => drop(next.users.insert(name, Arc::new(user))),
-            AuthChange::RemoveUser { name } => drop(next.users.remove(&name)),
+            AuthChange::RemoveUser { name } => {
+                if let Some(user) = next.users.remove(&name) {
+                    next.roles_of_users.remove(&user.id);
+                }
+            }
+            AuthChange::PutUserWithRoles { name, user, roles } => {
+                next.roles_of_users.insert(user.id, roles);
+                next.users.insert(name, Arc::new(user));
+            }
+            AuthChange::PutRole { name, grants } => drop(next.named_roles.insert(name, Arc::new(grants))),
+            AuthChange::RemoveRole { name } => {
+                next.named_roles.remove(&name);
+                for roles in next.roles_of_users.values_mut() {
+                    roles.remove(&name);
+                }
+            }
         }
         next
+    }
+
+    /// Returns the names of the user's named roles, in order.
+    pub fn roles_of<'a>(&'a self, user: &User) -> impl Iterator<Item = &'a String> + use<'a> {
+        self.roles_of_users.get(&user.id).into_iter().flatten()
+    }
+
+    /// Returns the grants that a named role gives to its users. An unknown role gives none.
+    pub fn grants_of_role(&self, role: &str) -> &[Grant] {
+        if role == ROOT_ROLE {
+            return std::slice::from_ref(&ROOT_GRANT);
+        }
+        self.named_roles.get(role).map(|grants| grants.as_slice()).unwrap_or_default()
+    }
+
+    /// Returns all grants of a user: its direct grants, then the grants of its named roles. A grant may repeat.
+    pub fn grants_of<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a Grant> {
+        user.grants.iter().chain(self.roles_of(user).flat_map(move |role| self.grants_of_role(role)))
     }
 
     /// Returns the id of the user that the change removes, if any.

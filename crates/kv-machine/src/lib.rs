@@ -65,7 +65,7 @@ mod state;
 mod tables;
 
 pub use apply::machine::{KvMachine, applied_state, read_applied};
-pub use auth::{AUTH_CHANGED_REPLY, AuthChange, AuthState, PasswordHash, User, batch_in};
+pub use auth::{AUTH_CHANGED_REPLY, AuthChange, AuthState, PasswordHash, ROOT_ROLE, User, batch_in};
 pub use error::KvError;
 /// Commands and replies.
 pub use kv_api::*;

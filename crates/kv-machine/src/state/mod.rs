@@ -30,11 +30,10 @@ use self::load::ScannedChange;
 use self::owner::Owner;
 use crate::auth::AuthState;
 use crate::error::KvError;
+use crate::tables::old_format::read_auth;
 use crate::tables::read;
 use crate::tables::record::{change_bytes, is_long, item_hash, length};
-use crate::tables::schema::{
-    AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES,
-};
+use crate::tables::schema::{CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES};
 
 /// How far the key index has been built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,7 +163,7 @@ impl State {
         let start = read::meta(tables, HISTORY_KEY)?.unwrap_or(Segment { number: 1, ..Segment::default() });
         let mut state = State {
             revision: progress.revision,
-            auth: read::meta(tables, AUTH_KEY)?.unwrap_or_default(),
+            auth: Arc::new(read_auth(tables)?),
             log_time: progress.log_time,
             membership: read::meta(tables, MEMBERS_KEY)?,
             mvcc: read::meta(tables, MVCC_KEY)?,

@@ -12,14 +12,17 @@
 //! Backups of builds between that version and the current format have no table `items`. Its records are in `changes`,
 //! and the start of the change log has a different key.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, TryGetError};
 use consensus_api::{LogIndex, LogTime, TableRead};
 use kv_api::Item;
 
 use super::read;
-use super::schema::{OLD_ITEMS, PROGRESS_KEY, Progress};
+use super::schema::{AUTH_KEY, OLD_ITEMS, PROGRESS_KEY, Progress};
+use crate::auth::{AuthState, User};
 use crate::error::KvError;
 
 const PERMANENT: u8 = 1;
@@ -49,6 +52,20 @@ pub(crate) fn old_progress(tables: &(impl TableRead + ?Sized)) -> Result<Option<
         revision,
         ..Progress::default()
     }))
+}
+
+/// Reads the users in any format. Up to data format 10, the record ends before the named roles.
+pub(crate) fn read_auth(tables: &(impl TableRead + ?Sized)) -> Result<AuthState, KvError> {
+    type WithoutNamedRoles = (u32, bool, BTreeMap<String, Arc<User>>);
+    match read::meta::<AuthState>(tables, AUTH_KEY) {
+        Ok(state) => Ok(state.unwrap_or_default()),
+        Err(error) => match read::meta::<WithoutNamedRoles>(tables, AUTH_KEY) {
+            Ok(Some((version, is_enabled, users))) => {
+                Ok(AuthState { version, is_enabled, users, ..AuthState::default() })
+            }
+            _ => Err(error),
+        },
+    }
 }
 
 /// Returns the number of keys in tables of any version.

@@ -80,3 +80,37 @@ fn a_build_without_users_refuses_the_tables_after_the_first_user_change() {
     assert_ne!(kv.machine.applied().unwrap().hash, skipping.hash, "the consistency check finds such a build");
     assert_eq!(read(&kv), Err(CodecError::Version { found: 101 }));
 }
+
+#[test]
+fn a_record_of_the_users_from_before_named_roles_is_read() {
+    let mut kv = TestKv::new();
+    change(&mut kv, add_user());
+    let (users, mut batch) = (kv.reader().auth(), consensus_api::TableBatch::default());
+    let old_record = codec::encode(&(users.version, users.is_enabled, users.users.clone())).unwrap();
+    batch.put(schema::META, schema::AUTH_KEY, old_record);
+    consensus_api::Tables::write(&*kv.tables, batch).unwrap();
+    assert_eq!(kv.restart().reader().auth(), users);
+}
+
+#[test]
+fn a_named_role_survives_a_restart_and_stays_with_its_user_until_either_is_removed() {
+    let grant = kv_machine::Grant { role: kv_machine::UserRole::Read, prefix: "a/".into() };
+    let put_role = || AuthChange::PutRole { name: "app".into(), grants: vec![grant.clone()] };
+    let grant_count = |kv: &TestKv| {
+        let state = kv.reader().auth();
+        state.grants_of(&state.users["ada"]).count()
+    };
+    for removal in [AuthChange::RemoveRole { name: "app".into() }, AuthChange::RemoveUser { name: "ada".into() }] {
+        let mut kv = TestKv::new();
+        change(&mut kv, put_role());
+        let roles = ["app".to_owned()].into();
+        change(&mut kv, AuthChange::PutUserWithRoles { name: "ada".into(), user: User::default(), roles });
+        change(&mut kv, add_user());
+        let mut kv = kv.restart();
+        assert_eq!(grant_count(&kv), 1);
+        for next in [removal, put_role(), add_user()] {
+            change(&mut kv, next);
+        }
+        assert_eq!(grant_count(&kv), 0);
+    }
+}

@@ -35,6 +35,6 @@ impl Executor<'_> {
 /// Returns the prefixes that the user with this id may write. A removed user has none.
 fn writable_prefixes(users: &AuthState, id: u32) -> Vec<Data> {
     let Some(user) = users.users.values().find(|user| user.id == id) else { return Vec::new() };
-    let writable = user.grants.iter().filter(|grant| grant.covers(UserRole::Write, &grant.prefix));
+    let writable = users.grants_of(user).filter(|grant| grant.covers(UserRole::Write, &grant.prefix));
     writable.map(|grant| grant.prefix.clone()).collect()
 }

@@ -22,5 +22,8 @@ pub(super) fn change(users: &mut AuthState, change: AuthChange) {
         AuthChange::SetEnabled(is_enabled) => users.is_enabled = is_enabled,
         AuthChange::PutUser { name, user } => drop(users.users.insert(name, Arc::new(user))),
         AuthChange::RemoveUser { name } => drop(users.users.remove(&name)),
+        AuthChange::PutUserWithRoles { .. } | AuthChange::PutRole { .. } | AuthChange::RemoveRole { .. } => {
+            unreachable!("no client of the simulator uses named roles")
+        }
     }
 }
