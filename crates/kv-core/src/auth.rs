@@ -14,6 +14,7 @@ mod audit;
 mod caller;
 mod changes;
 mod login;
+mod named_roles;
 mod passwords;
 mod permissions;
 mod principal;
@@ -37,8 +38,9 @@ use permissions::Enforcement;
 pub use audit::AuditLine;
 pub use caller::Caller;
 pub use login::LoginError;
+pub use named_roles::RoleRequest;
 pub use permissions::{Need, Permissions};
-pub use principal::Principal;
+pub use principal::{ADMIN, Principal};
 
 /// The time limit for catching up with the leader's version of the users.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use kv_api::{CommandError, WatchPosition, mvcc};
 
 use crate::feature::NotReady;
 
-pub use auth::AuthError;
+pub use auth::{AuthError, RoleError};
 
 /// The error of a store.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

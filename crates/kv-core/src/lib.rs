@@ -40,7 +40,7 @@ pub mod watch;
 pub mod write;
 
 pub use backend::{Identity, Peers, Settings};
-pub use error::{AuthError, BoxError, Error, NoSpace, Unknown};
+pub use error::{AuthError, BoxError, Error, NoSpace, RoleError, Unknown};
 pub use feature::{Feature, NotReady};
 pub use service::{Parts, Service};
 pub use status::Status;

@@ -1,5 +1,7 @@
 //! The bodies of `/v1/auth` and `/v1/users`.
 
+use std::collections::BTreeMap;
+
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
@@ -99,6 +101,9 @@ pub struct AuthReply {
 pub struct UsersReply {
     /// All users, sorted by name.
     pub users: Vec<UserReply>,
+    /// The grants of each named role, by the role's name. etcd's API manages named roles.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub named_roles: BTreeMap<String, Vec<Grant>>,
 }
 
 /// A user as listed by `GET /v1/users`. It contains no secrets.
@@ -110,6 +115,9 @@ pub struct UserReply {
     pub has_password: bool,
     /// The labels of the user's tokens.
     pub tokens: Vec<String>,
-    /// The user's roles and the key prefixes that they cover.
+    /// The roles that were granted directly to the user, and the key prefixes that they cover.
     pub grants: Vec<Grant>,
+    /// The names of the user's named roles. The user also has their grants; see [`UsersReply::named_roles`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named_roles: Vec<String>,
 }

@@ -152,8 +152,13 @@ async fn change(context: &CommandContext, request: &AuthRequest, done: &str) -> 
 
 async fn list(context: &CommandContext) -> Result<(), CliError> {
     let reply = context.client.users(context.timeout()).await?;
-    let rows = reply.users.iter().map(|UserReply { name, has_password, tokens, grants }| {
-        format!("{name}\t{}\t{}\t{}", if *has_password { "yes" } else { "no" }, listed(tokens), roles(grants))
+    let rows = reply.users.iter().map(|UserReply { name, has_password, tokens, grants, named_roles }| {
+        let named = named_roles.iter().map(|role| {
+            let grants = reply.named_roles.get(role).map(Vec::as_slice).unwrap_or_default();
+            format!("{role} ({})", roles(grants))
+        });
+        let all: Vec<String> = grants.iter().map(Grant::to_string).chain(named).collect();
+        format!("{name}\t{}\t{}\t{}", if *has_password { "yes" } else { "no" }, listed(tokens), listed(&all))
     });
     context.print(&reply, || table(std::iter::once("user\tpassword\ttokens\troles".to_owned()).chain(rows)))
 }

@@ -9,6 +9,7 @@ use kv_api::protocol::{AuthChangeReply, AuthRequest, Consistency};
 use kv_machine::{AuthChange, AuthState, Grant, PasswordHash, User, UserRole};
 use tokio::time::Instant;
 
+use super::named_roles::check_not_in_named_role;
 use super::permissions::{Enforcement, is_cluster_admin};
 use super::principal::{ADMIN, new_token, token_hash};
 use super::{ATTEMPTS_MAX, Auth, Need, Permissions, Principal};
@@ -16,8 +17,8 @@ use crate::error::{AuthError, Error};
 use crate::feature::Feature;
 
 pub(super) const USERS_MAX: usize = 1024;
-/// The maximum number of grants per user.
-const GRANTS_MAX: usize = 32;
+/// The maximum number of grants per user, and per named role.
+pub(super) const GRANTS_MAX: usize = 32;
 const TOKENS_MAX: usize = 16;
 
 impl Auth {
@@ -40,6 +41,20 @@ impl Auth {
         check(&self.permissions_for(principal, &check).await?)?;
         let secrets = self.new_secrets(principal, request).await?;
         // Start the timeout after hashing, which can take longer than the whole timeout on a busy machine.
+        let version = self.commit(principal, need, timeout, &|state| change_for(request, state, &secrets)).await?;
+        Ok(AuthChangeReply { version, token: secrets.token })
+    }
+
+    /// Proposes the change that `plan` derives from the current users, and returns the resulting version. If the users
+    /// change meanwhile, the permission is checked and the change is derived again.
+    pub(super) async fn commit(
+        &self,
+        principal: &Principal,
+        need: Need<'_>,
+        timeout: Duration,
+        plan: &(dyn Fn(&AuthState) -> Result<AuthChange, AuthError> + Sync),
+    ) -> Result<u32, Error> {
+        let check = |permissions: &Permissions| permissions.check(need);
         let deadline = Instant::now() + timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
         for _ in 0..ATTEMPTS_MAX {
@@ -48,11 +63,11 @@ impl Auth {
             let permissions = self.permissions_for(principal, &check).await?;
             check(&permissions)?;
             let state = permissions.state;
-            let change = change_for(request, &state, &secrets)?;
+            let change = plan(&state)?;
             // Skip a change that has no effect. In particular, disabling authentication that was never enabled must not
             // raise the cluster's feature level.
             if change == AuthChange::SetEnabled(state.is_enabled) {
-                return Ok(AuthChangeReply { version: state.version, token: None });
+                return Ok(state.version);
             }
             if state.version == 0 {
                 self.backend.check_members(Feature::Users).map_err(AuthError::NotReady)?;
@@ -60,7 +75,7 @@ impl Auth {
             let entry = state.encode_change(&change);
             check_lock_out(principal, &state, change)?;
             if self.backend.propose(entry, left()).await?.is_some() {
-                return Ok(AuthChangeReply { version: state.version + 1, token: secrets.token });
+                return Ok(state.version + 1);
             }
         }
         Err(AuthError::Changing.into())
@@ -104,7 +119,7 @@ fn check_lock_out(principal: &Principal, state: &Arc<AuthState>, change: AuthCha
         return Err(AuthError::LocksOutCaller);
     }
     let can_log_in = |user: &User| user.password.is_some() || !user.tokens.is_empty();
-    let has_admin = next.users.values().any(|user| is_cluster_admin(user) && can_log_in(user));
+    let has_admin = next.users.values().any(|user| is_cluster_admin(&next, user) && can_log_in(user));
     if has_admin || !is_admin(state) { Ok(()) } else { Err(AuthError::LocksOutAll) }
 }
 
@@ -126,6 +141,7 @@ fn change_for(request: &AuthRequest, state: &AuthState, secrets: &NewSecrets) ->
         }),
         AuthRequest::Revoke { user, roles, prefix } => edit(state, user, |user| {
             let grants = grants_of(roles, prefix)?;
+            check_not_in_named_role(state, user, &grants)?;
             // A mistyped prefix must not look like a revocation.
             if let Some(missing) = grants.iter().find(|grant| !user.grants.contains(grant)) {
                 return Err(AuthError::NotFound(format!("role {missing} of this user")));
@@ -158,9 +174,9 @@ fn add_user(state: &AuthState, name: &str, password: Option<PasswordHash>) -> Re
     Ok(AuthChange::PutUser { name, user: User { id: state.version + 1, password, ..User::default() } })
 }
 
-fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a User, AuthError> {
+pub(super) fn find<'a>(state: &'a AuthState, name: &str) -> Result<&'a User, AuthError> {
     check_name("user name", name)?;
-    state.users.get(name).map(Arc::as_ref).ok_or_else(|| AuthError::NotFound(format!("user '{name}'")))
+    state.users.get(name).map(Arc::as_ref).ok_or_else(|| AuthError::UserNotFound(name.to_owned()))
 }
 
 fn edit(
@@ -173,15 +189,15 @@ fn edit(
     Ok(AuthChange::PutUser { name: name.to_owned(), user })
 }
 
-fn grants_of(roles: &[UserRole], prefix: &Data) -> Result<Vec<Grant>, AuthError> {
+pub(super) fn grants_of(roles: &[UserRole], prefix: &Data) -> Result<Vec<Grant>, AuthError> {
     require((1..=3).contains(&roles.len()), "roles", "one to three of read, write and admin")?;
     require(prefix.len() <= 255, "prefix", "at most 255 bytes")?;
     let distinct = [UserRole::Read, UserRole::Write, UserRole::Admin].into_iter().filter(|role| roles.contains(role));
     Ok(distinct.map(|role| Grant { role, prefix: prefix.clone() }).collect())
 }
 
-/// Validates a user name or a token label. Every name that a client certificate can have is valid.
-fn check_name(what: &'static str, name: &str) -> Result<(), AuthError> {
+/// Validates a user name, a role name or a token label. Every name that a client certificate can have is valid.
+pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), AuthError> {
     let has_valid_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     require(has_valid_bytes && (1..=56).contains(&name.len()), what, "1 to 56 of a-z, 0-9 and -")
 }
@@ -190,6 +206,6 @@ fn require(is_valid: bool, what: &'static str, rule: &'static str) -> Result<(),
     if is_valid { Ok(()) } else { Err(AuthError::Invalid { what, rule }) }
 }
 
-fn check_count(count: usize, max: usize, what: &'static str) -> Result<(), AuthError> {
+pub(super) fn check_count(count: usize, max: usize, what: &'static str) -> Result<(), AuthError> {
     if count <= max { Ok(()) } else { Err(AuthError::TooMany { what, max }) }
 }

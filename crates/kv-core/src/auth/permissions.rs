@@ -87,13 +87,21 @@ impl Permissions {
             _ if !self.state.is_enabled && !self.is_trusted => Err(AuthError::CertificateNeeded),
             (Err(error @ AuthError::WrongCredentials), _) | (Err(error), Enforcement::Roles) => Err(error.clone()),
             (_, Enforcement::Off) => Ok(()),
-            (Ok(Subject::User(user)), Enforcement::Roles) => check_user(user, need),
+            (Ok(Subject::User(user)), Enforcement::Roles) => check_user(&Rights::new(&self.state, user), need),
         }
     }
 
     /// Returns whether the principal may administer the cluster or at least one prefix.
     pub(super) fn has_admin_role(&self) -> bool {
         self.check(Need::CLUSTER_ADMIN).is_ok() || self.grants().iter().any(|grant| grant.role == Admin)
+    }
+
+    /// Returns the authenticated user, unless the principal is a built-in admin or is not authenticated.
+    pub(super) fn user(&self) -> Option<&User> {
+        match &self.subject {
+            Ok(Subject::User(user)) => Some(user.as_ref()),
+            Ok(Subject::BuiltInAdmin) | Err(_) => None,
+        }
     }
 
     /// Returns the account to which the principal's requests are charged.
@@ -109,7 +117,7 @@ impl Permissions {
     pub fn grants(&self) -> Vec<Grant> {
         match &self.subject {
             Ok(Subject::BuiltInAdmin) => vec![Grant { role: Admin, prefix: Default::default() }],
-            Ok(Subject::User(user)) => user.grants.clone(),
+            Ok(Subject::User(user)) => self.state.grants_of(user).cloned().collect(),
             Err(_) => Vec::new(),
         }
     }
@@ -142,11 +150,27 @@ impl Permissions {
     }
 }
 
-pub(super) fn is_cluster_admin(user: &User) -> bool {
-    user.grants.iter().any(|grant| grant.covers(Admin, b""))
+/// A user, with the state that defines its named roles.
+struct Rights<'a> {
+    state: &'a AuthState,
+    record: &'a User,
 }
 
-fn check_user(user: &User, need: Need<'_>) -> Result<(), AuthError> {
+impl<'a> Rights<'a> {
+    fn new(state: &'a AuthState, record: &'a User) -> Rights<'a> {
+        Rights { state, record }
+    }
+
+    fn grants(&self) -> impl Iterator<Item = &'a Grant> {
+        self.state.grants_of(self.record)
+    }
+}
+
+pub(super) fn is_cluster_admin(state: &AuthState, user: &User) -> bool {
+    state.grants_of(user).any(|grant| grant.covers(Admin, b""))
+}
+
+fn check_user(user: &Rights<'_>, need: Need<'_>) -> Result<(), AuthError> {
     match need {
         Need::User => Ok(()),
         Need::Get(key) => check_key(user, Read, key),
@@ -167,7 +191,7 @@ fn check_user(user: &User, need: Need<'_>) -> Result<(), AuthError> {
 
 /// Checks a command against the user's roles. Conditions and appends also need the read role, because their outcome
 /// depends on the current item.
-fn check_command(user: &User, command: &Command) -> Result<(), AuthError> {
+fn check_command(user: &Rights<'_>, command: &Command) -> Result<(), AuthError> {
     match command {
         Command::Put { key, expect, .. }
         | Command::PutEphemeral { key, expect, .. }
@@ -186,7 +210,7 @@ fn check_command(user: &User, command: &Command) -> Result<(), AuthError> {
     }
 }
 
-fn check_operation(user: &User, operation: &Operation) -> Result<(), AuthError> {
+fn check_operation(user: &Rights<'_>, operation: &Operation) -> Result<(), AuthError> {
     match operation {
         Operation::Get { key } => check_key(user, Read, key),
         Operation::Scan { start, end, .. } => check_range(user, start, end.as_deref()),
@@ -197,7 +221,7 @@ fn check_operation(user: &User, operation: &Operation) -> Result<(), AuthError> 
     }
 }
 
-fn check_op(user: &User, op: &Op) -> Result<(), AuthError> {
+fn check_op(user: &Rights<'_>, op: &Op) -> Result<(), AuthError> {
     let check_read = |keys: &KeyRange| check_range(user, &keys.start, keys.end.as_deref());
     match op {
         Op::Range(range) => check_read(&range.keys),
@@ -207,7 +231,7 @@ fn check_op(user: &User, op: &Op) -> Result<(), AuthError> {
         }
         Op::DeleteRange(delete) => {
             let KeyRange { start, end } = &delete.keys;
-            if !user.grants.iter().any(|grant| grant.covers_range(Write, start, end.as_deref())) {
+            if !user.grants().any(|grant| grant.covers_range(Write, start, end.as_deref())) {
                 return Err(AuthError::RangeNotWritable);
             }
             if delete.returns_previous { check_read(&delete.keys) } else { Ok(()) }
@@ -219,25 +243,25 @@ fn check_op(user: &User, op: &Op) -> Result<(), AuthError> {
     }
 }
 
-fn check_key(user: &User, role: UserRole, key: &[u8]) -> Result<(), AuthError> {
-    if user.grants.iter().any(|grant| grant.covers(role, key)) {
+fn check_key(user: &Rights<'_>, role: UserRole, key: &[u8]) -> Result<(), AuthError> {
+    if user.grants().any(|grant| grant.covers(role, key)) {
         return Ok(());
     }
     Err(AuthError::MissingRole(Grant { role, prefix: key[..key.len().min(QUOTED_BYTES_MAX)].to_vec().into() }))
 }
 
-fn check_range(user: &User, start: &[u8], end: Option<&[u8]>) -> Result<(), AuthError> {
-    let is_covered = user.grants.iter().any(|grant| grant.covers_range(Read, start, end));
+fn check_range(user: &Rights<'_>, start: &[u8], end: Option<&[u8]>) -> Result<(), AuthError> {
+    let is_covered = user.grants().any(|grant| grant.covers_range(Read, start, end));
     if is_covered { Ok(()) } else { Err(AuthError::RangeNotReadable) }
 }
 
 /// Checks that the user may write some key. Otherwise a user who may only read could use up all leases.
-fn check_any_write(user: &User) -> Result<(), AuthError> {
-    let may_write = user.grants.iter().any(|grant| grant.covers(Write, &grant.prefix));
+fn check_any_write(user: &Rights<'_>) -> Result<(), AuthError> {
+    let may_write = user.grants().any(|grant| grant.covers(Write, &grant.prefix));
     if may_write { Ok(()) } else { Err(AuthError::RangeNotWritable) }
 }
 
-fn check_session(user: &User, session: SessionId) -> Result<(), AuthError> {
-    let is_owner = session.owner() == SessionOwner::User(user.id);
-    if is_owner || is_cluster_admin(user) { Ok(()) } else { Err(AuthError::ForeignSession) }
+fn check_session(user: &Rights<'_>, session: SessionId) -> Result<(), AuthError> {
+    let is_owner = session.owner() == SessionOwner::User(user.record.id);
+    if is_owner || is_cluster_admin(user.state, user.record) { Ok(()) } else { Err(AuthError::ForeignSession) }
 }

@@ -15,7 +15,7 @@ use crate::auth::Caller;
 use crate::error::AuthError;
 
 /// A client certificate with this name has the admin role. No user can have this name.
-pub(super) const ADMIN: &str = "admin";
+pub const ADMIN: &str = "admin";
 
 /// A client and its credentials. The credentials are checked again for each decision, so a revocation also applies to
 /// open connections.

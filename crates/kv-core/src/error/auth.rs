@@ -64,7 +64,13 @@ pub enum AuthError {
         /// A description of the valid values.
         rule: &'static str,
     },
-    /// The user, role or token does not exist. The string names it.
+    /// No user has this name.
+    #[error("there is no user '{0}'; see 'kv-service user list'")]
+    UserNotFound(String),
+    /// A rule about named roles rejects the request.
+    #[error(transparent)]
+    Role(#[from] RoleError),
+    /// The user's role or token does not exist. The string names it.
     #[error("there is no {0}; see 'kv-service user list'")]
     NotFound(String),
     /// The user name is taken or reserved.
@@ -98,6 +104,46 @@ pub enum AuthError {
     Unavailable(String),
 }
 
+/// The reason why a request that involves named roles was rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RoleError {
+    /// No named role has the requested name.
+    #[error("there is no such named role; add it first")]
+    NotFound,
+    /// A named role with the requested name exists.
+    #[error("the named role exists; choose another name")]
+    Exists,
+    /// The user does not have the named role.
+    #[error("the user does not have this named role; see 'kv-service user list'")]
+    NotGranted,
+    /// The named role has no grant on the prefix.
+    #[error("the named role has no permission on this prefix; see 'kv-service user list'")]
+    PrefixNotGranted,
+    /// The range is a single key, or an interval that differs from every prefix.
+    #[error(
+        "a permission must cover a key prefix, not a single key or another range; use etcdctl's --prefix, or set \
+         range_end to the end of the prefix"
+    )]
+    NotAPrefix,
+    /// A revocation would leave the user with the same right through a named role.
+    #[error(
+        "the user has {grant} through the named role '{role}', so nothing was revoked; first run 'etcdctl user \
+         revoke-role' or 'etcdctl role revoke-permission'"
+    )]
+    StillGranted {
+        /// The grant that the request revokes.
+        grant: Grant,
+        /// The name of the role that covers the grant.
+        role: String,
+    },
+    /// Authentication cannot be enabled, because no user is named `root`.
+    #[error("there is no user 'root'; add it first")]
+    NoRootUser,
+    /// Authentication cannot be enabled, because the user `root` is not an admin of the cluster.
+    #[error("the user 'root' is not an admin; grant it the named role 'root' first")]
+    RootIsNotAdmin,
+}
+
 impl AuthError {
     /// Returns the code that clients receive.
     pub fn code(&self) -> ErrorCode {
@@ -111,8 +157,8 @@ impl AuthError {
             UsersUnknown | Unconfirmed(_) | Unavailable(_) => ErrorCode::NoLeader,
             Busy | Changing => ErrorCode::TooBusy,
             Invalid { .. } => ErrorCode::BadInput,
-            NotFound(_) => ErrorCode::NotFound,
-            NameInUse { .. } | TooMany { .. } | LocksOutCaller | LocksOutAll => ErrorCode::AuthConflict,
+            NotFound(_) | UserNotFound(_) => ErrorCode::NotFound,
+            NameInUse { .. } | TooMany { .. } | LocksOutCaller | LocksOutAll | Role(_) => ErrorCode::AuthConflict,
             NotReady(_) => ErrorCode::MemberNotReady,
         }
     }

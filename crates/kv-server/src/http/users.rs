@@ -1,5 +1,7 @@
 //! Reads and changes users and their roles.
 
+use std::collections::BTreeSet;
+
 use axum::extract::{Request, State};
 use consensus_api::Data;
 use kv_api::UserRole;
@@ -34,8 +36,12 @@ pub(super) async fn list(State(context): SharedContext, request: Request) -> Api
         has_password: user.password.is_some(),
         tokens: user.tokens.keys().cloned().collect(),
         grants: user.grants.clone(),
+        named_roles: state.roles_of(user).cloned().collect(),
     });
-    context.memory.hold(read_response(&UsersReply { users: users.collect() })?)
+    // Users can have the role `root` although it has not been added.
+    let names: BTreeSet<&String> = state.named_roles.keys().chain(state.roles_of_users.values().flatten()).collect();
+    let named_roles = names.into_iter().map(|name| (name.clone(), state.grants_of_role(name).to_vec())).collect();
+    context.memory.hold(read_response(&UsersReply { users: users.collect(), named_roles })?)
 }
 
 /// Serves `POST /v1/auth`.
