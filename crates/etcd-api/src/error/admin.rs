@@ -1,4 +1,4 @@
-//! The errors of the Cluster and Maintenance services.
+//! The errors of the Auth, Cluster and Maintenance services.
 
 use kv_api::protocol::ErrorCode;
 use tonic::{Code, Status};

@@ -54,6 +54,21 @@ const METHODS: &[(&str, &str, &str, Kind)] = &[
     ("v3electionpb.Election", "Resign", "election/resign", Write),
     ("etcdserverpb.Auth", "Authenticate", "auth/authenticate", Read),
     ("etcdserverpb.Auth", "AuthStatus", "auth/status", Read),
+    ("etcdserverpb.Auth", "AuthEnable", "auth/enable", Write),
+    ("etcdserverpb.Auth", "AuthDisable", "auth/disable", Write),
+    ("etcdserverpb.Auth", "UserAdd", "auth/user/add", Write),
+    ("etcdserverpb.Auth", "UserGet", "auth/user/get", Read),
+    ("etcdserverpb.Auth", "UserList", "auth/user/list", Read),
+    ("etcdserverpb.Auth", "UserDelete", "auth/user/delete", Write),
+    ("etcdserverpb.Auth", "UserChangePassword", "auth/user/changepw", Write),
+    ("etcdserverpb.Auth", "UserGrantRole", "auth/user/grant", Write),
+    ("etcdserverpb.Auth", "UserRevokeRole", "auth/user/revoke", Write),
+    ("etcdserverpb.Auth", "RoleAdd", "auth/role/add", Write),
+    ("etcdserverpb.Auth", "RoleGet", "auth/role/get", Read),
+    ("etcdserverpb.Auth", "RoleList", "auth/role/list", Read),
+    ("etcdserverpb.Auth", "RoleDelete", "auth/role/delete", Write),
+    ("etcdserverpb.Auth", "RoleGrantPermission", "auth/role/grant", Write),
+    ("etcdserverpb.Auth", "RoleRevokePermission", "auth/role/revoke", Write),
     ("etcdserverpb.Cluster", "MemberList", "cluster/member/list", Read),
     ("etcdserverpb.Cluster", "MemberAdd", "cluster/member/add", Write),
     ("etcdserverpb.Cluster", "MemberPromote", "cluster/member/promote", Write),
@@ -69,24 +84,7 @@ const METHODS: &[(&str, &str, &str, Kind)] = &[
 ];
 
 /// The unsupported methods of etcd, each with its name, its JSON path, and the `kv-service` command that replaces it.
-const UNSUPPORTED: &[(&str, &str, &str)] = &[
-    ("AuthEnable", "auth/enable", "auth enable"),
-    ("AuthDisable", "auth/disable", "auth disable"),
-    ("UserAdd", "auth/user/add", "user add"),
-    ("UserGet", "auth/user/get", "user list"),
-    ("UserList", "auth/user/list", "user list"),
-    ("UserDelete", "auth/user/delete", "user remove"),
-    ("UserChangePassword", "auth/user/changepw", "user passwd"),
-    ("UserGrantRole", "auth/user/grant", "user grant"),
-    ("UserRevokeRole", "auth/user/revoke", "user revoke"),
-    ("RoleAdd", "auth/role/add", "user grant"),
-    ("RoleGet", "auth/role/get", "user list"),
-    ("RoleList", "auth/role/list", "user list"),
-    ("RoleDelete", "auth/role/delete", "user revoke"),
-    ("RoleGrantPermission", "auth/role/grant", "user grant"),
-    ("RoleRevokePermission", "auth/role/revoke", "user revoke"),
-    ("Downgrade", "maintenance/downgrade", "snapshot restore"),
-];
+const UNSUPPORTED: &[(&str, &str, &str)] = &[("Downgrade", "maintenance/downgrade", "snapshot restore")];
 
 impl Method {
     pub(super) fn at_grpc_path(path: &str) -> Option<Method> {

@@ -113,10 +113,11 @@ async fn the_version_the_health_and_the_members_need_no_user() {
 
 #[tokio::test]
 async fn an_unsupported_call_is_named_with_its_replacement() {
-    let (node, text) = (Node::new(), "UserAdd is not supported; use 'kv-service user add'");
-    assert_eq!(node.failed_grpc("/etcdserverpb.Auth/UserAdd", Body::empty()).await, (Code::Unimplemented, text.into()));
+    let (node, text) = (Node::new(), "Downgrade is not supported; use 'kv-service snapshot restore'");
+    let failure = node.failed_grpc("/etcdserverpb.Maintenance/Downgrade", Body::empty()).await;
+    assert_eq!(failure, (Code::Unimplemented, text.into()));
     assert!(node.failed_grpc("/a.B/Put", Body::empty()).await.1.starts_with("/a.B/Put is not supported"));
-    let (status, error) = node.json("POST", "/v3/auth/user/add", "{}").await;
+    let (status, error) = node.json("POST", "/v3/maintenance/downgrade", "{}").await;
     assert_eq!((status, &error["error"]), (501, &json!(text)));
     assert_eq!(node.json("POST", "/v3alpha/kv/put", "{}").await, (404, json!("Not Found\n")));
     assert_eq!(node.json("GET", "/v3/kv/put", "").await, (405, json!("Method Not Allowed\n")));

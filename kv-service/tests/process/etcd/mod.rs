@@ -10,6 +10,7 @@ mod recorded_cases;
 mod recovery;
 mod same_data;
 mod server;
+mod users;
 mod watch;
 
 use std::process::Command;

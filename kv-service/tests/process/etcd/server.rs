@@ -110,7 +110,7 @@ async fn etcdctl_works_over_tls_with_a_certificate_or_a_password(engine: &'stati
         assert_fails(credentials, "get bob/k", "etcdserver: permission denied");
     }
     assert_fails("", "get ada/k", "etcdserver: user name is empty");
-    assert_fails(password, "role add r", "use 'kv-service user grant'");
+    assert_fails(password, "role add r", "etcdserver: permission denied");
 }
 
 with_each_engine!(a_login_counts_on_every_node_until_the_password_or_the_user_changes);

@@ -1,0 +1,224 @@
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_proto::permission::Type;
+use kv_api::UserRole;
+use kv_core::RoleError;
+use kv_core::auth::{Caller, Principal};
+use tonic::Code;
+use transport_quic::CertificateName;
+
+use super::*;
+use crate::Client;
+use crate::test_node::TestNode;
+
+/// A node with the users `root`, `ada` and `bob`. `root` is an admin, and the others have the empty role `app`.
+struct Node {
+    test: TestNode,
+    service: AuthService,
+}
+
+fn failure<R: std::fmt::Debug>(outcome: Result<R>) -> (Code, String) {
+    let status = outcome.unwrap_err();
+    (status.code(), status.message().to_owned())
+}
+
+fn precondition(text: &str) -> (Code, String) {
+    (Code::FailedPrecondition, format!("etcdserver: {text}"))
+}
+
+fn permission(granted: Type, key: &'static [u8], range_end: &'static [u8]) -> pb::Permission {
+    pb::Permission { perm_type: granted.into(), key: Bytes::from(key), range_end: Bytes::from(range_end) }
+}
+
+impl Node {
+    fn blank() -> Node {
+        let test = TestNode::new();
+        Node { service: AuthService::new(test.store.clone()), test }
+    }
+
+    async fn enabled() -> Node {
+        let node = Node::blank();
+        node.add_role("app").await.unwrap();
+        for (user, role) in [("root", "root"), ("ada", "app"), ("bob", "app")] {
+            node.add_user(user).await.unwrap();
+            node.grant_role(user, role).await.unwrap();
+        }
+        node.enable("root").await.unwrap();
+        node
+    }
+
+    /// Returns a client with the user's certificate.
+    fn client(&self, user: &str) -> Arc<Client> {
+        let certificate = Some(CertificateName::client(user, "test").unwrap());
+        let caller = Caller { address: [127, 0, 0, 1].into(), certificate, is_encrypted: true };
+        Arc::new(Client { store: self.test.store.clone(), principal: Principal::new(caller, None) })
+    }
+
+    fn request<M>(&self, user: &str, message: M) -> Request<M> {
+        let mut request = Request::new(message);
+        request.extensions_mut().insert(self.client(user));
+        request
+    }
+
+    async fn enable(&self, caller: &str) -> Result<()> {
+        self.service.auth_enable(self.request(caller, pb::AuthEnableRequest {})).await.map(drop)
+    }
+
+    async fn add_user(&self, name: &str) -> Result<()> {
+        let options = Some(pb::UserAddOptions { no_password: true });
+        let message = pb::AuthUserAddRequest { name: name.into(), password: String::new(), options };
+        self.service.user_add(self.request("root", message)).await.map(drop)
+    }
+
+    async fn add_role(&self, name: &str) -> Result<()> {
+        self.service.role_add(self.request("root", pb::AuthRoleAddRequest { name: name.into() })).await.map(drop)
+    }
+
+    async fn grant_role(&self, user: &str, role: &str) -> Result<()> {
+        let message = pb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
+        self.service.user_grant_role(self.request("root", message)).await.map(drop)
+    }
+
+    async fn revoke_role(&self, user: &str, role: &str) -> Result<()> {
+        let message = pb::AuthUserRevokeRoleRequest { name: user.into(), role: role.into() };
+        self.service.user_revoke_role(self.request("root", message)).await.map(drop)
+    }
+
+    async fn permit(&self, caller: &str, permission: pb::Permission) -> Result<()> {
+        let message = pb::AuthRoleGrantPermissionRequest { name: "app".into(), perm: Some(permission) };
+        self.service.role_grant_permission(self.request(caller, message)).await.map(drop)
+    }
+
+    async fn roles(&self, caller: &str, user: &str) -> Result<Vec<String>> {
+        let request = self.request(caller, pb::AuthUserGetRequest { name: user.into() });
+        Ok(self.service.user_get(request).await?.into_inner().roles)
+    }
+
+    async fn permissions(&self, caller: &str, role: &str) -> Result<Vec<pb::Permission>> {
+        let request = self.request(caller, pb::AuthRoleGetRequest { role: role.into() });
+        Ok(self.service.role_get(request).await?.into_inner().perm)
+    }
+
+    async fn change_natively(&self, request: AuthRequest) -> Result<(), kv_core::Error> {
+        let (auth, root) = (self.test.store.service.auth(), self.client("root"));
+        auth.change(&root.principal, &request, Duration::from_secs(5)).await.map(drop)
+    }
+
+    /// Returns whether the user may read the key, and whether it may write the key, over HTTP and QUIC.
+    async fn rights(&self, user: &str, key: &'static str) -> (bool, bool) {
+        let client = self.client(user);
+        let delete: kv_api::Request = kv_api::Command::Delete { key: key.into(), expect: kv_api::Expect::Any }.into();
+        let may_read = client.authorize(Need::Get(key.as_bytes())).await.is_ok();
+        let may_write = client.authorize(Need::Write(&delete)).await.is_ok();
+        (may_read, may_write)
+    }
+}
+
+#[tokio::test]
+async fn a_change_of_a_role_gives_all_its_users_exactly_its_rights_in_one_entry() {
+    let node = Node::enabled().await;
+    for (granted, rights) in
+        [(Type::Readwrite, (true, true)), (Type::Write, (false, true)), (Type::Read, (true, false))]
+    {
+        let version = node.test.log.kv.auth().version;
+        node.permit("root", permission(granted, b"a/", b"a0")).await.unwrap();
+        assert_eq!(node.test.log.kv.auth().version, version + 1);
+        assert_eq!([node.rights("ada", "a/k").await, node.rights("bob", "a/k").await], [rights; 2]);
+        assert_eq!(node.rights("ada", "a0").await, (false, false));
+        assert_eq!(node.permissions("root", "app").await.unwrap(), [permission(granted, b"a/", b"a0")]);
+    }
+    let revoke = pb::AuthRoleRevokePermissionRequest { role: "app".into(), key: "a/".into(), range_end: "a0".into() };
+    node.service.role_revoke_permission(node.request("root", revoke.clone())).await.unwrap();
+    assert_eq!(node.rights("ada", "a/k").await, (false, false));
+    let again = node.service.role_revoke_permission(node.request("root", revoke)).await;
+    assert_eq!(failure(again), precondition("permission is not granted to the role"));
+}
+
+#[tokio::test]
+async fn only_a_range_that_is_a_prefix_can_be_granted() {
+    let node = Node::enabled().await;
+    let read = |key: &'static [u8], range_end: &'static [u8]| permission(Type::Read, key, range_end);
+    for other in [read(b"a", b""), read(b"a", b"c"), read(b"a", b"\0"), read(b"a/", b"b")] {
+        let expected = (Code::InvalidArgument, RoleError::NotAPrefix.to_string());
+        assert_eq!(failure(node.permit("root", other).await), expected);
+    }
+    assert_eq!(node.rights("ada", "a").await, (false, false));
+    let prefixes = [read(b"\0", b"\0"), read(b"a\xff", b"b"), read(b"\xff", b"\0")];
+    for prefix in prefixes.clone() {
+        node.permit("root", prefix).await.unwrap();
+    }
+    assert_eq!(node.permissions("root", "app").await.unwrap(), prefixes);
+    assert_eq!(node.rights("ada", "z").await, (true, false));
+}
+
+#[tokio::test]
+async fn only_an_admin_enables_authentication_and_the_last_admin_keeps_its_role() {
+    let node = Node::blank();
+    assert_eq!(failure(node.enable("root").await), precondition("root user does not exist"));
+    node.add_user("root").await.unwrap();
+    assert_eq!(failure(node.enable("root").await), precondition("root user does not have root role"));
+    node.grant_role("root", "root").await.unwrap();
+    node.add_role("root").await.unwrap();
+    assert!(failure(node.enable("ada").await).1.contains("--user root"));
+    node.enable("root").await.unwrap();
+
+    let refused = (Code::InvalidArgument, calls::INVALID_MANAGEMENT.to_owned());
+    assert_eq!(failure(node.revoke_role("root", "root").await), refused);
+    let delete = node.request("root", pb::AuthRoleDeleteRequest { role: "root".into() });
+    assert_eq!(failure(node.service.role_delete(delete).await), refused);
+    let delete = node.request("root", pb::AuthUserDeleteRequest { name: "root".into() });
+    assert_eq!(failure(node.service.user_delete(delete).await), refused);
+}
+
+#[tokio::test]
+async fn a_user_reads_only_its_own_roles_and_changes_none() {
+    let node = Node::enabled().await;
+    assert_eq!(node.roles("ada", "ada").await.unwrap(), ["app"]);
+    assert!(node.permissions("ada", "app").await.unwrap().is_empty());
+    for denial in [
+        failure(node.roles("ada", "bob").await),
+        failure(node.roles("ada", "absent").await),
+        failure(node.permissions("ada", "user:bob").await),
+        failure(node.service.user_list(node.request("ada", pb::AuthUserListRequest {})).await),
+        failure(node.service.role_list(node.request("ada", pb::AuthRoleListRequest {})).await),
+        failure(node.service.auth_disable(node.request("ada", pb::AuthDisableRequest {})).await),
+        failure(node.permit("ada", permission(Type::Read, b"a", b"b")).await),
+    ] {
+        assert_eq!(denial, (Code::PermissionDenied, "etcdserver: permission denied".to_owned()));
+    }
+}
+
+#[tokio::test]
+async fn native_changes_neither_lose_nor_hide_the_rights_from_named_roles() {
+    let node = Node::enabled().await;
+    node.permit("root", permission(Type::Read, b"a/", b"a0")).await.unwrap();
+    let roles = vec![UserRole::Read];
+    let grant = AuthRequest::Grant { user: "ada".into(), roles: roles.clone(), prefix: "b/".into() };
+    node.change_natively(grant).await.unwrap();
+    assert_eq!([node.rights("ada", "a/k").await, node.rights("ada", "b/k").await], [(true, false); 2]);
+    assert_eq!(node.roles("root", "ada").await.unwrap(), ["app", "user:ada"]);
+    assert_eq!(node.permissions("root", "user:ada").await.unwrap(), [permission(Type::Read, b"b/", b"b0")]);
+
+    let revoke = AuthRequest::Revoke { user: "ada".into(), roles, prefix: "a/".into() };
+    assert!(node.change_natively(revoke).await.unwrap_err().to_string().contains("the named role 'app'"));
+    node.revoke_role("ada", "user:ada").await.unwrap();
+    assert_eq!([node.rights("ada", "a/k").await, node.rights("ada", "b/k").await], [(true, false), (false, false)]);
+}
+
+#[tokio::test]
+async fn conflicts_have_the_errors_of_etcd_and_a_user_has_at_most_eight_named_roles() {
+    let node = Node::enabled().await;
+    assert_eq!(failure(node.add_user("ada").await), precondition("user name already exists"));
+    assert_eq!(failure(node.add_role("app").await), precondition("role name already exists"));
+    assert_eq!(failure(node.grant_role("eve", "app").await), precondition("user name not found"));
+    assert_eq!(failure(node.grant_role("ada", "user:bob").await), precondition("role name not found"));
+    assert_eq!(failure(node.revoke_role("ada", "root").await), precondition("role is not granted to the user"));
+    for number in 2..=9 {
+        let role = format!("role-{number}");
+        node.add_role(&role).await.unwrap();
+        assert_eq!(node.grant_role("ada", &role).await.is_ok(), number <= 8);
+    }
+}

@@ -1,0 +1,43 @@
+//! `etcdctl user`, `role` and `auth` manage the same users as `kv-service user`.
+
+use std::process::Command;
+
+use super::PATIENT;
+use crate::cli::run;
+use crate::harness::Cluster;
+use crate::raw_http::ask;
+
+async fn etcdctl_manages_the_users_of_every_api(engine: &'static str) {
+    let cluster = Cluster::start_with_etcd(engine, 1, &PATIENT).await;
+    let etcdctl = |line: &str| {
+        let line = format!("--endpoints={} --dial-timeout=60s --command-timeout=60s {line}", cluster.etcd(1).url());
+        run(Command::new("etcdctl").env("ETCDCTL_API", "3").args(line.split_whitespace()))
+    };
+    let as_root = |line: &str| etcdctl(&format!("--user=root:root-password {line}"));
+    let kv = |line: &str| run(&mut cluster.kv(&line.split(' ').collect::<Vec<_>>())).ok();
+    for line in ["user add root:root-password", "role add root", "user grant-role root root", "role add app"] {
+        etcdctl(line).ok();
+    }
+    kv("user add alice");
+    etcdctl("role grant-permission app --prefix=true readwrite /app/").ok();
+    etcdctl("user grant-role alice app").ok();
+    let bearer = format!("Bearer {}", kv("user token alice").trim());
+    let users = kv("user list");
+    assert!(users.contains("app (read on '/app/', write on '/app/')"), "{users}");
+    assert!(users.contains("root (admin on '')"), "{users}");
+
+    assert!(etcdctl("auth enable").stderr.contains("--user root"));
+    as_root("auth enable").ok();
+    assert!(etcdctl("user list").stderr.contains("user name is empty"));
+    assert!(as_root("role grant-permission app read /key").stderr.contains("must cover a key prefix"));
+
+    let put = |path: &str| ask(&cluster.http(1), "PUT", path, &[("Authorization", bearer.as_str())], "v").status;
+    assert_eq!([put("/v1/kv/%2Fapp%2Fk"), put("/v1/kv/other")], [200, 403]);
+    as_root("role delete app").ok();
+    assert_eq!(put("/v1/kv/%2Fapp%2Fk"), 403);
+    as_root("auth disable").ok();
+    let listed = cluster.etcd(1).post("/v3/auth/user/list", &serde_json::json!({})).json();
+    assert_eq!(listed["users"], serde_json::json!(["alice", "root"]));
+}
+
+with_prerequisites!(needs_etcdctl, each_engine: [etcdctl_manages_the_users_of_every_api]);
