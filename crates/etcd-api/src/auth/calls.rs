@@ -63,9 +63,7 @@ fn error_of(error: kv_core::Error) -> AdminError {
         AuthError::Role(RoleError::PrefixNotGranted) => "etcdserver: permission is not granted to the role",
         AuthError::Role(RoleError::NoRootUser) => "etcdserver: root user does not exist",
         AuthError::Role(RoleError::RootIsNotAdmin) => "etcdserver: root user does not have root role",
-        AuthError::LocksOutCaller => {
-            "this would lock you out; repeat the call as root (etcdctl --user root), or with the admin certificate"
-        }
+        AuthError::LocksOutCaller => "this would lock you out; give root a password, or use an admin's certificate",
         AuthError::LocksOutAll => return Error::Invalid(INVALID_MANAGEMENT.to_owned()).into(),
         AuthError::TooMany { .. } | AuthError::NotReady(_) => return AdminError::Failed(error.to_string()),
         _ => return Error::from(error).into(),

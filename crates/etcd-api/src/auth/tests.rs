@@ -155,14 +155,14 @@ async fn only_a_range_that_is_a_prefix_can_be_granted() {
 }
 
 #[tokio::test]
-async fn only_an_admin_enables_authentication_and_the_last_admin_keeps_its_role() {
+async fn enabling_authentication_needs_an_admin_who_can_log_in_and_the_last_admin_keeps_its_role() {
     let node = Node::blank();
     assert_eq!(failure(node.enable("root").await), precondition("root user does not exist"));
     node.add_user("root").await.unwrap();
     assert_eq!(failure(node.enable("root").await), precondition("root user does not have root role"));
     node.grant_role("root", "root").await.unwrap();
     node.add_role("root").await.unwrap();
-    assert!(failure(node.enable("ada").await).1.contains("--user root"));
+    assert!(failure(node.enable("ada").await).1.contains("give root a password"));
     node.enable("root").await.unwrap();
 
     let refused = (Code::InvalidArgument, calls::INVALID_MANAGEMENT.to_owned());

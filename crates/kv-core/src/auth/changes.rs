@@ -9,7 +9,7 @@ use kv_api::protocol::{AuthChangeReply, AuthRequest, Consistency};
 use kv_machine::{AuthChange, AuthState, Grant, PasswordHash, User, UserRole};
 use tokio::time::Instant;
 
-use super::named_roles::check_not_in_named_role;
+use super::named_roles::{ROOT_USER, check_not_in_named_role};
 use super::permissions::{Enforcement, is_cluster_admin};
 use super::principal::{ADMIN, new_token, token_hash};
 use super::{ATTEMPTS_MAX, Auth, Need, Permissions, Principal};
@@ -41,16 +41,19 @@ impl Auth {
         check(&self.permissions_for(principal, &check).await?)?;
         let secrets = self.new_secrets(principal, request).await?;
         // Start the timeout after hashing, which can take longer than the whole timeout on a busy machine.
-        let version = self.commit(principal, need, timeout, &|state| change_for(request, state, &secrets)).await?;
+        let plan = |state: &AuthState| change_for(request, state, &secrets);
+        let version = self.commit(principal, need, false, timeout, &plan).await?;
         Ok(AuthChangeReply { version, token: secrets.token })
     }
 
     /// Proposes the change that `plan` derives from the current users, and returns the resulting version. If the users
-    /// change meanwhile, the permission is checked and the change is derived again.
+    /// change meanwhile, the permission is checked and the change is derived again. With `relies_on_root`,
+    /// a user `root` who has a password counts as proof that enabling authentication locks no admin out.
     pub(super) async fn commit(
         &self,
         principal: &Principal,
         need: Need<'_>,
+        relies_on_root: bool,
         timeout: Duration,
         plan: &(dyn Fn(&AuthState) -> Result<AuthChange, AuthError> + Sync),
     ) -> Result<u32, Error> {
@@ -73,7 +76,10 @@ impl Auth {
                 self.backend.check_members(Feature::Users).map_err(AuthError::NotReady)?;
             }
             let entry = state.encode_change(&change);
-            check_lock_out(principal, &state, change)?;
+            let root = state.users.get(ROOT_USER).filter(|root| is_cluster_admin(&state, root));
+            if !(relies_on_root && root.is_some_and(|root| root.password.is_some())) {
+                check_lock_out(principal, &state, change)?;
+            }
             if self.backend.propose(entry, left()).await?.is_some() {
                 return Ok(state.version + 1);
             }

@@ -14,7 +14,6 @@ use kv_machine::PasswordHash;
 use ring::digest::{Context, Digest, SHA256};
 use transport_quic::{NodeSignature, NodeTls, TransportError};
 
-use super::named_roles::ROOT_USER;
 use super::{AuditLine, Auth, Caller, Principal};
 use crate::error::AuthError;
 
@@ -44,18 +43,15 @@ impl Auth {
     /// Exchanges a password for a login token. Without a quorum, the node checks the locally stored users, and reports
     /// a mismatch as [`AuthError::Unconfirmed`].
     ///
-    /// While authentication is disabled, only the user `root` gets a token, which it needs to enable authentication.
-    ///
     /// # Errors
     /// A [`LoginError`] if authentication is disabled, the password is not accepted, or signing fails.
     pub async fn log_in(&self, caller: Caller, user: &str, password: String) -> Result<Secret, LoginError> {
         let is_current = !self.is_in_use(&self.users()) || self.catch_up().await;
         let state = self.users();
-        let principal = Principal::new(caller, Some(Credentials::password(user, password)));
-        let may_enable = is_current && user == ROOT_USER && state.users.contains_key(user) && principal.is_trusted();
-        if !state.is_enabled && !may_enable {
+        if !state.is_enabled {
             return Err(if is_current { LoginError::Disabled } else { AuthError::UsersUnknown.into() });
         }
+        let principal = Principal::new(caller, Some(Credentials::password(user, password)));
         self.passwords.verify(&principal, &state).await?;
         let stored = state.users.get(user).and_then(|user| user.password);
         let matched = stored.filter(|stored| principal.has_matched(stored));
@@ -64,7 +60,6 @@ impl Auth {
         }
         match matched {
             Some(stored) => Ok(issue(&self.certificates.current().node, user, &stored)?),
-            None if !state.is_enabled => Err(LoginError::Disabled),
             None if is_current => Err(AuthError::WrongCredentials.into()),
             None => Err(AuthError::Unconfirmed(Box::new(AuthError::WrongCredentials)).into()),
         }

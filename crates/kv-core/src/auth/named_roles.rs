@@ -30,8 +30,8 @@ const ROLES_PER_USER_MAX: usize = 8;
 /// A change that involves named roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleRequest {
-    /// Enables authentication, if the user `root` is an admin of the cluster. The caller must be an authenticated
-    /// admin, as in every API.
+    /// Enables authentication, if the user `root` is an admin of the cluster. Unless `root` has a password, the
+    /// caller must be an authenticated admin.
     EnableWithRoot,
     /// Creates a role without grants.
     Add {
@@ -87,7 +87,9 @@ impl Auth {
         timeout: Duration,
     ) -> Result<(), Error> {
         self.authorize(principal, Need::CLUSTER_ADMIN).await?;
-        self.commit(principal, Need::CLUSTER_ADMIN, timeout, &|state| change_for(request, state)).await.map(drop)
+        let relies_on_root = *request == RoleRequest::EnableWithRoot;
+        let plan = |state: &AuthState| change_for(request, state);
+        self.commit(principal, Need::CLUSTER_ADMIN, relies_on_root, timeout, &plan).await.map(drop)
     }
 
     /// Calls `read` with the principal's permissions at the current version of the users. `read` must check the

@@ -26,8 +26,7 @@ async fn etcdctl_manages_the_users_of_every_api(engine: &'static str) {
     assert!(users.contains("app (read on '/app/', write on '/app/')"), "{users}");
     assert!(users.contains("root (admin on '')"), "{users}");
 
-    assert!(etcdctl("auth enable").stderr.contains("--user root"));
-    as_root("auth enable").ok();
+    etcdctl("auth enable").ok();
     assert!(etcdctl("user list").stderr.contains("user name is empty"));
     assert!(as_root("role grant-permission app read /key").stderr.contains("must cover a key prefix"));
 
