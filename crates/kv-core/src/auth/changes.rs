@@ -111,7 +111,7 @@ impl Auth {
 
 /// Prevents a lockout. Only an authenticated admin may enable authentication, and an admin may give up its own access
 /// only if another admin can still log in. The admin certificate does not count as such an admin: it may not exist, and
-/// a client cannot present it over plain HTTP.
+/// a client cannot present it over plain HTTP. [`Auth::commit`] has one exception, for etcd's way to enable it.
 fn check_lock_out(principal: &Principal, state: &Arc<AuthState>, change: AuthChange) -> Result<(), AuthError> {
     let is_admin = |state: &Arc<AuthState>| {
         let permissions = Permissions::new(principal, state.clone(), Enforcement::Roles);
