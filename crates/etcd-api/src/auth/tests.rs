@@ -222,3 +222,22 @@ async fn conflicts_have_the_errors_of_etcd_and_a_user_has_at_most_eight_named_ro
         assert_eq!(node.grant_role("ada", &role).await.is_ok(), number <= 8);
     }
 }
+
+#[tokio::test]
+async fn a_known_client_may_use_its_lease_only_while_a_named_role_covers_its_keys() {
+    use kv_api::mvcc::{Command, LeaseCommand, LeaseId, Op, Put};
+
+    let node = Node::enabled().await;
+    // With this permission the user may always use some lease, so the state machine decides.
+    node.permit("root", permission(Type::Write, b"b/", b"b0")).await.unwrap();
+    node.permit("root", permission(Type::Write, b"a/", b"a0")).await.unwrap();
+    let (ada, lease) = (node.client("ada"), LeaseId(7));
+    ada.write(Command::Lease(LeaseCommand::Grant { lease, ttl_s: 60 })).await.unwrap();
+    let put = Put { key: "a/k".into(), value: Some("v".into()), lease: Some(lease), ..Put::default() };
+    ada.write(Command::Op(Op::Put(put))).await.unwrap();
+    for (granted, outcome, key_count) in [(Type::Read, Err(Error::PermissionDenied), 1), (Type::Write, Ok(()), 0)] {
+        node.permit("root", permission(granted, b"a/", b"a0")).await.unwrap();
+        assert_eq!(ada.write(Command::Lease(LeaseCommand::Revoke { lease })).await.map(drop), outcome);
+        assert_eq!(node.test.log.kv.key_count(), key_count);
+    }
+}

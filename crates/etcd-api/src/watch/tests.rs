@@ -260,6 +260,31 @@ async fn permissions_are_checked_at_creation_and_before_events() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_watch_gets_no_event_after_its_named_role_has_lost_the_right() {
+    use kv_machine::{AuthChange, Grant, User, UserRole};
+
+    let put_role = |grants: Vec<Grant>| AuthChange::PutRole { name: "app".into(), grants };
+    let put_user = |roles: &[&str]| AuthChange::PutUserWithRoles {
+        name: "ada".into(),
+        user: User { id: 1, ..User::default() },
+        roles: roles.iter().map(|role| (*role).to_owned()).collect(),
+    };
+    for loss in [put_role(Vec::new()), put_user(&[]), AuthChange::RemoveRole { name: "app".into() }] {
+        let node = Node::new();
+        node.test.log.change_users(&put_user(&["app"]));
+        node.test.log.change_users(&put_role(vec![Grant { role: UserRole::Read, prefix: "a".into() }]));
+        node.test.log.change_users(&AuthChange::SetEnabled(true));
+        let mut stream = node.watch(key("a")).await;
+        let current = node.put("a");
+        assert_eq!(stream.summary().await, [(0, current, 1)]);
+        node.test.log.change_users(&loss);
+        node.put("a");
+        let response = stream.next().await.unwrap();
+        assert!(response.canceled && response.events.is_empty(), "{loss:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_partitioned_or_stopping_node_ends_its_streams_so_that_clients_resume() {
     let failures: [fn(&TestNode); 2] = [|node| node.set_partitioned(true), |node| node.store.service.watch().stop()];
     for fail in failures {
