@@ -140,7 +140,7 @@ pub(crate) struct Settings {
     /// The longest key, in bytes [default: 4096]
     #[arg(long, env = "QUORATE_KEY_BYTES_MAX", value_name = "BYTES")]
     pub(crate) key_bytes_max: Option<u64>,
-    /// The longest value, in bytes [default: 1048576]
+    /// The longest value, in bytes [default: 1572864]
     #[arg(long, env = "QUORATE_VALUE_BYTES_MAX", value_name = "BYTES")]
     pub(crate) value_bytes_max: Option<u64>,
     /// The memory limit of the node without its index, in MiB, at least 256 [default: 1024]

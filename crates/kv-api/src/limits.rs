@@ -30,6 +30,12 @@ pub const BATCH_RESULT_BYTES_MAX: usize = 8 * TXN_RESULT_BYTES_MAX;
 pub const BATCH_WRITTEN_BYTES_MAX: usize =
     KvLimits::APPLIED.txn_operations_max * (KvLimits::APPLIED.key_bytes_max + KvLimits::APPLIED.value_bytes_max);
 
+// A transaction must be able to return a value and the value that it replaces.
+const _: () = assert!(
+    2 * (2 * ITEM_OVERHEAD_BYTES + KvLimits::APPLIED.key_bytes_max + KvLimits::APPLIED.value_bytes_max)
+        <= TXN_RESULT_BYTES_MAX
+);
+
 /// The limits on the commands that a node proposes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KvLimits {
@@ -42,8 +48,10 @@ pub struct KvLimits {
 }
 
 impl KvLimits {
-    /// The limits for applied commands, equal on all nodes. Never change them within the life of a log.
-    pub const APPLIED: KvLimits = KvLimits { key_bytes_max: 4096, value_bytes_max: 1 << 20, txn_operations_max: 128 };
+    /// The limits for applied commands, equal on all nodes. Never change them within the life of a log. A value may be
+    /// as long as etcd's largest request, 1.5 MiB.
+    pub const APPLIED: KvLimits =
+        KvLimits { key_bytes_max: 4096, value_bytes_max: 1536 << 10, txn_operations_max: 128 };
 
     /// Returns these limits, capped at [`KvLimits::APPLIED`]. Except for an append, a proposed command must never be
     /// rejected for its size later.

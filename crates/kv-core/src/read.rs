@@ -33,7 +33,7 @@ use queue::ReadQueue;
 
 /// The maximum number of items in a page of a scan, or of the list of sessions.
 pub const PAGE_ITEMS_MAX: u64 = 1000;
-/// The maximum number of single-key reads that are sent to a thread as one batch. Each read may return 1 MiB.
+/// The maximum number of single-key reads that are sent to a thread as one batch. Each read may return 1.5 MiB.
 const KEY_BATCH_MAX: usize = 32;
 
 /// Serves the reads of all front ends.

@@ -113,7 +113,7 @@ async fn peers_refuse_a_node_with_another_disk() {
 }
 
 async fn large_values_and_random_packets_do_not_disturb_a_cluster(engine: &'static str) {
-    const LIMIT: usize = 1 << 20;
+    const LIMIT: usize = 1536 << 10;
     let cluster = Cluster::start(engine, 3).await;
     let is_too_large = |outcome| matches!(outcome, Err(HttpError::Api { status: 413, .. }));
     let value = "v".repeat(LIMIT);

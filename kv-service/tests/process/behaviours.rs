@@ -21,7 +21,9 @@ use crate::links::{add_relay, change_links};
 /// this long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const KEY_BYTES_MAX: usize = 4096;
-const VALUE_BYTES_MAX: usize = 1 << 20;
+const VALUE_BYTES_MAX: usize = 1536 << 10;
+/// In etcd's API the limit applies to the whole request, which also has the key and a few bytes of encoding.
+const REQUEST_OVERHEAD_BYTES: usize = 64;
 /// The value of every key that a row prepares.
 const OLD: &str = "an old value";
 
@@ -255,7 +257,9 @@ async fn an_oversized_key_or_value_is_rejected(engine: &'static str) {
         column
             .check_write("a value over the limit is rejected", "value", value(VALUE_BYTES_MAX + 1), Err(TooLarge))
             .await;
-        column.check_write("a value at the limit passes", "value", value(VALUE_BYTES_MAX), PASSES).await;
+        // Only etcd's API has no append.
+        let longest = VALUE_BYTES_MAX - if column.client.can_append() { 0 } else { REQUEST_OVERHEAD_BYTES };
+        column.check_write("a value at the limit passes", "value", value(longest), PASSES).await;
         if column.client.can_append() {
             let suffix = Write::Append("v".into());
             column.check_write("an append beyond the limit is rejected", "value", suffix, Err(TooLarge)).await;

@@ -19,7 +19,7 @@ use crate::cluster::within;
 /// Slow readers ask for this key.
 pub(crate) const LARGE_KEY: &str = "large";
 /// The size of the value of [`LARGE_KEY`], which is the maximum size of a value.
-pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
+pub(crate) const LARGE_VALUE_BYTES: usize = 1536 << 10;
 /// The number of clients of each of the four kinds in a flood. Each asks the node to hold at least one large value.
 const FLOOD_CLIENTS: usize = 200;
 /// The number of slow clients of each of three kinds.

@@ -6,7 +6,7 @@
 use super::{Command, Compare, LeaseCommand, Op, Outcome, Reply, SortBy, Target, Txn};
 use crate::{BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, KeyRange, KvLimits, ScanItem, TXN_RESULT_BYTES_MAX};
 
-/// The cost charged for visiting or deleting a key, in addition to its length. One command can delete 500,000 keys of
+/// The cost charged for visiting or deleting a key, in addition to its length. One command can delete 750,000 keys of
 /// 77 bytes.
 pub const KEY_WORK_BYTES: usize = 192;
 /// The cost charged for reading a value, in addition to its length, because the value may be on disk.

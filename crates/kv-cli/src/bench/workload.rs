@@ -13,7 +13,7 @@ use super::keys::{Distribution, Keys, THETA, zipfian};
 /// The maximum number of keys in a scan. Each number up to it is equally likely, as in YCSB.
 const SCAN_KEYS_MAX: u64 = 100;
 /// The largest value that the service takes, in bytes.
-const VALUE_BYTES_MAX: u32 = 1_048_576;
+const VALUE_BYTES_MAX: u32 = kv_api::KvLimits::APPLIED.value_bytes_max as u32;
 /// Values are slices of this many random bytes, so that the store cannot compress them.
 const NOISE_BYTES: usize = 64 << 10;
 
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_size_is_parsed_back_from_its_text() {
-        for wrong in ["", "-1", "x", "1..", "9..3", "1048577", "zipfian:", "zipfian:9", "64..2000000", "normal:1..2"] {
+        for wrong in ["", "-1", "x", "1..", "9..3", "1572865", "zipfian:", "zipfian:9", "64..2000000", "normal:1..2"] {
             let message = wrong.parse::<Sizes>().unwrap_err();
             assert!(message.contains("64..1024") && message.contains(&format!("'{wrong}'")), "{message}");
         }

@@ -1,6 +1,6 @@
 //! Shares encoded pages of changes among watchers, and bounds the memory of the pages that wait for clients.
 //!
-//! Clients may read slowly or not at all, and one change may be as large as 1 MiB. Therefore:
+//! Clients may read slowly or not at all, and one change may be as large as 1.5 MiB. Therefore:
 //! - A page is read and encoded once for all watchers of the same range at the same position. It is freed when the last
 //!   client has taken it.
 //! - A page holds at most [`PAGE_BYTES_MAX`] of changes, and the number of watchers is limited. So slow readers of

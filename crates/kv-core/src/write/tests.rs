@@ -219,6 +219,6 @@ async fn a_batch_has_no_more_reads_than_its_replies_may_return() {
 
 #[tokio::test]
 async fn a_batch_has_no_more_appends_than_one_entry_may_write() {
-    let fit = BATCH_WRITTEN_BYTES_MAX / ((1 << 20) + 1);
+    let fit = BATCH_WRITTEN_BYTES_MAX / (kv_api::KvLimits::APPLIED.value_bytes_max + 1);
     assert_eq!(batch_sizes(append("k", "x"), fit + 1).await, [fit, 1]);
 }

@@ -73,10 +73,10 @@ fn the_largest_transaction_fits_into_one_batch() {
 #[test]
 fn rejected_requests_count_against_the_batch_limit() {
     let mut kv = kv_with_long_value(0);
-    let mebibyte = kv.value("long").unwrap();
+    let longest = kv.value("long").unwrap();
     let keys = || (0..40).map(|at| data(&format!("key {at}")));
     for key in keys() {
-        let value = Data(mebibyte.0.slice(1..));
+        let value = Data(longest.0.slice(1..));
         kv.run(Command::Put { key, value, expect: Expect::Any });
     }
     let mut appends: Vec<Operation> = keys().map(|key| Operation::append(key, "y")).collect();
@@ -89,7 +89,7 @@ fn rejected_requests_count_against_the_batch_limit() {
 #[test]
 fn a_slice_ends_when_its_replies_are_too_large() {
     let mut kv = kv_with_long_value(0);
-    let read = || unconditional(vec![Operation::get("long"); 3]).encode().unwrap();
+    let read = || unconditional(vec![Operation::get("long"); 2]).encode().unwrap();
     let slice: Vec<_> = (2..=12).map(|index| entry(index, payload(read()))).collect();
     assert_eq!(kv.machine.apply(&slice).unwrap().len(), 6, "3 MiB each");
 }

@@ -43,20 +43,20 @@ fn a_comparison_for_equality_does_not_read_a_value_of_another_length() {
 
 #[test]
 fn comparisons_count_against_the_batch_limit_and_its_estimate() {
-    let command = comparisons(Relation::Greater, 8);
+    let command = comparisons(Relation::Greater, 4);
     let fit = BATCH_WRITTEN_BYTES_MAX / command.written_bytes_max();
-    let replies = kv_with_long_value().run_batch(vec![command.into(); 20]);
-    assert_eq!((fit, replies.iter().position(Reply::is_retryable)), (16, Some(17)));
-    assert!(replies[..17].iter().all(has_succeeded));
+    let replies = kv_with_long_value().run_batch(vec![command.into(); 40]);
+    assert_eq!((fit, replies.iter().position(Reply::is_retryable)), (32, Some(33)));
+    assert!(replies[..33].iter().all(has_succeeded));
 }
 
 #[test]
 fn the_reads_of_rejected_transactions_count_against_the_batch_limit() {
-    // The fourth get exceeds the limit of the results.
-    let command = unconditional(vec![Operation::get("long"); 4]);
-    let replies = kv_with_long_value().run_batch(vec![command.into(); 40]);
+    // The third get exceeds the limit of the results.
+    let command = unconditional(vec![Operation::get("long"); 3]);
+    let replies = kv_with_long_value().run_batch(vec![command.into(); 50]);
     assert!(matches!(replies[0], Reply::TooLarge { what: Quantity::ResultBytes, .. }));
-    assert_eq!(replies.iter().position(Reply::is_retryable), Some(33));
+    assert_eq!(replies.iter().position(Reply::is_retryable), Some(43));
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn an_entry_repeats_no_reply_after_the_first_that_does_not_fit() {
     let small = kv.request(tag(1, 2, 0), put("k", "v", Expect::Any));
     // The command of a duplicate is not compared with the first command, so it does not show the size of the reply.
     let copy = |number| Request { session: Some(tag(1, number, 0)), command: put("k", "v", Expect::Any) };
-    let mut copies = vec![copy(1); BATCH_RESULT_BYTES_MAX / LONG_BYTES];
+    let mut copies = vec![copy(1); BATCH_RESULT_BYTES_MAX.div_ceil(LONG_BYTES)];
     copies.push(copy(2));
     assert_eq!(kv.run_batch(copies).pop(), Some(Reply::SessionFull { limit: SessionLimit::Entry }));
     assert_eq!(kv.run_batch(vec![copy(2)]), [small]);

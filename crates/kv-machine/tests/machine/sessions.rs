@@ -352,10 +352,10 @@ fn renewing_a_session_acknowledges_replies() {
 fn requests_with_large_replies_are_rejected_before_the_session_is_too_large() {
     let mut kv = TestKv::new();
     kv.open(1, 60_000);
-    let mebibyte = "x".repeat(KvLimits::APPLIED.value_bytes_max);
-    kv.put("large", &mebibyte);
+    let longest = "x".repeat(KvLimits::APPLIED.value_bytes_max);
+    kv.put("large", &longest);
     let read = || unconditional(vec![Operation::get("large"), Operation::append("n", "x")]);
-    let fit = (SESSION_REPLY_BYTES_MAX >> 20) as u64 - 1;
+    let fit = (SESSION_REPLY_BYTES_MAX / (longest.len() + 1024)) as u64;
     for number in 1..=fit {
         assert!(matches!(kv.request(tag(1, number, 0), read()), Reply::Txn { .. }));
     }
@@ -372,10 +372,10 @@ fn requests_with_large_replies_are_rejected_before_the_session_is_too_large() {
 fn the_replies_to_a_batch_are_bounded_including_duplicates() {
     let mut kv = TestKv::new();
     kv.open(1, 60_000);
-    let mebibyte = "x".repeat(KvLimits::APPLIED.value_bytes_max);
-    kv.put("large", &mebibyte);
+    let longest = "x".repeat(KvLimits::APPLIED.value_bytes_max);
+    kv.put("large", &longest);
     let read = || unconditional(vec![Operation::get("large")]);
-    let fit = (BATCH_RESULT_BYTES_MAX >> 20) - 1;
+    let fit = BATCH_RESULT_BYTES_MAX / (longest.len() + 1024);
     let replies = kv.run_batch((0..=fit).map(|_| read().into()).collect());
     assert!(replies[..fit].iter().all(|reply| matches!(reply, Reply::Txn { .. })));
     assert!(matches!(replies[fit], Reply::TooLarge { what: Quantity::ResultBytes, .. }));

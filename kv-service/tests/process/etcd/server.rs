@@ -124,8 +124,8 @@ async fn web_pages_and_large_requests_are_rejected_and_all_calls_are_counted() {
         assert_eq!(send(&etcd.address(), request.as_bytes()).status, 403, "{header}");
     }
     assert_eq!(etcd.put("a", &"x".repeat(5 << 20)).await.unwrap_err().message(), "etcdserver: request is too large");
-    etcd.put("a", &"x".repeat(1 << 20)).await.unwrap();
-    assert_eq!(etcd.get("a").await.unwrap().unwrap().value.len(), 1 << 20);
+    etcd.put("a", &"x".repeat(1535 << 10)).await.unwrap();
+    assert_eq!(etcd.get("a").await.unwrap().unwrap().value.len(), 1535 << 10);
     let metrics = ask(&cluster.http(1), "GET", "/metrics", &[], "").body();
     for (operation, outcome, count) in [("put", "rejected", 3), ("put", "ok", 1), ("get", "ok", 1)] {
         let line = format!("_count{{interface=\"etcd\",operation=\"{operation}\",outcome=\"{outcome}\"}} {count}\n");

@@ -14,9 +14,13 @@ fn exceeded<R>(result: Result<R, Rejection>) -> Option<Quantity> {
 }
 
 fn with_largest_values(keys: usize) -> TestKv {
+    with_values(keys, KvLimits::APPLIED.value_bytes_max)
+}
+
+fn with_values(keys: usize, value_bytes: usize) -> TestKv {
     let mut kv = TestKv::new();
     for key in 0..keys {
-        write(&mut kv, put(&key.to_string(), &"v".repeat(1 << 20)));
+        write(&mut kv, put(&key.to_string(), &"v".repeat(value_bytes)));
     }
     kv
 }
@@ -67,8 +71,23 @@ fn estimates_are_tight_for_one_key() {
 }
 
 #[test]
+fn a_value_of_one_and_a_half_mebibytes_passes_through_a_conditional_update_and_its_event() {
+    let (mut kv, [old, new]) = (TestKv::new(), ["a", "b"].map(|letter| letter.repeat(1536 << 10)));
+    write(&mut kv, put("k", &old));
+    let compare = Compare { keys: KeyRange::key("k"), target: Target::Value(data(&old)), relation: Relation::Equal };
+    let get = Op::Range(Range::new(KeyRange::key("k")));
+    let update = Op::Txn(Txn { compare: vec![compare], then: vec![put("k", &new)], otherwise: vec![get] });
+    let revision = write(&mut kv, update.clone()).revision;
+    let Outcome::Txn { replies, .. } = write(&mut kv, update).outcome else { panic!("not a transaction") };
+    assert!(pairs(&replies[0]) == format!("k={new}"), "the conflict must return the current value");
+    let event = kv.reader().events(&query(revision)).unwrap().unwrap().events.remove(0);
+    assert!(event.change.item.unwrap().value == data(&new) && event.previous.unwrap().value == data(&old));
+    assert_eq!(exceeded(put("k", &(new + "b")).check(&KvLimits::APPLIED)), Some(Quantity::ValueBytes));
+}
+
+#[test]
 fn results_are_bounded_for_a_command_a_batch_and_a_read() {
-    let mut kv = with_largest_values(9);
+    let mut kv = with_values(9, 1 << 20);
     let delete = Op::DeleteRange(DeleteRange { keys: all_keys(), returns_previous: true });
     for op in [delete, range_at(0)] {
         assert_eq!(exceeded(run(&mut kv, Command::Op(op))), Some(Quantity::ResultBytes));

@@ -80,7 +80,7 @@ fn gets_are_grouped_by_consistency() {
 #[test]
 fn an_invalid_request_is_rejected_at_once_and_affects_no_other() {
     let mut connection = Connection::with([put(1, 1)]);
-    assert_eq!(connection.push(put(2, (1 << 20) + 1)), Err(ErrorCode::TooLarge));
+    assert_eq!(connection.push(put(2, KvLimits::APPLIED.value_bytes_max + 1)), Err(ErrorCode::TooLarge));
     assert_eq!(connection.push(get(3, "", Consistency::Stale)), Err(ErrorCode::BadInput));
     let compact = kv_api::mvcc::Command::Compact { revision: 1 };
     assert_eq!(connection.push(write(4, compact.into())), Err(ErrorCode::BadInput));
