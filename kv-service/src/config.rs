@@ -25,6 +25,8 @@ use crate::telemetry::Telemetry;
 use addresses::Addresses;
 
 const SCRUB_RATE_DEFAULT: u64 = 4 << 20;
+/// Kubernetes expects a revision to stay readable for five minutes.
+const HISTORY_AGE_MS_DEFAULT: u64 = 300_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeConfig {
@@ -74,6 +76,12 @@ pub(crate) struct NodeConfig {
     pub memory: MemoryBudget,
     /// The maximum total size of all keys and values.
     pub quota_bytes: Option<u64>,
+    /// The maximum size of the history. `None` means a share of the disk or the memory; see [`crate::history`].
+    pub history_bytes: Option<u64>,
+    /// How long changes stay in the history beyond its base size.
+    pub history_age: Duration,
+    /// Whether `--history-mb` or `--history-age-ms` is set. If not, the age applies only with etcd's API.
+    pub has_history_flag: bool,
     /// The maximum number of connections from one address. `None` means half of each listener's connections.
     pub connections_per_address: Option<usize>,
     pub snapshots: SnapshotSettings,
@@ -152,6 +160,9 @@ impl NodeConfig {
             limits,
             memory,
             quota_bytes: quota_bytes(settings.quota_mb)?,
+            history_bytes: history_bytes(settings.history_mb)?,
+            history_age: Duration::from_millis(settings.history_age_ms.unwrap_or(HISTORY_AGE_MS_DEFAULT)),
+            has_history_flag: settings.history_mb.is_some() || settings.history_age_ms.is_some(),
             connections_per_address: connections_per_address(settings.connections_per_address)?,
             snapshots,
             has_snapshot_bytes: settings.snapshot_bytes.is_some(),
@@ -227,6 +238,12 @@ fn memory(settings: &Settings) -> Result<MemoryBudget, ServiceError> {
 fn quota_bytes(mb: Option<u64>) -> Result<Option<u64>, ServiceError> {
     let mb = in_range("quota-mb", mb.unwrap_or(0), 0, 1 << 30)?;
     Ok((mb > 0).then_some(mb << 20))
+}
+
+/// Checks `--history-mb`. An idle watch advances its position only after every 4 MiB of changes, so a much shorter
+/// history would end it. The maximum bounds the memory for the segments of the change log.
+fn history_bytes(mb: Option<u64>) -> Result<Option<u64>, ServiceError> {
+    mb.map(|mb| Ok(in_range("history-mb", mb, 16, 16_384)? << 20)).transpose()
 }
 
 /// Checks `--connections-per-address`. It must be at least four, because a quarter of the connections is reserved for

@@ -26,6 +26,7 @@ mod error;
 mod features;
 mod file_limit;
 mod first_engine;
+mod history;
 mod init;
 mod join;
 mod node;

@@ -152,6 +152,14 @@ pub(crate) struct Settings {
     /// Reject writes that add data once all keys and values take this many MiB; 0: no quota [default: 0]
     #[arg(long, env = "QUORATE_QUOTA_MB", value_name = "MIB")]
     pub(crate) quota_mb: Option<u64>,
+    /// The maximum size of the history of changes, in MiB [default: 1/16 of the disk, or 1/4 of --memory-mb with
+    /// --store memory; from 64 to 2048]
+    #[arg(long, env = "QUORATE_HISTORY_MB", value_name = "MIB")]
+    pub(crate) history_mb: Option<u64>,
+    /// How long changes stay in the history beyond its newest 64 MiB, in milliseconds [default: 300000 with etcd's API
+    /// or --history-mb, otherwise 0]
+    #[arg(long, env = "QUORATE_HISTORY_AGE_MS", value_name = "MS")]
+    pub(crate) history_age_ms: Option<u64>,
     /// The most connections from one IP address, for HTTP and for Rust clients each [default: half of all]
     #[arg(long, env = "QUORATE_CONNECTIONS_PER_ADDRESS", value_name = "NUMBER")]
     pub(crate) connections_per_address: Option<u64>,

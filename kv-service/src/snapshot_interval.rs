@@ -32,7 +32,7 @@ fn interval_bytes(default_bytes: u64, disk_bytes: u64) -> u64 {
 
 /// Returns the size of the file system that contains `directory`, which need not exist yet. Returns `None` if the file
 /// system reports no size.
-fn disk_bytes(directory: &Path) -> Option<u64> {
+pub(crate) fn disk_bytes(directory: &Path) -> Option<u64> {
     let directory = std::path::absolute(directory).ok()?;
     let disk = directory.ancestors().find_map(|path| rustix::fs::statvfs(path).ok())?;
     Some(disk.f_blocks.saturating_mul(disk.f_frsize)).filter(|bytes| *bytes > 0)

@@ -17,6 +17,8 @@ pub enum Share {
     EntryCache,
     /// The newest changes of the keys, for reads and watches.
     RecentChanges,
+    /// The metadata of the changes that the history keeps.
+    History,
     /// Large requests, from their arrival until their response.
     Requests,
     /// Multi-version writes that wait for the log. They have their own share, because even small writes reserve memory
@@ -45,10 +47,11 @@ pub enum Share {
 /// For each share: its name in the metrics, and its MiB of the smallest limit, of 1 GiB, and of each further GiB. The
 /// program itself takes most of the smallest limit. The caches get most of the further memory, because only they
 /// benefit from any amount.
-const SHARES: [(Share, &str, [usize; 3]); 13] = [
+const SHARES: [(Share, &str, [usize; 3]); 14] = [
     (Share::Store, "store", [8, 32, 384]),
     (Share::EntryCache, "entry_cache", [2, 8, 64]),
     (Share::RecentChanges, "recent_changes", [4, 16, 128]),
+    (Share::History, "history", [8, 16, 32]),
     (Share::Requests, "requests", [16, 128, 64]),
     (Share::Writes, "writes", [8, 64, 32]),
     (Share::Renewals, "renewals", [4, 32, 0]),
@@ -58,7 +61,7 @@ const SHARES: [(Share, &str, [usize; 3]); 13] = [
     (Share::Watches, "watches", [12, 128, 64]),
     (Share::SmallMessages, "small_messages", [16, 24, 8]),
     (Share::Frames, "frames", [16, 32, 16]),
-    (Share::Other, "other", [126, 144, 104]),
+    (Share::Other, "other", [118, 128, 72]),
 ];
 
 /// The memory limits of a node.
@@ -79,6 +82,11 @@ impl MemoryBudget {
     /// Creates a budget from `--memory-mb` and `--index-memory-mb`. Both values are in MiB, and must not exceed 1 TiB.
     pub fn from_mb(mb: u64, index_mb: u64) -> MemoryBudget {
         MemoryBudget { mb: mb as usize, index_mb }
+    }
+
+    /// Returns `--memory-mb` in bytes.
+    pub fn total_bytes(self) -> u64 {
+        (self.mb as u64) << 20
     }
 
     /// Returns the size of a share in bytes.
@@ -166,7 +174,7 @@ impl Memory {
                 Share::Watches => Some(&self.watches),
                 Share::SmallMessages => Some(&self.small_messages),
                 Share::Frames => Some(&self.frames),
-                Share::Store | Share::EntryCache | Share::RecentChanges | Share::Other => None,
+                Share::Store | Share::EntryCache | Share::RecentChanges | Share::History | Share::Other => None,
             };
             ShareUsage {
                 name,

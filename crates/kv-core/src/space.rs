@@ -34,6 +34,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 const BYTES_PER_MS_MAX: u64 = 1 << 20;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The history grows beyond its base size only while this many margins can be written before the disk is full.
+const HISTORY_MARGINS_MIN: u64 = 2;
 
 /// The space that the replicated state uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -102,6 +104,11 @@ impl Space {
         self.disk.available_bytes.saturating_sub(self.disk.required_bytes)
     }
 
+    /// Returns whether the history must release its space, so that it does not fill the disk.
+    fn is_low(&self) -> bool {
+        self.free_bytes() < HISTORY_MARGINS_MIN * self.disk.margin_bytes
+    }
+
     /// Returns the disk usage in percent. The required space does not count as free, so that the warning comes before
     /// the first rejection on any disk.
     fn disk_percent(&self) -> u64 {
@@ -158,6 +165,7 @@ impl SpaceMonitor {
                     Err(error) if failure.is_due() => tracing::warn!(%error, "cannot measure the disk"),
                     Err(_) => {}
                 }
+                self.backend.kv.set_space_low(self.space().is_low());
                 pause = Duration::from_millis(self.space().free_bytes() / BYTES_PER_MS_MAX);
             }
             warnings.log(&self.space(), self.usage());
@@ -238,6 +246,15 @@ mod tests {
         let mut space = Space::default();
         space.record(disk(100_000, 5_000));
         assert_eq!((space.disk_percent(), space.check(Usage::default())), (95, Ok(())));
+    }
+
+    #[test]
+    fn space_is_low_well_before_the_disk_is_full() {
+        let mut space = Space::default();
+        for (available_mb, is_low) in [(300, false), (290, true)] {
+            space.record(disk(100_000, available_mb));
+            assert_eq!((space.is_low(), space.is_disk_full), (is_low, false));
+        }
     }
 
     #[test]

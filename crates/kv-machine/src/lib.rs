@@ -79,6 +79,7 @@ pub use sessions::{
 };
 pub use state::IndexProgress;
 pub use state::change_log::CHANGE_LOG_BYTES_DEFAULT;
+pub use state::retention::{HistoryRetention, HistoryUsage};
 pub use state::scan::ScanLimits;
 pub use tables::digest::digest_of;
 pub use tables::old_format::count_keys;

@@ -34,6 +34,18 @@ fn without_other_settings_a_node_listens_on_loopback() {
 }
 
 #[test]
+fn the_history_lasts_five_minutes_unless_its_flags_are_set() {
+    let history = |flags: &str| {
+        let config = check(&format!("--engine raft {flags}")).unwrap();
+        (config.history_bytes, config.history_age.as_secs(), config.has_history_flag)
+    };
+    assert_eq!(history(""), (None, 300, false));
+    assert_eq!(history("--history-mb 100"), (Some(100 << 20), 300, true));
+    assert_eq!(history("--history-age-ms 0"), (None, 0, true));
+    assert!(check("--engine raft --history-mb 15").unwrap_err().contains("between 16 and 16384"));
+}
+
+#[test]
 fn the_same_lists_may_be_given_to_every_node() {
     let config = check("--engine raft --peer 1=127.0.0.1:7001 --peer 2=127.0.0.1:7002").unwrap();
     assert_eq!(config.peers, BTreeMap::from([(NodeId(2), "127.0.0.1:7002".to_owned())]));

@@ -18,7 +18,7 @@ use crate::config::NodeConfig;
 use crate::error::ServiceError;
 use crate::node_store::NodeStore;
 use crate::peers::QuicPeers;
-use crate::{engines, telemetry};
+use crate::{engines, history, telemetry};
 
 /// Opens the state machine and starts the node. A blank state machine gets the founders as its first members. Dropping
 /// the node stops the replica. Blocks while it reads the tables and the log, and describes that work in `progress`.
@@ -44,6 +44,7 @@ pub(super) fn start<S: NodeStore>(
     }
     machine.on_new_revision(Box::new(revisions.announcer()));
     machine.limit_recent_changes(config.memory.bytes(Share::RecentChanges));
+    history::configure(&mut machine, config);
     let kv = machine.reader();
     let node = ready.start_with(machine)?;
     let peers =

@@ -35,7 +35,7 @@ impl Reading {
     }
 
     fn encode_state(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let (status, engine) = (&self.status, &self.status.engine);
+        let (status, engine, history) = (&self.status, &self.status.engine, self.history_usage);
         for (name, help, value) in [
             ("quorate_era", "How often the engine was switched", u64::from(engine.ballot.era().0)),
             ("quorate_is_leader", "1 if this node leads", u64::from(engine.role == Role::Leader)),
@@ -50,6 +50,9 @@ impl Reading {
             ("quorate_log_missing_entries", "Entries in the holes of the log", self.counts.replica.holes.entries),
             ("quorate_keys", "Keys in the store", self.keys),
             ("quorate_revision", "The revision of the store", self.revision),
+            ("quorate_history_oldest_revision", "The oldest revision to watch from", history.oldest_revision),
+            ("quorate_history_bytes", "The size of the changes in the history", history.bytes),
+            ("quorate_history_memory_bytes", "The memory that the history uses", history.memory_bytes),
             ("quorate_sessions", "Open sessions of the cluster", self.sessions),
             ("quorate_watches", "Open watches of this node", self.watches),
             ("quorate_start_timestamp_seconds", "When the node began to serve", self.start_unix_s),

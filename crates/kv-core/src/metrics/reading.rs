@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use consensus_api::{NodeId, ReplicaStatus};
+use kv_machine::HistoryUsage;
 use replica::Histogram;
 
 use super::history::{History, Recent};
@@ -52,6 +53,7 @@ pub struct Reading {
     pub(super) requests: BTreeMap<Series, Histogram>,
     pub(super) memory: Vec<ShareUsage>,
     pub(super) revision: u64,
+    pub(super) history_usage: HistoryUsage,
     pub(super) start_unix_s: u64,
 }
 
@@ -106,6 +108,7 @@ impl Metrics {
             memory: self.memory.usage().into(),
             keys: kv.key_count() as u64,
             revision: kv.revision(),
+            history_usage: kv.history_usage(),
             sessions: self.sessions.load(Ordering::Relaxed),
             watches: self.watches.count() as u64,
             start_unix_s: self.start_unix_s,

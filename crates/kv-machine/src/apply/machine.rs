@@ -32,6 +32,7 @@ use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
 use crate::state::change_log::Segment;
+use crate::state::retention::HistoryRetention;
 use crate::state::store::{Store, read_progress};
 use crate::state::{IndexProgress, MvccState, ReportProgress, compacted, flush};
 use crate::tables::schema::{
@@ -146,6 +147,11 @@ impl KvMachine {
     /// setting is local to the node, and takes effect with the next change.
     pub fn limit_change_log(&mut self, bytes_max: u64) {
         self.store.write().change_log.limit(bytes_max);
+    }
+
+    /// Keeps young changes beyond the size of [`KvMachine::limit_change_log`], from the next change on.
+    pub fn retain_history(&mut self, retention: HistoryRetention) {
+        self.store.write().change_log.set_retention(retention);
     }
 
     /// Sets how many bytes of recent changes stay in memory, where reads find them without the tables.
@@ -394,6 +400,8 @@ impl StateMachine for KvMachine {
             }
         }
         let mut state = store.write();
+        let (compacted, is_space_low) = (state.compacted(), store.is_space_low.load(Ordering::Relaxed));
+        state.change_log.retain_young(self.applied.log_time, compacted, is_space_low);
         state.change_log.trim(first_change);
         state.log_time = self.applied.log_time;
         drop(state);

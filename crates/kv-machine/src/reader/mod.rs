@@ -20,6 +20,7 @@ use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::mvcc::changes::{self, ChangePosition, Changes};
 use crate::sessions::Sessions;
+use crate::state::retention::HistoryUsage;
 use crate::state::scan::ScanLimits;
 use crate::state::store::Store;
 
@@ -108,8 +109,22 @@ impl KvReader {
         self.store.summary(|summary| summary.items_bytes)
     }
 
-    /// Asks the machine to free disk space. Before its next snapshot, it trims the change log to 1/64 of its limit, and
-    /// deletes all older records that are not current items. The replicated state does not change.
+    /// Returns the extent of this node's history. It differs between replicas.
+    pub fn history_usage(&self) -> HistoryUsage {
+        self.store.summary(|summary| {
+            let compacted = summary.mvcc.as_ref().and_then(|mvcc| mvcc.compacted).unwrap_or(0);
+            HistoryUsage { oldest_revision: summary.history.oldest_revision.max(compacted), ..summary.history }
+        })
+    }
+
+    /// Tells the machine whether disk space is low. While it is, further changes shrink the change log to its base
+    /// size, whatever the [`HistoryRetention`](crate::HistoryRetention). The replicated state does not change.
+    pub fn set_space_low(&self, is_low: bool) {
+        self.store.is_space_low.store(is_low, Ordering::Relaxed);
+    }
+
+    /// Asks the machine to free disk space. Before its next snapshot, it trims the change log to 1/64 of its base size,
+    /// and deletes all older records that are not current items. The replicated state does not change.
     pub fn request_purge(&self) {
         self.store.wants_purge.store(true, Ordering::Relaxed);
     }

@@ -18,13 +18,17 @@
 //! some old items, each file would be merged with nearly the whole table.
 //!
 //! The log is divided into segments, which are evicted as a whole, so that only segments need a byte offset. The log is
-//! local: each node keeps as many bytes as it is configured to.
+//! local: each node keeps as many bytes as it is configured to. Young changes [extend](super::retention) the newer
+//! half.
 
 use std::collections::VecDeque;
 
 use bincode::{Decode, Encode};
+use consensus_api::LogTime;
 
-/// The default size of the change log in bytes.
+use super::retention::{Extension, HistoryRetention, HistoryUsage};
+
+/// The default base size of the change log in bytes.
 pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
 const SEGMENTS: u64 = 64;
 const SEGMENT_BYTES_MAX: u64 = 64 << 10;
@@ -33,6 +37,8 @@ const LARGE_SEGMENT_BYTES: u64 = 2 * SEGMENT_BYTES_MAX;
 /// The maximum number of changes that a small batch moves to the table `items` or removes from it. The state machine
 /// waits for the batch.
 const MOVED_PER_BATCH_MAX: usize = 4096;
+/// The memory charged for a change. A queue doubles its capacity when it grows.
+const CHANGE_MEMORY_BYTES: usize = 2 * size_of::<Logged>();
 
 /// The beginning of a segment. A revision never spans two segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -96,7 +102,10 @@ impl Logged {
 
 #[derive(Debug)]
 pub(crate) struct ChangeLog {
+    /// The base size.
     bytes_max: u64,
+    retention: HistoryRetention,
+    extension: Extension,
     segments: VecDeque<Segment>,
     /// The metadata of each change in the log.
     logged: VecDeque<Logged>,
@@ -118,6 +127,8 @@ impl ChangeLog {
     pub(crate) fn starting_at(start: Segment) -> ChangeLog {
         ChangeLog {
             bytes_max: CHANGE_LOG_BYTES_DEFAULT,
+            retention: HistoryRetention::default(),
+            extension: Extension::default(),
             segments: VecDeque::new(),
             logged: VecDeque::new(),
             end: start,
@@ -143,6 +154,52 @@ impl ChangeLog {
 
     pub(crate) fn bytes_max(&self) -> u64 {
         self.bytes_max
+    }
+
+    pub(crate) fn set_retention(&mut self, retention: HistoryRetention) {
+        (self.retention, self.extension) = (retention, Extension::default());
+    }
+
+    pub(crate) fn retention(&self) -> HistoryRetention {
+        self.retention
+    }
+
+    /// Returns the extent of the log, regardless of compactions.
+    #[inline]
+    pub(crate) fn usage(&self) -> HistoryUsage {
+        let start = self.start();
+        let memory_bytes =
+            self.logged.capacity() * size_of::<Logged>() + self.segments.capacity() * size_of::<Segment>();
+        HistoryUsage {
+            oldest_revision: start.revision,
+            bytes: self.end.bytes_before - start.bytes_before,
+            memory_bytes: memory_bytes as u64,
+        }
+    }
+
+    /// Extends the log so that [`ChangeLog::trim`] keeps the young changes from the revision `compacted` on, with their
+    /// previous items. While `is_space_low`, the log returns to its base size.
+    pub(crate) fn retain_young(&mut self, now: LogTime, compacted: Option<u64>, is_space_low: bool) {
+        let HistoryRetention { age, bytes_max, memory_bytes_max, needs_mvcc } = self.retention;
+        if age.is_zero() || (needs_mvcc && !self.keeps_previous) {
+            return;
+        }
+        let end_bytes = self.end.bytes_before;
+        let first = compacted.and_then(|revision| self.segment_of(revision)).unwrap_or(self.start());
+        let young_bytes = end_bytes - self.extension.advance(now, end_bytes, age).max(first.bytes_before);
+        let wanted_bytes = if is_space_low { 0 } else { young_bytes.saturating_sub(self.bytes_max / 2) };
+        let bytes_max = bytes_max.min(self.bytes_within(memory_bytes_max / CHANGE_MEMORY_BYTES));
+        self.extension.resize(wanted_bytes, bytes_max.saturating_sub(self.bytes_max), end_bytes);
+    }
+
+    /// Returns the size of the newest segments that have at most `changes_max` changes, or `u64::MAX` if the whole log
+    /// has no more changes than that.
+    fn bytes_within(&self, changes_max: usize) -> u64 {
+        if self.logged.len() <= changes_max {
+            return u64::MAX;
+        }
+        let at = self.segments.partition_point(|segment| self.end.number - segment.number > changes_max as u64);
+        self.segments.get(at).map_or(0, |first| self.end.bytes_before - first.bytes_before)
     }
 
     /// Returns the number of the next change.
@@ -235,18 +292,19 @@ impl ChangeLog {
     /// has read it.
     pub(crate) fn trim(&mut self, keep_from: u64) {
         if self.previous_from < keep_from {
-            let middle = self.end.bytes_before.saturating_sub(self.bytes_max / 2);
+            let middle = self.end.bytes_before.saturating_sub(self.bytes_max / 2 + self.extension.bytes());
             let older = self.segments.partition_point(|segment| segment.bytes_before <= middle);
             let newer_from = older.checked_sub(1).map_or(0, |last| self.segments[last].number);
             self.release_previous(newer_from.min(keep_from));
         }
-        self.trim_to(self.bytes_max, self.bytes_max / 2, keep_from);
+        self.trim_to(self.bytes_max + self.extension.bytes(), self.bytes_max / 2, keep_from);
     }
 
     /// Takes one step towards a short log and a table `items` without replaced items. Returns whether a batch must be
     /// written; if so, write the batch and call this again.
     pub(crate) fn purge(&mut self) -> bool {
         let start = self.start();
+        self.extension.clear();
         self.release_previous(self.end.number);
         self.trim_to(self.bytes_max / SEGMENTS, 0, self.end.number);
         self.finish_purge_step(start, self.end.number)

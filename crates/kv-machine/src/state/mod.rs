@@ -13,6 +13,7 @@ mod index;
 pub(crate) mod index_key;
 mod load;
 pub(crate) mod owner;
+pub(crate) mod retention;
 pub(crate) mod scan;
 pub(crate) mod store;
 mod summary;

@@ -34,6 +34,8 @@ pub(crate) struct Store {
     pub(crate) wants_purge: AtomicBool,
     /// See [`KvReader::request_purge_of_compacted`](crate::KvReader::request_purge_of_compacted).
     pub(crate) wants_purge_of_compacted: AtomicBool,
+    /// See [`KvReader::set_space_low`](crate::KvReader::set_space_low).
+    pub(crate) is_space_low: AtomicBool,
 }
 
 impl fmt::Debug for Store {
@@ -77,6 +79,7 @@ impl Store {
             before_long_write: RwLock::new(None),
             wants_purge: AtomicBool::new(false),
             wants_purge_of_compacted: AtomicBool::new(false),
+            is_space_low: AtomicBool::new(false),
         })
     }
 
@@ -84,6 +87,7 @@ impl Store {
     pub(crate) fn reload(&self) -> Result<(), KvError> {
         let mut state = State::load(&*self.tables, &read_progress(&*self.tables)?, &|_| ())?;
         state.change_log.limit(self.read().change_log.bytes_max());
+        state.change_log.set_retention(self.read().change_log.retention());
         let old = std::mem::replace(&mut *self.write(), state);
         // Drop the old state outside the lock, because it may take long.
         drop(old);

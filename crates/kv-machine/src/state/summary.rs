@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use consensus_api::AppliedMembership;
 
+use super::retention::HistoryUsage;
 use super::{MvccState, State};
 use crate::auth::AuthState;
 
@@ -14,6 +15,7 @@ pub(crate) struct Summary<'a> {
     pub(crate) key_count: usize,
     pub(crate) index_bytes: usize,
     pub(crate) items_bytes: u64,
+    pub(crate) history: HistoryUsage,
     pub(crate) auth: Cow<'a, Arc<AuthState>>,
     pub(crate) membership: Option<Cow<'a, AppliedMembership>>,
     pub(crate) mvcc: Option<Cow<'a, MvccState>>,
@@ -28,6 +30,7 @@ impl Summary<'_> {
             key_count: state.key_count(),
             index_bytes: state.index_bytes(),
             items_bytes: state.items_bytes,
+            history: state.change_log.usage(),
             auth: Cow::Borrowed(&state.auth),
             membership: state.membership.as_ref().map(Cow::Borrowed),
             mvcc: state.mvcc.as_ref().map(Cow::Borrowed),
@@ -35,9 +38,9 @@ impl Summary<'_> {
     }
 
     pub(crate) fn copy_of(state: &State) -> Summary<'static> {
-        let Summary { revision, key_count, index_bytes, items_bytes, .. } = Summary::of(state);
+        let Summary { revision, key_count, index_bytes, items_bytes, history, .. } = Summary::of(state);
         let auth = Cow::Owned(state.auth.clone());
         let (membership, mvcc) = (state.membership.clone().map(Cow::Owned), state.mvcc.clone().map(Cow::Owned));
-        Summary { revision, key_count, index_bytes, items_bytes, auth, membership, mvcc }
+        Summary { revision, key_count, index_bytes, items_bytes, history, auth, membership, mvcc }
     }
 }

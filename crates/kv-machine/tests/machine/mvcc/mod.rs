@@ -6,6 +6,7 @@ mod limits;
 mod model;
 mod ops;
 mod replicas;
+mod retention;
 
 use consensus_api::{SnapshotStore, StateMachine};
 use kv_machine::mvcc::{Command, DeleteRange, EventQuery, Op, Outcome, Put, Range, Rejection, Reply, Txn};
