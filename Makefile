@@ -36,8 +36,8 @@ STEPS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
 PREVIOUS ?= beecec2a
-# The builds that `make test-old-format` runs: data format 9 with protocol version 8, and format 8 with version 7.
-OLD_FORMAT ?= 96937799 c990115
+# The builds that `make test-old-format` runs: data formats 10, 9 and 8, with protocol versions 9, 8 and 7.
+OLD_FORMAT ?= 015652d4 96937799 c990115
 
 # Cargo compiles a crate again for each set of features that a command asks of it. With the whole workspace and --examples selected
 # (there are none) this is the set of `make test`, which then compiles nothing again.

@@ -54,7 +54,7 @@ async fn an_old_and_a_new_founder_refuse_each_other() {
     cluster.run_all();
     cluster.logged(1, "protocol version").await;
     cluster.logged(2, WAY_FORWARD).await;
-    // The old build has the earlier wording of this line.
+    // Some old builds have the earlier wording of this line.
     assert!(!cluster.log_of(1).contains("cluster founded"));
-    assert!(!cluster.log_of(2).contains("cluster bootstrapped"));
+    assert!([1, 2].into_iter().all(|id| !cluster.log_of(id).contains("cluster bootstrapped")));
 }

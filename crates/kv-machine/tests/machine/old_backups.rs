@@ -1,10 +1,13 @@
 //! Backups of earlier builds.
 
+use std::collections::BTreeMap;
+
 use consensus_api::{Ballot, LogId, LogIndex, LogTime, NodeId, StateMachine, TableBatch, Tables, codec};
 use kv_machine::{
     Changes, KeyRange, KvMachine, RESTORED_REVISIONS_SKIPPED, ScanLimits, count_keys, schema, strip_cluster_state,
 };
 use storage_memory::MemoryTables;
+use twox_hash::XxHash3_64;
 
 use crate::test_kv::{TestKv, data, initial_members, item};
 
@@ -69,6 +72,38 @@ fn a_backup_with_old_items_among_the_changes_can_be_restored() {
     assert_eq!((kv.stored_items(), kv.stored_changes()), (5, 1));
     assert_eq!(kv.value("k"), Some(data(&"2".repeat(1_000))));
     assert_eq!((kv.value("l"), kv.value("m")), (Some(data("new")), None));
+}
+
+/// Returns the tables of data format 10 after an mvcc command has put "k" at revision 2, and that revision was
+/// compacted. The records are spelled out, so that they do not follow a change of the current format.
+fn backup_of_format_10() -> MemoryTables {
+    let numbers = [2_u64, 1, 2].map(u64::to_le_bytes);
+    let change = [&[3_u8][..], numbers.as_flattened(), &1_u32.to_le_bytes()[..], &b"kv"[..]].concat();
+    let hashed = [XxHash3_64::oneshot(b"k"), XxHash3_64::oneshot(b"v"), 1, 2, 2, 0, 0].map(u64::to_le_bytes);
+    let items_hash = XxHash3_64::oneshot(hashed.as_flattened());
+    let progress = (LogIndex(20), LogTime { millis: 5 }, 77_u64, 2_u64, 1_u64, 1_u64, items_hash);
+    let position = codec::encode(&LogId { index: LogIndex(20), ballot: Ballot::new(3, NodeId(1)) }).unwrap();
+    let mvcc = (Some(2_u64), true, BTreeMap::from([(NodeId(1), "http://node-1:2379".to_owned())]));
+    let mut batch = TableBatch::default();
+    batch.put(schema::CHANGES, 1_u64.to_be_bytes().to_vec(), change);
+    batch.put(schema::META, "progress", codec::encode(&progress).unwrap());
+    batch.put(schema::META, "members", codec::encode(&initial_members([1])).unwrap());
+    batch.put(schema::META, "mvcc", codec::encode(&mvcc).unwrap());
+    batch.put(schema::META, "local/position", [&[102_u8][..], &position[..]].concat());
+    batch.put(schema::META, "local/log-start", codec::encode(&(1_u64, 2_u64, 0_u64)).unwrap());
+    batch.put(schema::META, "local/previous", codec::encode(&1_u64).unwrap());
+    let tables = MemoryTables::new();
+    tables.write(batch).unwrap();
+    tables
+}
+
+#[test]
+fn a_backup_of_format_10_can_be_restored() {
+    let tables = std::sync::Arc::new(backup_of_format_10());
+    strip_cluster_state(tables.clone()).unwrap();
+    let kv = TestKv::over(tables.checkpoint());
+    assert_eq!((kv.item("k"), kv.machine.revision()), (Some(item("v", 1, 2, 2)), 2 + RESTORED_REVISIONS_SKIPPED));
+    assert_eq!(kv.reader().compacted(), Some(2));
 }
 
 #[test]
