@@ -10,16 +10,19 @@ use kv_api::mvcc::{
 };
 use kv_api::{BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, Item, KeyRange, Quantity, ScanItem, TXN_RESULT_BYTES_MAX};
 
+use super::ordered::{OrderedRead, is_ordered, items_max};
 use super::overlay::{ItemMeta, Overlay};
 use super::selection::{Selection, passes_filters};
 use super::view::{LazyItem, View, Visit};
 use super::{OpError, check_revision};
 use crate::state::owner::Owner;
-use crate::state::scan::charge_bytes;
+use crate::state::scan::{ScanLimits, charge_bytes};
 use crate::state::store::Store;
 
 /// The maximum size of the result of a read that does not go through the log, in bytes.
 pub const READ_RESULT_BYTES_MAX: usize = 64 << 20;
+/// The work budget of a read that counts as small, in bytes. It is enough to visit about twenty thousand keys.
+pub const SMALL_READ_WORK_BYTES_MAX: usize = 4 << 20;
 /// The work budget of a read, which is enough to count about twenty million keys.
 const READ_WORK_BYTES_MAX: usize = 32 * BATCH_WRITTEN_BYTES_MAX;
 /// The cost charged for each change that a historical read scans. The budget of a read covers four scans of the longest
@@ -85,6 +88,12 @@ impl<'a, 's> Evaluator<'a, 's> {
         self
     }
 
+    /// Lowers the work budget.
+    pub(crate) fn with_work_bytes_max(mut self, bytes_max: usize) -> Self {
+        self.work.bytes_max = self.work.bytes_max.min(bytes_max);
+        self
+    }
+
     pub(crate) fn work_bytes(&self) -> usize {
         self.work.bytes.get()
     }
@@ -140,6 +149,14 @@ impl<'a, 's> Evaluator<'a, 's> {
             }
             view = view.rewind(self.store, revision)?;
         }
+        if let Some(outcome) = self.ordered_range(view, range)? {
+            return Ok(outcome);
+        }
+        if self.work.bytes_max <= SMALL_READ_WORK_BYTES_MAX {
+            // A scan of the later changes is charged only after it has ended, which is too late for a small read.
+            let changes = (self.view.next_number - view.next_number) as usize;
+            Rejection::check_size(Quantity::WorkBytes, CHANGE_WORK_BYTES * changes, self.work.bytes_max)?;
+        }
         self.overlay.index_staged();
         let sorts_values = range.sort_by == SortBy::Value;
         let (mut selection, mut count) = (Selection::new(range, self.result.bytes_max), 0);
@@ -165,6 +182,24 @@ impl<'a, 's> Evaluator<'a, 's> {
             items.push(ScanItem { key: key.as_bytes().to_vec().into(), item });
         }
         Ok(Outcome::Range { items, more: selection.more, count })
+    }
+
+    /// Reads a range in key order without visiting all its keys, if that is possible. A command never does so: the work
+    /// depends on the shape of the index, which differs between replicas.
+    fn ordered_range(&self, view: View, range: &Range) -> Result<Option<Outcome>, OpError> {
+        let spend = |bytes: usize| self.work.spend(bytes);
+        let read = OrderedRead { store: self.store, view, spend: &spend };
+        if self.is_command || !is_ordered(range) || !read.is_possible() {
+            return Ok(None);
+        }
+        let (count, mut found) = (read.count(&range.keys)?, Vec::new());
+        let limits = ScanLimits { items_max: items_max(range), bytes_max: usize::MAX };
+        let more = read.select(range, limits, &mut |key, item| {
+            self.result.spend(charge_bytes(key.as_bytes(), item.value_bytes()))?;
+            found.push((key, item));
+            Ok(())
+        })?;
+        Ok(Some(Outcome::Range { items: read.load(found)?, more, count }))
     }
 
     fn put(&mut self, put: Put) -> Result<Outcome, OpError> {

@@ -5,7 +5,7 @@
 //!   walk           numbers ───────────────────►│ ─────────────────►     each call reads from one of the two
 //! ```
 //!
-//! Both kinds of watches and all reads of older revisions go through [`History::walk`].
+//! Both kinds of watches, and the reads of older revisions that scan the change log, go through [`History::walk`].
 
 use std::ops::{ControlFlow, Range};
 
@@ -218,17 +218,29 @@ impl History<'_> {
 
     /// Returns the item that the key had at the revision before this change.
     pub(super) fn previous(&self, change: &Record) -> Result<Option<Item>, OpError> {
-        self.read_previous(change).or_else(|error| {
-            let state = self.state()?;
-            let previous_from = state.change_log.previous_from();
-            match error {
-                ReadError::Removed if change.number < previous_from => Err(compacted_before(&state, previous_from)),
-                error => Err(error.into()),
-            }
-        })
+        let load = |item: Option<LazyItem>| item.map(|item| item.load(self.store, &change.key)).transpose();
+        self.read_previous(change).and_then(load).map_err(|error| self.explain(change.number, error))
     }
 
-    fn read_previous(&self, change: &Record) -> Result<Option<Item>, ReadError> {
+    /// Works like [`History::previous`] for the change with this number, but does not read a long value.
+    pub(super) fn item_before(&self, number: u64) -> Result<Option<LazyItem>, OpError> {
+        self.record(number).and_then(|change| self.read_previous(&change)).map_err(|error| self.explain(number, error))
+    }
+
+    /// Reports a missing record as compacted if the change `number` need not keep its previous item any longer.
+    pub(super) fn explain(&self, number: u64, error: ReadError) -> OpError {
+        let state = match self.state() {
+            Ok(state) => state,
+            Err(error) => return error.into(),
+        };
+        let previous_from = state.change_log.previous_from();
+        match error {
+            ReadError::Removed if number < previous_from => compacted_before(&state, previous_from),
+            error => error.into(),
+        }
+    }
+
+    fn read_previous(&self, change: &Record) -> Result<Option<LazyItem>, ReadError> {
         if change.creates_key() {
             return Ok(None);
         }
@@ -247,7 +259,7 @@ impl History<'_> {
         {
             return Err(ReadError::Removed);
         }
-        item.load(self.store, &change.key).map(Some)
+        Ok(Some(item))
     }
 }
 

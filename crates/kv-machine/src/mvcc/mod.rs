@@ -15,6 +15,7 @@ pub(crate) mod comparisons;
 mod evaluator;
 pub(crate) mod events;
 pub(crate) mod history;
+pub(crate) mod ordered;
 pub(crate) mod overlay;
 pub(crate) mod selection;
 pub(crate) mod view;
@@ -23,7 +24,7 @@ pub(crate) mod view;
 pub use kv_api::mvcc::*;
 
 pub(crate) use evaluator::Evaluator;
-pub use evaluator::READ_RESULT_BYTES_MAX;
+pub use evaluator::{READ_RESULT_BYTES_MAX, SMALL_READ_WORK_BYTES_MAX};
 
 use crate::state::store::ReadError;
 

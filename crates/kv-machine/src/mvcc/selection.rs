@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use kv_api::mvcc::{Range, SortBy};
 
+use super::ordered::items_max;
 use super::overlay::ItemMeta;
 use super::view::LazyItem;
 use crate::state::index_key::IndexKey;
@@ -34,8 +35,7 @@ pub(super) struct Selection<'a> {
 
 impl<'a> Selection<'a> {
     pub(super) fn new(range: &'a Range, bytes_max: usize) -> Selection<'a> {
-        let items_max = range.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
-        Selection { range, items_max, bytes_max, items: Vec::new(), bytes: 0, more: false }
+        Selection { range, items_max: items_max(range), bytes_max, items: Vec::new(), bytes: 0, more: false }
     }
 
     /// Adds an item. If the range sorts by value, the item must be loaded.

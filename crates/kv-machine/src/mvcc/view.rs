@@ -2,7 +2,7 @@
 //!
 //! The index holds the items that have not changed since that revision. Every other item was replaced by a later
 //! change, so a scan of the rest of the change log finds it. This serves older revisions, and lets a large range
-//! release the lock between chunks of keys.
+//! release the lock between chunks of keys. A read in key order avoids that scan; see [`ordered`](super::ordered).
 
 use bytes::Bytes;
 use consensus_api::Data;
@@ -29,14 +29,14 @@ pub(crate) enum LazyItem {
 }
 
 impl LazyItem {
-    pub(super) fn meta(&self) -> ItemMeta {
+    pub(crate) fn meta(&self) -> ItemMeta {
         match self {
             LazyItem::Loaded(item) => item.into(),
             LazyItem::Stored(indexed) => indexed.into(),
         }
     }
 
-    pub(super) fn value_bytes(&self) -> usize {
+    pub(crate) fn value_bytes(&self) -> usize {
         match self {
             LazyItem::Loaded(item) => item.value.len(),
             LazyItem::Stored(indexed) => indexed.value_bytes(),
@@ -71,14 +71,14 @@ impl LazyItem {
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], LazyItem) -> Result<(), OpError>;
 
 /// The state after a number of changes.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct View {
     /// The revision of the view, which is at least 1.
     pub(crate) revision: u64,
     /// The number of the first change after that revision.
-    next_number: u64,
+    pub(super) next_number: u64,
     /// Whether a client requested the revision explicitly.
-    is_requested: bool,
+    pub(super) is_requested: bool,
 }
 
 /// Records the next change number at the moment when the keys before `end` were read from the index.

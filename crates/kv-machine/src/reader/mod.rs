@@ -1,8 +1,9 @@
 //! Reads the state from other threads while the machine applies entries.
 //!
-//! This file has the reads of the native API. [`mvcc`] and [`leases`] add the reads of etcd's API.
+//! This file has the reads of the native API. [`mvcc`], [`list`] and [`leases`] add the reads of etcd's API.
 
 mod leases;
+pub(crate) mod list;
 mod mvcc;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]

@@ -16,7 +16,7 @@ use crate::mvcc::{Evaluator, OpError, check_revision, events};
 
 impl KvReader {
     /// Validates and executes an operation at a single revision, with up to 64 MiB of results. A blank store has
-    /// revision 1 here. May wait for the disk: a range at an older revision scans all later changes.
+    /// revision 1 here. May wait for the disk: a sorted range at an older revision scans all later changes.
     ///
     /// # Panics
     /// If the operation [may write](Op::may_write).
@@ -30,11 +30,25 @@ impl KvReader {
     /// # Panics
     /// If the operation [may write](Op::may_write).
     pub fn read_within(&self, op: &Op, result_bytes_max: usize) -> Result<Result<Reply, Rejection>, KvError> {
+        self.read_with_budget(op, result_bytes_max, usize::MAX)
+    }
+
+    /// Works like [`read_within`](KvReader::read_within), but also rejects more work than `work_bytes_max`.
+    ///
+    /// # Panics
+    /// If the operation [may write](Op::may_write).
+    pub fn read_with_budget(
+        &self,
+        op: &Op,
+        result_bytes_max: usize,
+        work_bytes_max: usize,
+    ) -> Result<Result<Reply, Rejection>, KvError> {
         assert!(!op.may_write(), "a write must go through the log");
         self.repeat_if_removed(|| {
             op.check(&KvLimits::APPLIED)?;
             Evaluator::for_read(&mut Overlay::new(&self.store))
                 .with_result_bytes_max(result_bytes_max)
+                .with_work_bytes_max(work_bytes_max)
                 .evaluate(op.clone())
         })
     }
@@ -114,7 +128,10 @@ impl KvReader {
         self.store.summary(|summary| summary.mvcc.is_some())
     }
 
-    fn repeat_if_removed<R>(&self, read: impl Fn() -> Result<R, OpError>) -> Result<Result<R, Rejection>, KvError> {
+    pub(super) fn repeat_if_removed<R>(
+        &self,
+        read: impl Fn() -> Result<R, OpError>,
+    ) -> Result<Result<R, Rejection>, KvError> {
         self.store.repeat_if_removed(|| match read() {
             Ok(found) => Ok(Ok(found)),
             Err(OpError::Rejected(rejection)) => Ok(Err(rejection)),

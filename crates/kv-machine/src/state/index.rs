@@ -1,32 +1,38 @@
 //! The in-memory index, which maps each key to a fixed-size value. Hash tables serve point lookups, and an ordered set
-//! of the same keys serves ranges.
+//! of the same keys serves ranges and counts.
 //!
 //! An ordered map alone would work, but a lookup touches about twenty memory locations, and with many keys none of them
 //! is in the CPU cache. Every put looks up its key on every node.
 
-use std::collections::{BTreeSet, HashMap};
-use std::ops::Bound;
+use std::collections::HashMap;
 
 use kv_api::KeyRange;
 use twox_hash::XxHash3_64;
 
+use super::counted_tree::CountedTree;
 use super::index_key::IndexKey;
 
 /// The number of hash tables. A table that grows moves all its items while entries wait. With this many tables, an
 /// index of ten million keys pauses for milliseconds instead of a second.
 const TABLES: usize = 256;
 
+/// A value of the index.
+pub(crate) trait Created {
+    /// Returns the revision at which the key was created. It must stay the same until the key is removed.
+    fn create_revision(&self) -> u64;
+}
+
 #[derive(Debug)]
 pub(crate) struct Index<V> {
     tables: Vec<HashMap<IndexKey, V>>,
-    /// `None` until [`Index::sort`].
-    keys: Option<BTreeSet<IndexKey>>,
+    /// `None` until [`Index::sort`]. The stamp of a key is the revision at which it was created.
+    keys: Option<CountedTree<IndexKey>>,
     len: usize,
     /// The memory that the keys have allocated.
     key_bytes: usize,
 }
 
-impl<V> Index<V> {
+impl<V: Created> Index<V> {
     /// Creates an empty index with capacity for `keys` keys. It serves no ranges until [`Index::sort`] is called.
     pub(crate) fn unsorted(keys: usize) -> Index<V> {
         Index {
@@ -41,10 +47,9 @@ impl<V> Index<V> {
     /// order.
     pub(crate) fn sort(&mut self) {
         let mut keys = Vec::with_capacity(self.len);
-        keys.extend(self.tables.iter().flat_map(HashMap::keys).cloned());
-        // Sort in place: the set would allocate a second array to sort the keys.
+        keys.extend(self.tables.iter().flatten().map(|(key, value)| (key.clone(), value.create_revision())));
         keys.sort_unstable();
-        self.keys = Some(keys.into_iter().collect());
+        self.keys = Some(CountedTree::from_sorted(keys));
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -72,15 +77,15 @@ impl<V> Index<V> {
         self.key_bytes += IndexKey::heap_bytes(key);
         let key = IndexKey::new(key);
         if let Some(keys) = &mut self.keys {
-            keys.insert(key.clone());
+            keys.insert(key.clone(), value.create_revision());
         }
         table.insert(key, value)
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
-        let removed = self.tables[table(key)].remove(key)?;
+        let (stored_key, removed) = self.tables[table(key)].remove_entry(key)?;
         if let Some(keys) = &mut self.keys {
-            keys.remove(key);
+            keys.remove(&stored_key);
         }
         self.len -= 1;
         self.key_bytes -= IndexKey::heap_bytes(key);
@@ -89,14 +94,33 @@ impl<V> Index<V> {
 
     /// Iterates over the keys of a range, in order.
     pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a V)> {
-        // `BTreeSet::range` panics if the bounds cross.
-        let end = range.end.as_deref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(&range.start)));
-        let Some(keys) = &self.keys else { unreachable!("a range is read before the index is sorted") };
-        let keys = keys.range::<[u8], _>((Bound::Included(&*range.start), end));
-        keys.map(IndexKey::as_bytes).map(|key| match self.get(key) {
+        self.keys_created_since(range, 0).map(IndexKey::as_bytes).map(|key| match self.get(key) {
             Some(value) => (key, value),
             None => unreachable!("the ordered set has a key that the hash tables lack"),
         })
+    }
+
+    /// Iterates in order over the keys of a range that were created at `revision` or later. The iterator may also yield
+    /// older neighbours of those keys.
+    pub(crate) fn keys_created_since<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: u64,
+    ) -> impl Iterator<Item = &'a IndexKey> {
+        let from_start = self.sorted_keys().iter_from(|key| key.as_bytes() < &range.start[..], revision);
+        from_start.take_while(move |key| range.end.as_deref().is_none_or(|end| key.as_bytes() < end))
+    }
+
+    /// Returns the number of keys in a range, in logarithmic time.
+    pub(crate) fn count(&self, range: &KeyRange) -> usize {
+        let before = |bound: &[u8]| self.sorted_keys().count_before(|key| key.as_bytes() < bound);
+        // The bounds may cross.
+        range.end.as_deref().map_or(self.len, before).saturating_sub(before(&range.start[..]))
+    }
+
+    fn sorted_keys(&self) -> &CountedTree<IndexKey> {
+        let Some(keys) = &self.keys else { unreachable!("a range is read before the index is sorted") };
+        keys
     }
 
     /// Iterates over all keys, in arbitrary order.
@@ -121,6 +145,12 @@ mod tests {
 
     use super::*;
 
+    impl Created for u8 {
+        fn create_revision(&self) -> u64 {
+            1
+        }
+    }
+
     /// Generates few distinct keys, with lengths near zero and near the maximum inline length.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         (prop_oneof![Just(0), Just(21)], proptest::collection::vec(0_u8..3, 0..4))
@@ -136,7 +166,7 @@ mod tests {
             end in proptest::option::of(key()),
         ) {
             let mut expected = BTreeMap::new();
-            let mut index = Index::unsorted(0);
+            let mut index = Index::<u8>::unsorted(0);
             let sorted_at = sorted_at % changes.len();
             for (at, (key, value)) in changes.into_iter().enumerate() {
                 if at == sorted_at {
@@ -153,6 +183,7 @@ mod tests {
             let range = KeyRange { start: start.clone().into(), end: end.clone().map(Into::into) };
             let found: Vec<_> = index.range(&range).map(|(key, value)| (key.to_vec(), *value)).collect();
             let all: BTreeMap<_, _> = index.iter().map(|(key, value)| (key.to_vec(), *value)).collect();
+            prop_assert_eq!(index.count(&range), found.len());
             prop_assert_eq!(found, expected.clone().into_iter().filter(|(key, _)| in_range(key)).collect::<Vec<_>>());
             prop_assert_eq!(all, expected);
         }

@@ -8,6 +8,9 @@
 
 pub(crate) mod change_log;
 pub(crate) mod compacted;
+mod counted_tree;
+pub(crate) mod deletions;
+mod fetch;
 pub(crate) mod flush;
 mod index;
 pub(crate) mod index_key;
@@ -26,7 +29,9 @@ use consensus_api::{AppliedMembership, LogTime, NodeId, Table, TableRead};
 use kv_api::{Change, Item, KeyRange};
 
 use self::change_log::{ChangeLog, Replaced, Segment};
-use self::index::Index;
+use self::deletions::{Deletion, Deletions};
+use self::index::{Created, Index};
+use self::index_key::IndexKey;
 use self::load::ScannedChange;
 use self::owner::Owner;
 use crate::auth::AuthState;
@@ -103,6 +108,12 @@ impl IndexedItem {
     }
 }
 
+impl Created for IndexedItem {
+    fn create_revision(&self) -> u64 {
+        self.create_revision
+    }
+}
+
 /// Replicated state that exists from the first mvcc command on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct MvccState {
@@ -123,6 +134,8 @@ pub(crate) struct State {
     /// `None` until the first mvcc command.
     pub(crate) mvcc: Option<MvccState>,
     items: Index<IndexedItem>,
+    /// The recently deleted keys. They are recorded from the first mvcc command on.
+    pub(crate) deletions: Deletions,
     items_hash: u64,
     /// The size of the current items, as measured by [`change_bytes`].
     pub(crate) items_bytes: u64,
@@ -170,6 +183,7 @@ impl State {
             mvcc: read::meta(tables, MVCC_KEY)?,
             // The cast is exact: these keys were in memory.
             items: Index::unsorted(progress.keys as usize),
+            deletions: Deletions::starting_at(start.number),
             items_hash: 0,
             items_bytes: 0,
             recent: VecDeque::new(),
@@ -190,6 +204,8 @@ impl State {
             state.restore(change);
         })?;
         state.change_log.restore_previous_from(read::meta(tables, PREVIOUS_KEY)?);
+        // An earlier deletion may have been linked to an older item than the item that it deleted.
+        state.deletions.forget_before(state.change_log.previous_from());
         Ok(state)
     }
 
@@ -255,9 +271,24 @@ impl State {
     fn log(&mut self, revision: u64, key: &[u8], indexed: Option<IndexedItem>) -> usize {
         let value_bytes = indexed.as_ref().map(IndexedItem::value_bytes);
         let bytes = change_bytes(key, value_bytes.unwrap_or(0));
+        if indexed.is_none() {
+            self.record_deletion(key);
+        }
         let replaced = self.replace(key, indexed);
         self.change_log.push(revision, bytes, value_bytes.map(is_long), replaced);
         bytes
+    }
+
+    /// Records that the next change deletes this key.
+    fn record_deletion(&mut self, key: &[u8]) {
+        let number = self.change_log.next_number();
+        match self.mvcc.as_ref().and_then(|_| self.items.get(key)).map(|item| item.create_revision) {
+            Some(create_revision) => {
+                let deletion = Deletion { key: IndexKey::new(key), number, create_revision };
+                self.deletions.push(deletion, self.change_log.start().number, self.items.memory_bytes());
+            }
+            None => self.deletions.skip(number),
+        }
     }
 
     fn replace(&mut self, key: &[u8], indexed: Option<IndexedItem>) -> Option<Replaced> {
@@ -290,6 +321,20 @@ impl State {
     /// Iterates over the current items of a range, in order.
     pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a IndexedItem)> {
         self.items.range(range)
+    }
+
+    /// See [`Index::keys_created_since`].
+    pub(crate) fn keys_created_since<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: u64,
+    ) -> impl Iterator<Item = &'a IndexKey> {
+        self.items.keys_created_since(range, revision)
+    }
+
+    /// Returns the number of current keys in a range.
+    pub(crate) fn count(&self, range: &KeyRange) -> usize {
+        self.items.count(range)
     }
 
     /// Iterates over the keys that have an owner, in arbitrary order.
@@ -325,7 +370,7 @@ impl State {
 
     /// Returns the approximate memory use of the key index.
     pub(crate) fn index_bytes(&self) -> usize {
-        self.items.memory_bytes()
+        self.items.memory_bytes() + self.deletions.index_bytes()
     }
 
     pub(crate) fn key_count(&self) -> usize {

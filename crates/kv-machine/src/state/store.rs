@@ -12,7 +12,7 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use consensus_api::{Data, Table};
-use kv_api::{Item, KeyRange, KvLimits, ScanItem};
+use kv_api::{Item, KeyRange, KvLimits};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::scan::{Page, PageBuilder, ScanLimits};
@@ -164,12 +164,7 @@ impl Store {
                 merge(&state, range, changed, &mut page);
                 (page.found, page.more, page.bytes, state.revision)
             };
-            let mut items = Vec::with_capacity(found.len());
-            for (key, located) in found {
-                let item = self.fetch(&key, located)?;
-                items.push(ScanItem { key: key.into(), item });
-            }
-            Ok((Page { items, more, bytes }, revision))
+            Ok((Page { items: self.fetch_all(found)?, more, bytes }, revision))
         })
     }
 
@@ -191,7 +186,7 @@ impl Store {
 
     /// Builds the item from its record. The record is the value itself if the value is long, and otherwise the change
     /// that wrote it.
-    fn item_in(&self, key: &[u8], indexed: &IndexedItem, stored: Bytes) -> Result<Item, ReadError> {
+    pub(super) fn item_in(&self, key: &[u8], indexed: &IndexedItem, stored: Bytes) -> Result<Item, ReadError> {
         let number = indexed.number;
         if is_long(indexed.value_bytes()) {
             let is_whole = stored.len() == indexed.value_bytes();

@@ -1,6 +1,6 @@
 //! The bounds on requests, results and work.
 
-use kv_machine::mvcc::{Compare, TXN_PARTS_MAX, Target};
+use kv_machine::mvcc::{Compare, SortBy, TXN_PARTS_MAX, Target};
 use kv_machine::{Batch, CommandError, KvLimits, Quantity, Relation, Request};
 
 use super::*;
@@ -116,11 +116,13 @@ fn a_historical_read_is_charged_for_the_changes_that_it_scans() {
     let mut kv = TestKv::with_memory((1 << 20, 1 << 20));
     write(&mut kv, put("unchanged", "v"));
     kv.run_batch(vec![request(put("k", "v")); 4000]);
-    let read = |key| {
-        let get = Op::Range(Range { revision: 2, ..Range::new(KeyRange::key(key)) });
+    let read = |key, sort_by| {
+        let get = Op::Range(Range { revision: 2, sort_by, ..Range::new(KeyRange::key(key)) });
         exceeded(kv.reader().read(&txn(vec![txn(vec![get; 40]); 40])).unwrap())
     };
-    assert_eq!(["unchanged", "missing"].map(read), [None, Some(Quantity::WorkBytes)]);
+    assert_eq!(["unchanged", "missing"].map(|key| read(key, SortBy::Version)), [None, Some(Quantity::WorkBytes)]);
+    // A read in key order scans no changes.
+    assert_eq!(read("missing", SortBy::Key), None);
 }
 
 #[test]

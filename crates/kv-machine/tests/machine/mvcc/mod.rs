@@ -3,6 +3,7 @@
 mod compacted;
 mod history;
 mod limits;
+mod lists;
 mod model;
 mod ops;
 mod replicas;
