@@ -16,6 +16,7 @@ mod json_splitter;
 mod memory;
 mod methods;
 mod monitoring;
+mod pieces;
 mod read_ahead;
 mod response_body;
 #[cfg(test)]
@@ -46,7 +47,7 @@ use tonic::server::NamedService;
 use crate::auth::AuthService;
 use crate::cluster::ClusterService;
 use crate::concurrency::{ElectionService, LockService};
-use crate::kv::KvService;
+use crate::kv::{KvService, LargeRange, RangeResult};
 use crate::lease::LeaseService;
 use crate::maintenance::MaintenanceService;
 use crate::watch::WatchService;
@@ -158,7 +159,11 @@ impl Server {
         } else if method.name == "Range"
             && let Some(request) = direct::decode(&message)
         {
-            direct::encode(&self.kv.on_range(&sender, request).await?)
+            let result = self.kv.on_range(&sender, request).await?;
+            match result {
+                RangeResult::Whole(response) => direct::encode(&response),
+                RangeResult::Large(range) => return Box::pin(pieces::respond(range, None, sender)).await,
+            }
         } else {
             return Box::pin(self.dispatch_malformed(method, message, sender)).await;
         };
@@ -206,7 +211,11 @@ impl Server {
         let needs_leader = needs_leader(&request);
         self.check_leader(needs_leader)?;
         request.extensions_mut().insert(sender.clone());
-        let Ok(response) = (route.call)(request).await;
+        let as_json = request.extensions_mut().remove::<pieces::AsJson>();
+        let Ok(mut response) = (route.call)(request).await;
+        if let Some(range) = response.extensions_mut().remove::<LargeRange>() {
+            return Box::pin(pieces::respond(range, as_json, sender)).await;
+        }
         let end = method.kind.is_stream().then(|| {
             let store = needs_leader.then(|| self.store.clone());
             response_body::end_of_stream(self.is_stopping.subscribe(), sender.clone(), store)

@@ -29,7 +29,7 @@ pub enum Share {
     /// The values of gets, from their read from the tables until their response. They have their own share, so that
     /// gets do not wait for slow clients.
     Reads,
-    /// The results of scans, transactions and large ranges, which are reserved in advance at their maximum size.
+    /// The results of scans, transactions and pieces of ranges, which are reserved in advance at their maximum size.
     Results,
     /// Large responses that wait for their clients.
     Responses,

@@ -9,6 +9,7 @@
 //! acknowledged before the read applies to it. A read that has waited in a queue is checked again, so that it never
 //! returns a value written after a revocation.
 
+mod list;
 mod queue;
 mod ranges;
 mod txn;
@@ -27,9 +28,12 @@ use kv_machine::{KvError, KvReader, ScanLimits};
 use crate::auth::{Auth, Need, Permissions, Principal};
 use crate::backend::{Backend, SharedBarrier};
 use crate::error::Error;
-use crate::fairness::{Account, AccountLimits};
+use crate::fairness::Account;
 use crate::memory::{Memory, MemoryPool, Reservation};
 use queue::ReadQueue;
+use ranges::{Cost, RangeQueues};
+
+pub use kv_machine::{Listed, Listing};
 
 /// The maximum number of items in a page of a scan, or of the list of sessions.
 pub const PAGE_ITEMS_MAX: u64 = 1000;
@@ -48,12 +52,10 @@ pub struct Reader {
     memory: MemoryPool,
     results: MemoryPool,
     keys: ReadQueue,
-    /// The queue for scans, whose pages are small. Multi-version ranges may visit every key, so they have a separate
-    /// queue.
+    /// The queue for scans, whose pages are small. Multi-version ranges may visit every key, so they have separate
+    /// queues.
     scans: ReadQueue,
-    ranges: ReadQueue,
-    /// Keeps one user from occupying all threads of `ranges`.
-    ranges_of_users: AccountLimits,
+    ranges: RangeQueues,
     barrier: Arc<SharedBarrier>,
     events: ReadQueue,
     /// The queue for short reads that wait only for the state machine's lock. Writes at a space limit need these
@@ -81,8 +83,9 @@ pub struct PendingGet {
 
 impl Reader {
     pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, memory: &Memory) -> Reader {
-        let [keys, scans, ranges, events, state] =
-            [KEY_BATCH_MAX, 1, 1, 1, 1].map(|batch_max| ReadQueue::new(backend.kv.clone(), batch_max));
+        let [keys, scans, events, state] =
+            [KEY_BATCH_MAX, 1, 1, 1].map(|batch_max| ReadQueue::new(backend.kv.clone(), batch_max));
+        let ranges = RangeQueues::new(&backend.kv);
         let barrier = SharedBarrier::new(backend.clone(), backend.settings.request_timeout);
         Reader {
             backend,
@@ -93,7 +96,6 @@ impl Reader {
             keys,
             scans,
             ranges,
-            ranges_of_users: AccountLimits::new(queue::WORKERS_MAX),
             events,
             state,
             live_event_reads: AtomicU64::new(0),
@@ -289,7 +291,7 @@ impl Reader {
     /// [`Error::Mvcc`] if the revision is compacted or in the future.
     pub async fn hash_at(&self, revision: u64) -> Result<u64, Error> {
         let revision = revision.try_into().unwrap_or(i64::MAX);
-        self.run(&self.ranges, move |kv| kv.hash_at(revision)).await
+        self.run_range(Cost::Large, Account::Unlimited, move |kv| kv.hash_at(revision)).await
     }
 
     /// Returns the revision of the last compaction, if any.

@@ -1,5 +1,6 @@
 //! The KV service. A request without writes is served from this node's state. Any other request goes through the log.
 
+mod large_range;
 mod requests;
 mod responses;
 #[cfg(test)]
@@ -12,11 +13,20 @@ use etcd_proto as proto;
 use etcd_proto::response_op::Response as OpResponse;
 use kv_api::mvcc::{Command, Op, Outcome, Range, Rejection, Reply};
 use kv_api::{KvLimits, Quantity, ScanItem, TXN_RESULT_BYTES_MAX};
+use kv_core::read::Listed;
 use tonic::{Request, Response, Status};
 
 use crate::backend::split;
 use crate::convert::header;
 use crate::{Client, Error, Need, Store};
+
+pub(crate) use large_range::LargeRange;
+
+/// The response to a range.
+pub(crate) enum RangeResult {
+    Whole(proto::RangeResponse),
+    Large(LargeRange),
+}
 
 pub(crate) struct KvService {
     store: Arc<Store>,
@@ -34,13 +44,28 @@ impl KvService {
         &self,
         client: &Client,
         mut request: proto::RangeRequest,
-    ) -> Result<proto::RangeResponse, Error> {
+    ) -> Result<RangeResult, Error> {
         // A negative revision is an error only within a transaction.
         request.revision = request.revision.max(0);
-        let is_serializable = request.serializable;
-        let reply = self.read(client, &requests::range(request)?, is_serializable).await?;
-        let OpResponse::ResponseRange(response) = self.respond(reply) else { unreachable!("not the reply to a range") };
-        Ok(response)
+        let (is_serializable, op) = (request.serializable, requests::range(request)?);
+        let Op::Range(range) = &op else { unreachable!("not a range") };
+        self.prepare_read(client, &op, is_serializable).await?;
+        let listed = self.store.service.read().list(&client.principal, range, large_range::encoded_bytes).await?;
+        let (listed, _reservation) = match listed {
+            Some(listed) => (listed, Default::default()),
+            None => client.read(&op).await.map(|(reply, reservation)| (Listed::Whole(reply), reservation))?,
+        };
+        // Authorize again, so that no change which follows a revocation is sent. The revision is fixed by now.
+        client.authorize(Need::Op(&op)).await?;
+        Ok(match listed {
+            Listed::Whole(reply) => match self.respond(reply) {
+                OpResponse::ResponseRange(response) => RangeResult::Whole(response),
+                _ => unreachable!("not the reply to a range"),
+            },
+            Listed::Large(listing) => {
+                RangeResult::Large(LargeRange::new(header(&self.store, listing.revision), listing)?)
+            }
+        })
     }
 
     pub(crate) async fn on_put(
@@ -141,7 +166,15 @@ fn fill_in(op: &Op, reply: &mut Reply, old: &OldRanges) {
 impl proto::kv_server::Kv for KvService {
     async fn range(&self, request: Request<proto::RangeRequest>) -> Result<Response<proto::RangeResponse>, Status> {
         let (client, request) = split(request);
-        Ok(Response::new(self.on_range(&client, request).await?))
+        Ok(match self.on_range(&client, request).await? {
+            RangeResult::Whole(response) => Response::new(response),
+            // The generated server can only send a whole message, so `Server::dispatch` replaces this response.
+            RangeResult::Large(range) => {
+                let mut response = Response::new(proto::RangeResponse::default());
+                response.extensions_mut().insert(range);
+                response
+            }
+        })
     }
 
     async fn put(&self, request: Request<proto::PutRequest>) -> Result<Response<proto::PutResponse>, Status> {

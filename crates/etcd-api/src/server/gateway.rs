@@ -21,12 +21,13 @@ use super::json_splitter::JsonSplitter;
 use super::memory::Memory;
 use super::methods::{self, Kind, Method};
 use super::monitoring::{Checks, is_monitoring_path};
+use super::pieces::AsJson;
 use super::{HAS_LEADER, Server};
 use crate::{Client, ETCD_VERSION, REQUEST_BYTES_MAX};
 
 /// The maximum size of a JSON request: the largest request in base64, plus the names of its fields.
 const JSON_BYTES_MAX: usize = REQUEST_BYTES_MAX * 3 / 2;
-const JSON: &str = "application/json";
+pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
 impl Server {
@@ -77,10 +78,15 @@ impl Server {
             let message = self.converter.run(&sender, bytes, move || json::to_grpc(&input, &text)).await?;
             (Body::new(Full::new(message)), reservation)
         };
-        let call = call.body(body).map_err(json::invalid)?;
+        let as_json = AsJson { method: descriptor.clone(), converter: self.converter.clone() };
+        let call = call.extension(as_json).body(body).map_err(json::invalid)?;
         let (head, body) = self.dispatch(method, call, sender.clone()).await?.into_parts();
         if let Some(status) = Status::from_header_map(&head.headers) {
             return Err(status);
+        }
+        if head.headers.get(CONTENT_TYPE).is_some_and(|content_type| content_type == JSON) {
+            // A large range is already JSON.
+            return Ok(Response::from_parts(head, body));
         }
         let messages = Streaming::new_response(EncodedMessages, body, head.status, None, Some(usize::MAX));
         let (memory, converter) = (self.memory.clone(), self.converter.clone());

@@ -60,6 +60,11 @@ impl MemoryPool {
         self.capacity_bytes
     }
 
+    /// Returns the size of the largest reservation that the pool's account can hold, in bytes.
+    pub(crate) fn reservable_bytes(&self) -> usize {
+        self.accounts.units_max(self.account)
+    }
+
     /// Returns the sum of all reservations in bytes.
     pub fn reserved_bytes(&self) -> usize {
         self.capacity_bytes - self.permits.available_permits()

@@ -1,54 +1,93 @@
-//! Reserves memory for a multi-version range before its values are loaded.
+//! Schedules multi-version ranges, and reserves memory for a result before its values are loaded.
 //!
-//! The size of a result is known only while it is built. So a read first runs with a small limit and no reservation,
-//! which is enough for most reads. If the result is larger, the read reserves memory for the next limit and runs again.
+//! The cost of a read is known only while it runs. So a read first runs with small limits and no reservation, which is
+//! enough for most reads. If it exceeds a limit, it runs again in the queue for large reads, so that small reads never
+//! wait behind it. If its result is too large, it reserves memory for the next limit beforehand.
 
 use std::sync::Arc;
 
 use kv_api::Quantity;
 use kv_api::mvcc::{Op, Rejection, Reply};
-use kv_machine::mvcc::READ_RESULT_BYTES_MAX;
+use kv_machine::mvcc::{READ_RESULT_BYTES_MAX, SMALL_READ_WORK_BYTES_MAX};
+use kv_machine::{KvError, KvReader};
 
 use super::Reader;
+use super::queue::{ReadQueue, WORKERS_MAX};
 use crate::error::Error;
-use crate::fairness::Account;
+use crate::fairness::{Account, AccountLimits};
 use crate::memory::Reservation;
 
 /// A result up to this size needs no reservation, because the number of reading threads is limited.
-const FREE_BYTES: usize = 1 << 20;
-/// The limits of the further attempts. There are few of them, because each attempt visits all keys of the range.
+pub(super) const FREE_BYTES: usize = 1 << 20;
+/// The limits of the further attempts. There are few of them, because an attempt may visit all keys of the range.
 const RESERVED_BYTES: [usize; 2] = [8 << 20, READ_RESULT_BYTES_MAX];
 /// A result and its encoded form exist at the same time.
 const COPIES: usize = 2;
 
+/// The cost of a read, which selects its queue.
+#[derive(Clone, Copy)]
+pub(super) enum Cost {
+    /// The read has a small work budget.
+    Small,
+    /// The read is one piece of a large result.
+    Piece,
+    /// The read may visit every key.
+    Large,
+}
+
+/// A queue for each [`Cost`], with the limits that keep one user from occupying all threads of that queue.
+pub(super) struct RangeQueues([(ReadQueue, AccountLimits); 3]);
+
+impl RangeQueues {
+    pub(super) fn new(kv: &KvReader) -> RangeQueues {
+        RangeQueues(std::array::from_fn(|_| (ReadQueue::new(kv.clone(), 1), AccountLimits::new(WORKERS_MAX))))
+    }
+}
+
+pub(super) fn is_too_much_work<R>(outcome: &Result<R, Error>) -> bool {
+    matches!(outcome, Err(Error::Mvcc(Rejection::TooLarge { what: Quantity::WorkBytes, .. })))
+}
+
 impl Reader {
     pub(super) async fn read_ranges(&self, account: Account, op: Op) -> Result<(Reply, Reservation), Error> {
         let op = Arc::new(op);
-        let mut outcome = self.read_within(account, op.clone(), FREE_BYTES, Reservation::default()).await;
+        let read = |bytes_max: usize, work_bytes_max: usize, reservation: Reservation| {
+            let op = op.clone();
+            // A read that has begun continues if its client leaves, so it must own the reservation.
+            move |kv: &KvReader| {
+                let reply = kv.read_with_budget(&op, bytes_max, work_bytes_max);
+                reply.map(|reply| reply.map(|reply| (reply, reservation)))
+            }
+        };
+        let small = read(FREE_BYTES, SMALL_READ_WORK_BYTES_MAX, Reservation::default());
+        let mut outcome = self.run_range(Cost::Small, account, small).await;
+        if is_too_much_work(&outcome) {
+            outcome = self.run_range(Cost::Large, account, read(FREE_BYTES, usize::MAX, Reservation::default())).await;
+        }
         for bytes_max in RESERVED_BYTES {
             if !matches!(outcome, Err(Error::Mvcc(Rejection::TooLarge { what: Quantity::ResultBytes, .. }))) {
                 break;
             }
             let results = self.results.for_account(account);
+            let bytes_max = bytes_max.min(results.reservable_bytes() / COPIES);
             let reservation = results.reserve(COPIES * bytes_max, self.backend.settings.request_timeout).await?;
-            outcome = self.read_within(account, op.clone(), bytes_max, reservation).await;
+            outcome = self.run_range(Cost::Large, account, read(bytes_max, usize::MAX, reservation)).await;
         }
         outcome
     }
 
-    async fn read_within(
+    pub(super) async fn run_range<R: Send + 'static>(
         &self,
+        cost: Cost,
         account: Account,
-        op: Arc<Op>,
-        bytes_max: usize,
-        reservation: Reservation,
-    ) -> Result<(Reply, Reservation), Error> {
-        let permit = self.ranges_of_users.acquire(account).await;
-        // A read that has begun continues if its client leaves, so it must own the permit and the reservation.
-        self.run(&self.ranges, move |kv| {
+        read: impl FnOnce(&KvReader) -> Result<Result<R, Rejection>, KvError> + Send + 'static,
+    ) -> Result<R, Error> {
+        let (queue, threads_of_users) = &self.ranges.0[cost as usize];
+        let permit = threads_of_users.acquire(account).await;
+        // A read that has begun continues if its client leaves, so it must own the permit.
+        self.run(queue, move |kv| {
             let _permit = permit;
-            let reply = kv.read_within(&op, bytes_max)?;
-            Ok(reply.map(|reply| (reply, reservation)))
+            read(kv)
         })
         .await
     }
@@ -57,9 +96,11 @@ impl Reader {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::sync::mpsc;
     use std::time::Duration;
 
-    use kv_api::mvcc::{Outcome, Range};
+    use futures_util::future::try_join_all;
+    use kv_api::mvcc::{Outcome, Range, Txn};
     use kv_api::protocol::ErrorCode;
     use kv_api::{Command, Expect, KeyRange};
 
@@ -82,5 +123,41 @@ mod tests {
         let (reply, _reservation) = reader.execute_for(&principal, &large).await.unwrap();
         assert!(matches!(reply.outcome, Outcome::Range { items, .. } if items.len() == 3));
         assert_eq!(results.reserved_bytes(), COPIES * RESERVED_BYTES[0]);
+    }
+
+    #[tokio::test]
+    async fn a_small_range_does_not_wait_behind_large_ranges() {
+        let (service, principal) = (FakeLog::alone().service(), anonymous());
+        let (reader, range) = (service.read(), Range::new(KeyRange::prefix("a")));
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..WORKERS_MAX).map(|_| mpsc::channel::<()>()).unzip();
+        // Each large read occupies its thread until its sender is dropped.
+        let large = receivers.into_iter().map(|receiver| {
+            reader.run_range(Cost::Large, Account::Unlimited, move |_| Ok(Ok(receiver.recv().is_err())))
+        });
+        let small = async {
+            let reads = async {
+                reader.list(&principal, &range, |_, _, _| 0).await.unwrap();
+                reader.execute_for(&principal, &Op::Range(range.clone())).await.unwrap();
+            };
+            // The timeout only turns a deadlock into a failure.
+            let outcome = tokio::time::timeout(Duration::from_secs(60), reads).await;
+            drop(senders);
+            outcome
+        };
+        let (large, small) = tokio::join!(try_join_all(large), small);
+        assert!(large.is_ok() && small.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_result_that_is_built_at_once_never_exceeds_the_share_of_its_account() {
+        let (service, principal) = (FakeLog::alone().service(), anonymous());
+        for key in ["a1", "a2"] {
+            let put = Command::Put { key: key.into(), value: vec![b'v'; 500_000].into(), expect: Expect::Any };
+            service.write().execute(&principal, put.into(), Duration::from_secs(5)).await.unwrap();
+        }
+        let txn = Txn { then: vec![Op::Range(Range::new(KeyRange::prefix("a"))); 60], ..Txn::default() };
+        let error = service.read().read_ranges(Account::User(1), Op::Txn(txn)).await.err().unwrap();
+        let expected = (service.memory().results.capacity_bytes() / 2 / COPIES) as u64;
+        assert!(matches!(error, Error::Mvcc(Rejection::TooLarge { limit, .. }) if limit == expected), "{error}");
     }
 }

@@ -1,0 +1,57 @@
+//! The response to a range that is too large to be built at once.
+//!
+//! Concatenated protobuf messages decode as one message. So the response is sent as several `RangeResponse`s: the
+//! first has the header, each further message has a piece of the items, and the last has `more` and the count.
+
+use bytes::Bytes;
+use consensus_api::Data;
+use etcd_proto::{RangeResponse, ResponseHeader};
+use kv_api::mvcc::Rejection;
+use kv_api::{Item, Quantity, ScanItem};
+use kv_core::memory::Reservation;
+use kv_core::read::Listing;
+use prost::{Message, length_delimiter_len};
+
+use crate::convert::{key_value, signed};
+use crate::{Client, Error};
+
+#[derive(Clone)]
+pub(crate) struct LargeRange {
+    /// The encoded fields before the items.
+    pub(crate) head: Bytes,
+    /// The encoded fields after the items.
+    pub(crate) tail: Bytes,
+    /// The length of the whole message.
+    pub(crate) message_bytes: u32,
+    listing: Box<Listing>,
+}
+
+impl LargeRange {
+    /// Fails if the message would exceed the 4 GiB that gRPC can carry.
+    pub(super) fn new(header: Option<ResponseHeader>, listing: Box<Listing>) -> Result<LargeRange, Rejection> {
+        let head = RangeResponse { header, ..Default::default() }.encode_to_vec();
+        let (more, count) = (listing.more, signed(listing.count));
+        let tail = RangeResponse { more, count, ..Default::default() }.encode_to_vec();
+        let bytes = head.len() + listing.encoded_bytes + tail.len();
+        Rejection::check_size(Quantity::ResultBytes, bytes, u32::MAX as usize)?;
+        // The cast is exact after the check.
+        Ok(LargeRange { head: head.into(), tail: tail.into(), message_bytes: bytes as u32, listing })
+    }
+
+    /// Reads and encodes the next items, or returns `None` after the last piece. Keep the reservation until the piece
+    /// counts as a response.
+    pub(crate) async fn next_piece(&mut self, client: &Client) -> Result<Option<(Bytes, Reservation)>, Error> {
+        let piece = client.store.service.read().next_piece(&client.principal, &mut self.listing).await?;
+        let Some((items, reservation)) = piece else { return Ok(None) };
+        let message = RangeResponse { kvs: items.into_iter().map(key_value).collect(), ..Default::default() };
+        Ok(Some((message.encode_to_vec().into(), reservation)))
+    }
+}
+
+/// Returns the number of bytes that an item adds to a `RangeResponse`. `item` lacks its value.
+pub(super) fn encoded_bytes(key_bytes: usize, item: Item, value_bytes: usize) -> usize {
+    // Each of these fields has a tag of one byte, and is omitted if it is empty.
+    let field_bytes = |bytes: usize| if bytes == 0 { 0 } else { 1 + length_delimiter_len(bytes) + bytes };
+    let numbers_bytes = key_value(ScanItem { key: Data::default(), item }).encoded_len();
+    field_bytes(field_bytes(key_bytes) + numbers_bytes + field_bytes(value_bytes))
+}
