@@ -400,10 +400,8 @@ impl StateMachine for KvMachine {
             }
         }
         let mut state = store.write();
-        let (compacted, is_space_low) = (state.compacted(), store.is_space_low.load(Ordering::Relaxed));
-        state.change_log.retain_young(self.applied.log_time, compacted, is_space_low);
-        state.change_log.trim(first_change);
         state.log_time = self.applied.log_time;
+        state.trim_history(first_change, store.is_space_low.load(Ordering::Relaxed));
         drop(state);
         if revision != before {
             (self.on_new_revision)(revision);

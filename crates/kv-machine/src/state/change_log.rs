@@ -178,8 +178,15 @@ impl ChangeLog {
     }
 
     /// Extends the log so that [`ChangeLog::trim`] keeps the young changes from the revision `compacted` on, with their
-    /// previous items. While `is_space_low`, the log returns to its base size.
-    pub(crate) fn retain_young(&mut self, now: LogTime, compacted: Option<u64>, is_space_low: bool) {
+    /// previous items. While `is_space_low`, the log returns to its base size. The memory of the deleted keys,
+    /// `deletions_bytes`, is charged evenly to all changes.
+    pub(crate) fn retain_young(
+        &mut self,
+        now: LogTime,
+        compacted: Option<u64>,
+        is_space_low: bool,
+        deletions_bytes: usize,
+    ) {
         let HistoryRetention { age, bytes_max, memory_bytes_max, needs_mvcc } = self.retention;
         if age.is_zero() || (needs_mvcc && !self.keeps_previous) {
             return;
@@ -188,7 +195,8 @@ impl ChangeLog {
         let first = compacted.and_then(|revision| self.segment_of(revision)).unwrap_or(self.start());
         let young_bytes = end_bytes - self.extension.advance(now, end_bytes, age).max(first.bytes_before);
         let wanted_bytes = if is_space_low { 0 } else { young_bytes.saturating_sub(self.bytes_max / 2) };
-        let bytes_max = bytes_max.min(self.bytes_within(memory_bytes_max / CHANGE_MEMORY_BYTES));
+        let change_memory_bytes = CHANGE_MEMORY_BYTES + deletions_bytes.div_ceil(self.logged.len().max(1));
+        let bytes_max = bytes_max.min(self.bytes_within(memory_bytes_max / change_memory_bytes));
         self.extension.resize(wanted_bytes, bytes_max.saturating_sub(self.bytes_max), end_bytes);
     }
 

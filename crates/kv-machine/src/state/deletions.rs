@@ -1,7 +1,8 @@
 //! The recently deleted keys, in key order. With them, a range at an older revision finds the keys that the index no
 //! longer has, without a scan of the change log.
 //!
-//! The set has every deletion from some change on. It forgets the oldest deletions to stay within its memory limit.
+//! The set has every deletion from some change on. It forgets a deletion only once the change log no longer
+//! keeps the deleted item. Its memory counts as memory of the history, so many deletions shorten the change log.
 
 use std::collections::VecDeque;
 
@@ -9,11 +10,6 @@ use kv_api::KeyRange;
 
 use super::counted_tree::CountedTree;
 use super::index_key::IndexKey;
-
-/// The memory that the set may use regardless of the number of keys.
-const FIXED_BYTES: usize = 8 << 20;
-/// The set may also use the memory of the index divided by this number.
-const INDEX_DIVISOR: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deletion {
@@ -51,23 +47,18 @@ impl Deletions {
         self.complete_from
     }
 
-    /// Returns the memory use beyond the fixed part. It counts as memory of the index.
-    pub(super) fn index_bytes(&self) -> usize {
-        self.bytes.saturating_sub(FIXED_BYTES)
+    /// Returns the approximate memory use.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes
     }
 
-    /// Adds the newest deletion. The change log begins at the number `log_start`, and the index uses `index_bytes`.
-    pub(super) fn push(&mut self, deletion: Deletion, log_start: u64, index_bytes: usize) {
+    /// Adds the newest deletion. The deletions before the change `needed_from` may be forgotten.
+    pub(super) fn push(&mut self, deletion: Deletion, needed_from: u64) {
         self.bytes += deletion.memory_bytes();
         self.by_key.insert(deletion.clone(), deletion.number);
         self.by_number.push_back(deletion);
-        // Forget evicted deletions faster than new deletions arrive, but never many at once: readers wait meanwhile.
-        for _ in 0..2 {
-            self.forget_oldest_before(log_start);
-        }
-        while self.index_bytes() > index_bytes / INDEX_DIVISOR {
-            self.forget_oldest_before(u64::MAX);
-        }
+        // Forget old deletions faster than new deletions arrive.
+        self.forget_before(needed_from, 2);
     }
 
     /// Records that the change `number` is a deletion that the set does not get.
@@ -75,9 +66,15 @@ impl Deletions {
         self.complete_from = number + 1;
     }
 
-    /// Forgets all deletions before the change `end`.
-    pub(super) fn forget_before(&mut self, end: u64) {
-        while self.forget_oldest_before(end) {}
+    /// Forgets at most `count_max` of the deletions before the change `end`, oldest first.
+    pub(super) fn forget_before(&mut self, end: u64, count_max: usize) {
+        let mut count = 0;
+        while count < count_max && self.forget_oldest_before(end) {
+            count += 1;
+        }
+        if count > 0 && self.by_number.len() < self.by_number.capacity() / 4 {
+            self.by_number.shrink_to(2 * self.by_number.len());
+        }
     }
 
     /// Forgets the oldest deletion if its number is below `end`. Returns whether there was such a deletion.
@@ -104,14 +101,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_deletions_are_forgotten_at_the_memory_limit_and_after_their_eviction() {
+    fn only_deletions_that_are_no_longer_needed_are_forgotten() {
         let deletion = |number| Deletion { key: IndexKey::new(&[7; 4000]), number, create_revision: 1 };
         let (mut deletions, all) = (Deletions::starting_at(1), KeyRange::default());
-        (1..=3000).for_each(|number| deletions.push(deletion(number), 1, 0));
-        let kept = (FIXED_BYTES / deletion(0).memory_bytes()) as u64;
-        assert_eq!(deletions.complete_from(), 3001 - kept);
-        assert!(deletions.since(&all, 0).map(|deletion| deletion.number).eq(3001 - kept..=3000));
-        (3001..=6000).for_each(|number| deletions.push(deletion(number), number, 0));
+        (1..=3000).for_each(|number| deletions.push(deletion(number), 1));
+        assert_eq!(deletions.complete_from(), 1);
+        deletions.forget_before(2000, 100);
+        assert_eq!(deletions.complete_from(), 101);
+        assert!(deletions.since(&all, 0).map(|deletion| deletion.number).eq(101..=3000));
+        (3001..=6000).for_each(|number| deletions.push(deletion(number), number));
         assert_eq!((deletions.complete_from(), deletions.bytes), (6000, deletion(0).memory_bytes()));
     }
 }

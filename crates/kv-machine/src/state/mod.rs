@@ -34,6 +34,7 @@ use self::index::{Created, Index};
 use self::index_key::IndexKey;
 use self::load::ScannedChange;
 use self::owner::Owner;
+use self::retention::HistoryUsage;
 use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::tables::old_format::read_auth;
@@ -205,7 +206,7 @@ impl State {
         })?;
         state.change_log.restore_previous_from(read::meta(tables, PREVIOUS_KEY)?);
         // An earlier deletion may have been linked to an older item than the item that it deleted.
-        state.deletions.forget_before(state.change_log.previous_from());
+        state.deletions.forget_before(state.change_log.previous_from(), usize::MAX);
         Ok(state)
     }
 
@@ -279,13 +280,29 @@ impl State {
         bytes
     }
 
+    /// Evicts the history that the node need not keep, but no change from the number `keep_from` on.
+    pub(crate) fn trim_history(&mut self, keep_from: u64, is_space_low: bool) {
+        /// Readers wait while deletions are forgotten.
+        const FORGOTTEN_MAX: usize = 1024;
+        let (compacted, deletions_bytes) = (self.compacted(), self.deletions.memory_bytes());
+        self.change_log.retain_young(self.log_time, compacted, is_space_low, deletions_bytes);
+        self.change_log.trim(keep_from);
+        self.deletions.forget_before(self.change_log.previous_from(), FORGOTTEN_MAX);
+    }
+
+    /// Returns the extent of the history, regardless of compactions. Its memory includes the deleted keys.
+    pub(crate) fn history_usage(&self) -> HistoryUsage {
+        let usage = self.change_log.usage();
+        HistoryUsage { memory_bytes: usage.memory_bytes + self.deletions.memory_bytes() as u64, ..usage }
+    }
+
     /// Records that the next change deletes this key.
     fn record_deletion(&mut self, key: &[u8]) {
         let number = self.change_log.next_number();
         match self.mvcc.as_ref().and_then(|_| self.items.get(key)).map(|item| item.create_revision) {
             Some(create_revision) => {
                 let deletion = Deletion { key: IndexKey::new(key), number, create_revision };
-                self.deletions.push(deletion, self.change_log.start().number, self.items.memory_bytes());
+                self.deletions.push(deletion, self.change_log.previous_from());
             }
             None => self.deletions.skip(number),
         }
@@ -370,7 +387,7 @@ impl State {
 
     /// Returns the approximate memory use of the key index.
     pub(crate) fn index_bytes(&self) -> usize {
-        self.items.memory_bytes() + self.deletions.index_bytes()
+        self.items.memory_bytes()
     }
 
     pub(crate) fn key_count(&self) -> usize {

@@ -30,7 +30,7 @@ impl Summary<'_> {
             key_count: state.key_count(),
             index_bytes: state.index_bytes(),
             items_bytes: state.items_bytes,
-            history: state.change_log.usage(),
+            history: state.history_usage(),
             auth: Cow::Borrowed(&state.auth),
             membership: state.membership.as_ref().map(Cow::Borrowed),
             mvcc: state.mvcc.as_ref().map(Cow::Borrowed),

@@ -107,3 +107,15 @@ fn a_piece_whose_items_were_dropped_is_compacted() {
     kv.machine.write_tables().unwrap();
     assert!(matches!(kv.reader().next_piece(&mut listing), Ok(Err(Rejection::Compacted { .. }))));
 }
+
+#[test]
+fn a_mass_deletion_neither_ends_a_listing_nor_makes_a_page_expensive() {
+    let mut kv = TestKv::new();
+    let revision = write_all(&mut kv, (0..200).map(|number| put(&key(number), "old")));
+    let mut listing = listing(&kv, &range(0, None), LIMITS);
+    write_all(&mut kv, (0..2500).map(|number| put(&format!("other{number:04000}"), "")));
+    write_all(&mut kv, [KeyRange::prefix("other"), KeyRange::key(key(1))].map(delete));
+    assert!(kv.reader().history_usage().memory_bytes > 2500 * 4000);
+    assert_eq!(kv.reader().next_piece(&mut listing).unwrap().unwrap().len(), 100);
+    assert_eq!(cheap_page(&kv, revision), ("k00000=old k00001=old k00002=old".to_owned(), 200));
+}

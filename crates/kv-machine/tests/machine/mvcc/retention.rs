@@ -123,3 +123,12 @@ fn low_disk_space_returns_the_log_to_its_base_size_and_a_purge_removes_young_cha
     kv.machine.write_tables().unwrap();
     assert_eq!((kept_changes(&kv), kv.stored_values()), (1, 1));
 }
+
+#[test]
+fn deleted_keys_count_towards_the_memory_of_young_changes() {
+    let mut kv = with_old_revision(HistoryRetention { memory_bytes_max: 32 * 16, ..RETENTION });
+    churn(&mut kv, 100);
+    write(&mut kv, delete(KeyRange::key("k")));
+    churn(&mut kv, 1);
+    assert!((10..=26).contains(&kept_changes(&kv)), "{}", kept_changes(&kv));
+}
