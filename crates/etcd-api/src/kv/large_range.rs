@@ -23,6 +23,8 @@ pub(crate) struct LargeRange {
     pub(crate) tail: Bytes,
     /// The length of the whole message.
     pub(crate) message_bytes: u32,
+    /// The size of the pieces so far.
+    sent_bytes: usize,
     listing: Box<Listing>,
 }
 
@@ -35,7 +37,7 @@ impl LargeRange {
         let bytes = head.len() + listing.encoded_bytes + tail.len();
         Rejection::check_size(Quantity::ResultBytes, bytes, u32::MAX as usize)?;
         // The cast is exact after the check.
-        Ok(LargeRange { head: head.into(), tail: tail.into(), message_bytes: bytes as u32, listing })
+        Ok(LargeRange { head: head.into(), tail: tail.into(), message_bytes: bytes as u32, sent_bytes: 0, listing })
     }
 
     /// Reads and encodes the next items, or returns `None` after the last piece. Keep the reservation until the piece
@@ -44,7 +46,13 @@ impl LargeRange {
         let piece = client.store.service.read().next_piece(&client.principal, &mut self.listing).await?;
         let Some((items, reservation)) = piece else { return Ok(None) };
         let message = RangeResponse { kvs: items.into_iter().map(key_value).collect(), ..Default::default() };
-        Ok(Some((message.encode_to_vec().into(), reservation)))
+        let encoded = message.encode_to_vec();
+        self.sent_bytes += encoded.len();
+        let announced_bytes = self.listing.encoded_bytes;
+        if self.sent_bytes > announced_bytes || (self.listing.is_complete() && self.sent_bytes < announced_bytes) {
+            return Err(Error::Unavailable("the items differ from the announced length; repeat the read".into()));
+        }
+        Ok(Some((encoded.into(), reservation)))
     }
 }
 

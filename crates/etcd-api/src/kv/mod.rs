@@ -13,7 +13,8 @@ use etcd_proto as proto;
 use etcd_proto::response_op::Response as OpResponse;
 use kv_api::mvcc::{Command, Op, Outcome, Range, Rejection, Reply};
 use kv_api::{KvLimits, Quantity, ScanItem, TXN_RESULT_BYTES_MAX};
-use kv_core::read::Listed;
+use kv_core::memory::Reservation;
+use kv_core::read::{Listed, Listing};
 use tonic::{Request, Response, Status};
 
 use crate::backend::split;
@@ -26,6 +27,25 @@ pub(crate) use large_range::LargeRange;
 pub(crate) enum RangeResult {
     Whole(proto::RangeResponse),
     Large(LargeRange),
+}
+
+/// Reads a range that cannot be read in pieces. A page in key order that is too large is shortened, not rejected.
+async fn read_at_once(client: &Client, op: &Op) -> Result<(Reply, Reservation), Error> {
+    /// The limits of the further attempts. There are few of them, because each attempt visits the whole range.
+    const SHORTER_LIMITS: [u64; 5] = [4096, 512, 64, 8, 1];
+    let mut outcome = client.read(op).await;
+    for limit in SHORTER_LIMITS {
+        if let Op::Range(range) = op
+            && Listing::supports(range)
+            && range.limit.is_some_and(|requested| requested > limit)
+            && matches!(outcome, Err(Error::Rejected(Rejection::TooLarge { what: Quantity::ResultBytes, .. })))
+        {
+            let shorter = Op::Range(Range { limit: Some(limit), ..range.clone() });
+            // Box this future, to keep the futures of other reads small.
+            outcome = Box::pin(client.read(&shorter)).await;
+        }
+    }
+    outcome
 }
 
 pub(crate) struct KvService {
@@ -53,7 +73,7 @@ impl KvService {
         let listed = self.store.service.read().list(&client.principal, range, large_range::encoded_bytes).await?;
         let (listed, _reservation) = match listed {
             Some(listed) => (listed, Default::default()),
-            None => client.read(&op).await.map(|(reply, reservation)| (Listed::Whole(reply), reservation))?,
+            None => read_at_once(client, &op).await.map(|(reply, reservation)| (Listed::Whole(reply), reservation))?,
         };
         // Authorize again, so that no change which follows a revocation is sent. The revision is fixed by now.
         client.authorize(Need::Op(&op)).await?;
