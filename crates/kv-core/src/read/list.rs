@@ -15,13 +15,14 @@ use crate::memory::Reservation;
 
 /// The size beyond which a range with a limit is shortened. It is this high because a client may ignore `more`.
 const PAGE_BYTES_MAX: usize = 512 << 20;
-const PIECE: ScanLimits = ScanLimits { items_max: 2048, bytes_max: FREE_BYTES };
+/// A piece has the size of the largest value. So a typical page of Kubernetes, 500 objects of 2 KB, takes one pass.
+const PIECE: ScanLimits = ScanLimits { items_max: 2048, bytes_max: FREE_BYTES * 3 / 2 };
 /// The memory for a piece while it is read, encoded and converted to JSON.
 const PIECE_RESERVED_BYTES: usize = 6 * FREE_BYTES;
 
 /// Like the other multi-version reads, these methods check no permissions.
 impl Reader {
-    /// Begins to read a range at one revision. A result over 1 MiB or 2,048 items is returned as a [`Listing`], whose
+    /// Begins to read a range at one revision. A result over 1.5 MiB or 2,048 items is returned as a [`Listing`], whose
     /// size `encoded_bytes` measures. A range with a limit is shortened to 512 MiB. Returns `None` if the range needs
     /// [`Reader::execute_for`].
     ///

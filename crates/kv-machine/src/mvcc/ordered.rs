@@ -31,7 +31,7 @@ const STEP_LINKS_MAX: usize = 4096;
 /// The cost charged for following a link, which is in memory.
 const LINK_WORK_BYTES: usize = 16;
 
-/// Charges work, in bytes. The read ends if this fails.
+/// Charges work, in bytes. The read ends if this fails. It must not lock the state.
 pub(crate) type Spend<'a> = &'a dyn Fn(usize) -> Result<(), Rejection>;
 
 /// A key and its item, whose value may not have been read yet.
@@ -126,16 +126,20 @@ impl OrderedRead<'_> {
     pub(crate) fn load(&self, found: Vec<Found>) -> Result<Vec<ScanItem>, OpError> {
         let mut keys = BytesMut::with_capacity(found.iter().map(|(key, _)| key.as_bytes().len()).sum());
         let mut located = Vec::with_capacity(found.len());
-        for (key, item) in found {
-            keys.extend_from_slice(key.as_bytes());
-            let item = match item {
-                LazyItem::Loaded(item) => Located::Here(item),
-                LazyItem::Stored(indexed) => {
-                    (self.spend)(VALUE_WORK_BYTES + indexed.value_bytes())?;
-                    locate(&self.store.read(), &indexed)
-                }
-            };
-            located.push((keys.split().freeze(), item));
+        let mut found = found.into_iter();
+        while found.len() > 0 {
+            let state = self.store.read();
+            for (key, item) in found.by_ref().take(STEP_KEYS_MAX) {
+                keys.extend_from_slice(key.as_bytes());
+                let item = match item {
+                    LazyItem::Loaded(item) => Located::Here(item),
+                    LazyItem::Stored(indexed) => {
+                        (self.spend)(VALUE_WORK_BYTES + indexed.value_bytes())?;
+                        locate(&state, &indexed)
+                    }
+                };
+                located.push((keys.split().freeze(), item));
+            }
         }
         // The record of a replaced item can outlive its value, so a repeated read would miss that value again.
         let history = History { store: self.store, may_block: true };
