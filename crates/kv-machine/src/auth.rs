@@ -190,12 +190,19 @@ impl AuthState {
         self.users.get(name).map(|user| user.id)
     }
 
-    /// Returns the id of the user from whom the change takes the permission to read some keys, if any.
-    pub(crate) fn reader_restricted_by(&self, change: &AuthChange) -> Option<u32> {
-        let AuthChange::PutUser { name, user: next } = change else { return None };
-        let reads = |user: &User, prefix: &[u8]| user.grants.iter().any(|grant| grant.covers(UserRole::Read, prefix));
-        let user: &User = self.users.get(name)?;
-        user.grants.iter().any(|grant| reads(user, &grant.prefix) && !reads(next, &grant.prefix)).then_some(user.id)
+    /// Returns the ids of the users who can read some keys now, but not in the state `next`.
+    pub(crate) fn readers_restricted_in(&self, next: &AuthState) -> BTreeSet<u32> {
+        let remaining = self.users.iter().filter_map(|(name, user)| Some((user, next.users.get(name)?)));
+        let restricted = remaining.filter(|(user, next_user)| {
+            let (before, after) = (self.readable_prefixes(user), next.readable_prefixes(next_user));
+            before.difference(&after).any(|lost| !after.iter().any(|kept| lost.starts_with(kept)))
+        });
+        restricted.map(|(user, _)| user.id).collect()
+    }
+
+    fn readable_prefixes<'a>(&'a self, user: &'a User) -> BTreeSet<&'a [u8]> {
+        let readable = self.grants_of(user).filter(|grant| grant.covers(UserRole::Read, &grant.prefix));
+        readable.map(|grant| &grant.prefix[..]).collect()
     }
 
     pub(crate) fn content_of<'a>(&self, data: &'a [u8]) -> EntryContent<'a> {

@@ -373,10 +373,9 @@ impl StateMachine for KvMachine {
                             executor.end_sessions_of(user);
                             executor.end_leases_of(user);
                         }
-                        if let Some(user) = auth.reader_restricted_by(&change) {
-                            executor.forget_reads_of(user);
-                        }
-                        auth = Arc::new(auth.after(change));
+                        let next = auth.after(change);
+                        executor.forget_reads_of(&auth.readers_restricted_in(&next));
+                        auth = Arc::new(next);
                         self.set_auth(auth.clone());
                         Bytes::new()
                     }

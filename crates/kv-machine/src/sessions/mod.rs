@@ -326,12 +326,15 @@ impl Sessions {
         }
     }
 
-    /// Replaces the user's stored replies that contain data by [`Reply::Forgotten`]. A duplicate is authorized by its
-    /// own command, so it could otherwise fetch data that the user may no longer read. It is still not executed again.
-    pub(crate) fn forget_reads_of(&mut self, user: u32) {
-        let account = Account::User(user);
+    /// Replaces the users' stored replies that contain data by [`Reply::Forgotten`]. A duplicate is authorized by its
+    /// own command, so it could otherwise fetch data that its user may no longer read. It is still not executed again.
+    pub(crate) fn forget_reads_of(&mut self, users: &BTreeSet<u32>) {
+        if users.is_empty() {
+            return;
+        }
         for (id, session) in &mut self.open {
-            if Account::of(*id, session.head.client) != account {
+            let account = Account::of(*id, session.head.client);
+            if !matches!(account, Account::User(user) if users.contains(&user)) {
                 continue;
             }
             for (number, reply) in session.replies.iter_mut().filter(|(_, reply)| reply.result_bytes() > 0) {

@@ -75,3 +75,25 @@ fn a_stored_reply_with_data_is_not_repeated_after_its_user_has_lost_a_read_role(
     assert_eq!(request(&mut kv), Reply::Forgotten);
     assert_eq!(request(&mut kv.restart()), Reply::Forgotten);
 }
+
+#[test]
+fn a_stored_reply_with_data_is_not_repeated_after_a_named_role_has_lost_a_read_right() {
+    let put_role = |prefix: &str| AuthChange::PutRole {
+        name: "app".into(),
+        grants: vec![Grant { role: UserRole::Read, prefix: data(prefix) }],
+    };
+    for restriction in [put_role("z/"), AuthChange::RemoveRole { name: "app".into() }] {
+        let mut kv = kv_with_user();
+        change(&mut kv, &put_role("a/"));
+        let (user, roles) = (User { id: 1, ..User::default() }, ["app".to_owned()].into());
+        change(&mut kv, &AuthChange::PutUserWithRoles { name: "ada".into(), user, roles });
+        kv.put("a/s", "secret");
+        kv.open(session_of(1), 60_000);
+        let get = |kv: &mut TestKv| kv.request(tag(session_of(1), 1, 0), unconditional(vec![Operation::get("a/s")]));
+        let first = get(&mut kv);
+        change(&mut kv, &put_role("a"));
+        assert!(first.result_bytes() > 0 && get(&mut kv) == first);
+        change(&mut kv, &restriction);
+        assert_eq!(get(&mut kv), Reply::Forgotten);
+    }
+}

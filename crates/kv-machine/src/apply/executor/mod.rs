@@ -9,6 +9,8 @@ mod lease_access;
 mod mvcc;
 mod native;
 
+use std::collections::BTreeSet;
+
 use consensus_api::{LogIndex, LogTime};
 use kv_api::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Command, CommandError, Quantity, Replies, Reply, Request,
@@ -112,9 +114,9 @@ impl<'a> Executor<'a> {
         self.end_expired_sessions();
     }
 
-    /// Discards the data in the stored replies of a user; see [`Sessions::forget_reads_of`].
-    pub(crate) fn forget_reads_of(&mut self, user: u32) {
-        self.sessions.forget_reads_of(user);
+    /// Discards the data in the stored replies of these users; see [`Sessions::forget_reads_of`].
+    pub(crate) fn forget_reads_of(&mut self, users: &BTreeSet<u32>) {
+        self.sessions.forget_reads_of(users);
     }
 
     /// Ends as many sessions and leases as one batch may. Returns false if there were none.
