@@ -24,7 +24,7 @@ use kv_cli::CliError;
 use kv_cli::bench::{self, BenchArgs};
 use kv_cli::commands::cert::{self, CertCommand};
 use kv_cli::commands::client::ClientCommand;
-use kv_cli::commands::context::{CommandContext, Connection};
+use kv_cli::commands::context::{CommandContext, Connection, SlowConnection};
 use kv_cli::commands::lock::{self, LockArgs};
 use kv_cli::commands::output;
 use kv_cli::commands::session::{self, SessionCommand};
@@ -38,7 +38,7 @@ use udp_fault_proxy::cli::ControlCommand;
 use crate::cluster::{self, ClusterArgs};
 #[cfg(not(feature = "rocksdb"))]
 use crate::commands::no_disk::{self, NeedsDisk};
-use crate::commands::verify::{self, VerifyArgs};
+use crate::commands::verify;
 #[cfg(feature = "rocksdb")]
 use crate::commands::{inspect, recover, snapshot};
 use crate::config::NodeConfig;
@@ -99,8 +99,8 @@ pub(crate) enum Command {
     /// Not in this build: backups need the feature rocksdb
     #[cfg(not(feature = "rocksdb"))]
     Snapshot(NeedsDisk),
-    /// Make a running node read all its data, and report damage
-    Verify(VerifyArgs),
+    /// Make a running node read all its data, and report damage; only the first endpoint that responds is checked
+    Verify(SlowConnection),
     /// Measure the throughput and latency of a running cluster
     Bench(BenchArgs),
     /// Print a completion script for a shell: source <(kv-service completions bash)
@@ -274,6 +274,13 @@ mod tests {
     #[test]
     fn the_parser_is_consistent() {
         parser().debug_assert();
+    }
+
+    #[test]
+    fn verify_has_the_flags_of_a_connection_with_a_long_timeout() {
+        let cli = Cli::try_parse_from(["kv-service", "verify", "--endpoints", "h:1"]).unwrap();
+        let Some(Command::Verify(SlowConnection { connection })) = cli.command else { panic!("not verify") };
+        assert_eq!((connection.endpoints, connection.timeout.as_secs()), (vec!["h:1".to_owned()], 600));
     }
 
     #[test]

@@ -16,10 +16,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use consensus_api::{Member, NodeId, SnapshotManifest, StoreOwner};
-use kv_cli::commands::context::{self, CommandContext, Connection};
-use kv_cli::commands::credentials::CredentialArgs;
+use kv_cli::commands::context::{self, CommandContext, SlowConnection};
 use kv_cli::commands::display::hex;
-use kv_cli::commands::flags::millis;
 use kv_cli::commands::output;
 use kv_client::HttpClient;
 use kv_client::protocol::{Consistency, SnapshotReply};
@@ -66,29 +64,11 @@ pub(crate) enum SnapshotCommand {
 pub(crate) struct SaveArgs {
     /// The file; it must not exist yet
     file: PathBuf,
-    /// HTTP addresses of the nodes; the first that answers takes the snapshot
-    #[arg(
-        long,
-        env = "QUORATE_ENDPOINTS",
-        value_name = "HOST:PORT,…",
-        value_delimiter = ',',
-        default_value = context::DEFAULT_ENDPOINTS
-    )]
-    endpoints: Vec<String>,
-    /// Use HTTPS: the directory with ca.pem and, optionally, the certificate and key of a client or node
-    #[arg(long, env = "QUORATE_TLS_DIR", value_name = "DIR")]
-    tls_dir: Option<PathBuf>,
     #[command(flatten)]
-    credentials: CredentialArgs,
-    /// Save what that node has: works without a majority, and may lack the last writes
+    flags: SlowConnection,
+    /// Save what the first node that responds has: works without a majority, and may lack the last writes
     #[arg(long)]
     stale: bool,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    /// How long the snapshot may take, without the download, in milliseconds
-    #[arg(long = "timeout-ms", value_name = "MS", default_value = "600000", value_parser = millis(1..=86_400_000))]
-    timeout: Duration,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -119,12 +99,12 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<(), ServiceError> {
 }
 
 async fn save(arguments: SaveArgs, schedule: Option<&Schedule<'_>>) -> Result<(), ServiceError> {
-    let SaveArgs { file, endpoints, tls_dir, credentials, stale, json, timeout } = arguments;
-    let context = CommandContext::new(Connection { endpoints, tls_dir, credentials, json, timeout })?;
+    let SaveArgs { file, flags, stale } = arguments;
+    let context = CommandContext::new(flags.connection)?;
     context.check_one_cluster().await?;
     refuse_existing(&file)?;
     let consistency = if stale { Consistency::Stale } else { Consistency::Linearizable };
-    let taken = match context.client.take_snapshot(consistency, timeout).await {
+    let taken = match context.client.take_snapshot(consistency, context.timeout()).await {
         Ok(taken) => taken,
         Err(error) => return Err(context.explain(error.into()).await.into()),
     };

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Arg, Args};
 use kv_client::protocol::{Consistency, ErrorCode};
 use kv_client::{ClientTls, HttpClient, HttpError, HttpSession, ReadOptions, SessionId, TlsFiles};
 use serde::Serialize;
@@ -50,6 +50,18 @@ pub struct Connection {
     /// How long to wait for a response, in milliseconds
     #[arg(id = "timeout_ms", long = "timeout-ms", global = true, value_name = "MS", default_value = "10000", value_parser = millis(1..=3_600_000))]
     pub timeout: Duration,
+}
+
+// These are the flags of a command whose request may take minutes. A doc comment would describe that command.
+#[derive(Args, Clone, Debug)]
+#[command(mut_arg("timeout_ms", with_long_timeout))]
+pub struct SlowConnection {
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+fn with_long_timeout(timeout: Arg) -> Arg {
+    timeout.default_value("600000").value_parser(millis(1..=86_400_000))
 }
 
 /// The client and the settings with which a command sends requests and prints results.
