@@ -17,6 +17,7 @@ RULES = [
     "consistency=stale reads from the node you ask",
     "cannot replace itself",
     "twice in one branch",
+    "cannot import|invalid import step",
     # About the state of the cluster.
     "never use a number twice",
     "the last voter cannot be removed",

@@ -23,6 +23,7 @@ mod command;
 mod credentials;
 mod decode;
 mod engine_catalog;
+mod import;
 mod item;
 mod limits;
 pub mod mvcc;
@@ -40,6 +41,7 @@ pub use check::CommandError;
 pub use command::{Command, Compare, Expect, Operation, Target, Txn};
 pub use credentials::{Credentials, Secret};
 pub use engine_catalog::{EngineCatalog, EngineInfo, UnknownEngine};
+pub use import::{IMPORT_ITEMS_MAX, ImportError, ImportReply, ImportRequest, ImportStep, ImportedLease};
 pub use item::{Change, Item, ScanItem, ScanPage};
 pub use limits::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, KvLimits, Quantity, TXN_ORDERED_BYTES_MAX,

@@ -12,6 +12,7 @@
 
 mod admission;
 mod batcher;
+mod import;
 mod mvcc;
 mod node_session;
 mod renewal;

@@ -7,6 +7,7 @@
 //!   batch                       void while authentication is enabled
 //!   0xa1 ‖ version ‖ batch      void at any other version
 //!   0xa2 ‖ version ‖ change     the same
+//!   0xa3 ‖ version ‖ step       the same, for a step of an import
 //! ```
 //!
 //! An [`AuthChange`] is not a command, so no request of a client can contain one.
@@ -18,7 +19,7 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::Data;
 use consensus_api::codec::{self, CodecError};
-use kv_api::{Batch, Grant, UserRole};
+use kv_api::{Batch, Grant, ImportRequest, UserRole};
 
 /// The reply to a void entry. Nothing changed; check the permissions again.
 pub const AUTH_CHANGED_REPLY: &[u8] = b"auth changed";
@@ -30,6 +31,7 @@ static ROOT_GRANT: Grant = Grant { role: UserRole::Admin, prefix: Data(Bytes::ne
 /// A batch itself begins with [`codec::VERSION`].
 const BATCH_TAG: u8 = 0xa1;
 const CHANGE_TAG: u8 = 0xa2;
+const IMPORT_TAG: u8 = 0xa3;
 
 /// The users, and whether authentication is enabled. The node that proposes a change limits the number and size of the
 /// users.
@@ -117,6 +119,7 @@ pub(crate) enum EntryContent<'a> {
     Batch(&'a [u8]),
     Change(AuthChange),
     Void,
+    Import(ImportRequest),
 }
 
 impl AuthState {
@@ -129,6 +132,12 @@ impl AuthState {
     /// Encodes the entry for a change to this state. The entry's reply is empty, or [`AUTH_CHANGED_REPLY`].
     pub fn encode_change(&self, change: &AuthChange) -> Result<Bytes, CodecError> {
         self.encode_tagged(CHANGE_TAG, change)
+    }
+
+    /// Encodes the entry for a step of an import that this state allows. The entry's reply is an encoded
+    /// `Result<ImportReply, ImportError>`, or [`AUTH_CHANGED_REPLY`].
+    pub fn encode_import(&self, request: &ImportRequest) -> Result<Bytes, CodecError> {
+        self.encode_tagged(IMPORT_TAG, request)
     }
 
     fn encode_tagged(&self, tag: u8, content: &impl Encode) -> Result<Bytes, CodecError> {
@@ -211,6 +220,7 @@ impl AuthState {
             None => EntryContent::Batch(data),
             Some((_, version, _)) if version != self.version => EntryContent::Void,
             Some((BATCH_TAG, _, batch)) => EntryContent::Batch(batch),
+            Some((IMPORT_TAG, _, step)) => codec::decode(step).map_or(EntryContent::Batch(data), EntryContent::Import),
             Some((_, _, change)) => codec::decode(change).map_or(EntryContent::Batch(data), EntryContent::Change),
         }
     }
@@ -223,7 +233,7 @@ pub fn batch_in(data: &[u8]) -> &[u8] {
 
 /// Splits the data into tag, version and content, if it has a tag.
 fn split(data: &[u8]) -> Option<(u8, u32, &[u8])> {
-    let (&[tag @ (BATCH_TAG | CHANGE_TAG), version @ ..], content) = data.split_first_chunk::<5>()? else {
+    let (&[tag @ (BATCH_TAG | CHANGE_TAG | IMPORT_TAG), version @ ..], content) = data.split_first_chunk::<5>()? else {
         return None;
     };
     matches!(content, [codec::VERSION, ..]).then_some((tag, u32::from_le_bytes(version), content))

@@ -12,6 +12,7 @@ mod connector;
 mod endpoints;
 mod engine;
 mod failures;
+mod import;
 mod members;
 mod scan;
 mod session;

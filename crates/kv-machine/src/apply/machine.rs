@@ -12,6 +12,8 @@
 //! separately from the items, a crash in between would apply an append twice, or never. If the sessions were written
 //! separately, a retry could be mistaken for a duplicate of a write that was never applied.
 
+mod import;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -35,6 +37,7 @@ use crate::state::change_log::Segment;
 use crate::state::retention::HistoryRetention;
 use crate::state::store::{Store, read_progress};
 use crate::state::{IndexProgress, MvccState, ReportProgress, compacted, flush};
+use crate::tables::import::ImportRecord;
 use crate::tables::schema::{
     AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY,
     Progress, VALUES,
@@ -81,6 +84,8 @@ pub struct KvMachine {
     written_mvcc: Option<MvccState>,
     /// Whether the users differ from those in the tables.
     has_unwritten_auth: bool,
+    /// The record of the last import, as the tables have it.
+    import: Option<ImportRecord>,
     on_new_revision: RevisionCallback,
 }
 
@@ -125,6 +130,7 @@ impl KvMachine {
         let merged_at_bytes = store.read().change_log.end_bytes();
         let written_mvcc = store.read().mvcc.clone();
         Ok(KvMachine {
+            import: ImportRecord::read(&*store.tables)?,
             written_mvcc,
             store: Arc::new(store),
             merged_at_bytes,
@@ -236,7 +242,13 @@ impl KvMachine {
 
     /// Writes everything that has changed since the last call as one batch.
     fn write(&mut self) -> Result<(), KvError> {
+        self.write_edited(|_| ())
+    }
+
+    /// Works like [`KvMachine::write`], but lets `edit` change the complete batch.
+    fn write_edited(&mut self, edit: impl FnOnce(&mut TableBatch)) -> Result<(), KvError> {
         let mut batch = TableBatch::default();
+        self.discard_outdated_import(&mut batch);
         flush::add(&self.store, &mut batch)?;
         let bytes = self.store.read().change_log.end_bytes();
         self.merge_files(bytes, &mut batch);
@@ -267,6 +279,7 @@ impl KvMachine {
             self.written_membership = membership.clone();
         }
         drop(state);
+        edit(&mut batch);
         self.store.tables.write(batch).map_err(KvError::tables)?;
         let evicted = self.store.write_long(|state| state.written(progress, self.recent_bytes_max));
         drop(evicted);
@@ -364,6 +377,7 @@ impl StateMachine for KvMachine {
             let mut sessions = sessions.lock();
             let mut executor = Executor::new(&store, &mut sessions);
             executor.begin_entry(entry.index, self.applied.log_time);
+            let mut import = None;
             replies.push(match action {
                 EntryAction::Execute(data) => match auth.content_of(data) {
                     EntryContent::Batch(batch) => executor.execute_batch(batch)?.encode()?,
@@ -379,6 +393,10 @@ impl StateMachine for KvMachine {
                         self.set_auth(auth.clone());
                         Bytes::new()
                     }
+                    EntryContent::Import(request) => {
+                        import = Some(request);
+                        Bytes::new()
+                    }
                 },
                 EntryAction::Reply(reply) => reply,
             });
@@ -386,6 +404,11 @@ impl StateMachine for KvMachine {
             let bytes = executor.changed_bytes() + replies.last().map_or(0, Bytes::len);
             let starts_mvcc = executor.has_mvcc() && self.written_mvcc.is_none();
             drop(sessions);
+            // A step writes the tables, for which the sessions must be unlocked.
+            if let (Some(request), Some(reply)) = (import, replies.last_mut()) {
+                *reply = self.apply_import(request)?;
+                revision = self.revision();
+            }
             slice_bytes += bytes;
             // Replies count too, because sessions keep them.
             self.unwritten_bytes += ENTRY_BYTES + bytes;
@@ -460,6 +483,7 @@ impl StateMachine for KvMachine {
         self.applied = applied_state(&*self.store.tables)?;
         self.store.reload()?;
         *self.sessions.lock() = session_store::load(&*self.store.tables, &self.store.read())?;
+        self.import = ImportRecord::read(&*self.store.tables)?;
         self.written_membership = self.applied.membership.clone();
         self.written_mvcc = self.store.read().mvcc.clone();
         self.merged_at_bytes = self.store.read().change_log.end_bytes();

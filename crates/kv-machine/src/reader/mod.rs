@@ -2,6 +2,7 @@
 //!
 //! This file has the reads of the native API. [`mvcc`], [`list`] and [`leases`] add the reads of etcd's API.
 
+mod import;
 mod leases;
 pub(crate) mod list;
 mod mvcc;

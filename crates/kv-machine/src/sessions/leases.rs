@@ -17,8 +17,8 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::{Ballot, Data, LogTime};
-use kv_api::KeyRange;
 use kv_api::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, LeaseInfo, Rejection};
+use kv_api::{ImportedLease, KeyRange};
 
 use super::expiry::{Deadlines, deadline};
 
@@ -41,12 +41,20 @@ pub(crate) struct LeaseRecord {
     renewed_at: LogTime,
     /// The id of the user who has granted the lease, if the grant named a user.
     pub(crate) user: Option<u32>,
+    /// The part of the time to live that had elapsed before the lease was imported. A renewal resets it. An earlier
+    /// `renewed_at` cannot express that, because the log time of a new cluster begins at zero.
+    elapsed_s: u64,
 }
 
 impl LeaseRecord {
     /// Converts the record in a backup of data format 8 or 9, which has no user.
     pub(crate) fn from_old_format((ttl_s, renewed_at): (u64, LogTime)) -> LeaseRecord {
-        LeaseRecord { ttl_s, renewed_at, user: None }
+        LeaseRecord::from_format_10((ttl_s, renewed_at, None))
+    }
+
+    /// Converts the record in a backup of data format 10, which has no imported leases.
+    pub(crate) fn from_format_10((ttl_s, renewed_at, user): (u64, LogTime, Option<u32>)) -> LeaseRecord {
+        LeaseRecord { ttl_s, renewed_at, user, elapsed_s: 0 }
     }
 
     /// Returns whether the lease only waits to be ended; see [`Leases::expire_all_of`].
@@ -55,7 +63,7 @@ impl LeaseRecord {
     }
 
     fn ttl_ms(self) -> u64 {
-        self.ttl_s * 1000
+        self.ttl_s.saturating_sub(self.elapsed_s) * 1000
     }
 
     /// Returns when the lease's time to live began.
@@ -147,9 +155,19 @@ impl Leases {
             return Err(Rejection::TooManyLeasesOfUser { max: LEASES_PER_USER_MAX as u64 });
         }
         let ttl_s = ttl_s.clamp(LEASE_TTL_S_MIN, LEASE_TTL_S_MAX);
-        self.insert(id, LeaseRecord { ttl_s, renewed_at: now, user });
+        self.insert(id, LeaseRecord { ttl_s, renewed_at: now, user, elapsed_s: 0 });
         self.modified.insert(id);
         Ok(ttl_s)
+    }
+
+    /// Grants a lease without a user, which has only its remaining time until it is renewed.
+    pub(crate) fn import(&mut self, lease: ImportedLease, now: LogTime) -> Result<(), Rejection> {
+        let id = LeaseId(lease.id);
+        let ttl_s = self.grant(id, lease.ttl_s, None, now)?;
+        self.end(id);
+        let elapsed_s = ttl_s - lease.remaining_s.clamp(1, ttl_s);
+        self.insert(id, LeaseRecord { ttl_s, renewed_at: now, user: None, elapsed_s });
+        Ok(())
     }
 
     /// Restarts the time to live, even after the deadline, and returns it in seconds.
@@ -157,7 +175,7 @@ impl Leases {
         let lease = self.granted.get_mut(&id).filter(|lease| !lease.record.is_orphaned());
         let record = &mut lease.ok_or(Rejection::LeaseNotFound)?.record;
         self.deadlines.remove(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
-        record.renewed_at = now;
+        (record.renewed_at, record.elapsed_s) = (now, 0);
         self.deadlines.add(UnsignedId::of(id), record.start(self.leader), record.ttl_ms());
         self.modified.insert(id);
         Ok(record.ttl_s)
@@ -301,6 +319,17 @@ mod tests {
             assert!(leases.add_key(ID, &key));
         }
         leases
+    }
+
+    #[test]
+    fn a_record_of_format_10_is_not_mistaken_for_a_current_record() {
+        use consensus_api::codec::{decode, encode};
+        for user in [None, Some(5_u32)] {
+            let stored = encode(&(60_u64, LogTime { millis: 9 }, user)).unwrap();
+            assert!(decode::<LeaseRecord>(&stored).is_err());
+            let record = LeaseRecord::from_format_10(decode(&stored).unwrap());
+            assert_eq!((record.ttl_ms(), record.user), (60_000, user));
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //!   1 ‖ session            →  head: client, time to live, acknowledged number, last activity
 //!   2 ‖ session ‖ page     →  the replies to 64 consecutive request numbers
 //!   3                      →  the leader that expires leases, and since when
-//!   4 ‖ lease as an owner  →  time to live, last renewal, user
+//!   4 ‖ lease as an owner  →  time to live, last renewal, user, time elapsed before an import
 //! ```
 //!
 //! Ids and pages are big endian, so that the records of a session are adjacent. A modified page is written as a whole,
@@ -61,8 +61,9 @@ fn load_record(sessions: &mut Sessions, kind: u8, key: &[u8], value: &[u8]) -> R
     let id = id_in(key)?;
     if kind == LEASE {
         let Owner::Lease(lease) = Owner::from_stored(id) else { return Err(damaged(key, "its id is not a lease id")) };
-        let record =
-            decoded::<LeaseRecord>(key, value).or_else(|_| decoded(key, value).map(LeaseRecord::from_old_format))?;
+        let record = decoded::<LeaseRecord>(key, value)
+            .or_else(|_| decoded(key, value).map(LeaseRecord::from_format_10))
+            .or_else(|_| decoded(key, value).map(LeaseRecord::from_old_format))?;
         sessions.leases.insert(lease, record);
         return Ok(());
     }

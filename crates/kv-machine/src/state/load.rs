@@ -62,8 +62,10 @@ fn scan(
     log_start: u64,
     mut visit: impl FnMut(ScannedChange),
 ) -> Result<(), KvError> {
-    for (table, first) in [(ITEMS, 0), (CHANGES, log_start)] {
-        read::scan(tables, table, &u64::to_be_bytes(first), None, |key, stored| {
+    // The later records of the table `items` belong to an unfinished import.
+    let items_end = log_start.to_be_bytes();
+    for (table, first, end) in [(ITEMS, 0, Some(&items_end[..])), (CHANGES, log_start, None)] {
+        read::scan(tables, table, &u64::to_be_bytes(first), end, |key, stored| {
             visit(parse(table, number_in(key)?, stored)?);
             Ok(ControlFlow::Continue(()))
         })?;

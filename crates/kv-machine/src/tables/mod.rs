@@ -2,6 +2,7 @@
 
 pub(crate) mod any_tables;
 pub(crate) mod digest;
+pub(crate) mod import;
 pub(crate) mod old_format;
 pub(crate) mod position;
 pub(crate) mod read;

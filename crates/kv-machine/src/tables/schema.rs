@@ -8,6 +8,7 @@
 //!             "members"           →  membership
 //!             "auth"              →  users and roles, once there have been any
 //!             "mvcc"              →  last compaction and client URLs, from the first mvcc command on
+//!             "import"          →  the progress of the last import, if any (see `import`)
 //!             "local/position"    →  index and ballot of the last applied entry
 //!             "local/log-start"   →  the first change of the gap-free log (see `change_log`)
 //!             "local/previous"    →  with "mvcc": the change from which all previous items are kept
@@ -51,6 +52,8 @@ pub const HISTORY_KEY: &[u8] = b"local/log-start";
 pub const MVCC_KEY: &[u8] = b"mvcc";
 /// Holds the change number from which the tables have the previous item of every change.
 pub const PREVIOUS_KEY: &[u8] = b"local/previous";
+/// Holds the progress of the last import.
+pub const IMPORT_KEY: &[u8] = b"import";
 /// The prefix of local metadata.
 pub const LOCAL_PREFIX: &[u8] = b"local/";
 

@@ -8,6 +8,7 @@ mod changes;
 mod durability;
 mod ephemeral;
 mod fast_path;
+mod import;
 mod lease_access;
 mod leases;
 mod log_time;

@@ -22,6 +22,7 @@ mod errors;
 mod event_stream;
 mod headers;
 mod health;
+mod import;
 mod json_body;
 mod kv;
 mod members;

@@ -8,7 +8,8 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 
 use super::context::Context;
 use super::{
-    admin, engine, health, kv, members, metrics, openapi, overview, page, scan, sessions, snapshot, txn, users, watch,
+    admin, engine, health, import, kv, members, metrics, openapi, overview, page, scan, sessions, snapshot, txn, users,
+    watch,
 };
 
 /// One HTTP method on one path. `GET` includes `HEAD`.
@@ -81,6 +82,7 @@ pub(super) fn operations() -> Vec<Operation> {
         operation(Get, "/v1/users", users::list),
         operation(Get, "/v1/snapshot", snapshot::download),
         operation(Post, "/v1/snapshot", snapshot::take),
+        operation(Post, "/v1/import", import::import),
         operation(Get, "/v1/openapi.json", openapi::document),
         operation(Get, "/", page::page),
         operation(Get, "/v1/overview", overview::overview),

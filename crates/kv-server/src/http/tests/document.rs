@@ -281,6 +281,7 @@ async fn real_answers_fit_their_schemas() {
     let session = [("quorate-session", &*id), ("quorate-request", "1")];
     let check = |name: &str, answer: Answer| document.check(document.schema(name), &answer.json());
     check("SessionReply", node.post(&format!("/v1/sessions/{id}/keep-alive"), "").await.ok());
+    check("ImportReply", node.post("/v1/import", r#"{"id":1,"step":{"action":"begin"}}"#).await.ok());
     check("SessionPage", node.get("/v1/sessions").await.ok());
     check("PutReply", node.ask_with(Method::PUT, "/v1/kv/k?ephemeral=1", &session, "v").await.ok());
     check("PutReply", node.post("/v1/kv/k2/append", "v").await.ok());
