@@ -6,6 +6,7 @@
 //!   kv-service put | get | append | … members  commands for a cluster → kv-cli
 //!   kv-service repl | bench | lock | session
 //!   kv-service user | auth | cert
+//!   kv-service import | export                 from and to etcd       → kv-cli
 //!   kv-service relay                           network faults         → udp-fault-proxy
 //!   kv-service snapshot | inspect | recover    backups, directories   → commands
 //!   kv-service verify                          a running node's data  → commands
@@ -29,6 +30,8 @@ use kv_cli::commands::lock::{self, LockArgs};
 use kv_cli::commands::output;
 use kv_cli::commands::session::{self, SessionCommand};
 use kv_cli::commands::users::{self, AuthArgs, UserArgs};
+use kv_cli::migration::export::{self, ExportArgs};
+use kv_cli::migration::import::{self, ImportArgs};
 use kv_cli::repl;
 use kv_cli::stop;
 use kv_cli::usage::one_line;
@@ -101,6 +104,10 @@ pub(crate) enum Command {
     Snapshot(NeedsDisk),
     /// Make a running node read all its data, and report damage; only the first endpoint that responds is checked
     Verify(SlowConnection),
+    /// Copy all keys and leases of etcd into an empty cluster, with their revisions; users and roles are not copied
+    Import(ImportArgs),
+    /// Copy all keys and leases of a cluster into an empty etcd; users and roles are not copied
+    Export(ExportArgs),
     /// Measure the throughput and latency of a running cluster
     Bench(BenchArgs),
     /// Print a completion script for a shell: source <(kv-service completions bash)
@@ -217,6 +224,8 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
         #[cfg(not(feature = "rocksdb"))]
         Some(Command::Recover(_)) => no_disk::refuse("recover"),
         Some(Command::Verify(arguments)) => block_on(Builder::new_current_thread(), verify::run(arguments)),
+        Some(Command::Import(arguments)) => block_on(Builder::new_current_thread(), import::run(arguments)),
+        Some(Command::Export(arguments)) => block_on(Builder::new_current_thread(), export::run(arguments)),
         Some(Command::Bench(arguments)) => block_on(Builder::new_current_thread(), bench::run(arguments)),
         Some(Command::Cert(command)) => Ok(cert::run(command)?),
         Some(Command::Completions { shell }) => {

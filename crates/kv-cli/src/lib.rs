@@ -4,11 +4,14 @@
 //!   commands   put, get, watch, members, users, locks, certificates
 //!   repl       the same commands at a prompt
 //!   bench      the load generator
+//!   migration  import from etcd, and export to it
 //! ```
 
 pub mod bench;
 pub mod commands;
 mod error;
+mod grpc;
+pub mod migration;
 pub mod repl;
 pub mod runtime;
 pub mod stop;

@@ -62,6 +62,6 @@ pub fn new_password() -> Result<Secret, CliError> {
     Ok(Secret(password))
 }
 
-fn ask(prompt: &str) -> Result<String, CliError> {
+pub(crate) fn ask(prompt: &str) -> Result<String, CliError> {
     rpassword::prompt_password(prompt).map_err(CliError::io("cannot read the password"))
 }

@@ -6,6 +6,7 @@ mod conformance;
 #[cfg(target_os = "linux")]
 mod history;
 mod leases;
+mod migration;
 mod recorded_cases;
 mod recovery;
 mod same_data;

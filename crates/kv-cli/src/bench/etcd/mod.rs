@@ -1,6 +1,5 @@
 //! A client of etcd's v3 API, which loads etcd and `kv-service --etcd` alike.
 
-mod grpc;
 pub(super) mod watchers;
 
 use std::rc::Rc;
@@ -17,7 +16,7 @@ use prost::Message;
 use tokio::sync::Mutex;
 
 use super::outcome::{Failure, Found, Stored};
-use grpc::{Channel, GrpcError, Method};
+use crate::grpc::{Channel, GrpcError, Method};
 
 /// As in etcd's own performance tests, where 1,000 clients share 100 connections.
 pub(super) const CLIENTS_PER_CONNECTION: usize = 10;
@@ -137,7 +136,7 @@ fn rejected(error: GrpcError) -> Failure {
         GrpcError::Connect(_) => "cannot connect".into(),
         GrpcError::Broken(_) => "connection lost".into(),
         GrpcError::Timeout => "no answer in time".into(),
-        GrpcError::Malformed => "other".into(),
+        GrpcError::Malformed | GrpcError::TooLarge { .. } => "other".into(),
         GrpcError::Status { code, .. } => format!("gRPC status {code}").into(),
     })
 }

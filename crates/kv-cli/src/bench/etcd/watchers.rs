@@ -14,12 +14,12 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::EtcdClient;
-use super::grpc::{Call, GrpcError, Method};
 use crate::bench::latencies::Ended;
 use crate::bench::pacing::Phases;
 use crate::bench::stats::Stats;
 use crate::bench::workload::Workload;
 use crate::error::CliError;
+use crate::grpc::{Call, GrpcError, Method};
 
 /// How far the writer may be ahead of the average watcher. Without a bound the load would measure how fast a backlog is
 /// read.

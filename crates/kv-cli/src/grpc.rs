@@ -1,19 +1,21 @@
-//! gRPC calls on one HTTP/2 connection, without TLS.
+//! gRPC calls of etcd's API on one HTTP/2 connection, for the load generator and for migrations.
 //!
 //! The code uses `h2` directly, because the generator often shares its CPUs with the nodes: a call has no task of its
 //! own, and requests that are ready together leave in one write.
 
 use std::io;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use etcd_proto::socket::{COALESCED_BYTES_MAX, CoalescingSocket};
 use h2::client::{self, SendRequest};
 use h2::{RecvStream, SendStream};
 use hyper::Request;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 use prost::Message;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 
 /// The number of bytes that a server may send ahead, per connection and per request.
 const WINDOW_BYTES: u32 = 1 << 20;
@@ -22,7 +24,7 @@ const PREFIX_BYTES: usize = 5;
 
 /// The reason why a call failed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::bench) enum GrpcError {
+pub(crate) enum GrpcError {
     /// Nothing was sent.
     #[error("cannot connect: {0}")]
     Connect(#[source] io::Error),
@@ -34,50 +36,85 @@ pub(in crate::bench) enum GrpcError {
     Malformed,
     #[error("gRPC status {code}: {message}")]
     Status { code: u32, message: String },
+    #[error("the response has {bytes} bytes, over the limit of {limit}")]
+    TooLarge { bytes: usize, limit: usize },
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Method {
+pub(crate) enum Method {
     Put,
     Range,
     DeleteRange,
     Txn,
     Watch,
     Status,
+    LeaseGrant,
+    LeaseKeepAlive,
+    LeaseTimeToLive,
+    LeaseLeases,
+    Authenticate,
 }
 
 /// The path of each [`Method`], in the same order.
-const PATHS: [&str; 6] = ["KV/Put", "KV/Range", "KV/DeleteRange", "KV/Txn", "Watch/Watch", "Maintenance/Status"];
+const PATHS: [&str; 11] = [
+    "KV/Put",
+    "KV/Range",
+    "KV/DeleteRange",
+    "KV/Txn",
+    "Watch/Watch",
+    "Maintenance/Status",
+    "Lease/LeaseGrant",
+    "Lease/LeaseKeepAlive",
+    "Lease/LeaseTimeToLive",
+    "Lease/LeaseLeases",
+    "Auth/Authenticate",
+];
 
 /// A connection to one server, with the headers of each method.
-pub(super) struct Channel {
+pub(crate) struct Channel {
     requests: SendRequest<Bytes>,
     heads: Vec<Request<()>>,
+    response_bytes_max: usize,
 }
 
 impl Channel {
     /// Opens the kind of connection that takes the fewest system calls to put values of this size.
-    pub(super) async fn connect(endpoint: &str, value_bytes: u64) -> Result<Channel, GrpcError> {
+    pub(crate) async fn connect(endpoint: &str, value_bytes: u64) -> Result<Channel, GrpcError> {
         let address = endpoint.strip_prefix("http://").unwrap_or(endpoint);
-        let head = |path: &&str| {
-            Request::post(format!("http://{address}/etcdserverpb.{path}"))
-                .header(CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
-                .header(TE, HeaderValue::from_static("trailers"))
-                .body(())
-                .map_err(|error| GrpcError::Connect(io::Error::other(error)))
-        };
-        let heads = PATHS.iter().map(head).collect::<Result<_, _>>()?;
-        let stream = TcpStream::connect(address).await.map_err(GrpcError::Connect)?;
-        stream.set_nodelay(true).map_err(GrpcError::Connect)?;
+        let (heads, stream) = (heads("http", address)?, connect_tcp(address).await?);
         let requests = match value_bytes < COALESCED_BYTES_MAX {
             true => handshake(CoalescingSocket(stream)).await?,
             false => handshake(stream).await?,
         };
-        Ok(Channel { requests, heads })
+        Ok(Channel { requests, heads, response_bytes_max: usize::MAX })
+    }
+
+    /// Opens a connection with TLS. The server's certificate must name the endpoint's host.
+    pub(crate) async fn connect_with_tls(endpoint: &str, tls: &TlsConnector) -> Result<Channel, GrpcError> {
+        let address = endpoint.strip_prefix("https://").unwrap_or(endpoint);
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| GrpcError::Connect(io::Error::other(error)))?;
+        let (heads, stream) = (heads("https", address)?, connect_tcp(address).await?);
+        let stream = tls.connect(name, stream).await.map_err(GrpcError::Connect)?;
+        Ok(Channel { requests: handshake(stream).await?, heads, response_bytes_max: usize::MAX })
+    }
+
+    /// Makes later calls fail with [`GrpcError::TooLarge`] as soon as a longer message begins.
+    pub(crate) fn limit_responses(&mut self, bytes_max: usize) {
+        self.response_bytes_max = bytes_max;
+    }
+
+    /// Sends this token of [`Method::Authenticate`] with all later calls.
+    pub(crate) fn set_token(&mut self, token: &str) -> Result<(), GrpcError> {
+        let token = HeaderValue::from_str(token).map_err(|_| GrpcError::Malformed)?;
+        for head in &mut self.heads {
+            head.headers_mut().insert("token", token.clone());
+        }
+        Ok(())
     }
 
     /// Sends one message, and returns the only message of the response.
-    pub(super) async fn unary<R: Message + Default>(
+    pub(crate) async fn unary<R: Message + Default>(
         &self,
         method: Method,
         request: &impl Message,
@@ -89,13 +126,31 @@ impl Channel {
     }
 
     /// Sends the first message of a call, and waits until the response begins.
-    pub(super) async fn start(&self, method: Method, request: &impl Message, is_last: bool) -> Result<Call, GrpcError> {
+    pub(crate) async fn start(&self, method: Method, request: &impl Message, is_last: bool) -> Result<Call, GrpcError> {
         let mut sender = self.requests.clone().ready().await?;
         let (response, mut requests) = sender.send_request(self.heads[method as usize].clone(), false)?;
         requests.send_data(encode(request), is_last)?;
         let (head, body) = response.await?.into_parts();
-        Ok(Call { _requests: requests, headers: head.headers, body, received: Bytes::new() })
+        let bytes_max = self.response_bytes_max;
+        Ok(Call { _requests: requests, headers: head.headers, body, received: Bytes::new(), bytes_max })
     }
+}
+
+fn heads(scheme: &str, address: &str) -> Result<Vec<Request<()>>, GrpcError> {
+    let head = |path: &&str| {
+        Request::post(format!("{scheme}://{address}/etcdserverpb.{path}"))
+            .header(CONTENT_TYPE, HeaderValue::from_static("application/grpc"))
+            .header(TE, HeaderValue::from_static("trailers"))
+            .body(())
+            .map_err(|error| GrpcError::Connect(io::Error::other(error)))
+    };
+    PATHS.iter().map(head).collect()
+}
+
+async fn connect_tcp(address: &str) -> Result<TcpStream, GrpcError> {
+    let stream = TcpStream::connect(address).await.map_err(GrpcError::Connect)?;
+    stream.set_nodelay(true).map_err(GrpcError::Connect)?;
+    Ok(stream)
 }
 
 async fn handshake(
@@ -110,17 +165,22 @@ async fn handshake(
 }
 
 /// A call whose response has begun. Dropping it cancels the call.
-pub(super) struct Call {
+pub(crate) struct Call {
     _requests: SendStream<Bytes>,
     headers: HeaderMap,
     body: RecvStream,
     received: Bytes,
+    /// The maximum size of a message.
+    bytes_max: usize,
 }
 
 impl Call {
     /// Returns the next message. Fails if the response ends first.
-    pub(super) async fn message<R: Message + Default>(&mut self) -> Result<R, GrpcError> {
+    pub(crate) async fn message<R: Message + Default>(&mut self) -> Result<R, GrpcError> {
         loop {
+            if let Some(bytes) = message_bytes(&self.received).filter(|bytes| *bytes > self.bytes_max) {
+                return Err(GrpcError::TooLarge { bytes, limit: self.bytes_max });
+            }
             if let Some(message) = take_message(&mut self.received) {
                 return R::decode(message).map_err(|_| GrpcError::Malformed);
             }
@@ -138,7 +198,14 @@ impl Call {
             return Ok(false);
         };
         self.body.flow_control().release_capacity(part.len())?;
-        self.received = if self.received.is_empty() { part } else { [&self.received[..], &part[..]].concat().into() };
+        self.received = if self.received.is_empty() {
+            part
+        } else {
+            // This reuses the buffer. Otherwise each frame of a large message would copy all earlier frames.
+            let mut joined = BytesMut::from(std::mem::take(&mut self.received));
+            joined.extend_from_slice(&part);
+            joined.freeze()
+        };
         Ok(true)
     }
 }
@@ -163,9 +230,14 @@ fn encode(message: &impl Message) -> Bytes {
     bytes.into()
 }
 
+/// Returns the size of the first message, once its prefix is complete.
+fn message_bytes(received: &[u8]) -> Option<usize> {
+    Some(received.get(1..PREFIX_BYTES)?.get_u32() as usize)
+}
+
 /// Removes the first message if it is complete, and returns it without its prefix.
 fn take_message(received: &mut Bytes) -> Option<Bytes> {
-    let length = received.get(1..PREFIX_BYTES)?.get_u32() as usize;
+    let length = message_bytes(&received[..])?;
     (received.len() >= PREFIX_BYTES + length).then(|| {
         received.advance(PREFIX_BYTES);
         received.split_to(length)

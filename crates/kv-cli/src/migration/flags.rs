@@ -1,0 +1,96 @@
+//! The flags that name servers of etcd's API, with their certificates and their user.
+
+use std::fmt::Display;
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use etcd_proto::AuthenticateRequest;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::TlsConnector;
+
+use super::etcd::Etcd;
+use crate::commands::credentials::ask;
+use crate::error::CliError;
+
+/// Declares the flags for one side of a copy. clap cannot add a prefix to the flags of a flattened struct.
+macro_rules! etcd_flags {
+    ($name:ident, $side:literal, $variable:literal, $help:literal) => {
+        #[derive(Args, Clone, Debug)]
+        pub(super) struct $name {
+            #[arg(id = concat!($side, "_etcd"), long = concat!($side, "-etcd"), help = $help)]
+            #[arg(value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
+            endpoints: Vec<String>,
+            /// Use TLS for these endpoints: the certificate of their authority
+            #[arg(id = concat!($side, "_cacert"), long = concat!($side, "-cacert"), value_name = "FILE")]
+            cacert: Option<PathBuf>,
+            /// The client certificate for these endpoints
+            #[arg(id = concat!($side, "_cert"), long = concat!($side, "-cert"), value_name = "FILE")]
+            #[arg(requires = concat!($side, "_key"), requires = concat!($side, "_cacert"))]
+            cert: Option<PathBuf>,
+            /// The private key of that certificate
+            #[arg(id = concat!($side, "_key"), long = concat!($side, "-key"), value_name = "FILE")]
+            #[arg(requires = concat!($side, "_cert"))]
+            key: Option<PathBuf>,
+            #[arg(id = concat!($side, "_user"), long = concat!($side, "-user"), value_name = "NAME")]
+            #[arg(help = concat!("The user at these endpoints; the password is ", $variable, ", or is prompted for"))]
+            user: Option<String>,
+        }
+
+        impl $name {
+            /// Creates the client. It sends no request, but may prompt for a password.
+            pub(super) fn client(self) -> Result<Etcd, CliError> {
+                let identity = self.cert.as_deref().zip(self.key.as_deref());
+                let tls = self.cacert.as_deref().map(|cacert| connector(cacert, identity)).transpose()?;
+                let login = self.user.map(|name| login(name, $variable)).transpose()?;
+                Etcd::new($side, self.endpoints, tls, login)
+            }
+        }
+    };
+}
+
+etcd_flags!(SourceArgs, "from", "QUORATE_FROM_PASSWORD", "The addresses at which the source serves etcd's API");
+etcd_flags!(TargetArgs, "to", "QUORATE_TO_PASSWORD", "The client addresses of the etcd that receives the keys");
+
+fn login(name: String, variable: &str) -> Result<AuthenticateRequest, CliError> {
+    let password = match std::env::var(variable) {
+        Ok(password) => password,
+        Err(_) if io::stdin().is_terminal() => ask(&format!("Password of {name} for etcd's API: "))?,
+        Err(_) => return Err(CliError::Usage(format!("the user {name} needs a password; set {variable}"))),
+    };
+    Ok(AuthenticateRequest { name, password })
+}
+
+/// Unlike the client of a Quorate cluster, this connector checks the server's host name, as etcd's clients do.
+fn connector(cacert: &Path, identity: Option<(&Path, &Path)>) -> Result<TlsConnector, CliError> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(cacert)? {
+        roots.add(certificate).map_err(|error| unusable(cacert, error))?;
+    }
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| unusable(cacert, error))?
+        .with_root_certificates(roots);
+    let mut config = match identity {
+        Some((cert, key)) => {
+            let private_key = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, error))?;
+            builder.with_client_auth_cert(certificates(cert)?, private_key).map_err(|error| unusable(cert, error))?
+        }
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(TlsConnector::from(Arc::new(config)))
+}
+
+fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
+    let found = CertificateDer::pem_file_iter(file).map_err(|error| unusable(file, error))?;
+    let found: Vec<CertificateDer<'static>> = found.collect::<Result<_, _>>().map_err(|error| unusable(file, error))?;
+    if found.is_empty() { Err(unusable(file, "it contains no certificate")) } else { Ok(found) }
+}
+
+fn unusable(file: &Path, reason: impl Display) -> CliError {
+    CliError::Failed(format!("cannot use {}: {reason}; name the PEM files that etcdctl uses", file.display()))
+}
