@@ -3,15 +3,19 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use etcd_proto::kv_client::KvClient;
 use etcd_proto::lease_client::LeaseClient;
 use etcd_proto::{KeyValue, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest};
 use local_cluster::etcd::put_request;
 use serde_json::{Value, json};
+use tokio::io::{self, AsyncReadExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
 
 use super::{Endpoint, PATIENT, base64};
-use crate::cli::{program, run};
+use crate::cli::{Running, program, run};
 use crate::harness::{Cluster, free_port};
 use crate::tools::{Background, assert_succeeds};
 
@@ -75,6 +79,65 @@ async fn an_import_keeps_revisions_and_leases_after_an_interrupted_attempt(engin
     assert_eq!(import(&target).json()["keys"], 11, "a repeated import finds the copy");
     assert_eq!(copy.put("key/3", "next").await.unwrap(), revision + 1);
     import(&target).fails(1, &["not empty"]);
+}
+
+/// An import that has added its first page, and waits for the rest of its second page.
+struct PausedImport {
+    command: Running,
+    from_source: OwnedReadHalf,
+    to_command: OwnedWriteHalf,
+}
+
+impl PausedImport {
+    /// Starts the command behind a relay, which holds back the source's responses. The source has the keys of [`fill`].
+    async fn start(source: Endpoint, target: &Cluster) -> PausedImport {
+        /// The first page ends after about 9,000 bytes, and the second page after about 14,000 bytes.
+        const RELAYED_BYTES: u64 = 12_000;
+        let relay = Endpoint { port: free_port() };
+        let listener = TcpListener::bind(relay.address()).await.unwrap();
+        let command = Running::start(&mut target.kv(&["import", "--from-etcd", &relay.url()]));
+        let accepted = tokio::time::timeout(Duration::from_secs(30), listener.accept()).await;
+        let (mut from_command, mut to_command) = accepted.unwrap().unwrap().0.into_split();
+        let (mut from_source, mut to_source) = TcpStream::connect(source.address()).await.unwrap().into_split();
+        tokio::spawn(async move { io::copy(&mut from_command, &mut to_source).await });
+        let relayed_bytes = io::copy(&mut (&mut from_source).take(RELAYED_BYTES), &mut to_command).await.unwrap();
+        assert_eq!(relayed_bytes, RELAYED_BYTES);
+        PausedImport { command, from_source, to_command }
+    }
+
+    /// Relays the remaining responses, and returns whether the command succeeds.
+    fn finish(self) -> bool {
+        let PausedImport { mut command, mut from_source, mut to_command } = self;
+        tokio::spawn(async move { io::copy(&mut from_source, &mut to_command).await });
+        command.child.wait().unwrap().success()
+    }
+}
+
+async fn an_import_continues_after_the_leader_is_killed(engine: &'static str) {
+    let (source, mut target) =
+        tokio::join!(Cluster::start_with_etcd(engine, 1, &PATIENT), Cluster::start_with_etcd(engine, 3, &[]));
+    fill(source.etcd(1)).await;
+    let import = PausedImport::start(source.etcd(1), &target).await;
+    let leader = target.leader().await;
+    target.kill(leader);
+    assert!(import.finish());
+    let copy = target.etcd(target.leader().await);
+    assert_eq!(all_keys(copy).await, all_keys(source.etcd(1)).await);
+    assert_has_lease(copy).await;
+    target.assert_same_tables().await;
+}
+
+async fn a_killed_import_leaves_an_empty_cluster_and_can_be_repeated(engine: &'static str) {
+    let (source, target) =
+        tokio::join!(Cluster::start_with_etcd(engine, 1, &PATIENT), Cluster::start_with_etcd(engine, 1, &PATIENT));
+    fill(source.etcd(1)).await;
+    let mut import = PausedImport::start(source.etcd(1), &target).await;
+    import.command.child.kill().unwrap();
+    assert!(!import.finish());
+    assert!(all_keys(target.etcd(1)).await.is_empty());
+    run(&mut target.kv(&["import", "--from-etcd", &source.etcd(1).url()])).ok();
+    assert_eq!(all_keys(target.etcd(1)).await, all_keys(source.etcd(1)).await);
+    assert_has_lease(target.etcd(1)).await;
 }
 
 /// Returns a program that `scripts/get-etcd` has fetched. Debian 12's etcdctl cannot raise the revision of a snapshot.
@@ -163,7 +226,11 @@ async fn keys_and_leases_move_from_etcd_and_back_without_lower_revisions(engine:
     export(&new).fails(1, &["has 11 keys"]);
 }
 
-with_each_engine!(an_import_keeps_revisions_and_leases_after_an_interrupted_attempt);
+with_each_engine!(
+    an_import_keeps_revisions_and_leases_after_an_interrupted_attempt,
+    an_import_continues_after_the_leader_is_killed,
+    a_killed_import_leaves_an_empty_cluster_and_can_be_repeated,
+);
 with_prerequisites!(
     needs_fetched_etcd_and_openssl,
     each_engine: [keys_and_leases_move_from_etcd_and_back_without_lower_revisions]
