@@ -52,10 +52,7 @@ fn error_of(error: LoginError) -> Error {
 
 #[async_trait]
 impl Auth for AuthService {
-    async fn authenticate(
-        &self,
-        request: Request<AuthenticateRequest>,
-    ) -> Result<Response<AuthenticateResponse>> {
+    async fn authenticate(&self, request: Request<AuthenticateRequest>) -> Result<Response<AuthenticateResponse>> {
         let (client, AuthenticateRequest { name, password }) = split(request);
         let token = self.store.service.auth().log_in(client.principal.caller().clone(), &name, password).await;
         let token = token.map_err(error_of)?.0;

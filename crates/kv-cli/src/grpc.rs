@@ -93,7 +93,8 @@ impl Channel {
     pub(crate) async fn connect_with_tls(endpoint: &str, tls: &TlsConnector) -> Result<Channel, GrpcError> {
         let address = endpoint.strip_prefix("https://").unwrap_or(endpoint);
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).map_err(|error| GrpcError::Connect(io::Error::other(error)))?;
+        let name =
+            ServerName::try_from(host.to_owned()).map_err(|error| GrpcError::Connect(io::Error::other(error)))?;
         let (heads, stream) = (heads("https", address)?, connect_tcp(address).await?);
         let stream = tls.connect(name, stream).await.map_err(GrpcError::Connect)?;
         Ok(Channel { requests: handshake(stream).await?, heads, response_bytes_max: usize::MAX })

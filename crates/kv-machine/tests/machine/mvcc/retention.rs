@@ -9,12 +9,8 @@ use super::*;
 /// The size of each change that [`churn`] makes.
 const CHANGE_BYTES: u64 = 64 + 1 + 2000;
 const BASE_BYTES: u64 = 10 * CHANGE_BYTES;
-const RETENTION: HistoryRetention = HistoryRetention {
-    age: Duration::from_secs(300),
-    bytes_max: 1 << 30,
-    memory_bytes_max: 1 << 20,
-    needs_mvcc: true,
-};
+const RETENTION: HistoryRetention =
+    HistoryRetention { age: Duration::from_secs(300), bytes_max: 1 << 30, memory_bytes_max: 1 << 20, needs_mvcc: true };
 
 fn configured(mut kv: TestKv, retention: HistoryRetention) -> TestKv {
     kv.machine.limit_change_log(BASE_BYTES);
