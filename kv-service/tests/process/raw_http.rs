@@ -43,7 +43,7 @@ impl Answer {
     }
 
     /// Returns whether a stream sends nothing within this time.
-    pub fn is_quiet_for(mut self, time: Duration) -> bool {
+    pub fn stays_quiet_for(mut self, time: Duration) -> bool {
         self.stream.get_ref().set_read_timeout(Some(time)).unwrap();
         !self.stream.fill_buf().is_ok_and(|bytes| !bytes.is_empty())
     }

@@ -96,7 +96,7 @@ impl Replay {
                 }
             }
         }
-        if step["quiet"].as_bool() == Some(true) && !response.is_quiet_for(QUIET_TIME) {
+        if step["quiet"].as_bool() == Some(true) && !response.stays_quiet_for(QUIET_TIME) {
             messages.push("a further message".into());
         }
         Value::Array(messages)
