@@ -53,12 +53,12 @@ impl Checksums {
         self.of_leases.iter().map(values).eq(copy.of_leases.iter().map(values))
     }
 
-    /// Returns whether the copy has the same versions and revisions too. With `may_have_expired`, the keys of a lease
-    /// are not compared if some of them are missing.
-    pub(super) fn has_same_items(&self, copy: &Checksums, may_have_expired: bool) -> bool {
+    /// Returns whether the copy has the same versions and revisions too. The keys of a lease that
+    /// `may_have_expired` are not compared if some of them are missing.
+    pub(super) fn has_same_items(&self, copy: &Checksums, may_have_expired: impl Fn(i64) -> bool) -> bool {
         let is_same = |(id, sum): (&i64, &Checksum)| {
             let copied = copy.of_leases.get(id).copied().unwrap_or_default();
-            copied == *sum || (may_have_expired && *id != 0 && copied.keys < sum.keys)
+            copied == *sum || (*id != 0 && copied.keys < sum.keys && may_have_expired(*id))
         };
         self.of_leases.iter().all(is_same) && copy.of_leases.keys().all(|id| self.of_leases.contains_key(id))
     }
@@ -96,7 +96,7 @@ mod tests {
             (vec![plain], [false, false, true]),
         ] {
             let copy = sums(&copy);
-            let [exactly, apart_from_expired] = [false, true].map(|expired| source.has_same_items(&copy, expired));
+            let [exactly, apart_from_expired] = [false, true].map(|expired| source.has_same_items(&copy, |_| expired));
             assert_eq!([source.has_same_values(&copy), exactly, apart_from_expired], expected, "{copy:?}");
         }
     }

@@ -60,7 +60,9 @@ impl Etcd {
         loop {
             attempts_left -= 1;
             let call = async { self.channel().await?.unary::<R>(method, request).await };
-            match timeout(CALL_TIMEOUT, call).await.unwrap_or(Err(GrpcError::Timeout)) {
+            // A frozen server accepts connections. Do not wait long for it while other endpoints are untried.
+            let limit = if self.has_responded.get() || attempts_left == 0 { CALL_TIMEOUT } else { CONNECT_TIMEOUT };
+            match timeout(limit, call).await.unwrap_or(Err(GrpcError::Timeout)) {
                 Err(error) if attempts_left > 0 && is_transient(&error) => {
                     self.channel.replace(None);
                     self.failures.set(self.failures.get() + 1);

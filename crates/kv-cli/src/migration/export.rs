@@ -94,8 +94,12 @@ async fn copy(source: &Etcd, mut pages: Pages<'_>, target: &Etcd, renewals: &Ren
         page.retain(|found| found.item.session.is_none() || granted.contains(&lease_of(&found.item)));
         for items in split(page, TXN_PUTS_MAX, TXN_BYTES_MAX) {
             sums.add(&items);
+            let first_key = items.first().map(|found| found.key.clone()).unwrap_or_default();
             let txn = TxnRequest { success: items.into_iter().map(put_of).collect(), ..TxnRequest::default() };
-            target.call::<TxnResponse>(Method::Txn, &txn).await.map_err(|error| target.failed(error))?;
+            target
+                .call::<TxnResponse>(Method::Txn, &txn)
+                .await
+                .map_err(|error| put_failed(target, error, &first_key))?;
             progress.set(sums.keys);
         }
     }
@@ -104,6 +108,18 @@ async fn copy(source: &Etcd, mut pages: Pages<'_>, target: &Etcd, renewals: &Ren
     let (source_revision, source_revision_now) = (pages.revision, current_revision(source).await?);
     let (keys, bytes, leases) = (sums.keys, sums.bytes, leases.len());
     Ok(Report { keys, bytes, leases, source_revision, source_revision_now, revision })
+}
+
+/// Converts the error of a transaction. A large value is the only key of its transaction.
+fn put_failed(target: &Etcd, error: GrpcError, first_key: &[u8]) -> CliError {
+    match error {
+        GrpcError::Status { message, .. } if message.ends_with("request is too large") => CliError::Failed(format!(
+            "the value of '{}' is too large for the target; raise its --max-request-bytes, delete the copied keys \
+             with \"etcdctl del --from-key ''\", and export again",
+            first_key.escape_ascii()
+        )),
+        error => target.failed(error),
+    }
 }
 
 fn put_of(ScanItem { key, item }: ScanItem) -> RequestOp {

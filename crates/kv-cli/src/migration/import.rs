@@ -3,6 +3,7 @@
 //! The cluster makes the keys visible only with the [last step](ImportStep::Finish). So the command needs no cleanup,
 //! and may be killed at any point.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -70,7 +71,7 @@ async fn import(source: &Etcd, context: &CommandContext) -> Result<Report, CliEr
     };
     let (copy, revision) = read_back(context, sums.keys).await?;
     let has_changed = revision != report.revision;
-    if !sums.has_same_items(&copy, has_changed) {
+    if !sums.has_same_items(&copy, |_| has_changed) {
         let text = match has_changed {
             true => "the import is complete, but a client wrote before it was verified; start the clients later",
             false => "the imported keys differ from the source; do not use this cluster, and import into a new one",
@@ -93,7 +94,10 @@ async fn check_earlier_import(
     }
     drop(progress);
     let (copy, revision) = read_back(context, sums.keys).await?;
-    if revision < pages.revision || !sums.has_same_items(&copy, true) {
+    // An imported lease expires with its original. So the keys of a lease that lives on in the source must be there.
+    let leases = read_leases(source, sums.leases()).await?;
+    let living: BTreeSet<i64> = leases.iter().filter(|lease| lease.remaining_s > 1).map(|lease| lease.id).collect();
+    if revision < pages.revision || !sums.has_same_items(&copy, |id| !living.contains(&id)) {
         return Err(CliError::Failed(format!(
             "the cluster is not empty, and its {} keys differ from the source; import into an empty cluster",
             copy.keys
@@ -101,7 +105,7 @@ async fn check_earlier_import(
     }
     note("the cluster already holds this copy, so nothing was changed");
     let (source_revision, source_revision_now) = (pages.revision, current_revision(source).await?);
-    let (keys, bytes, leases) = (copy.keys, copy.bytes, copy.leases().len());
+    let (keys, bytes, leases) = (copy.keys, copy.bytes, leases.len());
     Ok(Report { keys, bytes, leases, source_revision, source_revision_now, revision })
 }
 

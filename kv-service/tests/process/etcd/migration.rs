@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use etcd_proto::kv_client::KvClient;
 use etcd_proto::lease_client::LeaseClient;
-use etcd_proto::{KeyValue, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest};
+use etcd_proto::{KeyValue, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest};
 use local_cluster::etcd::put_request;
 use serde_json::{Value, json};
 use tokio::io::{self, AsyncReadExt};
@@ -79,6 +79,17 @@ async fn an_import_keeps_revisions_and_leases_after_an_interrupted_attempt(engin
     assert_eq!(import(&target).json()["keys"], 11, "a repeated import finds the copy");
     assert_eq!(copy.put("key/3", "next").await.unwrap(), revision + 1);
     import(&target).fails(1, &["not empty"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_import_fails_if_the_keys_of_a_living_lease_are_missing() {
+    let (source, target) =
+        tokio::join!(Cluster::start_with_etcd("raft", 1, &PATIENT), Cluster::start_with_etcd("paxos", 1, &PATIENT));
+    fill(source.etcd(1)).await;
+    let import = || run(&mut target.kv(&["import", "--from-etcd", &source.etcd(1).url()]));
+    import().ok();
+    target.etcd(1).grpc(LeaseClient::with_origin).lease_revoke(LeaseRevokeRequest { id: LEASE }).await.unwrap();
+    import().fails(1, &["differ from the source"]);
 }
 
 /// An import that has added its first page, and waits for the rest of its second page.
