@@ -1,6 +1,7 @@
 //! The port of `--etcd`: HTTP/2 and HTTP/1.1, with the HTTP server's connection limits and rules for TLS and web pages.
 
 mod authority;
+mod batching_socket;
 #[cfg(test)]
 mod burst_tests;
 #[cfg(test)]
@@ -41,6 +42,7 @@ use tonic::body::Body;
 
 use crate::server::{self, Server};
 use crate::{Client, Error, Store};
+use batching_socket::BatchingSocket;
 use filtered_socket::FilteredSocket;
 use threads::EtcdThreads;
 use unsent::Unsent;
@@ -140,7 +142,7 @@ fn protocols() -> auto::Builder<TokioExecutor> {
 }
 
 async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut stopped }: Accepted) {
-    let stream = FilteredSocket::new(stream);
+    let stream = BatchingSocket::new(FilteredSocket::new(stream));
     let state = Arc::new(ConnectionState {
         context,
         caller,
