@@ -35,7 +35,7 @@ FLAGS ?=
 STEPS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
-PREVIOUS ?= beecec2a
+PREVIOUS ?= 7bf7955b
 # The builds that `make test-old-format` runs: data formats 10, 9 and 8, with protocol versions 9, 8 and 7.
 OLD_FORMAT ?= 015652d4 96937799 c990115
 
