@@ -146,7 +146,7 @@ pub(crate) struct Settings {
     /// The memory limit of the node without its index, in MiB, at least 256 [default: 1024]
     #[arg(long, env = "QUORATE_MEMORY_MB", value_name = "MIB")]
     pub(crate) memory_mb: Option<u64>,
-    /// The memory limit of the index of all keys, in MiB: about 170 bytes for each key, plus the key if it is long [default: 4096]
+    /// The memory limit of the index of all keys, in MiB: about 40 bytes for each key, plus 1.25 times its length [default: 4096]
     #[arg(long, env = "QUORATE_INDEX_MEMORY_MB", value_name = "MIB")]
     pub(crate) index_memory_mb: Option<u64>,
     /// Reject writes that add data once all keys and values take this many MiB; 0: no quota [default: 0]

@@ -17,7 +17,7 @@ pub(crate) struct Comparisons<'a>(Vec<(&'a Compare, Option<IndexedItem>)>);
 
 impl<'a> Comparisons<'a> {
     pub(crate) fn look_up(state: &State, compares: &'a [Compare]) -> Comparisons<'a> {
-        Comparisons(compares.iter().map(|compare| (compare, state.get(&compare.key).cloned())).collect())
+        Comparisons(compares.iter().map(|compare| (compare, state.get(&compare.key))).collect())
     }
 
     /// Returns whether all comparisons hold, and adds the cost of their reads to `work_bytes`. The caller must not hold

@@ -204,7 +204,7 @@ impl<'a, 's> Evaluator<'a, 's> {
 
     fn put(&mut self, put: Put) -> Result<Outcome, OpError> {
         // `Op::check` guarantees that the key has no staged change.
-        let indexed = self.store.read().get(&put.key).cloned();
+        let indexed = self.store.read().get(&put.key);
         let before = indexed.as_ref().map(ItemMeta::from);
         if before.is_none() && (put.value.is_none() || put.keeps_lease) {
             return Err(Rejection::KeyNotFound.into());

@@ -74,8 +74,8 @@ impl OrderedRead<'_> {
             let state = self.store.read();
             let (part, after) = self.split(&state, &keys, later, STEP_KEYS_MAX)?;
             let (mut in_part, mut visited) = (state.count(&part), 1);
-            for key in state.keys_created_since(&part, later) {
-                in_part -= usize::from(state.get(key.as_bytes()).is_some_and(|indexed| !self.had_key(indexed)));
+            for (_, indexed) in state.created_since(&part, later) {
+                in_part -= usize::from(!self.had_key(&indexed));
                 visited += 1;
             }
             for deletion in state.deletions.since(&part, self.view.next_number) {
@@ -169,8 +169,9 @@ impl OrderedRead<'_> {
             return Err(self.explain(Rejection::Compacted { first_revision }.into()));
         }
         let current = state.keys_created_since(keys, created_from).nth(keys_max);
-        let deleted = state.deletions.since(keys, self.view.next_number).nth(keys_max).map(|deletion| &deletion.key);
-        let rest = current.into_iter().chain(deleted).min().map(|last| keys.clone().after(last.as_bytes()));
+        let deleted = state.deletions.since(keys, self.view.next_number).nth(keys_max);
+        let deleted = deleted.map(|deletion| deletion.key.as_bytes());
+        let rest = current.into_iter().chain(deleted).min().map(|last| keys.clone().after(last));
         let end = rest.as_ref().map(|rest| rest.start.clone()).or_else(|| keys.end.clone());
         Ok((KeyRange { start: keys.start.clone(), end }, rest))
     }
@@ -185,12 +186,14 @@ impl OrderedRead<'_> {
         let state = self.store.read();
         let (part, rest) = self.split(&state, keys, 0, keys_max)?;
         let mut visited = 1;
-        for key in state.keys_created_since(&part, 0) {
+        for (key, indexed) in state.range(&part) {
             visited += 1;
-            let Some(indexed) = state.get(key.as_bytes()).filter(|indexed| self.had_key(indexed)) else { continue };
+            if !self.had_key(&indexed) {
+                continue;
+            }
             let is_unchanged = indexed.number < self.view.next_number;
-            let source = if is_unchanged { Source::Index(indexed.clone()) } else { Source::Before(indexed.number) };
-            sources.push((key.clone(), source));
+            let source = if is_unchanged { Source::Index(indexed) } else { Source::Before(indexed.number) };
+            sources.push((IndexKey::new(key), source));
         }
         let current = sources.len();
         for deletion in state.deletions.since(&part, self.view.next_number) {

@@ -113,7 +113,7 @@ impl<'a> Overlay<'a> {
     pub(crate) fn meta(&self, key: &[u8]) -> Option<ItemMeta> {
         match self.staged(key) {
             Some(staged) => staged.item.as_ref().map(ItemMeta::from),
-            None => self.store.read().get(key).map(ItemMeta::from),
+            None => self.store.read().get(key).as_ref().map(ItemMeta::from),
         }
     }
 
@@ -121,7 +121,7 @@ impl<'a> Overlay<'a> {
     pub(crate) fn value_bytes(&self, key: &[u8]) -> usize {
         match self.staged(key) {
             Some(staged) => staged.item.as_ref().map_or(0, |item| item.value.len()),
-            None => self.store.read().get(key).map_or(0, IndexedItem::value_bytes),
+            None => self.store.read().get(key).as_ref().map_or(0, IndexedItem::value_bytes),
         }
     }
 

@@ -114,7 +114,7 @@ impl View {
         let chunks = match keys.single_key() {
             Some(key) => {
                 let state = store.read();
-                let (indexed, next_number) = (state.get(key).cloned(), state.change_log.next_number());
+                let (indexed, next_number) = (state.get(key), state.change_log.next_number());
                 drop(state);
                 if let Some(indexed) = indexed.filter(|indexed| indexed.number < self.next_number) {
                     return visit(key, LazyItem::Stored(indexed)).map(|()| 0);
@@ -140,7 +140,7 @@ impl View {
                 let mut items = state.range(&rest);
                 let unchanged =
                     items.by_ref().take(CHUNK_KEYS).filter(|(_, indexed)| indexed.number < self.next_number);
-                found.extend(unchanged.map(|(key, indexed)| (IndexKey::new(key), indexed.clone())));
+                found.extend(unchanged.map(|(key, indexed)| (IndexKey::new(key), indexed)));
                 let end = items.next().map(|(key, _)| Data(Bytes::copy_from_slice(key)));
                 chunks.push(Chunk { end: end.clone(), next_number: state.change_log.next_number() });
                 end

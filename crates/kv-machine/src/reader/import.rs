@@ -2,10 +2,8 @@
 
 use super::KvReader;
 use crate::error::KvError;
+use crate::state::index::estimate_index_bytes;
 use crate::tables::import::ImportRecord;
-
-/// The approximate memory that the index needs for a key, in addition to the key's length.
-const INDEX_BYTES_PER_KEY: u64 = 165;
 
 impl KvReader {
     /// Returns the [`items_bytes`](KvReader::items_bytes) and the approximate [`index_bytes`](KvReader::index_bytes)
@@ -17,6 +15,6 @@ impl KvReader {
     pub fn import_bytes(&self, id: u64) -> Result<Option<(u64, u64)>, KvError> {
         let record = ImportRecord::read(&*self.store.tables)?;
         let record = record.filter(|record| record.id == id && record.finished_at.is_none());
-        Ok(record.map(|record| (record.items_bytes, record.key_bytes + INDEX_BYTES_PER_KEY * record.keys)))
+        Ok(record.map(|record| (record.items_bytes, estimate_index_bytes(record.keys, record.key_bytes))))
     }
 }

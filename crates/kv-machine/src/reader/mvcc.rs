@@ -61,9 +61,9 @@ impl KvReader {
         op.check(&KvLimits::APPLIED).ok()?;
         let state = self.store.try_read()?;
         let indexed = state.get(key);
-        let item = match indexed.filter(|indexed| passes_filters(range, (*indexed).into())) {
+        let item = match indexed.filter(|indexed| passes_filters(range, indexed.into())) {
             Some(indexed) if range.keys_only => Some(indexed.with_value(Data::default())),
-            Some(indexed) => Some(state.recent_item(indexed)?.clone()),
+            Some(indexed) => Some(state.recent_item(&indexed)?.clone()),
             None => None,
         };
         let items = item.map_or_else(Vec::new, |item| vec![ScanItem { key: key.clone(), item }]);

@@ -59,7 +59,7 @@ fn look_up(state: &State, branch: &[Operation]) -> Result<Vec<PendingResult>, Co
     for operation in branch {
         match operation {
             Operation::Get { key } => {
-                let item = state.get(key).map(|indexed| locate(state, indexed));
+                let item = state.get(key).map(|indexed| locate(state, &indexed));
                 bytes += item.as_ref().map_or(0, |item| charge_bytes(key, item.value_bytes()));
                 results.push(PendingResult::Got(key.clone(), item));
             }

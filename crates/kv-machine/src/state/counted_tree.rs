@@ -1,259 +1,302 @@
-//! An ordered set that counts the items before any position in logarithmic time. It is a B+ tree whose nodes store the
-//! number of items below them.
+//! An ordered map from byte strings to short byte strings, which counts the keys before any key in logarithmic time. It
+//! is a B+ tree of [packed lists](super::packed_list), whose nodes store the number of entries below them.
 //!
-//! Each item is inserted with a *stamp*, such as a revision, and an iterator can skip the items with low stamps. To
-//! save memory, only the nodes store a stamp, which is an upper bound for their items.
+//! Each entry is inserted with a *stamp*, such as a revision, and an iterator can skip the entries with low stamps. To
+//! save memory, only the nodes store a stamp, which is an upper bound for their entries.
 
+use std::ops::Range;
 use std::slice;
 
-/// A node is split when it reaches this number of items or children. Unit tests use small nodes to get deep trees.
+use super::packed_list::{ENTRY_OVERHEAD_BYTES, Entry, ListBuilder, PackedList, PackedValue, shared_bytes};
+
+/// A node is split when it reaches this number of entries or children. Unit tests use small nodes to get deep trees.
 const WIDTH_MAX: usize = if cfg!(test) { 8 } else { 64 };
 /// A node that shrinks below this width is merged with a neighbour.
 const WIDTH_MIN: usize = WIDTH_MAX * 7 / 16;
-/// The width of the nodes that [`CountedTree::from_sorted`] builds.
+/// The width of the nodes that a [`TreeBuilder`] builds.
 const WIDTH_BUILT: usize = WIDTH_MAX * 7 / 8;
+/// The value of a separator.
+const NO_VALUE: &[u8] = &[];
 
-#[derive(Debug)]
-pub(crate) struct CountedTree<T> {
-    root: Node<T>,
+/// Returns the approximate memory that a tree needs for `entries` entries whose keys and values have `bytes` together.
+/// It adds a quarter for the spare capacity of the leaves, the branches and the allocator's fragmentation.
+pub(super) fn tree_bytes(entries: usize, bytes: usize) -> usize {
+    (entries * ENTRY_OVERHEAD_BYTES + bytes) * 5 / 4
 }
 
-#[derive(Debug)]
-struct Node<T> {
-    /// The number of items in the subtree.
+#[derive(Debug, Default)]
+pub(super) struct CountedTree {
+    root: Node,
+    /// The size of all keys and values.
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Node {
+    /// The number of entries in the subtree.
     len: usize,
-    /// No item in the subtree has a higher stamp.
+    /// No entry in the subtree has a higher stamp.
     stamp: u64,
-    content: Content<T>,
+    /// The entries of a leaf, or the separators of a branch. Separator `i` is above all keys of child `i`, and not
+    /// above any key of child `i + 1`.
+    list: PackedList,
+    /// A leaf has no children.
+    children: Vec<Node>,
 }
 
-#[derive(Debug)]
-enum Content<T> {
-    Leaf(Vec<T>),
-    /// `separators[i]` is above all items of `children[i]`, and not above any item of `children[i + 1]`.
-    Branch {
-        separators: Vec<T>,
-        children: Vec<Node<T>>,
-    },
-}
-
-impl<T: Ord + Clone> CountedTree<T> {
-    pub(crate) fn new() -> CountedTree<T> {
-        CountedTree { root: Node::leaf(Vec::new(), 0) }
+impl CountedTree {
+    pub(super) fn len(&self) -> usize {
+        self.root.len
     }
 
-    /// Builds a tree from distinct items in ascending order, each with its stamp.
-    pub(crate) fn from_sorted(items: Vec<(T, u64)>) -> CountedTree<T> {
-        // The nodes of one level, each with its first item.
-        let mut level: Vec<(T, Node<T>)> = Vec::new();
-        let mut items = items.into_iter().peekable();
-        while let Some(first) = items.peek().map(|(item, _)| item.clone()) {
-            let (mut leaf, mut stamp_max) = (Vec::with_capacity(WIDTH_MAX), 0_u64);
-            for (item, stamp) in items.by_ref().take(WIDTH_BUILT) {
-                leaf.push(item);
-                stamp_max = stamp_max.max(stamp);
-            }
-            level.push((first, Node::leaf(leaf, stamp_max)));
-        }
-        while level.len() > 1 {
-            let mut nodes = std::mem::take(&mut level).into_iter();
-            while let Some((first, node)) = nodes.next() {
-                let (separators, mut children): (Vec<T>, Vec<Node<T>>) = nodes.by_ref().take(WIDTH_BUILT - 1).unzip();
-                children.insert(0, node);
-                level.push((first, Node::branch(separators, children)));
-            }
-        }
-        level.pop().map_or_else(CountedTree::new, |(_, root)| CountedTree { root })
+    /// Returns the approximate memory use, which depends only on the current entries.
+    pub(super) fn memory_bytes(&self) -> usize {
+        tree_bytes(self.len(), self.bytes)
     }
 
-    /// Inserts an item, which must not be in the tree.
-    pub(crate) fn insert(&mut self, item: T, stamp: u64) {
-        self.root.insert(item, stamp);
+    pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        let mut node = &self.root;
+        while !node.is_leaf() {
+            node = &node.children[node.child_for(key)];
+        }
+        Some(node.list.get(node.list.search(key).ok()?).1)
+    }
+
+    /// Inserts an entry or replaces its value, and returns the previous value. The value must fit a [`PackedValue`].
+    pub(super) fn insert(&mut self, key: &[u8], value: &[u8], stamp: u64) -> Option<PackedValue> {
+        let previous = self.root.insert(key, value, stamp);
+        self.bytes += key.len() + value.len();
+        self.bytes -= previous.as_ref().map_or(0, |previous| key.len() + previous.len());
         if let Some((separator, right)) = self.root.split_if_full() {
-            let left = std::mem::replace(&mut self.root, Node::leaf(Vec::new(), 0));
-            self.root = Node::branch(vec![separator], vec![left, right]);
+            let left = std::mem::take(&mut self.root);
+            self.root = Node::branch(separator_list(&[separator]), vec![left, right]);
         }
+        previous
     }
 
-    /// Removes an item if it is in the tree.
-    pub(crate) fn remove(&mut self, item: &T) {
-        self.root.remove(item);
-        if let Content::Branch { children, .. } = &mut self.root.content
-            && children.len() == 1
-        {
-            let only = children.remove(0);
+    /// Removes a key, and returns its value.
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<PackedValue> {
+        let value = self.root.remove(key)?;
+        self.bytes -= key.len() + value.len();
+        if self.root.children.len() == 1 {
+            let only = self.root.children.remove(0);
             self.root = only;
         }
+        Some(value)
     }
 
-    /// Returns the number of items before a position. `is_before` must hold for all values up to that position, and for
-    /// no later value.
-    pub(crate) fn count_before(&self, is_before: impl Fn(&T) -> bool) -> usize {
-        let (mut node, mut count) = (&self.root, 0);
-        loop {
-            match &node.content {
-                Content::Leaf(items) => return count + items.partition_point(&is_before),
-                Content::Branch { separators, children } => {
-                    let at = separators.partition_point(&is_before);
-                    count += children[..at].iter().map(|child| child.len).sum::<usize>();
-                    node = &children[at];
-                }
-            }
+    /// Returns the number of keys below `key`.
+    pub(super) fn count_before(&self, key: &[u8]) -> usize {
+        let (mut node, mut count) = (&self.root, 0_usize);
+        while !node.is_leaf() {
+            let at = node.child_for(key);
+            count += node.children[..at].iter().map(|child| child.len).sum::<usize>();
+            node = &node.children[at];
         }
+        count + node.position_of(key)
     }
 
-    /// Iterates in order from a position on; see [`CountedTree::count_before`]. The iterator yields every item whose
-    /// stamp is at least `stamp_min`, and may yield the neighbours of those items too.
-    pub(crate) fn iter_from(&self, is_before: impl Fn(&T) -> bool, stamp_min: u64) -> Iter<'_, T> {
-        let mut iter = Iter { branches: Vec::new(), leaf: slice::Iter::default(), stamp_min };
+    /// Iterates in order from the key `start` on. The iterator yields every entry whose stamp is at least `stamp_min`,
+    /// and may yield the neighbours of those entries too.
+    pub(super) fn iter_from(&self, start: &[u8], stamp_min: u64) -> Iter<'_> {
         let mut node = &self.root;
+        let mut iter = Iter { branches: Vec::new(), leaf: &node.list, positions: 0..0, stamp_min };
         while node.stamp >= stamp_min {
-            match &node.content {
-                Content::Leaf(items) => {
-                    iter.leaf = items[items.partition_point(&is_before)..].iter();
-                    break;
-                }
-                Content::Branch { separators, children } => {
-                    let at = separators.partition_point(&is_before);
-                    iter.branches.push(children[at + 1..].iter());
-                    node = &children[at];
-                }
+            if node.is_leaf() {
+                (iter.leaf, iter.positions) = (&node.list, node.position_of(start)..node.len);
+                break;
             }
+            let at = node.child_for(start);
+            iter.branches.push(node.children[at + 1..].iter());
+            node = &node.children[at];
         }
         iter
     }
 }
 
-impl<T: Ord + Clone> Node<T> {
-    fn leaf(items: Vec<T>, stamp: u64) -> Node<T> {
-        Node { len: items.len(), stamp, content: Content::Leaf(items) }
+impl Node {
+    fn leaf(list: PackedList, stamp: u64) -> Node {
+        Node { len: list.len(), stamp, list, children: Vec::new() }
     }
 
-    fn branch(separators: Vec<T>, children: Vec<Node<T>>) -> Node<T> {
+    fn branch(list: PackedList, children: Vec<Node>) -> Node {
         let len = children.iter().map(|child| child.len).sum();
         let stamp = children.iter().map(|child| child.stamp).max().unwrap_or(0);
-        Node { len, stamp, content: Content::Branch { separators, children } }
+        Node { len, stamp, list, children }
+    }
+
+    fn is_leaf(&self) -> bool {
+        self.children.is_empty()
     }
 
     fn width(&self) -> usize {
-        match &self.content {
-            Content::Leaf(items) => items.len(),
-            Content::Branch { children, .. } => children.len(),
-        }
+        if self.is_leaf() { self.list.len() } else { self.children.len() }
     }
 
-    fn insert(&mut self, item: T, stamp: u64) {
-        self.len += 1;
-        self.stamp = self.stamp.max(stamp);
-        match &mut self.content {
-            Content::Leaf(items) => {
-                let at = items.partition_point(|other| *other < item);
-                items.insert(at, item);
-            }
-            Content::Branch { separators, children } => {
-                let at = separators.partition_point(|separator| *separator <= item);
-                children[at].insert(item, stamp);
-                Node::split_child_if_full(separators, children, at);
-            }
-        }
+    /// Returns the position of the child of a branch in which the key belongs.
+    fn child_for(&self, key: &[u8]) -> usize {
+        self.list.search(key).map_or_else(|at| at, |at| at + 1)
     }
 
-    /// Returns whether the item was found.
-    fn remove(&mut self, item: &T) -> bool {
-        let is_found = match &mut self.content {
-            Content::Leaf(items) => items.binary_search(item).map(|at| items.remove(at)).is_ok(),
-            Content::Branch { separators, children } => {
-                let at = separators.partition_point(|separator| separator <= item);
-                let is_found = children[at].remove(item);
-                if children[at].width() < WIDTH_MIN && children.len() > 1 {
-                    let left = at.saturating_sub(1);
-                    let right = children.remove(left + 1);
-                    children[left].append(separators.remove(left), right);
-                    Node::split_child_if_full(separators, children, left);
-                }
-                is_found
-            }
+    /// Returns the number of keys of a leaf that are below `key`.
+    fn position_of(&self, key: &[u8]) -> usize {
+        self.list.search(key).unwrap_or_else(|at| at)
+    }
+
+    fn insert(&mut self, key: &[u8], value: &[u8], stamp: u64) -> Option<PackedValue> {
+        let previous = if self.is_leaf() {
+            self.list.put(key, value)
+        } else {
+            let at = self.child_for(key);
+            let previous = self.children[at].insert(key, value, stamp);
+            self.split_child_if_full(at);
+            previous
         };
-        self.len -= usize::from(is_found);
-        is_found
+        self.len += usize::from(previous.is_none());
+        self.stamp = self.stamp.max(stamp);
+        previous
     }
 
-    /// Merges the next node of the same level into this node.
-    fn append(&mut self, separator: T, right: Node<T>) {
-        self.len += right.len;
-        self.stamp = self.stamp.max(right.stamp);
-        match (&mut self.content, right.content) {
-            (Content::Leaf(items), Content::Leaf(more)) => items.extend(more),
-            (Content::Branch { separators, children }, Content::Branch { separators: later, children: more }) => {
-                separators.push(separator);
-                separators.extend(later);
-                children.extend(more);
+    fn remove(&mut self, key: &[u8]) -> Option<PackedValue> {
+        let value = if self.is_leaf() {
+            let at = self.list.search(key).ok()?;
+            self.list.remove(at)
+        } else {
+            let at = self.child_for(key);
+            let value = self.children[at].remove(key)?;
+            if self.children[at].width() < WIDTH_MIN && self.children.len() > 1 {
+                self.merge_children(at.saturating_sub(1));
             }
-            _ => unreachable!("all leaves have the same depth"),
-        }
+            value
+        };
+        self.len -= 1;
+        Some(value)
     }
 
-    fn split_child_if_full(separators: &mut Vec<T>, children: &mut Vec<Node<T>>, at: usize) {
-        if let Some((separator, right)) = children[at].split_if_full() {
-            separators.insert(at, separator);
-            children.insert(at + 1, right);
+    /// Merges the child `at` with the next child, and splits the result if it is too wide.
+    fn merge_children(&mut self, at: usize) {
+        let right = self.children.remove(at + 1);
+        let left = &mut self.children[at];
+        let separator = (!left.is_leaf()).then_some(self.list.get(at));
+        let merged: PackedList = left.list.iter().chain(separator).chain(right.list.iter()).collect();
+        left.list = merged;
+        left.len += right.len;
+        left.stamp = left.stamp.max(right.stamp);
+        left.children.extend(right.children);
+        self.list.remove(at);
+        self.split_child_if_full(at);
+    }
+
+    fn split_child_if_full(&mut self, at: usize) {
+        if let Some((separator, right)) = self.children[at].split_if_full() {
+            self.list.put(&separator, NO_VALUE);
+            self.children.insert(at + 1, right);
         }
     }
 
     /// Moves the upper half of a full node to a new node. Returns the separator and the new node.
-    fn split_if_full(&mut self) -> Option<(T, Node<T>)> {
+    fn split_if_full(&mut self) -> Option<(Vec<u8>, Node)> {
         if self.width() < WIDTH_MAX {
             return None;
         }
-        let (half, stamp) = (self.width() / 2, self.stamp);
-        let (left, separator, right) = match std::mem::replace(&mut self.content, Content::Leaf(Vec::new())) {
-            Content::Leaf(mut items) => {
-                let upper = split_off(&mut items, half);
-                (Node::leaf(items, stamp), upper[0].clone(), Node::leaf(upper, stamp))
-            }
-            Content::Branch { mut separators, mut children } => {
-                let right = Node::branch(split_off(&mut separators, half), split_off(&mut children, half));
-                let separator = separators.remove(half - 1);
-                (Node::branch(separators, children), separator, right)
-            }
-        };
-        *self = left;
-        Some((separator, right))
+        let half = self.width() / 2;
+        let Node { stamp, list, mut children, .. } = std::mem::take(self);
+        let upper = list.copy(half..list.len());
+        if children.is_empty() {
+            *self = Node::leaf(list.copy(0..half), stamp);
+            return Some((separator_between(&self.list, &upper), Node::leaf(upper, stamp)));
+        }
+        let right = Node::branch(upper, children.split_off(half));
+        children.shrink_to_fit();
+        *self = Node::branch(list.copy(0..half - 1), children);
+        Some((list.key(half - 1).to_vec(), right))
     }
 }
 
-/// Works like [`Vec::split_off`], but leaves both parts with the capacity of a full node.
-fn split_off<E>(elements: &mut Vec<E>, at: usize) -> Vec<E> {
-    let mut upper = Vec::with_capacity(WIDTH_MAX);
-    upper.extend(elements.drain(at..));
-    elements.shrink_to(WIDTH_MAX);
-    upper
+/// Returns the shortest separator for two neighbouring leaves, which must not be empty.
+fn separator_between(left: &PackedList, right: &PackedList) -> Vec<u8> {
+    let (last, first) = (left.key(left.len() - 1), right.key(0));
+    first[..=shared_bytes(last, first)].to_vec()
+}
+
+fn separator_list(separators: &[Vec<u8>]) -> PackedList {
+    separators.iter().map(|separator| (separator.as_slice(), NO_VALUE)).collect()
+}
+
+/// Builds a tree from entries with distinct keys in ascending order, much faster than inserting them.
+#[derive(Debug, Default)]
+pub(super) struct TreeBuilder {
+    /// The finished leaves, each with the separator before it.
+    leaves: Vec<(Vec<u8>, Node)>,
+    leaf: ListBuilder,
+    /// The highest stamp of the unfinished leaf.
+    stamp: u64,
+    bytes: usize,
+}
+
+impl TreeBuilder {
+    pub(super) fn push(&mut self, key: &[u8], value: &[u8], stamp: u64) {
+        if self.leaf.len() == WIDTH_BUILT {
+            self.finish_leaf();
+        }
+        self.leaf.push(key, value);
+        self.stamp = self.stamp.max(stamp);
+        self.bytes += key.len() + value.len();
+    }
+
+    fn finish_leaf(&mut self) {
+        let list = self.leaf.finish();
+        let separator = self.leaves.last().map_or_else(Vec::new, |(_, left)| separator_between(&left.list, &list));
+        self.leaves.push((separator, Node::leaf(list, self.stamp)));
+        self.stamp = 0;
+    }
+
+    pub(super) fn finish(mut self) -> CountedTree {
+        // The last leaf is empty only if it is the only leaf.
+        self.finish_leaf();
+        let mut level = self.leaves;
+        while level.len() > 1 {
+            let mut nodes = std::mem::take(&mut level).into_iter();
+            while nodes.len() > 0 {
+                let (mut separators, children): (Vec<Vec<u8>>, Vec<Node>) = nodes.by_ref().take(WIDTH_BUILT).unzip();
+                let first = separators.remove(0);
+                level.push((first, Node::branch(separator_list(&separators), children)));
+            }
+        }
+        CountedTree { root: level.pop().map_or_else(Node::default, |(_, root)| root), bytes: self.bytes }
+    }
 }
 
 /// See [`CountedTree::iter_from`].
-pub(crate) struct Iter<'a, T> {
+pub(super) struct Iter<'a> {
     /// The nodes that are still to be visited, for each level from the root down.
-    branches: Vec<slice::Iter<'a, Node<T>>>,
-    leaf: slice::Iter<'a, T>,
+    branches: Vec<slice::Iter<'a, Node>>,
+    leaf: &'a PackedList,
+    /// The positions in the leaf that are still to be visited.
+    positions: Range<usize>,
     stamp_min: u64,
 }
 
-impl<'a, T> Iterator for Iter<'a, T> {
-    type Item = &'a T;
+impl<'a> Iterator for Iter<'a> {
+    type Item = Entry<'a>;
 
-    fn next(&mut self) -> Option<&'a T> {
+    #[inline]
+    fn next(&mut self) -> Option<Entry<'a>> {
         loop {
-            if let Some(item) = self.leaf.next() {
-                return Some(item);
+            if let Some(at) = self.positions.next() {
+                return Some(self.leaf.get(at));
             }
             let Some(node) = self.branches.last_mut()?.next() else {
                 self.branches.pop();
                 continue;
             };
-            match &node.content {
-                _ if node.stamp < self.stamp_min => {}
-                Content::Leaf(items) => self.leaf = items.iter(),
-                Content::Branch { children, .. } => self.branches.push(children.iter()),
+            if node.stamp < self.stamp_min {
+                continue;
+            }
+            if node.is_leaf() {
+                (self.leaf, self.positions) = (&node.list, 0..node.len);
+            } else {
+                self.branches.push(node.children.iter());
             }
         }
     }
@@ -261,8 +304,7 @@ impl<'a, T> Iterator for Iter<'a, T> {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use std::cell::Cell;
+pub(super) mod tests {
     use std::collections::BTreeMap;
 
     use proptest::collection::{btree_map, vec};
@@ -270,49 +312,73 @@ mod tests {
 
     use super::*;
 
+    /// Generates keys that often repeat, share long prefixes, are prefixes of each other, or have zero bytes.
+    pub(in crate::state) fn any_key() -> impl Strategy<Value = Vec<u8>> {
+        (0_usize..4, 0_usize..2, vec(0_usize..3, 0..4)).prop_map(|(prefix, zeros, rest)| {
+            let mut key = vec![1_u8; [0, 3, 21, 300][prefix]];
+            key.resize(key.len() + 4 * zeros, 0);
+            key.extend(rest.into_iter().map(|at| [0_u8, 1, 255][at]));
+            key
+        })
+    }
+
+    /// Returns a value whose length and content depend on the stamp.
+    fn value(stamp: u64) -> Vec<u8> {
+        vec![stamp as u8; stamp as usize % 72]
+    }
+
+    fn check_iteration(tree: &CountedTree, expected: &BTreeMap<Vec<u8>, u64>, start: &[u8], stamp_min: u64) {
+        let is_wanted = |key: &[u8]| expected[key] >= stamp_min;
+        let found = tree.iter_from(start, stamp_min).filter(|entry| is_wanted(entry.0));
+        let found: Vec<_> = found.map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
+        let wanted = expected.iter().filter(|entry| entry.0.as_slice() >= start && *entry.1 >= stamp_min);
+        assert_eq!(found, wanted.map(|(key, stamp)| (key.clone(), value(*stamp))).collect::<Vec<_>>());
+        let bytes: usize = expected.iter().map(|(key, stamp)| key.len() + value(*stamp).len()).sum();
+        assert_eq!((tree.len(), tree.bytes), (expected.len(), bytes));
+    }
+
     proptest! {
         #[test]
         fn the_tree_behaves_like_an_ordered_map(
-            initial in btree_map(0_u16..400, 0_u64..100, 0..200),
-            changes in vec((0_u16..400, proptest::option::of(0_u64..100)), 0..400),
+            initial in btree_map(any_key(), 0_u64..100, 0..100),
+            changes in vec((any_key(), proptest::option::weighted(0.7, 0_u64..100)), 0..300),
             stamp_min in 0_u64..100,
         ) {
-            let mut expected: BTreeMap<u16, u64> = initial;
-            let mut tree = CountedTree::from_sorted(expected.clone().into_iter().collect());
-            // The last changes remove all items, in a scattered order.
-            let removals = (0_u16..400).map(|step| (step * 37 % 400, None));
-            for (at, (item, stamp)) in changes.into_iter().chain(removals).enumerate() {
-                tree.remove(&item);
-                expected.remove(&item);
-                if let Some(stamp) = stamp {
-                    tree.insert(item, stamp);
-                    expected.insert(item, stamp);
-                }
-                prop_assert_eq!(tree.count_before(|other| *other < item), expected.range(..item).count());
-                if at.is_multiple_of(16) {
-                    let all = tree.iter_from(|other| *other < item, 0);
-                    prop_assert!(all.eq(expected.range(item..).map(|(other, _)| other)));
-                    let is_new = |other: &&u16| expected[*other] >= stamp_min;
-                    let new = tree.iter_from(|other| *other < item, stamp_min).filter(is_new);
-                    prop_assert!(new.eq(expected.range(item..).map(|(other, _)| other).filter(is_new)));
+            let mut expected: BTreeMap<Vec<u8>, u64> = initial;
+            let mut builder = TreeBuilder::default();
+            for (key, stamp) in &expected {
+                builder.push(key, &value(*stamp), *stamp);
+            }
+            let mut tree = builder.finish();
+            // The last changes remove all keys.
+            let keys = changes.iter().map(|change| &change.0).chain(expected.keys());
+            let removals: Vec<(Vec<u8>, Option<u64>)> = keys.map(|key| (key.clone(), None)).collect();
+            for (at, (key, stamp)) in changes.into_iter().chain(removals).enumerate() {
+                let (previous, wanted) = match stamp {
+                    Some(stamp) => (tree.insert(&key, &value(stamp), stamp), expected.insert(key.clone(), stamp)),
+                    None => (tree.remove(&key), expected.remove(&key)),
+                };
+                prop_assert_eq!(previous.map(|previous| previous.to_vec()), wanted.map(value));
+                prop_assert_eq!(tree.get(&key).map(|found| found.to_vec()), stamp.map(value));
+                prop_assert_eq!(tree.count_before(&key), expected.range(..key.clone()).count());
+                if at.is_multiple_of(32) {
+                    check_iteration(&tree, &expected, &key, 0);
+                    check_iteration(&tree, &expected, &key, stamp_min);
                 }
             }
-            prop_assert_eq!(tree.count_before(|_| true), 0);
+            check_iteration(&tree, &expected, &[], 0);
         }
     }
 
     #[test]
-    fn a_count_and_a_search_for_new_items_visit_few_items() {
-        let mut tree = CountedTree::new();
-        (0..20_000_u32).for_each(|item| tree.insert(2 * item, 1));
-        tree.insert(777, 2);
-        let compared = Cell::new(0);
-        let count = tree.count_before(|item| {
-            compared.set(compared.get() + 1);
-            *item < 30_000
-        });
-        assert!(count == 15_001 && compared.get() < 50, "{count} after {} comparisons", compared.get());
-        let new: Vec<u32> = tree.iter_from(|_| false, 2).copied().collect();
+    fn a_search_for_new_entries_visits_few_entries() {
+        let mut tree = CountedTree::default();
+        for number in 0..20_000_u32 {
+            tree.insert(&(2 * number).to_be_bytes(), NO_VALUE, 1);
+        }
+        tree.insert(&777_u32.to_be_bytes(), NO_VALUE, 2);
+        assert_eq!(tree.count_before(&30_000_u32.to_be_bytes()), 15_001);
+        let new: Vec<_> = tree.iter_from(&[], 2).map(|(key, _)| u32::from_be_bytes(key.try_into().unwrap())).collect();
         assert!(new.contains(&777) && new.len() <= WIDTH_MAX, "{new:?}");
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use kv_api::KeyRange;
 
-use super::counted_tree::CountedTree;
+use super::counted_tree::{CountedTree, tree_bytes};
 use super::index_key::IndexKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,17 +21,35 @@ pub(crate) struct Deletion {
 }
 
 impl Deletion {
-    /// Returns the approximate memory use: a slot in the tree and a slot in the queue, both with spare capacity.
+    /// Returns the approximate memory use: a slot in the queue with spare capacity, and an entry in the tree.
     fn memory_bytes(&self) -> usize {
-        3 * size_of::<Deletion>() + IndexKey::heap_bytes(self.key.as_bytes())
+        let key = self.key.as_bytes();
+        2 * size_of::<Deletion>() + IndexKey::heap_bytes(key) + tree_bytes(1, tree_key(key, 0).len())
     }
+}
+
+/// Returns the key in the tree for a deletion that has `earlier` deletions before it. These keys sort by the deleted
+/// key, and then by age: two zero bytes end the deleted key, in which 255 follows each zero byte.
+fn tree_key(key: &[u8], earlier: u64) -> Vec<u8> {
+    let mut escaped = Vec::with_capacity(key.len() + 2 + size_of::<u64>());
+    for part in key.split_inclusive(|byte| *byte == 0) {
+        escaped.extend_from_slice(part);
+        if part.ends_with(&[0]) {
+            escaped.push(255);
+        }
+    }
+    escaped.extend_from_slice(&[0, 0]);
+    escaped.extend_from_slice(&earlier.to_be_bytes());
+    escaped
 }
 
 #[derive(Debug)]
 pub(crate) struct Deletions {
-    /// The stamp of a deletion is its number.
-    by_key: CountedTree<Deletion>,
+    /// The [`tree_key`] of each deletion, without a value. The stamp of a deletion is its number.
+    by_key: CountedTree,
     by_number: VecDeque<Deletion>,
+    /// The number of deletions that have left `by_number`.
+    forgotten: u64,
     complete_from: u64,
     bytes: usize,
 }
@@ -39,7 +57,8 @@ pub(crate) struct Deletions {
 impl Deletions {
     /// Creates an empty set that will get all deletions from the change `number` on.
     pub(super) fn starting_at(number: u64) -> Deletions {
-        Deletions { by_key: CountedTree::new(), by_number: VecDeque::new(), complete_from: number, bytes: 0 }
+        let (by_key, by_number) = (CountedTree::default(), VecDeque::new());
+        Deletions { by_key, by_number, forgotten: 0, complete_from: number, bytes: 0 }
     }
 
     /// Returns the change number from which no deletion is missing.
@@ -55,7 +74,8 @@ impl Deletions {
     /// Adds the newest deletion. The deletions before the change `needed_from` may be forgotten.
     pub(super) fn push(&mut self, deletion: Deletion, needed_from: u64) {
         self.bytes += deletion.memory_bytes();
-        self.by_key.insert(deletion.clone(), deletion.number);
+        let earlier = self.forgotten + self.by_number.len() as u64;
+        self.by_key.insert(&tree_key(deletion.key.as_bytes(), earlier), &[], deletion.number);
         self.by_number.push_back(deletion);
         // Forget old deletions faster than new deletions arrive.
         self.forget_before(needed_from, 2);
@@ -81,7 +101,8 @@ impl Deletions {
     fn forget_oldest_before(&mut self, end: u64) -> bool {
         let is_before = self.by_number.front().is_some_and(|oldest| oldest.number < end);
         if is_before && let Some(oldest) = self.by_number.pop_front() {
-            self.by_key.remove(&oldest);
+            self.by_key.remove(&tree_key(oldest.key.as_bytes(), self.forgotten));
+            self.forgotten += 1;
             self.bytes -= oldest.memory_bytes();
             self.complete_from = self.complete_from.max(oldest.number + 1);
         }
@@ -91,14 +112,48 @@ impl Deletions {
     /// Iterates in key order over the deletions in a range from the change `number` on. The iterator may also yield
     /// earlier deletions of neighbouring keys.
     pub(crate) fn since<'a>(&'a self, range: &'a KeyRange, number: u64) -> impl Iterator<Item = &'a Deletion> {
-        let from_start = self.by_key.iter_from(|deletion| deletion.key.as_bytes() < &range.start[..], number);
+        let entries = self.by_key.iter_from(&tree_key(&range.start[..], 0), number);
+        let from_start = entries.map(move |(key, _)| self.deletion_of(key));
         from_start.take_while(move |deletion| range.contains(deletion.key.as_bytes()))
+    }
+
+    /// Returns the deletion that a key of the tree stands for.
+    fn deletion_of(&self, key: &[u8]) -> &Deletion {
+        let Some(earlier) = key.last_chunk::<8>() else { unreachable!("a key of the tree ends with a number") };
+        // The cast is exact: an offset in memory.
+        &self.by_number[(u64::from_be_bytes(*earlier) - self.forgotten) as usize]
     }
 }
 
 #[cfg(test)]
+#[allow(clippy::unwrap_used)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::state::counted_tree::tests::any_key;
+
+    proptest! {
+        #[test]
+        fn the_deletions_of_a_range_are_sorted_by_key_and_number(
+            keys in proptest::collection::vec(any_key(), 0..100),
+            start in any_key(),
+            needed_from in 1_u64..50,
+        ) {
+            let (mut deletions, mut expected) = (Deletions::starting_at(1), Vec::new());
+            let range = KeyRange { start: start.into(), end: None };
+            for (key, number) in keys.iter().zip(1_u64..) {
+                let deletion = Deletion { key: IndexKey::new(key), number, create_revision: 1 };
+                deletions.push(deletion.clone(), 1);
+                if number >= needed_from && range.contains(key) {
+                    expected.push(deletion);
+                }
+            }
+            deletions.forget_before(needed_from, usize::MAX);
+            expected.sort();
+            prop_assert_eq!(deletions.since(&range, 0).cloned().collect::<Vec<_>>(), expected);
+        }
+    }
 
     #[test]
     fn only_deletions_that_are_no_longer_needed_are_forgotten() {

@@ -1,139 +1,104 @@
-//! The in-memory index, which maps each key to a fixed-size value. Hash tables serve point lookups, and an ordered set
-//! of the same keys serves ranges and counts.
-//!
-//! An ordered map alone would work, but a lookup touches about twenty memory locations, and with many keys none of them
-//! is in the CPU cache. Every put looks up its key on every node.
-
-use std::collections::HashMap;
+//! The in-memory index, which maps each key to its current item. One [counted tree](super::counted_tree) of
+//! [packed items](super::packed_item) serves lookups, ranges and counts. The stamp of a key is the revision at which
+//! the key was created.
 
 use kv_api::KeyRange;
-use twox_hash::XxHash3_64;
 
-use super::counted_tree::CountedTree;
-use super::index_key::IndexKey;
+use super::IndexedItem;
+use super::counted_tree::{CountedTree, TreeBuilder, tree_bytes};
+use super::owner::Owner;
+use super::packed_item::{TYPICAL_ITEM_BYTES, pack, unpack, unpack_owner};
+use super::packed_list::Entry;
 
-/// The number of hash tables. A table that grows moves all its items while entries wait. With this many tables, an
-/// index of ten million keys pauses for milliseconds instead of a second.
-const TABLES: usize = 256;
-
-/// A value of the index.
-pub(crate) trait Created {
-    /// Returns the revision at which the key was created. It must stay the same until the key is removed.
-    fn create_revision(&self) -> u64;
+/// Returns the approximate memory of an index of `keys` keys that have `key_bytes` together.
+pub(crate) fn estimate_index_bytes(keys: u64, key_bytes: u64) -> u64 {
+    // The casts are exact on 64-bit targets.
+    let keys = keys as usize;
+    tree_bytes(keys, key_bytes as usize + keys * TYPICAL_ITEM_BYTES) as u64
 }
 
-#[derive(Debug)]
-pub(crate) struct Index<V> {
-    tables: Vec<HashMap<IndexKey, V>>,
-    /// `None` until [`Index::sort`]. The stamp of a key is the revision at which it was created.
-    keys: Option<CountedTree<IndexKey>>,
-    len: usize,
-    /// The memory that the keys have allocated.
-    key_bytes: usize,
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    tree: CountedTree,
 }
 
-impl<V: Created> Index<V> {
-    /// Creates an empty index with capacity for `keys` keys. It serves no ranges until [`Index::sort`] is called.
-    pub(crate) fn unsorted(keys: usize) -> Index<V> {
-        Index {
-            tables: (0..TABLES).map(|_| HashMap::with_capacity(keys / TABLES)).collect(),
-            keys: None,
-            len: 0,
-            key_bytes: 0,
-        }
+impl Index {
+    pub(super) fn len(&self) -> usize {
+        self.tree.len()
     }
 
-    /// Sorts the keys, and keeps them sorted from now on. During recovery, this is faster than inserting each key in
-    /// order.
-    pub(crate) fn sort(&mut self) {
-        let mut keys = Vec::with_capacity(self.len);
-        keys.extend(self.tables.iter().flatten().map(|(key, value)| (key.clone(), value.create_revision())));
-        keys.sort_unstable();
-        self.keys = Some(CountedTree::from_sorted(keys));
+    /// Returns the approximate memory use, which depends only on the current keys and items.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.tree.memory_bytes()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.len
+    pub(super) fn get(&self, key: &[u8]) -> Option<IndexedItem> {
+        self.tree.get(key).map(unpack)
     }
 
-    /// Returns the approximate memory use of the index.
-    pub(crate) fn memory_bytes(&self) -> usize {
-        // On average, a hash table has 8 slots per 5 keys, and the set has 3 slots per 2 keys.
-        let per_key = (size_of::<(IndexKey, V)>() + 1) * 8 / 5 + size_of::<IndexKey>() * 3 / 2;
-        self.key_bytes + per_key * self.len()
+    /// Returns the previous item.
+    pub(super) fn insert(&mut self, key: &[u8], item: IndexedItem) -> Option<IndexedItem> {
+        self.tree.insert(key, &pack(&item), item.create_revision).map(|previous| unpack(&previous))
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
-        self.tables[table(key)].get(key)
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<IndexedItem> {
+        self.tree.remove(key).map(|previous| unpack(&previous))
     }
 
-    /// Returns the previous value.
-    pub(crate) fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
-        let table = &mut self.tables[table(key)];
-        if let Some(current) = table.get_mut(key) {
-            return Some(std::mem::replace(current, value));
-        }
-        self.len += 1;
-        self.key_bytes += IndexKey::heap_bytes(key);
-        let key = IndexKey::new(key);
-        if let Some(keys) = &mut self.keys {
-            keys.insert(key.clone(), value.create_revision());
-        }
-        table.insert(key, value)
-    }
-
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
-        let (stored_key, removed) = self.tables[table(key)].remove_entry(key)?;
-        if let Some(keys) = &mut self.keys {
-            keys.remove(&stored_key);
-        }
-        self.len -= 1;
-        self.key_bytes -= IndexKey::heap_bytes(key);
-        Some(removed)
-    }
-
-    /// Iterates over the keys of a range, in order.
-    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a V)> {
-        self.keys_created_since(range, 0).map(IndexKey::as_bytes).map(|key| match self.get(key) {
-            Some(value) => (key, value),
-            None => unreachable!("the ordered set has a key that the hash tables lack"),
-        })
-    }
-
-    /// Iterates in order over the keys of a range that were created at `revision` or later. The iterator may also yield
-    /// older neighbours of those keys.
-    pub(crate) fn keys_created_since<'a>(
+    /// Iterates in order over the keys of a range that were created at `revision` or later, with their items. The
+    /// iterator may also yield older neighbours of those keys.
+    pub(super) fn created_since<'a>(
         &'a self,
         range: &'a KeyRange,
         revision: u64,
-    ) -> impl Iterator<Item = &'a IndexKey> {
-        let from_start = self.sorted_keys().iter_from(|key| key.as_bytes() < &range.start[..], revision);
-        from_start.take_while(move |key| range.end.as_deref().is_none_or(|end| key.as_bytes() < end))
+    ) -> impl Iterator<Item = (&'a [u8], IndexedItem)> {
+        self.entries(range, revision).map(|(key, packed)| (key, unpack(packed)))
+    }
+
+    /// Works like [`Index::created_since`], but unpacks no items.
+    pub(super) fn keys_created_since<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: u64,
+    ) -> impl Iterator<Item = &'a [u8]> {
+        self.entries(range, revision).map(|(key, _)| key)
+    }
+
+    fn entries<'a>(&'a self, range: &'a KeyRange, revision: u64) -> impl Iterator<Item = Entry<'a>> {
+        let from_start = self.tree.iter_from(&range.start[..], revision);
+        from_start.take_while(move |entry| range.end.as_deref().is_none_or(|end| entry.0 < end))
     }
 
     /// Returns the number of keys in a range, in logarithmic time.
-    pub(crate) fn count(&self, range: &KeyRange) -> usize {
-        let before = |bound: &[u8]| self.sorted_keys().count_before(|key| key.as_bytes() < bound);
+    pub(super) fn count(&self, range: &KeyRange) -> usize {
+        let before = |bound: &[u8]| self.tree.count_before(bound);
         // The bounds may cross.
-        range.end.as_deref().map_or(self.len, before).saturating_sub(before(&range.start[..]))
+        range.end.as_deref().map_or(self.len(), before).saturating_sub(before(&range.start[..]))
     }
 
-    fn sorted_keys(&self) -> &CountedTree<IndexKey> {
-        let Some(keys) = &self.keys else { unreachable!("a range is read before the index is sorted") };
-        keys
-    }
-
-    /// Iterates over all keys, in arbitrary order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &V)> {
-        self.tables.iter().flatten().map(|(key, value)| (key.as_bytes(), value))
+    /// Iterates in order over the keys that have an owner.
+    pub(super) fn owned_keys(&self) -> impl Iterator<Item = (&[u8], Owner)> {
+        self.tree.iter_from(&[], 0).filter_map(|(key, packed)| Some((key, unpack_owner(packed)?)))
     }
 }
 
-/// Selects the hash table for a key. Unlike the tables' own hash, this hash has no secret, but collisions only make one
-/// table larger than the others.
-fn table(key: &[u8]) -> usize {
-    // The cast is exact: the remainder is small.
-    (XxHash3_64::oneshot(key) % TABLES as u64) as usize
+/// Builds an index from distinct keys in ascending order.
+#[derive(Debug, Default)]
+pub(super) struct IndexBuilder {
+    tree: TreeBuilder,
+}
+
+impl IndexBuilder {
+    /// Adds the next key with its packed item, and returns that item.
+    pub(super) fn push(&mut self, key: &[u8], packed: &[u8]) -> IndexedItem {
+        let item = unpack(packed);
+        self.tree.push(key, packed, item.create_revision);
+        item
+    }
+
+    pub(super) fn finish(self) -> Index {
+        Index { tree: self.tree.finish() }
+    }
 }
 
 #[cfg(test)]
@@ -144,48 +109,44 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    impl Created for u8 {
-        fn create_revision(&self) -> u64 {
-            1
-        }
-    }
-
-    /// Generates few distinct keys, with lengths near zero and near the maximum inline length.
-    fn key() -> impl Strategy<Value = Vec<u8>> {
-        (prop_oneof![Just(0), Just(21)], proptest::collection::vec(0_u8..3, 0..4))
-            .prop_map(|(prefix, rest)| [vec![1; prefix], rest].concat())
-    }
+    use crate::state::counted_tree::tests::any_key;
+    use crate::state::packed_item::tests::any_item;
 
     proptest! {
         #[test]
         fn the_index_behaves_like_an_ordered_map(
-            changes in proptest::collection::vec((key(), any::<Option<u8>>()), 1..60),
-            sorted_at in 0_usize..60,
-            start in key(),
-            end in proptest::option::of(key()),
+            changes in proptest::collection::vec((any_key(), proptest::option::weighted(0.7, any_item())), 1..150),
+            start in any_key(),
+            end in proptest::option::of(any_key()),
         ) {
-            let mut expected = BTreeMap::new();
-            let mut index = Index::<u8>::unsorted(0);
-            let sorted_at = sorted_at % changes.len();
-            for (at, (key, value)) in changes.into_iter().enumerate() {
-                if at == sorted_at {
-                    index.sort();
-                }
-                match value {
-                    Some(value) => prop_assert_eq!(index.insert(&key, value), expected.insert(key, value)),
+            let mut expected: BTreeMap<Vec<u8>, IndexedItem> = BTreeMap::new();
+            let mut index = Index::default();
+            for (key, item) in changes {
+                match item {
+                    Some(item) => prop_assert_eq!(index.insert(&key, item), expected.insert(key.clone(), item)),
                     None => prop_assert_eq!(index.remove(&key), expected.remove(&key)),
                 }
+                prop_assert_eq!(index.get(&key), item);
             }
             prop_assert_eq!(index.len(), expected.len());
-            prop_assert_eq!(index.key_bytes, expected.keys().map(|key| IndexKey::heap_bytes(key)).sum::<usize>());
-            let in_range = |key: &[u8]| *key >= *start && end.as_ref().is_none_or(|end| *key < **end);
-            let range = KeyRange { start: start.clone().into(), end: end.clone().map(Into::into) };
-            let found: Vec<_> = index.range(&range).map(|(key, value)| (key.to_vec(), *value)).collect();
-            let all: BTreeMap<_, _> = index.iter().map(|(key, value)| (key.to_vec(), *value)).collect();
+            let owned: Vec<_> = index.owned_keys().map(|(key, owner)| (key.to_vec(), owner)).collect();
+            let wanted: Vec<_> = expected.iter().filter_map(|(key, item)| Some((key.clone(), item.owner?))).collect();
+            prop_assert_eq!(owned, wanted);
+            let range = KeyRange { start: start.into(), end: end.map(Into::into) };
+            let found: Vec<_> = index.created_since(&range, 0).map(|(key, item)| (key.to_vec(), item)).collect();
             prop_assert_eq!(index.count(&range), found.len());
-            prop_assert_eq!(found, expected.clone().into_iter().filter(|(key, _)| in_range(key)).collect::<Vec<_>>());
-            prop_assert_eq!(all, expected);
+            prop_assert_eq!(found, expected.into_iter().filter(|(key, _)| range.contains(key)).collect::<Vec<_>>());
         }
+    }
+
+    #[test]
+    fn a_key_of_16_bytes_is_charged_61_bytes_as_an_import_estimates() {
+        let mut index = Index::default();
+        for number in 9_000_000..9_001_000_u64 {
+            let (version, create_revision, mod_revision, hash, value_bytes) = (1, number, number, number, 256);
+            let item = IndexedItem { number, version, create_revision, mod_revision, hash, owner: None, value_bytes };
+            index.insert(format!("bench-{number:010}").as_bytes(), item);
+        }
+        assert_eq!((index.memory_bytes(), estimate_index_bytes(1000, 16_000)), (61_250, 61_250));
     }
 }

@@ -1,9 +1,7 @@
-//! A key of the index. A short key is stored inline, so that comparing it follows no pointer: with many keys, each
-//! pointer is a cache miss.
+//! A key on its way into or out of the index. A short key is stored inline, so that copying it allocates nothing and
+//! comparing it follows no pointer.
 
-use std::borrow::Borrow;
 use std::cmp::Ordering;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 /// The maximum length of an inline key. With its length and the variant tag, it fills the 24 bytes that a long key
@@ -12,7 +10,7 @@ const SHORT_BYTES_MAX: usize = 22;
 /// The reference counts of a long key, and the allocator's overhead.
 const ALLOCATION_BYTES: usize = 32;
 
-/// A key that compares and hashes like its bytes. Equal bytes have only one representation.
+/// A key that compares like its bytes. Equal bytes have only one representation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IndexKey {
     Short { length: u8, bytes: [u8; SHORT_BYTES_MAX] },
@@ -39,19 +37,6 @@ impl IndexKey {
             IndexKey::Short { length, bytes } => &bytes[..usize::from(*length)],
             IndexKey::Long(bytes) => bytes,
         }
-    }
-}
-
-impl Borrow<[u8]> for IndexKey {
-    #[inline]
-    fn borrow(&self) -> &[u8] {
-        self.as_bytes()
-    }
-}
-
-impl Hash for IndexKey {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.as_bytes().hash(state);
     }
 }
 

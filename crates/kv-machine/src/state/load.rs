@@ -1,6 +1,6 @@
 //! Reads all stored changes during recovery, to build the key index.
 //!
-//! Reading and hashing the changes takes about as long as inserting them into the index, so with many keys, two threads
+//! Reading and hashing the changes takes about as long as sorting them for the index, so with many keys, two threads
 //! share the work.
 
 use std::ops::ControlFlow;

@@ -12,12 +12,16 @@ mod counted_tree;
 pub(crate) mod deletions;
 mod fetch;
 pub(crate) mod flush;
-mod index;
+pub(crate) mod index;
 pub(crate) mod index_key;
 mod load;
 pub(crate) mod owner;
+mod packed_item;
+mod packed_list;
+mod restored_items;
 pub(crate) mod retention;
 pub(crate) mod scan;
+mod sorted_runs;
 pub(crate) mod store;
 mod summary;
 
@@ -30,10 +34,11 @@ use kv_api::{Change, Item, KeyRange};
 
 use self::change_log::{ChangeLog, Replaced, Segment};
 use self::deletions::{Deletion, Deletions};
-use self::index::{Created, Index};
+use self::index::Index;
 use self::index_key::IndexKey;
 use self::load::ScannedChange;
 use self::owner::Owner;
+use self::restored_items::RestoredItems;
 use self::retention::HistoryUsage;
 use crate::auth::AuthState;
 use crate::error::KvError;
@@ -63,7 +68,7 @@ const RECENT_CHANGE_BYTES: usize = size_of::<Change>();
 const RECENT_CAPACITY_MIN: usize = 1 << 15;
 
 /// An item as the index holds it: without its value, but with the number of the change that has the value.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndexedItem {
     /// The number of the change that wrote it.
     pub(crate) number: u64,
@@ -72,8 +77,7 @@ pub(crate) struct IndexedItem {
     pub(crate) mod_revision: u64,
     /// See [`item_hash`].
     pub(crate) hash: u64,
-    /// The owner is boxed, because most keys are permanent.
-    owner: Option<Box<Owner>>,
+    owner: Option<Owner>,
     value_bytes: u32,
 }
 
@@ -85,13 +89,13 @@ impl IndexedItem {
             create_revision: item.create_revision,
             mod_revision: item.mod_revision,
             hash: item_hash(key, item, value_hash),
-            owner: Owner::of(item).map(Box::new),
+            owner: Owner::of(item),
             value_bytes: length(value_bytes),
         }
     }
 
     pub(crate) fn owner(&self) -> Option<Owner> {
-        self.owner.as_deref().copied()
+        self.owner
     }
 
     pub(crate) fn value_bytes(&self) -> usize {
@@ -106,12 +110,6 @@ impl IndexedItem {
 
     fn replaced(&self) -> Replaced {
         Replaced { number: self.number, has_long_value: is_long(self.value_bytes()) }
-    }
-}
-
-impl Created for IndexedItem {
-    fn create_revision(&self) -> u64 {
-        self.create_revision
     }
 }
 
@@ -134,7 +132,7 @@ pub(crate) struct State {
     pub(crate) membership: Option<AppliedMembership>,
     /// `None` until the first mvcc command.
     pub(crate) mvcc: Option<MvccState>,
-    items: Index<IndexedItem>,
+    items: Index,
     /// The recently deleted keys. They are recorded from the first mvcc command on.
     pub(crate) deletions: Deletions,
     items_hash: u64,
@@ -157,8 +155,7 @@ impl State {
         progress: &Progress,
         report: ReportProgress<'_>,
     ) -> Result<State, KvError> {
-        let mut state = State::read_changes(tables, progress, report)?;
-        state.items.sort();
+        let state = State::read_changes(tables, progress, report)?;
         let found = (state.change_log.next_number(), state.items.len() as u64, state.items_hash);
         let expected = (progress.changes + 1, progress.keys, progress.items_hash);
         if found != expected {
@@ -182,8 +179,7 @@ impl State {
             log_time: progress.log_time,
             membership: read::meta(tables, MEMBERS_KEY)?,
             mvcc: read::meta(tables, MVCC_KEY)?,
-            // The cast is exact: these keys were in memory.
-            items: Index::unsorted(progress.keys as usize),
+            items: Index::default(),
             deletions: Deletions::starting_at(start.number),
             items_hash: 0,
             items_bytes: 0,
@@ -196,14 +192,15 @@ impl State {
         if state.mvcc.is_some() {
             state.change_log.keep_previous();
         }
-        let (mut changes_read, keys) = (0_u64, progress.keys);
+        let (mut changes_read, keys, mut restored) = (0_u64, progress.keys, RestoredItems::default());
         load::for_each_change(tables, start.number, keys, |change| {
             if changes_read.is_multiple_of(CHANGES_PER_REPORT) {
                 report(IndexProgress { changes_read, keys });
             }
             changes_read += 1;
-            state.restore(change);
+            state.restore(change, &mut restored);
         })?;
+        restored.move_into(&mut state);
         state.change_log.restore_previous_from(read::meta(tables, PREVIOUS_KEY)?);
         // An earlier deletion may have been linked to an older item than the item that it deleted.
         state.deletions.forget_before(state.change_log.previous_from(), usize::MAX);
@@ -216,15 +213,14 @@ impl State {
         Ok((state.items.len() as u64, state.items_hash))
     }
 
-    fn restore(&mut self, change: ScannedChange) {
+    /// Collects a change from before the change log in `restored`, or applies a change of the log.
+    fn restore(&mut self, change: ScannedChange, restored: &mut RestoredItems) {
         let ScannedChange { table, number, revision, key, indexed } = change;
-        let key = key.as_bytes();
         if table == CHANGES {
-            self.log(revision, key, indexed);
+            restored.move_into(self);
+            self.log(revision, key.as_bytes(), indexed);
         } else {
-            let is_deletion = indexed.is_none();
-            let replaced = self.replace(key, indexed);
-            self.change_log.restore_item(number, replaced, is_deletion);
+            restored.push(number, key, indexed);
         }
     }
 
@@ -308,11 +304,16 @@ impl State {
         }
     }
 
+    /// Adds an item to the hash and the size of all items.
+    fn add_to_totals(&mut self, key: &[u8], indexed: &IndexedItem) {
+        self.items_hash = self.items_hash.wrapping_add(indexed.hash);
+        self.items_bytes += change_bytes(key, indexed.value_bytes()) as u64;
+    }
+
     fn replace(&mut self, key: &[u8], indexed: Option<IndexedItem>) -> Option<Replaced> {
         let before = match indexed {
             Some(indexed) => {
-                self.items_hash = self.items_hash.wrapping_add(indexed.hash);
-                self.items_bytes += change_bytes(key, indexed.value_bytes()) as u64;
+                self.add_to_totals(key, &indexed);
                 self.items.insert(key, indexed)
             }
             None => self.items.remove(key),
@@ -331,13 +332,22 @@ impl State {
         }
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&IndexedItem> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<IndexedItem> {
         self.items.get(key)
     }
 
     /// Iterates over the current items of a range, in order.
-    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], &'a IndexedItem)> {
-        self.items.range(range)
+    pub(crate) fn range<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (&'a [u8], IndexedItem)> {
+        self.items.created_since(range, 0)
+    }
+
+    /// See [`Index::created_since`].
+    pub(crate) fn created_since<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: u64,
+    ) -> impl Iterator<Item = (&'a [u8], IndexedItem)> {
+        self.items.created_since(range, revision)
     }
 
     /// See [`Index::keys_created_since`].
@@ -345,7 +355,7 @@ impl State {
         &'a self,
         range: &'a KeyRange,
         revision: u64,
-    ) -> impl Iterator<Item = &'a IndexKey> {
+    ) -> impl Iterator<Item = &'a [u8]> {
         self.items.keys_created_since(range, revision)
     }
 
@@ -354,9 +364,9 @@ impl State {
         self.items.count(range)
     }
 
-    /// Iterates over the keys that have an owner, in arbitrary order.
+    /// Iterates over the keys that have an owner, in order.
     pub(crate) fn owned_keys(&self) -> impl Iterator<Item = (&[u8], Owner)> {
-        self.items.iter().filter_map(|(key, indexed)| Some((key, indexed.owner()?)))
+        self.items.owned_keys()
     }
 
     /// Returns the item if its change is recent. Otherwise, the item is in the tables.

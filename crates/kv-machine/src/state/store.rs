@@ -136,7 +136,7 @@ impl Store {
             let located = {
                 let state = self.read();
                 let Some(indexed) = state.get(key) else { return Ok(None) };
-                locate(&state, indexed)
+                locate(&state, &indexed)
             };
             self.fetch(key, located).map(Some)
         })
@@ -146,7 +146,7 @@ impl Store {
     pub(crate) fn get_recent(&self, key: &[u8]) -> Result<Option<Item>, usize> {
         let state = self.try_read().ok_or(KvLimits::APPLIED.value_bytes_max)?;
         let Some(indexed) = state.get(key) else { return Ok(None) };
-        state.recent_item(indexed).cloned().map(Some).ok_or(indexed.value_bytes())
+        state.recent_item(&indexed).cloned().map(Some).ok_or(indexed.value_bytes())
     }
 
     /// Returns the first items of the range, all as of one revision. `changed` overrides items of the range, and must
@@ -245,7 +245,7 @@ pub(crate) fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<
         }
         let found = match changed.next_if(|(changed, _)| changed[..] == *key) {
             Some((_, item)) => here(item),
-            None => Some(locate(state, indexed)),
+            None => Some(locate(state, &indexed)),
         };
         if found.is_some_and(|found| page.offer(key, found).is_break()) {
             return;
@@ -260,7 +260,7 @@ pub(crate) fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<
 pub(crate) fn locate(state: &State, indexed: &IndexedItem) -> Located {
     match state.recent_item(indexed) {
         Some(item) => Located::Here(item.clone()),
-        None => Located::InTable(state.table_of(indexed), indexed.clone()),
+        None => Located::InTable(state.table_of(indexed), *indexed),
     }
 }
 

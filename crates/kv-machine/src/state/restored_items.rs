@@ -1,0 +1,102 @@
+//! Builds the index from the stored changes before the change log, which are most of the changes in a large store.
+//! Sorting them and building the tree from left to right avoids the cache misses of inserting each key.
+
+use super::index::IndexBuilder;
+use super::index_key::IndexKey;
+use super::packed_item::{pack, unpack};
+use super::packed_list::PackedValue;
+use super::sorted_runs::SortedRuns;
+use super::{IndexedItem, State};
+
+/// The changes that are not in the index yet. The value of a put is its packed item. The value of a deletion is its
+/// number in eight bytes, which is shorter than any packed item.
+#[derive(Default)]
+pub(super) struct RestoredItems(SortedRuns);
+
+impl RestoredItems {
+    /// Adds a change, whose number must be the highest so far. `indexed` is `None` for a deletion.
+    pub(super) fn push(&mut self, number: u64, key: IndexKey, indexed: Option<IndexedItem>) {
+        let value = indexed.map_or_else(|| PackedValue::new(&number.to_le_bytes()), |indexed| pack(&indexed));
+        self.0.push(key, &value);
+    }
+
+    /// Moves the changes, if there are any, into a state that has no keys yet. The change log learns which changes are
+    /// obsolete, for each key in the order of their numbers.
+    pub(super) fn move_into(&mut self, state: &mut State) {
+        if self.0.is_empty() {
+            return;
+        }
+        let (mut changes, mut index) = (std::mem::take(&mut self.0).merge(), IndexBuilder::default());
+        // The item that the next change replaces.
+        let mut before: Option<IndexedItem> = None;
+        while let Some((key, value)) = changes.next() {
+            let replaced = before.take().map(|before| before.replaced());
+            if let Ok(number) = <[u8; 8]>::try_from(&value[..]) {
+                state.change_log.restore_item(u64::from_le_bytes(number), replaced, true);
+                continue;
+            }
+            let indexed = if changes.next_key() == Some(&key) {
+                *before.insert(unpack(&value))
+            } else {
+                let indexed = index.push(key.as_bytes(), &value);
+                state.add_to_totals(key.as_bytes(), &indexed);
+                indexed
+            };
+            if replaced.is_some() {
+                state.change_log.restore_item(indexed.number, replaced, false);
+            }
+        }
+        state.items = index.finish();
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use kv_api::KeyRange;
+    use proptest::prelude::*;
+    use storage_memory::MemoryTables;
+
+    use super::*;
+    use crate::state::counted_tree::tests::any_key;
+    use crate::state::packed_item::tests::any_item;
+    use crate::tables::schema::Progress;
+
+    fn empty_state() -> State {
+        State::load(&MemoryTables::new(), &Progress::default(), &|_| ()).unwrap()
+    }
+
+    fn items(state: &State) -> Vec<(Vec<u8>, IndexedItem)> {
+        let all = KeyRange::default();
+        state.range(&all).map(|(key, indexed)| (key.to_vec(), indexed)).collect()
+    }
+
+    /// Returns the numbers of the obsolete changes, in the order of their removal.
+    fn obsolete(state: &mut State) -> Vec<u64> {
+        state.change_log.purge();
+        state.change_log.take_obsolete(0).into_iter().map(|replaced| replaced.number).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn a_bulk_load_equals_applying_each_change(
+            changes in proptest::collection::vec((any_key(), proptest::option::weighted(0.7, any_item())), 0..200),
+        ) {
+            let (mut loaded, mut applied, mut restored) = (empty_state(), empty_state(), RestoredItems::default());
+            for (at, (key, indexed)) in changes.iter().enumerate() {
+                let number = at as u64 + 1;
+                let indexed = indexed.map(|indexed| IndexedItem { number, ..indexed });
+                restored.push(number, IndexKey::new(key), indexed);
+                let replaced = applied.replace(key, indexed);
+                applied.change_log.restore_item(number, replaced, indexed.is_none());
+            }
+            restored.move_into(&mut loaded);
+            prop_assert_eq!(items(&loaded), items(&applied));
+            let totals = |state: &State| (state.counts(), state.items_bytes, state.index_bytes());
+            prop_assert_eq!(totals(&loaded), totals(&applied));
+            let mut expected = obsolete(&mut applied);
+            expected.sort_by_key(|number| changes[*number as usize - 1].0.clone());
+            prop_assert_eq!(obsolete(&mut loaded), expected);
+        }
+    }
+}

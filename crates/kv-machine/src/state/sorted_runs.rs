@@ -1,0 +1,120 @@
+//! Sorts many keys with short values in little memory. Entries are sorted and packed in runs as they arrive, and the
+//! runs are merged at the end. The merge frees each block of a run as soon as it has read the block.
+
+use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BinaryHeap, VecDeque};
+
+use super::index_key::IndexKey;
+use super::packed_list::{ListBuilder, PackedList, PackedValue};
+
+/// A run ends at this number of entries. Unit tests use short runs and blocks to get many of them.
+const RUN_ENTRIES_MAX: usize = if cfg!(test) { 16 } else { 1 << 17 };
+/// A run also ends when its keys reach this size.
+const RUN_KEY_BYTES_MAX: usize = 16 << 20;
+const BLOCK_ENTRIES_MAX: usize = if cfg!(test) { 3 } else { 512 };
+
+#[derive(Default)]
+pub(super) struct SortedRuns {
+    runs: Vec<Run>,
+    /// The keys of the next run, each with the start and the end of its value in `values`.
+    keys: Vec<(IndexKey, u32, u32)>,
+    values: Vec<u8>,
+    key_bytes: usize,
+}
+
+impl SortedRuns {
+    pub(super) fn is_empty(&self) -> bool {
+        self.runs.is_empty() && self.keys.is_empty()
+    }
+
+    pub(super) fn push(&mut self, key: IndexKey, value: &PackedValue) {
+        // The casts are exact: a run has a few megabytes of values.
+        let start = self.values.len() as u32;
+        self.values.extend_from_slice(value);
+        self.key_bytes += key.as_bytes().len();
+        self.keys.push((key, start, self.values.len() as u32));
+        if self.keys.len() == RUN_ENTRIES_MAX || self.key_bytes >= RUN_KEY_BYTES_MAX {
+            self.finish_run();
+        }
+    }
+
+    fn finish_run(&mut self) {
+        // The offsets of the values keep equal keys in the order of their arrival.
+        self.keys.sort_unstable();
+        let (mut run, mut block) = (Run::default(), ListBuilder::default());
+        for keys in self.keys.chunks(BLOCK_ENTRIES_MAX) {
+            for (key, start, end) in keys {
+                block.push(key.as_bytes(), &self.values[*start as usize..*end as usize]);
+            }
+            run.blocks.push_back(block.finish());
+        }
+        self.runs.push(run);
+        self.keys.clear();
+        self.values.clear();
+        self.key_bytes = 0;
+    }
+
+    /// Returns all entries in key order. Entries with equal keys are in the order of their arrival.
+    pub(super) fn merge(mut self) -> MergedRuns {
+        self.finish_run();
+        let next_keys = self.runs.iter().enumerate().filter_map(|(at, run)| Some(Reverse((run.key()?, at)))).collect();
+        MergedRuns { runs: self.runs, next_keys }
+    }
+}
+
+#[derive(Default)]
+struct Run {
+    /// No block is empty.
+    blocks: VecDeque<PackedList>,
+    /// The position of the next entry in the first block.
+    at: usize,
+}
+
+impl Run {
+    /// Returns the key of the next entry.
+    fn key(&self) -> Option<IndexKey> {
+        Some(IndexKey::new(self.blocks.front()?.key(self.at)))
+    }
+
+    /// Removes the next entry, which must exist, and returns its value.
+    fn take_value(&mut self) -> PackedValue {
+        let value = PackedValue::new(self.blocks[0].get(self.at).1);
+        self.at += 1;
+        if self.at == self.blocks[0].len() {
+            self.blocks.pop_front();
+            self.at = 0;
+        }
+        value
+    }
+}
+
+/// See [`SortedRuns::merge`].
+pub(super) struct MergedRuns {
+    runs: Vec<Run>,
+    /// The next key of each unfinished run, with the position of that run.
+    next_keys: BinaryHeap<Reverse<(IndexKey, usize)>>,
+}
+
+impl MergedRuns {
+    /// Returns the key of the entry that the iterator yields next.
+    pub(super) fn next_key(&self) -> Option<&IndexKey> {
+        self.next_keys.peek().map(|Reverse((key, _))| key)
+    }
+}
+
+impl Iterator for MergedRuns {
+    type Item = (IndexKey, PackedValue);
+
+    #[inline]
+    fn next(&mut self) -> Option<(IndexKey, PackedValue)> {
+        let mut lowest = self.next_keys.peek_mut()?;
+        let Reverse((_, at)) = *lowest;
+        let value = self.runs[at].take_value();
+        let Reverse((key, _)) = match self.runs[at].key() {
+            Some(next) => std::mem::replace(&mut *lowest, Reverse((next, at))),
+            None => PeekMut::pop(lowest),
+        };
+        Some((key, value))
+    }
+}
