@@ -22,6 +22,7 @@ mod accounts;
 mod expiry;
 pub(crate) mod leases;
 pub(crate) mod session_store;
+mod stored_replies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -36,6 +37,7 @@ use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, 
 use self::accounts::{Account, Accounts};
 use self::expiry::{Deadlines, deadline};
 use self::leases::Leases;
+use self::stored_replies::StoredReplies;
 use crate::state::owner::Owner;
 
 /// The number of open sessions at which only nodes can open more. Like all limits here, it is a constant because it
@@ -89,7 +91,7 @@ pub(crate) struct Head {
 pub(crate) struct Session {
     pub(crate) head: Head,
     /// The replies, by request number. Acknowledged replies are removed.
-    pub(crate) replies: BTreeMap<u64, Reply>,
+    pub(crate) replies: StoredReplies,
     reply_bytes: usize,
     /// The session's ephemeral keys. They are not stored, because each item names its session.
     keys: BTreeSet<Bytes>,
@@ -124,8 +126,8 @@ impl Sessions {
     pub(crate) fn insert(&mut self, id: SessionId, head: Head) {
         self.deadlines.add(id, head.last_active, head.ttl_ms);
         self.accounts.add_session(Account::of(id, head.client));
-        let before =
-            self.open.insert(id, Session { head, replies: BTreeMap::new(), reply_bytes: 0, keys: BTreeSet::new() });
+        let session = Session { head, replies: StoredReplies::default(), reply_bytes: 0, keys: BTreeSet::new() };
+        let before = self.open.insert(id, session);
         assert!(before.is_none(), "session {id} was opened twice");
     }
 
@@ -135,7 +137,7 @@ impl Sessions {
         let Some(session) = self.open.get_mut(&id) else { return false };
         session.reply_bytes += bytes;
         self.accounts.change_replies(Account::of(id, session.head.client), bytes, 0);
-        session.replies.insert(number, reply).is_none()
+        session.replies.insert(number, &reply)
     }
 
     /// Returns how often the log needs a tick for sessions and leases to expire on time.
@@ -169,7 +171,7 @@ impl Sessions {
         }
         self.acknowledge(id, acked_below);
         let Some(session) = self.open.get(&id) else { return Reply::SessionExpired };
-        let executed = session.replies.last_key_value().map_or(0, |(number, _)| *number);
+        let executed = session.replies.last_number().unwrap_or(0);
         // Each client of the session numbers its requests from 1, or from its own place in the log, and each of its
         // executed requests took a later place. So this place is above all of their numbers, including the numbers in
         // flight, which the session does not know. A client that skips numbers may have used higher numbers.
@@ -209,17 +211,12 @@ impl Sessions {
         };
         session.head.acked_below = acked_below;
         self.modified.heads.insert(id);
-        let mut released = 0;
         let mut page = None;
-        while let Some(first) = session.replies.first_entry()
-            && *first.key() < session.head.acked_below
-        {
-            let (number, reply) = first.remove_entry();
-            released += reply_bytes(&reply);
+        let released = session.replies.remove_below(acked_below, |number| {
             if page.replace(number / PAGE_NUMBERS) != Some(number / PAGE_NUMBERS) {
                 self.modified.pages.insert((id, number / PAGE_NUMBERS));
             }
-        }
+        });
         session.reply_bytes -= released;
         self.accounts.change_replies(Account::of(id, session.head.client), 0, released);
     }
@@ -229,8 +226,8 @@ impl Sessions {
         if tag.number < session.head.acked_below {
             return RequestDedup::Reply(Reply::Forgotten);
         }
-        if let Some(reply) = session.replies.get(&tag.number) {
-            return RequestDedup::Reply(reply.clone());
+        if let Some(reply) = session.replies.get(tag.number) {
+            return RequestDedup::Reply(reply);
         }
         let bytes = reply_bytes_max(command);
         let is_full =
@@ -258,13 +255,13 @@ impl Sessions {
         let bytes = reply_bytes(reply);
         session.reply_bytes += bytes;
         self.accounts.change_replies(Account::of(tag.session, session.head.client), bytes, 0);
-        let before = session.replies.insert(tag.number, reply.clone());
-        assert!(before.is_none(), "request {} of session {} was executed twice", tag.number, tag.session);
+        let is_new = session.replies.insert(tag.number, reply);
+        assert!(is_new, "request {} of session {} was executed twice", tag.number, tag.session);
         self.modified.pages.insert((tag.session, tag.number / PAGE_NUMBERS));
     }
 
     pub(crate) fn has_reply(&self, tag: &SessionTag) -> bool {
-        self.open.get(&tag.session).is_some_and(|session| session.replies.contains_key(&tag.number))
+        self.open.get(&tag.session).is_some_and(|session| session.replies.contains(tag.number))
     }
 
     pub(crate) fn key_count(&self, id: SessionId) -> usize {
@@ -337,12 +334,12 @@ impl Sessions {
             if !matches!(account, Account::User(user) if users.contains(&user)) {
                 continue;
             }
-            for (number, reply) in session.replies.iter_mut().filter(|(_, reply)| reply.result_bytes() > 0) {
+            for (number, reply) in session.replies.reads_mut() {
                 let released = reply_bytes(reply) - reply_bytes(&Reply::Forgotten);
                 *reply = Reply::Forgotten;
                 session.reply_bytes -= released;
                 self.accounts.change_replies(account, 0, released);
-                self.modified.pages.insert((*id, *number / PAGE_NUMBERS));
+                self.modified.pages.insert((*id, number / PAGE_NUMBERS));
             }
         }
     }
@@ -353,7 +350,7 @@ impl Sessions {
         self.deadlines.remove(id, session.head.last_active, session.head.ttl_ms);
         self.accounts.remove_session(Account::of(id, session.head.client), session.reply_bytes);
         self.modified.heads.insert(id);
-        self.modified.pages.extend(session.replies.keys().map(|number| (id, number / PAGE_NUMBERS)));
+        self.modified.pages.extend(session.replies.numbers().map(|number| (id, number / PAGE_NUMBERS)));
         session.replies.len()
     }
 }

@@ -11,6 +11,8 @@
 //! and deleted when it is empty. So the table depends only on the log, not on when it was written. Each ephemeral item
 //! names its [`Owner`].
 
+use std::borrow::Cow;
+
 use bincode::Decode;
 use bytes::Bytes;
 use consensus_api::{TableBatch, TableRead, codec};
@@ -116,8 +118,8 @@ pub(crate) fn write_modified(sessions: &mut Sessions, batch: &mut TableBatch) ->
     Ok(())
 }
 
-fn page_of(session: &Session, page: u64) -> Vec<(u64, &Reply)> {
+fn page_of(session: &Session, page: u64) -> Vec<(u64, Cow<'_, Reply>)> {
     let first = page * PAGE_NUMBERS;
     // Inclusive, because the last page ends with `u64::MAX`.
-    session.replies.range(first..=first + (PAGE_NUMBERS - 1)).map(|(number, reply)| (*number, reply)).collect()
+    session.replies.range(first..=first + (PAGE_NUMBERS - 1))
 }
