@@ -94,7 +94,7 @@ impl Service {
     }
 
     /// Returns the interface for writes.
-    pub fn write(&self) -> &Writer {
+    pub fn write(&self) -> &Arc<Writer> {
         &self.writer
     }
 

@@ -1,7 +1,8 @@
 //! Executes the writes of clients.
 //!
 //! ```text
-//!   request ─▶ admission ─▶ batcher ─▶ permissions ─▶ the log ─▶ replies
+//!   requests of a connection ─▶ admission ─▶ batcher ─▶ permissions ─▶ the log ─▶ replies
+//!   single request ─▶ admission ─▶ permissions ─▶ under load: batcher ─▶ the log ─▶ reply
 //!   multi-version command ─▶ permissions ─▶ admission ─▶ batcher ─▶ a session of the node ─▶ the log
 //! ```
 //!
@@ -17,6 +18,7 @@ mod mvcc;
 mod node_session;
 mod renewal;
 mod routing;
+mod shared_entry;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +36,7 @@ use crate::error::{AuthError, Error, Unknown};
 use crate::metrics::Limit;
 use crate::read::Reader;
 use crate::space::SpaceMonitor;
+use shared_entry::SharedQueue;
 
 pub use admission::Admitted;
 pub use batcher::{Batcher, WriteBatch};
@@ -51,21 +54,13 @@ pub struct Writer {
     auth: Arc<Auth>,
     reader: Arc<Reader>,
     space: Arc<SpaceMonitor>,
+    shared: SharedQueue,
     rejection_logged_at: Mutex<Option<Instant>>,
 }
 
 impl Writer {
     pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, reader: Arc<Reader>, space: Arc<SpaceMonitor>) -> Writer {
-        Writer { backend, auth, reader, space, rejection_logged_at: Mutex::default() }
-    }
-
-    /// Admits one request, and proposes it as an entry of its own.
-    ///
-    /// # Errors
-    /// The errors of [`Writer::admit`] and [`Writer::submit`], including the error of this request.
-    pub async fn execute(&self, principal: &Principal, request: Request, timeout: Duration) -> Result<Reply, Error> {
-        let admitted = self.admit(principal, request).await?;
-        self.submit(principal, vec![admitted], timeout).await?.remove(0)
+        Writer { backend, auth, reader, space, shared: SharedQueue::default(), rejection_logged_at: Mutex::default() }
     }
 
     /// Proposes the authorized requests as one entry, and returns a reply or a denial for each request, in order. An

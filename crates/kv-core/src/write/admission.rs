@@ -30,6 +30,10 @@ pub struct Admitted(
 );
 
 impl Admitted {
+    pub(super) fn request(&self) -> &Request {
+        &self.0
+    }
+
     pub(super) fn command(&self) -> &Command {
         &self.0.command
     }

@@ -1,0 +1,116 @@
+//! Tests which writes share an entry, and that sharing does not change their outcomes.
+
+#![allow(clippy::unwrap_used)]
+
+use consensus_api::Rejection;
+use kv_api::{Expect, Replies};
+use kv_machine::AuthChange;
+
+use super::*;
+use crate::error::AuthError;
+use crate::testing::{FakeLog, Outcome, anonymous};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+fn put(expect: Expect) -> (Command, Duration) {
+    (Command::Put { key: "k".into(), value: "v".into(), expect }, TIMEOUT)
+}
+
+fn written(version: u64) -> Result<Reply, Error> {
+    Ok(Reply::Written { version, revision: version })
+}
+
+/// Executes the commands concurrently, while other proposals hold all permits.
+async fn under_load(log: &Arc<FakeLog>, commands: Vec<(Command, Duration)>) -> Vec<Result<Reply, Error>> {
+    let (service, principal) = (log.service(), anonymous());
+    let writer = service.write();
+    let _permits = writer.shared.permits.try_acquire_many(PERMITS as u32).unwrap();
+    join_all(commands.into_iter().map(|(command, timeout)| writer.execute(&principal, command.into(), timeout))).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_write_is_proposed_in_its_first_poll() {
+    let (service, principal) = (FakeLog::alone().service(), anonymous());
+    let write = service.write().execute(&principal, put(Expect::Any).0.into(), TIMEOUT);
+    assert_eq!(futures_util::FutureExt::now_or_never(write), Some(written(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_writes_share_an_entry_and_get_their_own_replies() {
+    let log = FakeLog::alone();
+    let replies = under_load(&log, vec![put(Expect::Any), put(Expect::Version(7)), put(Expect::Any)]).await;
+    assert_eq!(replies, [written(1), Ok(Reply::Mismatch { version: 1, mod_revision: 1 }), written(2)]);
+    assert_eq!(*log.batches.lock(), [3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_timeout_does_not_apply_to_the_writes_of_other_clients() {
+    let (log, short) = (FakeLog::alone(), Duration::from_secs(1));
+    under_load(&log, vec![put(Expect::Any), (put(Expect::Any).0, short), put(Expect::Any)]).await;
+    assert_eq!(*log.batches.lock(), [1, 2]);
+    let timeouts = log.timeouts.lock().clone();
+    assert!(timeouts[0] <= short && timeouts[1] >= TIMEOUT - DEADLINE_SPREAD_MAX, "{timeouts:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rejection_of_a_shared_entry_is_definite_for_each_write() {
+    let log = FakeLog::alone();
+    log.outcomes.lock().push_back(Outcome::Error(Rejection::NoLeader.into()));
+    let rejected = Err(Error::Log(Rejection::NoLeader));
+    assert_eq!(under_load(&log, vec![put(Expect::Any); 2]).await, vec![rejected; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_entry_without_a_reply_is_not_repeated() {
+    let log = FakeLog::alone();
+    log.outcomes.lock().push_back(Outcome::AppliedUnknown);
+    let replies = under_load(&log, vec![put(Expect::Any); 2]).await;
+    assert!(replies.iter().all(|reply| matches!(reply, Err(Error::Unknown(_)))), "{replies:?}");
+    assert_eq!(*log.batches.lock(), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_exceeds_a_limit_of_the_shared_entry_gets_its_own_entry() {
+    let log = FakeLog::alone();
+    let replies = vec![written(1).unwrap(), Reply::SessionFull { limit: SessionLimit::Entry }];
+    *log.reply.lock() = Some(Replies { replies }.encode().unwrap());
+    let replies = under_load(&log, vec![put(Expect::Any); 2]).await;
+    assert!(replies.iter().all(|reply| matches!(reply, Ok(Reply::Written { .. }))), "{replies:?}");
+    assert_eq!(*log.batches.lock(), [2, 1]);
+}
+
+#[tokio::test]
+async fn queued_writes_are_checked_again_if_the_users_change_before_their_entry() {
+    let log = FakeLog::alone();
+    log.unapplied.lock().push(log.kv.auth().encode_change(&AuthChange::SetEnabled(true)).unwrap());
+    let denied = Err(Error::from(AuthError::Anonymous));
+    assert_eq!(under_load(&log, vec![put(Expect::Any); 2]).await, vec![denied; 2]);
+    assert!(log.kv.get(b"k").unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_denied_write_is_not_proposed() {
+    let log = FakeLog::alone();
+    log.change_users(&AuthChange::SetEnabled(true));
+    assert_eq!(under_load(&log, vec![put(Expect::Any)]).await, [Err(Error::from(AuthError::Anonymous))]);
+    assert!(log.batches.lock().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_session_takes_an_early_reply_under_load() {
+    let log = FakeLog::alone();
+    under_load(&log, vec![put(Expect::Any), (Command::open_session(60_000), TIMEOUT)]).await;
+    assert_eq!(log.early_proposals.load(std::sync::atomic::Ordering::Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shared_entry_is_given_up_once_its_clients_have_left() {
+    let log = FakeLog::alone();
+    let gate = log.gate.lock().await;
+    tokio::time::timeout(TIMEOUT / 2, under_load(&log, vec![put(Expect::Any); 2])).await.unwrap_err();
+    tokio::time::sleep(WAIT_MAX).await;
+    drop(gate);
+    tokio::time::sleep(WAIT_MAX).await;
+    assert_eq!(*log.batches.lock(), [2]);
+    assert!(log.kv.get(b"k").unwrap().is_none());
+}
