@@ -5,34 +5,32 @@
 
 use std::time::Duration;
 
-use axum::extract::Request;
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use hyper::HeaderMap;
 use kv_api::protocol::TIMEOUT_HEADER;
 use tokio::time::Instant;
 
+use super::errors::ApiError;
 use super::headers::number;
 
 tokio::task_local! {
-    /// When the client of the current request gives up.
-    static DEADLINE: Instant;
+    /// When the client of the current request gives up, if it has a deadline.
+    static DEADLINE: Option<Instant>;
 }
 
-/// Middleware that notes the client's deadline for [`limit`].
-pub(super) async fn read(request: Request, next: Next) -> Response {
-    let timeout_ms = match number(request.headers(), TIMEOUT_HEADER) {
-        Ok(timeout_ms) => timeout_ms,
-        Err(error) => return error.into_response(),
-    };
+/// Returns the client's deadline, if it has sent one.
+pub(super) fn parse(headers: &HeaderMap) -> Result<Option<Instant>, ApiError> {
+    let timeout_ms = number(headers, TIMEOUT_HEADER)?;
     // A deadline beyond the range of the clock counts as no deadline.
-    match timeout_ms.and_then(|millis| Instant::now().checked_add(Duration::from_millis(millis))) {
-        Some(deadline) => DEADLINE.scope(deadline, next.run(request)).await,
-        None => next.run(request).await,
-    }
+    Ok(timeout_ms.and_then(|millis| Instant::now().checked_add(Duration::from_millis(millis))))
+}
+
+/// Makes the deadline known to [`limit`] while `handler` runs.
+pub(super) fn scope<F: Future>(deadline: Option<Instant>, handler: F) -> impl Future<Output = F::Output> {
+    DEADLINE.scope(deadline, handler)
 }
 
 /// Returns `timeout`, or the time left until the client gives up if that is shorter.
 pub(super) fn limit(timeout: Duration) -> Duration {
-    let left = DEADLINE.try_with(|deadline| deadline.saturating_duration_since(Instant::now()));
-    left.map_or(timeout, |left| left.min(timeout))
+    let deadline = DEADLINE.try_with(|deadline| *deadline).ok().flatten();
+    deadline.map_or(timeout, |deadline| deadline.saturating_duration_since(Instant::now()).min(timeout))
 }

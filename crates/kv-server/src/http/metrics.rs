@@ -1,10 +1,8 @@
-//! `GET /metrics`, and the middleware that measures requests for it.
-
-use std::sync::Arc;
+//! `GET /metrics`, and the measurement of requests for it.
 
 use axum::extract::{Request, State};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt;
 use hyper::header::{ACCEPT, CONTENT_TYPE, VARY};
 use hyper::{Method, StatusCode};
 use kv_core::Service;
@@ -23,18 +21,24 @@ pub(super) async fn metrics(State(context): SharedContext, request: Request) -> 
     Ok(([(CONTENT_TYPE, format.content_type()), (VARY, "accept")], text).into_response())
 }
 
-/// Middleware that records the time until the head of the response is ready.
-pub(super) async fn measure(State(service): State<Arc<Service>>, request: Request, next: Next) -> Response {
-    let Some(operation) = operation(request.method(), request.uri().path()) else { return next.run(request).await };
-    let timer = service.metrics().start_timer(Interface::Http, operation);
-    let response = next.run(request).await;
-    let is_absent_key = operation == Operation::Get && response.status() == StatusCode::NOT_FOUND;
-    timer.stop(if is_absent_key { Outcome::Ok } else { Outcome::of_status(response.status().as_u16()) });
-    response
+/// Records the time from this call until the head of the response is ready, unless `operation` is `None`.
+pub(super) fn measure(
+    service: &Service,
+    operation: Option<Operation>,
+    response: impl Future<Output = Response>,
+) -> impl Future<Output = Response> {
+    let timer = operation.map(|operation| service.metrics().start_timer(Interface::Http, operation));
+    response.map(move |response| {
+        if let Some(timer) = timer {
+            let is_absent_key = operation == Some(Operation::Get) && response.status() == StatusCode::NOT_FOUND;
+            timer.stop(if is_absent_key { Outcome::Ok } else { Outcome::of_status(response.status().as_u16()) });
+        }
+        response
+    })
 }
 
 /// Returns the operation of a request, or `None` for monitoring requests.
-fn operation(method: &Method, path: &str) -> Option<Operation> {
+pub(super) fn operation(method: &Method, path: &str) -> Option<Operation> {
     let path = path.strip_prefix("/v1/")?;
     Some(match (path.split('/').next()?, method.as_str()) {
         ("kv", _) if path == "kv" => Operation::Scan,

@@ -28,6 +28,7 @@ mod kv;
 mod members;
 mod memory;
 mod metrics;
+mod middleware;
 mod openapi;
 mod overview;
 mod page;
@@ -69,10 +70,7 @@ pub fn router(service: Arc<Service>) -> Router {
         .route("/v1/kv/", any(|| async { ApiError::from(kv_api::CommandError::EmptyKey) }))
         .fallback(|| async { ApiError::no_such_path() })
         .method_not_allowed_fallback(|uri: hyper::Uri| async move { kv::method_not_allowed(&uri) })
-        .layer(from_fn(deadline::read))
-        .layer(from_fn(web_pages::reject))
-        .layer(from_fn_with_state(service, metrics::measure))
-        .layer(from_fn(request_ids::assign))
+        .layer(from_fn_with_state(service, middleware::running))
         .with_state(context)
 }
 
@@ -84,6 +82,5 @@ pub fn waiting_router(waiting_for: tokio::sync::watch::Receiver<String>) -> Rout
         .route("/health/live", get(health::live_without_cluster))
         .route("/", get(page::page))
         .fallback(waiting)
-        .layer(from_fn(web_pages::reject))
-        .layer(from_fn(request_ids::assign))
+        .layer(from_fn(middleware::waiting))
 }

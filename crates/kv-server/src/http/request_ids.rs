@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::extract::Request;
-use axum::middleware::Next;
 use axum::response::Response;
-use hyper::HeaderMap;
+use futures_util::FutureExt;
 use hyper::header::{HeaderName, HeaderValue};
+use hyper::{HeaderMap, Method, Uri};
 use kv_api::protocol::REQUEST_ID_HEADER;
 use tracing::Instrument;
 
@@ -16,19 +16,31 @@ const REQUEST_ID: HeaderName = HeaderName::from_static(REQUEST_ID_HEADER);
 /// The maximum length of a client's id. A longer id is replaced.
 const ID_BYTES_MAX: usize = 128;
 
-/// Middleware that assigns the request id.
-pub(super) async fn assign(request: Request, next: Next) -> Response {
-    let id = client_id(request.headers()).unwrap_or_else(new_id);
-    let span = tracing::info_span!("http", request = id.to_str().unwrap_or_default());
-    let (method, uri) = (request.method().clone(), request.uri().clone());
-    let answered = async {
-        let response = next.run(request).await;
-        tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "answered");
-        response
-    };
-    let mut response = answered.instrument(span).await;
-    response.headers_mut().insert(REQUEST_ID, id);
-    response
+/// The id of a request, and what the log says about the request.
+pub(super) struct RequestLog {
+    id: HeaderValue,
+    method: Method,
+    uri: Uri,
+}
+
+impl RequestLog {
+    /// Assigns the request id.
+    pub(super) fn of(request: &Request) -> RequestLog {
+        let id = client_id(request.headers()).unwrap_or_else(new_id);
+        RequestLog { id, method: request.method().clone(), uri: request.uri().clone() }
+    }
+
+    /// Adds the id to the response, and to all lines that are logged until the response is ready.
+    pub(super) fn attach(self, response: impl Future<Output = Response>) -> impl Future<Output = Response> {
+        let RequestLog { id, method, uri } = self;
+        let span = tracing::info_span!("http", request = id.to_str().unwrap_or_default());
+        let finish = move |mut response: Response| {
+            tracing::debug!(%method, path = uri.path(), status = response.status().as_u16(), "answered");
+            response.headers_mut().insert(REQUEST_ID, id);
+            response
+        };
+        response.map(finish).instrument(span)
+    }
 }
 
 /// Returns the client's id, if it is safe to log.

@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use axum::{Extension, Router};
+use axum::Router;
 use futures_util::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -11,17 +11,21 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use kv_core::listener::{Accepted, HEAD_BYTES_MAX, IDLE_MAX, Listener};
+use kv_core::listener::{Accepted, HEAD_BYTES_MAX, Handler, HostNames, IDLE_MAX, Listener};
 
 /// Serves `router` over HTTP/1.1 until `stop` completes; see [`Listener::serve`].
 pub fn serve<'a>(listener: &'a Listener, router: Router, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
-    let router = router.layer(Extension(listener.names().clone()));
-    Box::pin(listener.serve(Arc::new(move |accepted| Box::pin(serve_connection(router.clone(), accepted))), stop))
+    let names = listener.names().clone();
+    let handler: Handler =
+        Arc::new(move |accepted| Box::pin(serve_connection(router.clone(), names.clone(), accepted)));
+    Box::pin(listener.serve(handler, stop))
 }
 
-async fn serve_connection(router: Router, Accepted { stream, caller, counted, mut stopped }: Accepted) {
+async fn serve_connection(router: Router, names: HostNames, accepted: Accepted) {
+    let Accepted { stream, caller, counted, mut stopped } = accepted;
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(names.clone());
         request.extensions_mut().insert(caller.clone());
         // The request is counted once its sender is known; see `access::guard`.
         request.extensions_mut().insert(counted.clone());
