@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
-use axum::middleware::Next;
+use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
 use hyper::Method;
 use hyper::header::AUTHORIZATION;
 use kv_api::Credentials;
@@ -17,7 +17,7 @@ use kv_core::auth::{AuditLine, Caller, Need, Principal};
 use kv_core::fairness::Account;
 use kv_core::listener::{Busy, Connection, CountedBody};
 
-use super::context::{Context, SharedContext};
+use super::context::Context;
 use super::errors::ApiError;
 
 /// The caller of a request that comes from this process instead of a connection.
@@ -58,14 +58,17 @@ fn access_of(method: &Method, path: &str) -> Access {
     }
 }
 
-/// Middleware that lets a request reach its handler only if the sender may use the route. Only then does the request
-/// count towards the limits for users, so that anonymous clients cannot exhaust these limits.
-pub(super) async fn guard(State(context): SharedContext, request: Request, next: Next) -> Response {
+/// The handler of a route. Its type is erased, so that [`guard`] is compiled only once.
+pub(super) type RouteHandler = Box<dyn FnOnce(Request, Arc<Context>) -> BoxFuture<'static, Response> + Send>;
+
+/// Lets a request reach its handler only if the sender may use the route. Only then does the request count towards the
+/// limits for users, so that anonymous clients cannot exhaust these limits.
+pub(super) async fn guard(context: Arc<Context>, request: Request, handler: RouteHandler) -> Response {
     let access = access_of(request.method(), request.uri().path());
     let connection = request.extensions().get::<Arc<Connection>>().cloned();
     if access == Access::Public {
         let busy = connection.map(|connection| connection.begin_anonymous_request());
-        return counted(next.run(request).await, busy);
+        return counted(handler(request, context).await, busy);
     }
     let (principal, auth) = (Arc::new(principal_of(&request)), context.service.auth());
     let need = if access == Access::ClusterAdmin { Need::CLUSTER_ADMIN } else { Need::User };
@@ -89,8 +92,9 @@ pub(super) async fn guard(State(context): SharedContext, request: Request, next:
             return ApiError::from(error).into_response();
         }
     };
+    let handled = handler(request, context);
     let response = std::pin::pin!(async {
-        let response = PRINCIPAL.scope(principal, ACCOUNT.scope(account, next.run(request))).await;
+        let response = PRINCIPAL.scope(principal, ACCOUNT.scope(account, handled)).await;
         audit(|line| line.set_outcome(outcome_of(&response)));
         counted(response, busy)
     });

@@ -66,7 +66,6 @@ pub use threads::HttpThreads;
 pub fn router(service: Arc<Service>) -> Router {
     let context = Arc::new(Context::new(service.clone()));
     routes::routes()
-        .route_layer(from_fn_with_state(context.clone(), access::guard))
         .route("/v1/kv/", any(|| async { ApiError::from(kv_api::CommandError::EmptyKey) }))
         .fallback(|| async { ApiError::no_such_path() })
         .method_not_allowed_fallback(|uri: hyper::Uri| async move { kv::method_not_allowed(&uri) })

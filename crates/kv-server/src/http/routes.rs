@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::routing::{MethodFilter, MethodRouter, on};
 
-use super::context::Context;
+use super::access::{RouteHandler, guard};
+use super::context::{Context, SharedContext};
 use super::{
     admin, engine, health, import, kv, members, metrics, openapi, overview, page, scan, sessions, snapshot, txn, users,
     watch,
@@ -40,16 +42,21 @@ impl Method {
     }
 }
 
+/// Creates a route whose handler runs behind [`guard`]. A layer of the router would cost more for each request.
 fn operation<H, A>(method: Method, path: &'static str, handler: H) -> Operation
 where
     H: Handler<A, Arc<Context>>,
     A: 'static,
 {
+    let guarded = move |State(context): SharedContext, request: Request| {
+        let handler: RouteHandler = Box::new(move |request, context| Box::pin(handler.call(request, context)));
+        guard(context, request, handler)
+    };
     Operation {
         #[cfg(test)]
         method,
         path,
-        handler: on(method.filter(), handler),
+        handler: on(method.filter(), guarded),
     }
 }
 
