@@ -26,15 +26,21 @@ pub(crate) fn key_range(key: Bytes, range_end: Bytes) -> KeyRange {
 }
 
 pub(crate) fn key_value(ScanItem { key, item }: ScanItem) -> KeyValue {
-    let Item { value, version, create_revision, mod_revision, session } = item;
+    let lease = lease_of(&item);
+    let Item { value, version, create_revision, mod_revision, session: _ } = item;
     KeyValue {
         key: key.0,
         create_revision: signed(create_revision),
         mod_revision: signed(mod_revision),
         version: signed(version),
         value: value.0,
-        lease: session.and_then(LeaseId::of_owner).map_or(0, |lease| lease.0),
+        lease,
     }
+}
+
+/// Returns the id of the item's lease, or zero if the item has no lease.
+pub(crate) fn lease_of(item: &Item) -> i64 {
+    item.session.and_then(LeaseId::of_owner).map_or(0, |lease| lease.0)
 }
 
 /// Converts a number to an enum value. A message may contain any number.

@@ -161,7 +161,7 @@ impl Server {
         {
             let result = self.kv.on_range(&sender, request).await?;
             match result {
-                RangeResult::Whole(response) => direct::encode(&response),
+                RangeResult::Whole(range) => direct::encode_range(&range),
                 RangeResult::Large(range) => return Box::pin(pieces::respond(range, None, sender)).await,
             }
         } else {

@@ -4,15 +4,15 @@
 //! first has the header, each further message has a piece of the items, and the last has `more` and the count.
 
 use bytes::Bytes;
-use consensus_api::Data;
 use etcd_proto::{RangeResponse, ResponseHeader};
+use kv_api::Quantity;
 use kv_api::mvcc::Rejection;
-use kv_api::{Item, Quantity, ScanItem};
 use kv_core::memory::Reservation;
 use kv_core::read::Listing;
-use prost::{Message, length_delimiter_len};
+use prost::Message;
 
-use crate::convert::{key_value, signed};
+use super::encoding::encode_items;
+use crate::convert::signed;
 use crate::{Client, Error};
 
 #[derive(Clone)]
@@ -45,8 +45,7 @@ impl LargeRange {
     pub(crate) async fn next_piece(&mut self, client: &Client) -> Result<Option<(Bytes, Reservation)>, Error> {
         let piece = client.store.service.read().next_piece(&client.principal, &mut self.listing).await?;
         let Some((items, reservation)) = piece else { return Ok(None) };
-        let message = RangeResponse { kvs: items.into_iter().map(key_value).collect(), ..Default::default() };
-        let encoded = message.encode_to_vec();
+        let encoded = encode_items(&items);
         self.sent_bytes += encoded.len();
         let announced_bytes = self.listing.encoded_bytes;
         if self.sent_bytes > announced_bytes || (self.listing.is_complete() && self.sent_bytes < announced_bytes) {
@@ -54,12 +53,4 @@ impl LargeRange {
         }
         Ok(Some((encoded.into(), reservation)))
     }
-}
-
-/// Returns the number of bytes that an item adds to a `RangeResponse`. `item` lacks its value.
-pub(super) fn encoded_bytes(key_bytes: usize, item: Item, value_bytes: usize) -> usize {
-    // Each of these fields has a tag of one byte, and is omitted if it is empty.
-    let field_bytes = |bytes: usize| if bytes == 0 { 0 } else { 1 + length_delimiter_len(bytes) + bytes };
-    let numbers_bytes = key_value(ScanItem { key: Data::default(), item }).encoded_len();
-    field_bytes(field_bytes(key_bytes) + numbers_bytes + field_bytes(value_bytes))
 }

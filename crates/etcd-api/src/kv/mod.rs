@@ -1,5 +1,6 @@
 //! The KV service. A request without writes is served from this node's state. Any other request goes through the log.
 
+mod encoding;
 mod large_range;
 mod requests;
 mod responses;
@@ -21,11 +22,12 @@ use crate::backend::split;
 use crate::convert::header;
 use crate::{Client, Error, Need, Store};
 
+pub(crate) use encoding::WholeRange;
 pub(crate) use large_range::LargeRange;
 
 /// The response to a range.
 pub(crate) enum RangeResult {
-    Whole(proto::RangeResponse),
+    Whole(WholeRange),
     Large(LargeRange),
 }
 
@@ -70,7 +72,7 @@ impl KvService {
         let (is_serializable, op) = (request.serializable, requests::range(request)?);
         let Op::Range(range) = &op else { unreachable!("not a range") };
         self.prepare_read(client, &op, is_serializable).await?;
-        let listed = self.store.service.read().list(&client.principal, range, large_range::encoded_bytes).await?;
+        let listed = self.store.service.read().list(&client.principal, range, encoding::encoded_bytes).await?;
         let (listed, _reservation) = match listed {
             Some(listed) => (listed, Default::default()),
             None => read_at_once(client, &op).await.map(|(reply, reservation)| (Listed::Whole(reply), reservation))?,
@@ -78,10 +80,7 @@ impl KvService {
         // Authorize again, so that no change which follows a revocation is sent. The revision is fixed by now.
         client.authorize(Need::Op(&op)).await?;
         Ok(match listed {
-            Listed::Whole(reply) => match self.respond(reply) {
-                OpResponse::ResponseRange(response) => RangeResult::Whole(response),
-                _ => unreachable!("not the reply to a range"),
-            },
+            Listed::Whole(reply) => RangeResult::Whole(WholeRange::new(header(&self.store, reply.revision), reply)),
             Listed::Large(listing) => {
                 RangeResult::Large(LargeRange::new(header(&self.store, listing.revision), listing)?)
             }
@@ -187,7 +186,7 @@ impl proto::kv_server::Kv for KvService {
     async fn range(&self, request: Request<proto::RangeRequest>) -> Result<Response<proto::RangeResponse>, Status> {
         let (client, request) = split(request);
         Ok(match self.on_range(&client, request).await? {
-            RangeResult::Whole(response) => Response::new(response),
+            RangeResult::Whole(range) => Response::new(range.into_message()),
             // The generated server can only send a whole message, so `Server::dispatch` replaces this response.
             RangeResult::Large(range) => {
                 let mut response = Response::new(proto::RangeResponse::default());

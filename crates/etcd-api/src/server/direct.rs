@@ -16,6 +16,7 @@ use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::PREFIX_BYTES;
+use crate::kv::WholeRange;
 
 /// Decodes the body. Returns `None` unless it is one uncompressed message of this type.
 pub(super) fn decode<M: Message + Default>(body: &Bytes) -> Option<M> {
@@ -28,12 +29,24 @@ pub(super) fn decode<M: Message + Default>(body: &Bytes) -> Option<M> {
 
 /// Encodes a message with its prefix.
 pub(super) fn encode(message: &impl Message) -> Bytes {
-    let length = message.encoded_len();
-    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
-    bytes.put_u8(0);
-    bytes.put_u32(length.try_into().unwrap_or_else(|_| unreachable!("a result has at most 64 MiB")));
+    let mut bytes = prefix(message.encoded_len());
     message.encode(&mut bytes).unwrap_or_else(|_| unreachable!("a vector grows"));
     bytes.into()
+}
+
+/// Encodes the response to a range with its prefix.
+pub(super) fn encode_range(range: &WholeRange) -> Bytes {
+    let mut bytes = prefix(range.encoded_bytes());
+    range.encode(&mut bytes);
+    bytes.into()
+}
+
+/// Returns the prefix of a message, in a buffer with exactly the capacity for that message.
+fn prefix(message_bytes: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + message_bytes);
+    bytes.put_u8(0);
+    bytes.put_u32(message_bytes.try_into().unwrap_or_else(|_| unreachable!("a result has at most 64 MiB")));
+    bytes
 }
 
 /// Builds a successful response with this encoded message.
