@@ -42,7 +42,7 @@ use tonic::body::Body;
 
 use crate::server::{self, Server};
 use crate::{Client, Error, Store};
-use batching_socket::BatchingSocket;
+use batching_socket::{BatchingSocket, LARGE_BATCHES};
 use filtered_socket::FilteredSocket;
 use threads::EtcdThreads;
 use unsent::Unsent;
@@ -142,7 +142,7 @@ fn protocols() -> auto::Builder<TokioExecutor> {
 }
 
 async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut stopped }: Accepted) {
-    let stream = BatchingSocket::new(FilteredSocket::new(stream));
+    let stream = BatchingSocket::new(FilteredSocket::new(stream), &LARGE_BATCHES);
     let state = Arc::new(ConnectionState {
         context,
         caller,
