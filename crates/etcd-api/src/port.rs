@@ -33,14 +33,14 @@ use hyper_util::server::conn::auto;
 use kv_core::auth::{Caller, Principal};
 use kv_core::fairness::Account;
 use kv_core::listener::{Accepted, Busy, Connection, CountedBody, HEAD_BYTES_MAX, HostNames, IDLE_MAX, Listener};
-use kv_core::metrics::Interface;
+use kv_core::metrics::{Interface, Operation};
 use kv_core::{BoxError, Service};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::server::{self, Server};
+use crate::server::{self, Routed, Server};
 use crate::{Client, Error, Store};
 use batching_socket::{BatchingSocket, LARGE_BATCHES};
 use filtered_socket::FilteredSocket;
@@ -123,6 +123,19 @@ struct KnownSender {
     sender: Arc<Client>,
 }
 
+/// What the task of a call needs of its request.
+struct PreparedCall {
+    operation: Option<Operation>,
+    is_http2: bool,
+    sender: Arc<Client>,
+    admission: Admission,
+}
+
+enum Admission {
+    Admitted(Routed, Busy),
+    Rejected(Box<(Request<Incoming>, Status)>),
+}
+
 fn protocols() -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
@@ -152,7 +165,7 @@ async fn serve(context: Arc<Context>, Accepted { stream, caller, counted, mut st
     });
     let (protocols, shared) = (protocols(), state.clone());
     // Box the future, because hyper and tokio move it several times.
-    let service = service_fn(move |request| Box::pin(shared.clone().respond(request)));
+    let service = service_fn(move |request| Box::pin(shared.clone().respond(shared.admit(request))));
     let mut connection = pin!(protocols.serve_connection(TokioIo::new(CoalescingSocket(stream)), service));
     tokio::select! {
         biased;
@@ -179,18 +192,30 @@ impl ConnectionState {
         }
     }
 
-    async fn respond(
-        self: Arc<Self>,
-        mut request: Request<Incoming>,
-    ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = BoxError>>, Infallible> {
-        let Context { api, store, .. } = &*self.context;
-        let timer =
-            metrics::operation(request.uri().path()).map(|it| store.service.metrics().start_timer(Interface::Etcd, it));
+    /// Does all work that needs the request's head. It runs in the connection's task, which has just parsed the head.
+    fn admit(&self, mut request: Request<Incoming>) -> PreparedCall {
+        let operation = metrics::operation(request.uri().path());
         let is_http2 = request.version() == Version::HTTP_2;
         let sender = self.sender(token_in(request.headers()));
-        let (response, busy) = match self.begin(&mut request, &sender) {
-            Ok(busy) => (api.call(request.map(Body::new), sender).await, busy),
-            Err(status) => (server::rejection(&request, status), self.counted.begin_anonymous_request()),
+        let admission = match self.begin(&mut request, &sender) {
+            Ok(busy) => Admission::Admitted(Routed::from(request.map(Body::new)), busy),
+            Err(status) => Admission::Rejected(Box::new((request, status))),
+        };
+        PreparedCall { operation, is_http2, sender, admission }
+    }
+
+    async fn respond(
+        self: Arc<Self>,
+        PreparedCall { operation, is_http2, sender, admission }: PreparedCall,
+    ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = BoxError>>, Infallible> {
+        let Context { api, store, .. } = &*self.context;
+        let timer = operation.map(|it| store.service.metrics().start_timer(Interface::Etcd, it));
+        let (response, busy) = match admission {
+            Admission::Admitted(request, busy) => (api.call(request, sender).await, busy),
+            Admission::Rejected(rejected) => {
+                let (request, status) = *rejected;
+                (server::rejection(&request, status), self.counted.begin_anonymous_request())
+            }
         };
         if let Some(timer) = timer {
             timer.stop(metrics::outcome(&response));

@@ -19,6 +19,7 @@ mod monitoring;
 mod pieces;
 mod read_ahead;
 mod response_body;
+mod routed;
 #[cfg(test)]
 mod tests;
 
@@ -60,6 +61,8 @@ use methods::{Kind, Method};
 pub(crate) use monitoring::is_monitoring_path;
 use read_ahead::read_ahead;
 use response_body::ResponseBody;
+use routed::Handler;
+pub(crate) use routed::Routed;
 
 /// The size of the prefix of each gRPC message, which holds the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
@@ -121,19 +124,18 @@ impl Server {
     }
 
     /// Serves a request. If a call fails before its first response, the response's extensions contain its [`Status`].
-    pub(crate) fn call(&self, request: Request<Body>, sender: Arc<Client>) -> BoxFuture<'_, Response<Body>> {
-        if !is_grpc(&request) {
-            return Box::pin(self.call_json(request, sender));
-        }
-        let respond = |outcome: Result<_, Error>| outcome.unwrap_or_else(|error| Status::from(error).into_http());
-        let path = request.uri().path();
-        match Method::at_grpc_path(path) {
-            None => Box::pin(ready(respond(Err(methods::unimplemented(path))))),
-            Some(method @ Method { name: "Put" | "Range", .. }) if !request.headers().contains_key(ENCODING) => {
-                let needs_leader = needs_leader(&request);
-                Box::pin(self.call_direct(method, needs_leader, request.into_body(), sender).map(respond))
+    pub(crate) fn call(&self, request: impl Into<Routed>, sender: Arc<Client>) -> BoxFuture<'_, Response<Body>> {
+        let respond = |outcome: Result<Response<Body>, Error>| {
+            outcome.unwrap_or_else(|error| Status::from(error).into_http())
+        };
+        let Routed(handler) = request.into();
+        match handler {
+            Handler::Direct { method, needs_leader, body } => {
+                Box::pin(self.call_direct(method, needs_leader, body, sender).map(respond))
             }
-            Some(method) => Box::pin(self.call_grpc(method, request, sender).map(respond)),
+            Handler::Grpc(method, request) => Box::pin(self.call_grpc(method, *request, sender).map(respond)),
+            Handler::Json(request) => Box::pin(self.call_json(*request, sender)),
+            Handler::Unimplemented(error) => Box::pin(ready(respond(Err(error)))),
         }
     }
 
