@@ -1,9 +1,11 @@
 //! Counts requests and responses towards the node's memory pools. Tiny messages are bounded only by the limit on
 //! concurrent calls.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::poll_immediate;
 use http_body_util::BodyExt;
 use kv_core::memory::{MemoryPool, Reservation};
 use tonic::body::Body;
@@ -49,13 +51,17 @@ impl Memory {
         bytes_max: usize,
         sender: &Client,
     ) -> Result<(Bytes, Reservation), Error> {
-        let reading = async {
+        let mut reading = pin!(async {
             let outcome = self.collect(&mut body, bytes_max, sender).await;
             // Drain the body after an error. A client that cannot finish sending would report a broken connection
             // instead of the error.
             while outcome.is_err() && matches!(body.frame().await, Some(Ok(_))) {}
             outcome
-        };
+        });
+        // Most bodies arrive with their head, and need no timer.
+        if let Some(outcome) = poll_immediate(reading.as_mut()).await {
+            return outcome;
+        }
         let late = |_| Error::Invalid("the request did not arrive in time; send it again".into());
         tokio::time::timeout(BODY_TIMEOUT, reading).await.map_err(late)?
     }
