@@ -94,7 +94,11 @@ impl EtcdClient {
     }
 
     async fn call<R: Message + Default>(&self, method: Method, request: &impl Message) -> Result<R, GrpcError> {
-        let channel = self.channel().await?;
+        let channel = match self.open_channel() {
+            Some(channel) => channel,
+            // Box this future. It holds a whole handshake, which each call would otherwise move several times.
+            None => Box::pin(self.channel()).await?,
+        };
         let outcome = tokio::time::timeout(self.settings.timeout, channel.unary(method, request)).await;
         let outcome = outcome.unwrap_or(Err(GrpcError::Timeout));
         if matches!(outcome, Err(GrpcError::Broken(_) | GrpcError::Timeout)) {
@@ -103,6 +107,11 @@ impl EtcdClient {
             *failures += usize::from(open.take_if(|open| Rc::ptr_eq(open, &channel)).is_some());
         }
         outcome
+    }
+
+    /// Returns the open connection, if that needs no waiting.
+    fn open_channel(&self) -> Option<Rc<Channel>> {
+        self.state.try_lock().ok()?.1.clone()
     }
 
     async fn channel(&self) -> Result<Rc<Channel>, GrpcError> {
