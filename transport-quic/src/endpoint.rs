@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::time::Duration;
 
 use consensus_api::Lane;
 use quinn::congestion::CubicConfig;
@@ -27,6 +28,10 @@ const HELLO_WINDOW_BYTES: u32 = 16 << 10;
 /// How many packets may arrive without an acknowledgement. Peers respond on another connection, so each acknowledgement
 /// needs its own datagram. Its delay stays bounded, and a gap between packets is reported at once.
 const UNACKNOWLEDGED_MAX: u32 = 10;
+/// How long the other side may delay an acknowledgement. The sender waits this long before it sends a lost last packet
+/// again (RFC 9002 §6.2.1), and for each congestion window of at most [`UNACKNOWLEDGED_MAX`] packets, which is usual on
+/// a lossy link. QUIC's default is 25 ms. A shorter delay costs more datagrams while the load is low.
+const ACK_DELAY_MAX: Duration = Duration::from_millis(2);
 /// The maximum number of streams for the lanes of a peer.
 const STREAMS_MAX: u32 = (Lane::ALL.len() - 1 + REPLICATION_STREAMS_MAX) as u32;
 
@@ -113,6 +118,7 @@ fn transport_config(limits: &TransportLimits, timing: &LinkTiming) -> TransportC
     let mut ack_frequency = AckFrequencyConfig::default();
     ack_frequency
         .ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_MAX))
+        .max_ack_delay(Some(ACK_DELAY_MAX))
         .reordering_threshold(VarInt::from_u32(1));
     let mut config = TransportConfig::default();
     config

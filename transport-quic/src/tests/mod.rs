@@ -8,6 +8,7 @@ mod conformance;
 mod counters;
 mod handshakes;
 mod hostile;
+mod loss;
 mod members;
 mod misconfigured;
 mod restart;

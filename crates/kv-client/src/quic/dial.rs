@@ -11,8 +11,8 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
-    ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout, RecvStream, SendStream,
-    TransportConfig,
+    AckFrequencyConfig, ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout, RecvStream,
+    SendStream, TransportConfig,
 };
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpStream;
@@ -35,6 +35,9 @@ const KEEP_ALIVE: Duration = Duration::from_millis(500);
 const IDLE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// The assumed round trip time until one is measured.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
+/// How long a node may delay an acknowledgement. The client waits this much longer before it sends a lost request again
+/// (RFC 9002 §6.2.1). QUIC's default is 25 ms.
+const ACK_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Flow control windows for received data, per stream and per connection.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const WINDOW_BYTES: u32 = 16 << 20;
@@ -77,6 +80,8 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(tls: ClientTls, credentials: Option<Credentials>) -> Dialer {
+        let mut ack_frequency = AckFrequencyConfig::default();
+        ack_frequency.max_ack_delay(Some(ACK_DELAY_MAX)).reordering_threshold(1_u8.into());
         let mut transport = TransportConfig::default();
         transport
             .max_concurrent_bidi_streams(0_u8.into())
@@ -86,6 +91,7 @@ impl Dialer {
             .keep_alive_interval(Some(KEEP_ALIVE))
             .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT).ok())
             .initial_rtt(INITIAL_RTT)
+            .ack_frequency_config(Some(ack_frequency))
             .datagram_receive_buffer_size(None);
         Dialer { tls, credentials, transport: Arc::new(transport), endpoints: Mutex::default() }
     }
