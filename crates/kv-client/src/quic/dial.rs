@@ -9,6 +9,7 @@ use consensus_api::ClusterId;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
     AckFrequencyConfig, ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout, RecvStream,
@@ -41,6 +42,9 @@ const ACK_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Flow control windows for received data, per stream and per connection.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const WINDOW_BYTES: u32 = 16 << 20;
+/// The amount of data that may be sent before the first acknowledgement. With QUIC's default of about ten packets, the
+/// first large value of a connection needs several round trips.
+const INITIAL_WINDOW_BYTES: u64 = 256 << 10;
 /// The requested size of the kernel's socket buffers. Small buffers drop packets under load.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 
@@ -80,6 +84,8 @@ pub(crate) struct Dialer {
 
 impl Dialer {
     pub(crate) fn new(tls: ClientTls, credentials: Option<Credentials>) -> Dialer {
+        let mut cubic = CubicConfig::default();
+        cubic.initial_window(INITIAL_WINDOW_BYTES);
         let mut ack_frequency = AckFrequencyConfig::default();
         ack_frequency.max_ack_delay(Some(ACK_DELAY_MAX)).reordering_threshold(1_u8.into());
         let mut transport = TransportConfig::default();
@@ -92,6 +98,7 @@ impl Dialer {
             .max_idle_timeout(IdleTimeout::try_from(IDLE_TIMEOUT).ok())
             .initial_rtt(INITIAL_RTT)
             .ack_frequency_config(Some(ack_frequency))
+            .congestion_controller_factory(Arc::new(cubic))
             .datagram_receive_buffer_size(None);
         Dialer { tls, credentials, transport: Arc::new(transport), endpoints: Mutex::default() }
     }
