@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use consensus_api::Lane;
 use quinn::congestion::CubicConfig;
-use quinn::{
-    AckFrequencyConfig, ClientConfig, Connection, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig,
-    VarInt,
-};
+use quinn::{AckFrequencyConfig, ClientConfig, Connection, Endpoint, IdleTimeout, ServerConfig, TransportConfig, VarInt};
 use socket2::{Domain, Protocol, Socket, Type};
 use tracing::debug;
 
 use crate::config::{LinkTiming, REPLICATION_STREAMS_MAX, TransportLimits};
+use crate::datagram_size;
 use crate::error::TransportError;
 use crate::runtime::QuicRuntime;
 use crate::tls::NodeTls;
@@ -50,7 +48,7 @@ pub(crate) async fn open(
     };
     let (server, client) = configs(tls, client_alpn, limits, timing)?;
     let socket = open_socket(address, limits.socket_buffer_bytes).map_err(bind_error)?;
-    let endpoint = Endpoint::new(EndpointConfig::default(), Some(server), socket, Arc::new(QuicRuntime));
+    let endpoint = Endpoint::new(datagram_size::endpoint_config(), Some(server), socket, Arc::new(QuicRuntime));
     let endpoint = endpoint.map_err(bind_error)?;
     Ok((endpoint, client))
 }
@@ -130,6 +128,7 @@ fn transport_config(limits: &TransportLimits, timing: &LinkTiming) -> TransportC
         .keep_alive_interval(Some(timing.keep_alive_interval))
         .max_idle_timeout(IdleTimeout::try_from(timing.idle_timeout).ok())
         .initial_rtt(timing.initial_rtt)
+        .mtu_discovery_config(Some(datagram_size::discovery_config()))
         .ack_frequency_config(Some(ack_frequency))
         .congestion_controller_factory(Arc::new(cubic))
         .datagram_receive_buffer_size(None);

@@ -61,6 +61,7 @@ mod cert_name;
 mod clients;
 mod config;
 mod counters;
+mod datagram_size;
 #[allow(clippy::disallowed_methods)] // Called before the start.
 pub mod dev_certs;
 mod endpoint;

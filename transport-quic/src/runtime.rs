@@ -14,6 +14,8 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::time::{Sleep, sleep_until};
 
+use crate::datagram_size::RECEIVE_SEGMENTS_MAX;
+
 #[derive(Debug)]
 pub(crate) struct QuicRuntime;
 
@@ -112,7 +114,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.state.gro_segments()
+        self.state.gro_segments().min(RECEIVE_SEGMENTS_MAX)
     }
 }
 

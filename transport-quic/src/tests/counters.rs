@@ -29,3 +29,27 @@ async fn messages_are_counted_once_and_wire_counts_survive_the_connection() {
     let closed = one.counts().wire;
     assert!(closed.sent_bytes >= open.sent_bytes && closed.sent_datagrams >= open.sent_datagrams, "{closed:?}");
 }
+
+#[tokio::test]
+async fn large_messages_use_large_datagrams_on_loopback() {
+    let cluster = TestCluster::new(2);
+    let (one, two) = (cluster.start(1).await, cluster.start(2).await);
+    reach(&one, NodeId(2), &two).await;
+    let payload = Bytes::from(vec![7; 1 << 20]);
+    // The first messages may be sent before the search for the path's MTU has finished.
+    within(async {
+        loop {
+            let before = one.counts().wire.sent_datagrams;
+            one.send(NodeId(2), Lane::Requests, payload.clone());
+            let mut batch: Vec<Incoming> = Vec::new();
+            while !batch.iter().any(|message| message.payload == payload) {
+                assert!(two.receive(&mut batch).await);
+            }
+            // Datagrams of Ethernet's usual size would number more than 700.
+            if one.counts().wire.sent_datagrams - before < 250 {
+                break;
+            }
+        }
+    })
+    .await;
+}

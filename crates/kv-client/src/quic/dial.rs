@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{
-    AckFrequencyConfig, ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout, RecvStream,
-    SendStream, TransportConfig,
+    AckFrequencyConfig, ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, IdleTimeout,
+    MtuDiscoveryConfig, RecvStream, SendStream, TransportConfig,
 };
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpStream;
@@ -47,6 +47,10 @@ const WINDOW_BYTES: u32 = 16 << 20;
 const INITIAL_WINDOW_BYTES: u64 = 256 << 10;
 /// The requested size of the kernel's socket buffers. Small buffers drop packets under load.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
+/// The maximum UDP payload that the client sends, if the node and the path allow it. quinn passes up to ten datagrams
+/// to the kernel in one call, which may have 65,507 bytes. Received datagrams keep quinn's limit, because every
+/// client's receive buffers grow with that limit.
+const SENT_DATAGRAM_BYTES_MAX: u16 = 6500;
 
 /// Why a connection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -88,6 +92,8 @@ impl Dialer {
         cubic.initial_window(INITIAL_WINDOW_BYTES);
         let mut ack_frequency = AckFrequencyConfig::default();
         ack_frequency.max_ack_delay(Some(ACK_DELAY_MAX)).reordering_threshold(1_u8.into());
+        let mut mtu_discovery = MtuDiscoveryConfig::default();
+        mtu_discovery.upper_bound(SENT_DATAGRAM_BYTES_MAX);
         let mut transport = TransportConfig::default();
         transport
             .max_concurrent_bidi_streams(0_u8.into())
@@ -99,6 +105,7 @@ impl Dialer {
             .initial_rtt(INITIAL_RTT)
             .ack_frequency_config(Some(ack_frequency))
             .congestion_controller_factory(Arc::new(cubic))
+            .mtu_discovery_config(Some(mtu_discovery))
             .datagram_receive_buffer_size(None);
         Dialer { tls, credentials, transport: Arc::new(transport), endpoints: Mutex::default() }
     }
