@@ -125,10 +125,30 @@ impl FrameReader {
         FrameReader { buffer: BytesMut::new(), frame_bytes_max, lane: None }
     }
 
-    pub(crate) fn push(&mut self, bytes: &[u8]) {
-        if self.buffer.capacity() - self.buffer.len() < bytes.len() {
-            self.buffer.reserve(bytes.len().max(BUFFER_BYTES));
+    /// Adds the next bytes of the stream, and passes each payload that they complete to `found`, by the rules of
+    /// [`next`](FrameReader::next). The buffer grows only at the start of a frame, because growing copies its contents.
+    pub(crate) fn read(
+        &mut self,
+        mut bytes: &[u8],
+        expected: Option<&Scope>,
+        mut found: impl FnMut(Lane, Bytes),
+    ) -> Result<(), FrameError> {
+        while !bytes.is_empty() {
+            // `next` reserves a whole frame once it has the header, so a full buffer contains less than a header.
+            if self.buffer.len() == self.buffer.capacity() {
+                self.buffer.reserve(HEADER_BYTES);
+            }
+            let (fitting, rest) = bytes.split_at(bytes.len().min(self.buffer.capacity() - self.buffer.len()));
+            self.push(fitting);
+            bytes = rest;
+            while let Some((lane, payload)) = self.next(expected)? {
+                found(lane, payload);
+            }
         }
+        Ok(())
+    }
+
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.buffer.put_slice(bytes);
     }
 
@@ -141,7 +161,9 @@ impl FrameReader {
             self.check(&header, expected)?;
             let frame_bytes = HEADER_BYTES + header.length;
             if self.buffer.len() < frame_bytes {
-                self.buffer.reserve(frame_bytes - self.buffer.len());
+                if self.buffer.capacity() < frame_bytes {
+                    self.buffer.reserve((frame_bytes - self.buffer.len()).max(BUFFER_BYTES));
+                }
                 return Ok(None);
             }
             let mut frame = self.buffer.split_to(frame_bytes);
@@ -203,15 +225,29 @@ mod tests {
             let mut reader = FrameReader::new(1024);
             let mut found = Vec::new();
             for piece in bytes.chunks(step) {
-                reader.push(piece);
-                while let Some((lane, payload)) = reader.next(Some(&SCOPE)).expect("well-formed") {
+                let collect = |lane: Lane, payload: Bytes| {
                     assert_eq!(lane, Lane::Requests);
                     found.push(payload);
-                }
+                };
+                reader.read(piece, Some(&SCOPE), collect).expect("well-formed");
             }
             assert_eq!(found, [&b"one"[..], b"", b"three"], "cut every {step} bytes");
             assert_eq!(reader.finish(), Ok(()));
         }
+    }
+
+    #[test]
+    fn a_large_frame_is_not_moved_when_its_last_chunk_starts_the_next_frame() {
+        let large = vec![7_u8; 4 * BUFFER_BYTES];
+        let bytes = stream(&[&large[..], &large[..]]);
+        let (mut reader, mut found) = (FrameReader::new(1 << 20), Vec::new());
+        reader.read(&bytes[..1000], Some(&SCOPE), |_, payload| found.push(payload)).unwrap();
+        let payload_start = reader.buffer[HEADER_BYTES..].as_ptr();
+        for piece in bytes[1000..].chunks(6000) {
+            reader.read(piece, Some(&SCOPE), |_, payload| found.push(payload)).unwrap();
+        }
+        assert_eq!(found, [&large[..], &large[..]]);
+        assert_eq!(found[0].as_ptr(), payload_start);
     }
 
     #[test]

@@ -225,15 +225,13 @@ async fn read_lanes(context: &SharedContext, link: &Link) {
 async fn read_lane(context: SharedContext, from: NodeId, mut stream: RecvStream) -> Result<(), FrameError> {
     let mut frames = FrameReader::new(context.limits.frame_bytes_max);
     let mut chunks: [Bytes; CHUNKS] = std::array::from_fn(|_| Bytes::new());
-    let mut batch = Vec::new();
+    let mut batch: Vec<IncomingMessage> = Vec::new();
     while let Ok(read) = stream.read_chunks(&mut chunks).await {
         let Some(count) = read else { return frames.finish() };
-        for chunk in &mut chunks[..count] {
-            frames.push(&std::mem::take(chunk));
-        }
         let scope = context.scope();
-        while let Some((lane, payload)) = frames.next(scope.as_ref())? {
-            batch.push(IncomingMessage { from, lane, payload });
+        for chunk in &mut chunks[..count] {
+            let chunk = std::mem::take(chunk);
+            frames.read(&chunk, scope.as_ref(), |lane, payload| batch.push(IncomingMessage { from, lane, payload }))?;
         }
         if let Some(first) = batch.first() {
             let lane = first.lane;

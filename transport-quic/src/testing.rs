@@ -49,10 +49,7 @@ pub fn write_frames(frames: &[(Lane, Bytes)]) -> Vec<u8> {
 pub fn read_frames(stream: &[u8], chunk_bytes: usize) -> Result<Vec<(Lane, Bytes)>, InvalidFrame> {
     let (mut reader, mut frames) = (FrameReader::new(FRAME_BYTES_MAX), Vec::new());
     for chunk in stream.chunks(chunk_bytes) {
-        reader.push(chunk);
-        while let Some(frame) = reader.next(Some(&SCOPE)).map_err(InvalidFrame)? {
-            frames.push(frame);
-        }
+        reader.read(chunk, Some(&SCOPE), |lane, payload| frames.push((lane, payload))).map_err(InvalidFrame)?;
     }
     reader.finish().map_err(InvalidFrame)?;
     Ok(frames)
