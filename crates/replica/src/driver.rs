@@ -39,6 +39,7 @@ use crate::pending::{Answer, Pending};
 use crate::receiver::{PeerContent, PeerMessage};
 use crate::role_metrics;
 use crate::snapshots::SnapshotHandle;
+use crate::timer::Timer;
 use crate::watchdog::{Iteration, Watchdog};
 use crate::writer::LogChange;
 
@@ -160,6 +161,7 @@ impl SharedStatus {
 impl<E: Engine> Driver<E> {
     /// Runs until a shutdown (`Ok`) or a fatal error (its reason).
     pub(crate) async fn run(mut self) -> Result<(), FatalError> {
+        let mut timer = Timer::new();
         loop {
             let since = clock::now();
             self.shared.watchdog.engine.set(Some(since));
@@ -183,7 +185,7 @@ impl<E: Engine> Driver<E> {
                     }
                     Iteration::EngineRequest
                 }
-                () = tokio::time::sleep(wait) => {
+                () = timer.wait(wait) => {
                     batch.push(Input::Tick);
                     Iteration::EngineTimer
                 }

@@ -71,6 +71,7 @@ mod recovery;
 mod repair;
 mod role_metrics;
 mod snapshots;
+mod timer;
 pub mod transfer;
 mod transfer_task;
 mod watchdog;
