@@ -88,6 +88,11 @@ impl Backlog {
         self.open == 0
     }
 
+    /// Returns the number of requests that have no response yet.
+    pub(super) fn outstanding(&self) -> usize {
+        self.open
+    }
+
     /// Records that these requests, of `bytes` in total, have their responses.
     pub(super) fn complete(&mut self, requests: usize, bytes: usize) {
         assert!(requests <= self.open && bytes <= self.open_bytes, "more responses than requests");

@@ -28,12 +28,13 @@ use kv_core::memory::{MemoryPool, Reservation};
 use kv_core::read::{Lookup, PendingGet};
 use kv_core::write::WriteBatch;
 use kv_core::{AuthError, Error, Service};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout as within;
 use transport_quic::{ClientConnection, RecvStream, SendStream};
 
 use super::backlog::{Backlog, Gets, Scan, Write};
 use super::incoming::{IncomingFrames, ReceiveError};
+use super::pipeline::{UNDIVIDED_GETS_MAX, part_requests};
 use super::slow_reader::{SendError, write_all};
 use super::timing::RequestTimers;
 use super::{Shared, failure, hello, watch};
@@ -135,8 +136,8 @@ async fn serve_requests(
     loop {
         let may_read = state.backlog.may_read();
         tokio::select! {
-            read = state.frames.read(&mut receive, &mut chunks), if reading && may_read => reading = read?,
-            Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
+            // The rare events come first, so that a steady flow of requests cannot starve them.
+            biased;
             opened = connection.accept_stream(), if reading => match opened {
                 Ok((send, receive)) => {
                     watches.spawn_on(watch::serve(shared.clone(), principal.clone(), send, receive), &shared.watch_runtime);
@@ -153,12 +154,13 @@ async fn serve_requests(
                 let rejected = state.backlog.reject_all();
                 state.answers.extend(rejected);
             }
+            read = state.frames.read(&mut receive, &mut chunks), if reading && may_read => reading = read?,
+            Some(finished) = state.work.next(), if !state.work.is_empty() => state.finish(finished),
+            // Let the other tasks send the previous part, and receive what has arrived, before the next part.
+            () = yield_now(), if state.has_next_part() => {}
         }
         state.receive().await?;
-        while let Some(Some(finished)) = state.work.next().now_or_never() {
-            state.finish(finished);
-        }
-        state.dispatch();
+        state.poll_work();
         state.write_answers(&mut send).await?;
         if !reading && state.is_idle() {
             break;
@@ -222,7 +224,12 @@ impl ConnectionState {
     }
 
     fn is_idle(&self) -> bool {
-        self.backlog.is_empty() && self.work.is_empty() && self.readable.is_empty()
+        self.backlog.is_empty() && self.work.is_empty() && !self.has_next_part()
+    }
+
+    /// Returns whether the connection can continue without waiting for an event.
+    fn has_next_part(&self) -> bool {
+        !self.readable.is_empty() || !self.answers.is_empty()
     }
 
     /// Moves the requests of all complete frames to the backlog.
@@ -242,6 +249,18 @@ impl ConnectionState {
             }
         }
         Ok(())
+    }
+
+    /// Starts waiting requests and collects finished work, until all remaining work has to wait.
+    ///
+    /// New work is polled here for the first time, because `FuturesUnordered` wakes its caller once it has polled all
+    /// its futures. In the main loop, that wake-up would resume the task before the other tasks have run.
+    fn poll_work(&mut self) {
+        loop {
+            self.dispatch();
+            let Some(Some(finished)) = self.work.next().now_or_never() else { return };
+            self.finish(finished);
+        }
     }
 
     /// Starts waiting requests, up to the limits.
@@ -301,39 +320,34 @@ impl ConnectionState {
         }
     }
 
-    /// Writes all responses, one frame at a time.
+    /// Writes the finished responses and the next part of the readable gets. Values that are not in memory are read
+    /// during the write, and their responses are left for the next call.
     async fn write_answers(&mut self, send: &mut SendStream) -> Result<(), ConnectionError> {
-        loop {
-            let mut frame = std::mem::take(&mut self.answers);
-            let (ids, pending) = self.read_from_memory(&mut frame);
-            if !pending.is_empty() {
-                // Only this connection waits for the disk.
-                let items = self
-                    .service
-                    .read()
-                    .finish_gets(&self.principal, pending)
-                    .await
-                    .unwrap_or_else(|error| vec![Err(error); ids.len()]);
-                frame.extend(ids.into_iter().zip(items).map(|(id, item)| ClientAnswer { id, answer: got(item) }));
-            }
-            if !frame.is_empty() {
-                self.append(frame)?;
-            }
-            if self.out.is_empty() {
-                self.reserved.clear();
-                return Ok(());
-            }
-            write_all(send, Bytes::from(std::mem::take(&mut self.out))).await?;
+        let mut frame = std::mem::take(&mut self.answers);
+        let (ids, pending) = self.read_from_memory(&mut frame);
+        if !frame.is_empty() {
+            self.append(frame)?;
         }
+        let writing = write_all(send, Bytes::from(std::mem::take(&mut self.out)));
+        // Only this connection waits for the disk.
+        let reading = read_from_disk(&self.service, &self.principal, ids, pending);
+        let (written, answers) = tokio::join!(writing, reading);
+        self.answers = answers;
+        self.reserved.clear();
+        Ok(written?)
     }
 
-    /// Takes enough readable gets to fill one frame. Adds the gets whose values are in memory to the frame, and returns
-    /// the other gets with their ids.
+    /// Takes the next part of the readable gets, as far as it fits into the frame. Adds the gets whose values are in
+    /// memory to the frame, and returns the other gets with their ids.
     fn read_from_memory(&mut self, frame: &mut Vec<ClientAnswer>) -> (Vec<u64>, Vec<PendingGet>) {
-        let (mut bytes, mut ids, mut pending) = (0, Vec::new(), Vec::new());
+        let (mut ids, mut pending) = (Vec::new(), Vec::new());
+        let mut bytes: usize = frame.iter().map(|answered| answer_bytes(&answered.answer)).sum();
+        let gets = part_requests(self.readable.len(), self.backlog.outstanding(), UNDIVIDED_GETS_MAX);
+        let answers_max = (frame.len() + gets).min(FRAME_REQUESTS_MAX);
+        frame.reserve(gets);
         // Fetch the permissions for each frame, because a slow client can keep gets waiting beyond a revocation.
         let mut permissions = None;
-        while bytes < FRAME_BYTES_TARGET && frame.len() + pending.len() < FRAME_REQUESTS_MAX {
+        while bytes < FRAME_BYTES_TARGET && frame.len() + pending.len() < answers_max {
             let Some((id, key)) = self.readable.pop_front() else { break };
             self.backlog.complete(1, key.len());
             let permissions = permissions.get_or_insert_with(|| self.service.auth().permissions(&self.principal));
@@ -385,6 +399,20 @@ fn answer_bytes(answer: &Answer) -> usize {
 
 fn got(item: Result<Option<Item>, Error>) -> Answer {
     item.map_or_else(|error| Answer::Failed(failure(error)), Answer::Got)
+}
+
+/// Returns the responses to gets whose values are not in memory.
+async fn read_from_disk(
+    service: &Service,
+    principal: &Principal,
+    ids: Vec<u64>,
+    gets: Vec<PendingGet>,
+) -> Vec<ClientAnswer> {
+    if gets.is_empty() {
+        return Vec::new();
+    }
+    let items = service.read().finish_gets(principal, gets).await.unwrap_or_else(|error| vec![Err(error); ids.len()]);
+    ids.into_iter().zip(items).map(|(id, item)| ClientAnswer { id, answer: got(item) }).collect()
 }
 
 fn results_of(service: &Service, principal: &Principal) -> MemoryPool {

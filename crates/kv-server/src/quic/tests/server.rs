@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use consensus_api::{ClusterId, EngineName, Member, Membership, NodeId, Rejection, RequestError, StoreId};
+use futures_util::future::try_join_all;
 use kv_api::protocol::Consistency;
 use kv_api::wire::ALPN;
 use kv_client::{Client, ClientError, KeyRange, Operation, TlsFiles, Txn};
@@ -103,6 +104,18 @@ async fn writes_that_wait_for_the_log_share_batches() {
         count += 1;
     }
     assert_eq!(count, 200);
+}
+
+#[tokio::test]
+async fn each_get_of_a_group_with_several_parts_receives_its_own_value() {
+    let served = Served::start().await;
+    let client = served.client(PATIENCE).await;
+    let keys = Vec::from_iter((0..500).map(|number| format!("k{number}")));
+    try_join_all(keys.iter().map(|key| client.put(key.clone(), key.clone()))).await.unwrap();
+    let items = try_join_all(keys.iter().map(|key| client.get(key.clone()))).await.unwrap();
+    for (key, item) in keys.iter().zip(items) {
+        assert_eq!(item.unwrap().value.0, key.as_str());
+    }
 }
 
 #[tokio::test]
