@@ -44,6 +44,22 @@ impl<T> Batcher<T> {
         self.waiting.push_back((request, tag));
     }
 
+    /// Returns the number of queued requests.
+    pub fn queued_requests(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Works like [`Batcher::next_batch`], but considers only the first `requests_max` requests.
+    pub fn next_batch_up_to(&mut self, requests_max: usize) -> Option<WriteBatch<T>> {
+        if self.waiting.len() <= requests_max {
+            return self.next_batch();
+        }
+        let mut first = Batcher { waiting: self.waiting.drain(..requests_max).collect() };
+        let batch = first.next_batch();
+        first.waiting.into_iter().rev().for_each(|unused| self.waiting.push_front(unused));
+        batch
+    }
+
     /// Takes as many requests as fit into one entry, and at least one. Returns `None` if the queue is empty.
     pub fn next_batch(&mut self) -> Option<WriteBatch<T>> {
         self.next_batch_of(|_, _| true)

@@ -1,7 +1,7 @@
 //! A client's queued requests, which are sorted by kind and taken out in batches.
 //!
 //! ```text
-//!   requests ─┬─ writes ──▶ next_batch: as many as fit into one entry of the log
+//!   requests ─┬─ writes ──▶ next_batch: the next part, for one entry of the log
 //!             ├─ gets ────▶ take_gets: all with the same consistency
 //!             └─ scans ───▶ next_scan
 //! ```
@@ -19,6 +19,7 @@ use kv_core::write::{Batcher, SESSION_REPLIES_MAX, WriteBatch};
 use kv_core::{Error, Service};
 
 use super::failure;
+use super::pipeline::{UNDIVIDED_WRITES_MAX, part_requests};
 
 /// A client may have this many sequence numbers outstanding, so the state machine must keep as many replies.
 const _: () = assert!(SESSION_NUMBERS_MAX <= SESSION_REPLIES_MAX as u64);
@@ -132,9 +133,14 @@ impl Backlog {
         Ok(())
     }
 
-    /// Takes as many of the next writes as fit into one entry.
+    /// Returns whether writes wait for a batch.
+    pub(super) fn has_writes(&self) -> bool {
+        self.writes.queued_requests() > 0
+    }
+
+    /// Takes the next part of the writes, as far as it fits into one entry.
     pub(super) fn next_batch(&mut self) -> Option<WriteBatch<Write>> {
-        self.writes.next_batch()
+        self.writes.next_batch_up_to(part_requests(self.writes.queued_requests(), self.open, UNDIVIDED_WRITES_MAX))
     }
 
     /// Takes all gets with this consistency.

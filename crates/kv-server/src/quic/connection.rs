@@ -160,6 +160,7 @@ async fn serve_requests(
             () = yield_now(), if state.has_next_part() => {}
         }
         state.receive().await?;
+        state.start_batch();
         state.poll_work();
         state.write_answers(&mut send).await?;
         if !reading && state.is_idle() {
@@ -229,7 +230,7 @@ impl ConnectionState {
 
     /// Returns whether the connection can continue without waiting for an event.
     fn has_next_part(&self) -> bool {
-        !self.readable.is_empty() || !self.answers.is_empty()
+        !self.readable.is_empty() || !self.answers.is_empty() || self.can_start_batch()
     }
 
     /// Moves the requests of all complete frames to the backlog.
@@ -251,28 +252,39 @@ impl ConnectionState {
         Ok(())
     }
 
-    /// Starts waiting requests and collects finished work, until all remaining work has to wait.
+    /// Starts waiting reads and collects finished work, until all remaining work has to wait.
     ///
     /// New work is polled here for the first time, because `FuturesUnordered` wakes its caller once it has polled all
     /// its futures. In the main loop, that wake-up would resume the task before the other tasks have run.
     fn poll_work(&mut self) {
         loop {
-            self.dispatch();
+            self.start_reads();
             let Some(Some(finished)) = self.work.next().now_or_never() else { return };
             self.finish(finished);
         }
     }
 
-    /// Starts waiting requests, up to the limits.
-    fn dispatch(&mut self) {
+    /// Returns whether writes are waiting and the limits allow another batch.
+    fn can_start_batch(&self) -> bool {
         // One connection must leave memory for the results of other clients.
-        let result_bytes_max = self.service.memory().results.capacity_bytes() / 2;
-        while self.batches < BATCHES_MAX && self.result_bytes < result_bytes_max {
-            let Some(batch) = self.backlog.next_batch() else { break };
+        self.backlog.has_writes()
+            && self.batches < BATCHES_MAX
+            && self.result_bytes < self.service.memory().results.capacity_bytes() / 2
+    }
+
+    /// Starts at most one batch, because the engine would write and send simultaneous batches together.
+    fn start_batch(&mut self) {
+        if self.can_start_batch()
+            && let Some(batch) = self.backlog.next_batch()
+        {
             self.batches += 1;
             self.result_bytes += batch.result_bytes;
             self.work.push(write(self.service.clone(), self.principal.clone(), batch).boxed());
         }
+    }
+
+    /// Starts waiting gets and scans, up to the limits.
+    fn start_reads(&mut self) {
         for consistency in [Consistency::Linearizable, Consistency::Lease, Consistency::Stale] {
             if self.barriers[consistency as usize] >= BARRIERS_MAX {
                 continue;

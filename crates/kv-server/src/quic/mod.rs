@@ -7,9 +7,9 @@
 //! ```
 //!
 //! One task serves the requests of a connection. In each iteration it reads what has arrived, proposes the queued
-//! writes in as few entries as possible, starts one read barrier for the queued gets of each consistency, and writes
-//! the finished responses. So batches grow with the load, and a single request does not wait. Large groups of
-//! requests take several iterations; `pipeline.rs` explains why.
+//! writes as one entry, starts one read barrier for the queued gets of each consistency, and writes the finished
+//! responses. So batches grow with the load, and a single request does not wait. Large groups of requests take several
+//! iterations; `pipeline.rs` explains why.
 
 mod backlog;
 mod connection;

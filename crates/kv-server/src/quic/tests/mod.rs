@@ -16,6 +16,7 @@ use kv_core::Service;
 use kv_core::testing::{FakeLog, anonymous};
 
 use super::backlog::{Backlog, WINDOW};
+use super::pipeline::UNDIVIDED_WRITES_MAX;
 
 struct Connection {
     service: Arc<Service>,
@@ -66,6 +67,23 @@ fn waiting_writes_become_one_batch_in_order() {
     assert!(connection.next_batch().is_none() && !connection.backlog.is_empty());
     connection.backlog.complete(100, bytes);
     assert!(connection.backlog.is_empty());
+}
+
+#[test]
+fn a_large_group_of_writes_becomes_equal_batches_in_order() {
+    let half = UNDIVIDED_WRITES_MAX as u64 - 1;
+    let mut connection = Connection::with((1..=2 * half).map(|id| put(id, 256)));
+    assert_eq!(connection.next_batch().unwrap().0, Vec::from_iter(1..=half));
+    assert_eq!(connection.next_batch().unwrap().0, Vec::from_iter(half + 1..=2 * half));
+    assert!(!connection.backlog.has_writes());
+}
+
+#[test]
+fn a_part_that_exceeds_an_entry_keeps_its_order() {
+    let count = 2 * UNDIVIDED_WRITES_MAX as u64;
+    let mut connection = Connection::with((1..=count).map(|id| put(id, 32 << 10)));
+    let ids: Vec<u64> = std::iter::from_fn(|| connection.next_batch()).flat_map(|(ids, _)| ids).collect();
+    assert_eq!(ids, Vec::from_iter(1..=count));
 }
 
 #[test]
