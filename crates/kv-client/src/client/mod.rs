@@ -10,6 +10,7 @@ mod builder;
 mod clock;
 mod driver;
 mod error;
+mod id_map;
 mod link;
 mod request_tracker;
 mod scan;

@@ -19,13 +19,14 @@
 //! [`ClientError::SessionExpired`] until one caller has received that error; then the client continues in a new
 //! session. A session without ephemeral keys loses nothing, so it is replaced silently.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use consensus_api::random::SeededRandom;
 use kv_api::{Command, Reply, SessionId};
 
 use super::error::ClientError;
+use super::id_map::IdMap;
 use super::session::{Phase, Session};
 use crate::backoff::Backoff;
 use crate::error::without_advice;
@@ -97,14 +98,16 @@ struct Pending<W> {
 
 /// Tracks requests until they have an outcome.
 pub(super) struct RequestTracker<W> {
-    pending: HashMap<u64, Pending<W>>,
+    pending: IdMap<Pending<W>>,
     next_id: u64,
     ready: VecDeque<u64>,
     /// Writes that wait until the session is open and has a free number.
     unnumbered: VecDeque<u64>,
     retries: BTreeSet<(Instant, u64)>,
-    deadlines: BTreeSet<(Instant, u64)>,
-    in_flight: HashMap<LinkId, usize>,
+    /// The deadlines in ascending order. A completed request stays here until [`RequestTracker::tick`] removes it.
+    deadlines: VecDeque<(Instant, u64)>,
+    /// The number of unanswered requests on each link.
+    in_flight: IdMap<usize>,
     session: Session,
     session_ttl: Duration,
     /// The last session that has ended with ephemeral keys. Later sessions have higher ids.
@@ -119,13 +122,13 @@ pub(super) struct RequestTracker<W> {
 impl<W: Waiter> RequestTracker<W> {
     pub(super) fn new(session_ttl: Duration, seed: u64) -> RequestTracker<W> {
         RequestTracker {
-            pending: HashMap::new(),
+            pending: IdMap::default(),
             next_id: 1,
             ready: VecDeque::new(),
             unnumbered: VecDeque::new(),
             retries: BTreeSet::new(),
-            deadlines: BTreeSet::new(),
-            in_flight: HashMap::new(),
+            deadlines: VecDeque::new(),
+            in_flight: IdMap::default(),
             session: Session::new(),
             session_ttl,
             last_loss: None,
@@ -149,7 +152,9 @@ impl<W: Waiter> RequestTracker<W> {
         let id = self.next_id;
         self.next_id += 1;
         if let Some(deadline) = deadline {
-            self.deadlines.insert((deadline, id));
+            // All requests have the same timeout, so a new deadline is nearly always the latest.
+            let position = self.deadlines.iter().rposition(|(at, _)| *at <= deadline).map_or(0, |before| before + 1);
+            self.deadlines.insert(position, (deadline, id));
         }
         let pending = Pending {
             bytes: kind.bytes(),
@@ -172,17 +177,17 @@ impl<W: Waiter> RequestTracker<W> {
 
     /// Returns the time by which [`RequestTracker::tick`] must be called next.
     pub(super) fn next_wakeup(&self) -> Option<Instant> {
-        let first = |set: &BTreeSet<(Instant, u64)>| set.first().map(|(at, _)| *at);
-        [first(&self.retries), first(&self.deadlines), self.session.next_wakeup()].into_iter().flatten().min()
+        let [retry, deadline] = [self.retries.first(), self.deadlines.front()].map(|first| first.map(|(at, _)| *at));
+        [retry, deadline, self.session.next_wakeup()].into_iter().flatten().min()
     }
 
     /// Fails requests whose deadline has passed, queues retries whose delay has elapsed, and renews or replaces the
     /// session when due.
     pub(super) fn tick(&mut self, now: Instant) {
-        while let Some((at, id)) = self.deadlines.first().copied()
-            && at <= now
+        while let Some((at, id)) = self.deadlines.front().copied()
+            && (at <= now || !self.pending.contains_key(&id))
         {
-            self.deadlines.remove(&(at, id));
+            self.deadlines.pop_front();
             self.fail(id, "no response within the request timeout");
         }
         while let Some((at, id)) = self.retries.first().copied()
@@ -210,7 +215,7 @@ impl<W: Waiter> RequestTracker<W> {
         self.session.on_suspend(suspended);
     }
 
-    /// Removes the ids of failed requests from the queues once they are the majority.
+    /// Removes the ids of completed requests from the queues once they are the majority.
     fn purge_queues(&mut self) {
         const SLACK: usize = 64;
         for queue in [&mut self.ready, &mut self.unnumbered] {
@@ -218,12 +223,21 @@ impl<W: Waiter> RequestTracker<W> {
                 queue.retain(|id| self.pending.contains_key(id));
             }
         }
+        if self.deadlines.len() > 2 * self.pending.len() + SLACK {
+            self.deadlines.retain(|(_, id)| self.pending.contains_key(id));
+        }
     }
 
     /// Returns the total length of the queues, including ids of failed requests.
     #[cfg(test)]
     pub(super) fn queued(&self) -> usize {
         self.ready.len() + self.unnumbered.len()
+    }
+
+    /// Returns the number of stored deadlines, including the deadlines of completed requests.
+    #[cfg(test)]
+    pub(super) fn stored_deadlines(&self) -> usize {
+        self.deadlines.len()
     }
 
     /// Returns whether a request could be sent now.
@@ -245,7 +259,7 @@ impl<W: Waiter> RequestTracker<W> {
     /// Builds the next frame for a link, within the frame limits and the node's window.
     pub(super) fn next_frame(&mut self, link: LinkId, window: usize, now: Instant) -> Requests {
         let room = window.saturating_sub(self.in_flight(link)).min(FRAME_REQUESTS_MAX);
-        let mut frame = Vec::new();
+        let mut frame = Vec::with_capacity(room.min(self.ready.len()));
         let mut bytes = 0;
         let mut timeout = Duration::ZERO;
         while frame.len() < room {
@@ -576,9 +590,6 @@ impl<W: Waiter> RequestTracker<W> {
 
     fn remove(&mut self, id: u64) -> Option<W> {
         let pending = self.pending.remove(&id)?;
-        if let Some(deadline) = pending.deadline {
-            self.deadlines.remove(&(deadline, id));
-        }
         if let Some((session, number)) = pending.number
             && Some(session) == self.session.id()
         {

@@ -539,3 +539,31 @@ fn a_denied_connection_fails_the_requests_that_waited_for_it() {
     harness.tracker.on_denied(id_limit, "no user", harness.now);
     assert_eq!(harness.outcomes(), [(1, Err(ClientError::Denied { message: "no user".to_owned() }))]);
 }
+
+#[test]
+fn requests_time_out_in_the_order_of_their_deadlines() {
+    let mut harness = Harness::open();
+    for seconds in [2, 3, 1] {
+        let caller = Caller { name: seconds, cancelled: harness.cancelled.clone() };
+        let deadline = harness.now + Duration::from_secs(seconds.into());
+        harness.tracker.submit(RequestKind::Close(SessionId(9)), Some(caller), Some(deadline));
+    }
+    for name in 1..=3 {
+        harness.advance(Duration::from_secs(1));
+        assert_eq!(Vec::from_iter(harness.outcomes().into_iter().map(|(name, _)| name)), [name]);
+    }
+}
+
+#[test]
+fn deadlines_of_completed_requests_do_not_accumulate_behind_a_slow_request() {
+    let mut harness = Harness::open();
+    harness.write(0);
+    assert_eq!(harness.frame(1).len(), 1);
+    for name in 1..=200 {
+        harness.write(name);
+        let (id, _) = harness.frame(1).remove(0);
+        harness.answer(1, id, written());
+        harness.advance(Duration::ZERO);
+    }
+    assert!(harness.tracker.stored_deadlines() < 100);
+}
