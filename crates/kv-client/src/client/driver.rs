@@ -162,6 +162,7 @@ impl Driver {
         mut events: mpsc::Receiver<(LinkId, LinkEvent)>,
     ) {
         let mut taken = Vec::with_capacity(SUBMISSIONS_MAX);
+        let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let now = Instant::now();
             self.track_suspend();
@@ -170,7 +171,11 @@ impl Driver {
             self.dial(now);
             self.drop_unresponsive(now);
             self.deliver_outcomes();
-            let wake = self.next_wakeup(now);
+            let wake = tokio::time::Instant::from_std(self.next_wakeup(now));
+            // An early iteration is harmless, and costs less than setting the timer for every request.
+            if timer.is_elapsed() || wake < timer.deadline() {
+                timer.as_mut().reset(wake);
+            }
             let blocked = self.active.as_ref().filter(|_| is_blocked).map(Link::writer);
             tokio::select! {
                 count = submissions.recv_many(&mut taken, SUBMISSIONS_MAX) => {
@@ -196,7 +201,7 @@ impl Driver {
                 }
                 outcome = finished_attempt(&mut self.attempt) => self.on_dialed(outcome),
                 () = writer_ready(blocked) => {}
-                () = tokio::time::sleep_until(wake.into()) => {}
+                () = &mut timer => {}
             }
         }
         self.tracker.fail_all("the client was closed");
