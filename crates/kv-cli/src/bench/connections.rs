@@ -103,6 +103,9 @@ impl Connections {
 }
 
 /// A connection for one operation.
+///
+/// The futures of HTTP and gRPC are boxed. Otherwise their size would be part of every worker's future, and of every
+/// operation over QUIC.
 pub(super) enum Connection<'a> {
     Quic(&'a Client, Consistency),
     Http { client: &'a HttpClient, read: ReadOptions, _permit: Option<SemaphorePermit<'a>> },
@@ -117,10 +120,10 @@ impl Connection<'_> {
                 item.map(|item| Found { value: item.value.0, mod_revision: item.mod_revision, version: item.version })
             }
             Connection::Http { client, read, .. } => {
-                let item = client.get(key.as_bytes(), *read).await?;
+                let item = Box::pin(client.get(key.as_bytes(), *read)).await?;
                 item.map(|item| Found { value: item.value, mod_revision: item.mod_revision, version: item.version })
             }
-            Connection::Etcd(client) => client.get(key).await?,
+            Connection::Etcd(client) => Box::pin(client.get(key)).await?,
         })
     }
 
@@ -129,9 +132,9 @@ impl Connection<'_> {
             Connection::Quic(client, _) => client.put_if(key, value, expect).await?.into(),
             Connection::Http { client, read, .. } => {
                 let options = WriteOptions { expect, ephemeral: false, timeout: read.timeout };
-                client.put(key.as_bytes(), value, options).await?.into()
+                Box::pin(client.put(key.as_bytes(), value, options)).await?.into()
             }
-            Connection::Etcd(client) => client.put(key, value, expect).await?,
+            Connection::Etcd(client) => Box::pin(client.put(key, value, expect)).await?,
         })
     }
 
@@ -140,9 +143,9 @@ impl Connection<'_> {
             Connection::Quic(client, _) => client.delete(key).await.map(drop)?,
             Connection::Http { client, read, .. } => {
                 let options = WriteOptions { timeout: read.timeout, ..WriteOptions::default() };
-                client.delete(key.as_bytes(), options).await.map(drop)?;
+                Box::pin(client.delete(key.as_bytes(), options)).await.map(drop)?;
             }
-            Connection::Etcd(client) => client.delete(key).await?,
+            Connection::Etcd(client) => Box::pin(client.delete(key)).await?,
         }
         Ok(())
     }
@@ -159,9 +162,9 @@ impl Connection<'_> {
             Connection::Http { client, read, .. } => {
                 let (start, end) = (Some(start.into()), Some(end.into()));
                 let request = ScanRequest { start, end, limit: u32::try_from(limit).ok(), prefix: None };
-                client.scan(&request, *read).await.map(drop)?;
+                Box::pin(client.scan(&request, *read)).await.map(drop)?;
             }
-            Connection::Etcd(client) => client.scan(start, end, limit).await?,
+            Connection::Etcd(client) => Box::pin(client.scan(start, end, limit)).await?,
         }
         Ok(())
     }
