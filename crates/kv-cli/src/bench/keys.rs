@@ -159,7 +159,19 @@ impl Keys {
 }
 
 pub(super) fn key_name(prefix: &str, key: u64) -> String {
-    format!("{prefix}{key:08}")
+    const DIGITS_MIN: u32 = 8;
+    // `format!` would grow the string, and write the padding one character at a time.
+    let digits = key.checked_ilog10().map_or(1, |log| log + 1).max(DIGITS_MIN) as usize;
+    let mut text = [b'0'; 20];
+    let mut rest = key;
+    for digit in text[..digits].iter_mut().rev() {
+        *digit += (rest % 10) as u8;
+        rest /= 10;
+    }
+    let mut name = String::with_capacity(prefix.len() + digits);
+    name.push_str(prefix);
+    name.extend(text[..digits].iter().copied().map(char::from));
+    name
 }
 
 /// Draws a rank below `ranks`; rank r has a share in proportion to 1 / (r + 1)^theta.
@@ -244,6 +256,13 @@ mod tests {
         }
         for right in ["uniform", "zipfian:0.5", "sequential", "hot:1:99", "latest"] {
             assert_eq!(right.parse::<Distribution>().unwrap().to_string(), right);
+        }
+    }
+
+    #[test]
+    fn a_key_name_has_at_least_eight_digits() {
+        for key in [0, 42, 99_999_999, 100_000_000, u64::MAX] {
+            assert_eq!(key_name("bench-", key), format!("bench-{key:08}"));
         }
     }
 }
