@@ -11,7 +11,7 @@
 //!   frame   length u32 LE │ body                                  the body is encoded by `consensus_api::codec`
 //! ```
 //!
-//! All requests share one stream, because a stream costs more than a request. Each side batches all waiting messages
+//! All requests share one stream, because a stream costs more than a request. Each side batches waiting messages
 //! into the next frame, so frames grow under load and a single request is sent at once. A response carries its
 //! request's id, which is unique among the unanswered requests of the connection.
 //!
