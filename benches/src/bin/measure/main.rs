@@ -1,9 +1,10 @@
 //! Measurements of whole replicas on real disks that take too long for criterion: reads by mode, growth, the cost of snapshots,
-//! and a switch of engines.
+//! and a switch of engines. `floors` measures the libraries alone.
 //!
 //! `cargo run --release -p benches --bin measure -- reads|growth|disk|restart|pause|transfer|switch`. Each prints its conditions and a
 //! table, and measures with and without, or both engines, in turn in the same run.
 
+mod floors;
 mod growth;
 mod reads;
 mod snapshots;
@@ -48,6 +49,8 @@ enum Figure {
     Transfer(snapshots::Transfer),
     /// Puts while a cluster of processes switches its engine, and switches back
     Switch(switch::Switch),
+    /// RocksDB, quinn, h2 and hyper alone, with the work that a cluster gives them
+    Floors(floors::Floors),
 }
 
 #[tokio::main]
@@ -66,5 +69,9 @@ async fn main() -> Result<(), BoxError> {
         Figure::Pause(figure) => figure.run(&engine, directory).await,
         Figure::Switch(figure) => figure.run(&engine, directory).await,
         Figure::Transfer(figure) => figure.run(&engine, directory).await,
+        Figure::Floors(figure) => {
+            let directory = directory.to_owned();
+            tokio::task::spawn_blocking(move || figure.run(&directory)).await?
+        }
     }
 }
