@@ -39,6 +39,8 @@ pub(crate) struct Plan {
     pub subjects: Vec<Subject>,
     /// The name of the subject that the others are compared with.
     pub baseline: String,
+    /// Whether the A/A control, which is the second run of the baseline, is left out.
+    pub baseline_once: bool,
     pub rounds: Option<usize>,
     /// Whether all subjects run at the same time. Use this only for light loads, whose times come from timers and
     /// links.
@@ -229,7 +231,7 @@ impl Plan {
 
     pub(crate) fn subjects_and_control(&self) -> Vec<Subject> {
         let control = self.subject(&self.baseline).map(|baseline| Subject { name: self.control(), ..baseline.clone() });
-        self.subjects.iter().cloned().chain(control).collect()
+        self.subjects.iter().cloned().chain(control.filter(|_| !self.baseline_once)).collect()
     }
 
     pub(crate) fn primary_figure(&self) -> Figure {
@@ -254,8 +256,8 @@ impl Plan {
 
     /// Returns whether the figures of both plans are comparable. Texts and predictions may differ.
     pub(crate) fn measures_the_same(&self, other: &Plan) -> bool {
-        (&self.subjects, &self.baseline, &self.cases, self.concurrent)
-            == (&other.subjects, &other.baseline, &other.cases, other.concurrent)
+        (&self.subjects, &self.baseline, self.baseline_once, &self.cases, self.concurrent)
+            == (&other.subjects, &other.baseline, other.baseline_once, &other.cases, other.concurrent)
     }
 }
 

@@ -59,6 +59,14 @@ fn only_cases_with_the_same_preparation_share_a_cluster() {
 }
 
 #[test]
+fn a_plan_can_leave_out_the_second_run_of_the_baseline() {
+    let [once, twice] = [true, false].map(|once| format!("subjects = [\"raft\"]\nbaseline_once = {once}"));
+    let [once, twice] = [once, twice].map(|text| Plan::parse(&text, &[]).unwrap());
+    assert_eq!((once.subjects_and_control().len(), twice.subjects_and_control().len()), (1, 2));
+    assert!(!once.measures_the_same(&twice));
+}
+
+#[test]
 fn one_line_is_a_plan() {
     let plan = Plan::parse("subjects = [\"paxos\", \"raft\"]", &["fixed".to_owned(), "raft".to_owned()]).unwrap();
     let names: Vec<String> = plan.subjects_and_control().into_iter().map(|subject| subject.name).collect();

@@ -101,8 +101,9 @@ fn noise(run: &Experiment) -> String {
         0 => String::new(),
         failed => format!(", not counting {}", words::count(failed, "failed point")),
     };
-    format!(
-        "A second run of {baseline} (A/A) gave {result}, in {} on {place}{failed}.",
-        words::count(run.rounds.len(), "round")
-    )
+    let rounds = words::count(run.rounds.len(), "round");
+    if run.plan.baseline_once {
+        return format!("The plan has no A/A comparison, and ran for {rounds} on {place}{failed}.");
+    }
+    format!("A second run of {baseline} (A/A) gave {result}, in {rounds} on {place}{failed}.")
 }
