@@ -4,15 +4,16 @@ use std::path::{Path, PathBuf};
 
 use bincode::Encode;
 use consensus_api::record::Record;
-use consensus_api::{LogCounter, LogIndex, StoreId};
-use parking_lot::Mutex;
+use consensus_api::{LogCounter, LogIndex, StoreId, codec};
+use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions, properties};
 
+use crate::archive::{Archive, Located};
 use crate::error::StorageError;
 use crate::last_run::LastRun;
 use crate::last_synced::LastSynced;
 use crate::preflight;
-use crate::record::{BATCH_KEY, BatchMark, encode, entry_key, key_after};
+use crate::record::{BATCH_KEY, BatchMark, LOCATED_BYTES_MIN, LOCATOR_TAG, Locator, encode, entry_key, key_after};
 use crate::settings::{self, ENTRIES};
 use crate::wal;
 
@@ -29,6 +30,7 @@ pub(crate) enum Durability {
 
 pub(crate) struct Database {
     pub(crate) db: DB,
+    pub(crate) archive: Archive,
     pub(crate) counter: LogCounter,
     /// The record of this run, which is closed together with the database. It is `None` until the store is open.
     pub(crate) last_run: Option<LastRun>,
@@ -36,6 +38,8 @@ pub(crate) struct Database {
     sync: bool,
     // A panic during a batch leaves `failed` set.
     writer: Mutex<Writer>,
+    /// A manual flush holds this lock, and so does each batch that may add records to the archive.
+    manual_flush: Mutex<()>,
 }
 
 struct Writer {
@@ -53,6 +57,10 @@ pub(crate) struct Batch<'a> {
     batch: WriteBatch,
     entries: &'a ColumnFamily,
     buffer: &'a mut Vec<u8>,
+    pub(crate) number: u64,
+    /// Whether large records go to the archive.
+    may_locate: bool,
+    located: Option<Located>,
 }
 
 impl Database {
@@ -64,6 +72,7 @@ impl Database {
         (sync, memory_bytes): (bool, usize),
         expected: u64,
     ) -> Result<Database, StorageError> {
+        let archive = Archive::open(path)?;
         let db = DB::open_cf_descriptors(&settings::log_open(), path, settings::log_families(memory_bytes))
             .map_err(|source| open_error(path, "open the log", source))?;
         let last = preflight::last_mark(&db)?;
@@ -73,7 +82,14 @@ impl Database {
         let writer =
             Writer { synced: last.number, last, unsealed: false, failed: false, buffer: Vec::with_capacity(4096) };
         let (last_synced, writer) = (LastSynced::create(path), Mutex::new(writer));
-        Ok(Database { db, sync, counter: LogCounter::default(), last_run: None, last_synced, writer })
+        let (counter, manual_flush) = (LogCounter::default(), Mutex::new(()));
+        Ok(Database { db, archive, sync, counter, last_run: None, last_synced, writer, manual_flush })
+    }
+
+    /// Allows manual flushes and compactions until the guard is dropped. They could delete a file of the write-ahead
+    /// log before the archive has linked it, so meanwhile all records are stored in the database.
+    pub(crate) fn allow_flushes(&self) -> MutexGuard<'_, ()> {
+        self.manual_flush.lock()
     }
 
     /// Checks that the write-ahead log in `path` has not been removed or emptied.
@@ -139,14 +155,23 @@ impl Database {
             commit: commit.unwrap_or(writer.last.commit),
         };
         let batch = WriteBatch::with_capacity_bytes(BATCH_FLAT_BYTES + bytes);
-        let mut batch = Batch { batch, entries: self.entries(), buffer: &mut writer.buffer };
+        let no_flush = self.manual_flush.try_lock();
+        let (number, may_locate) = (mark.number, no_flush.is_some() && self.archive.can_link());
+        let buffer = &mut writer.buffer;
+        let mut batch = Batch { batch, entries: self.entries(), buffer, number, may_locate, located: None };
         // The mark comes first, because `wal` looks for it there.
         batch.put(BATCH_KEY, &mark)?;
         fill(&mut batch)?;
         let mut options = WriteOptions::default();
         let sync = self.sync || durability == Durability::Synced;
         options.set_sync(sync);
-        self.db.write_opt(batch.batch, &options).map_err(StorageError::rocks("write to the log"))?;
+        let Batch { batch, located, .. } = batch;
+        let write = || self.db.write_opt(batch, &options).map_err(StorageError::rocks("write to the log"));
+        match located {
+            Some(located) => self.archive.retain(located, write)?,
+            None => write()?,
+        }
+        drop(no_flush);
         check_background(&self.db)?;
         writer.last = mark;
         self.counter.add_batch(sync);
@@ -207,8 +232,24 @@ impl Batch<'_> {
 
     pub(crate) fn put_record(&mut self, store: StoreId, record: &Record) -> Result<(), StorageError> {
         encode(|| format!("entry {}", record.last_index()), &(store, record), self.buffer)?;
+        if self.may_locate && self.buffer.len() >= LOCATED_BYTES_MIN {
+            self.locate(store, record.last_index())?;
+        }
         self.batch.put_cf(self.entries, entry_key(record.last_index()), &self.buffer);
         Ok(())
+    }
+
+    /// Adds the record in the buffer to the write-ahead log only, and replaces it in the buffer by its locator.
+    fn locate(&mut self, store: StoreId, index: LogIndex) -> Result<(), StorageError> {
+        self.batch.put_log_data(self.buffer.as_slice());
+        let bytes = self.buffer.len();
+        let header = std::array::from_fn(|at| self.buffer[at]);
+        let locator = Locator { index, batch: self.number, offset: self.batch.size_in_bytes() - bytes, bytes, header };
+        Located::of(&locator).add_to(&mut self.located);
+        self.buffer.clear();
+        self.buffer.push(LOCATOR_TAG);
+        codec::encode_into(&(store, locator), self.buffer)
+            .map_err(|source| StorageError::NotEncodable { what: format!("entry {index}"), source })
     }
 
     pub(crate) fn delete_entry(&mut self, index: LogIndex) {

@@ -145,7 +145,7 @@ pub fn inspect(path: &Path, tables: &[&str], applied: ReadApplied<StorageError>)
     if let Some(ident) = &inspection.ident
         && let Some(entries) = log.db.cf_handle(ENTRIES)
     {
-        let reader = LogReader { db: &log.db, entries, store: ident.store };
+        let reader = LogReader { db: &log.db, entries, archive: &log.archive, store: ident.store };
         let earlier_damage = inspection.damage.len();
         inspect_log(&mut inspection, &reader);
         if inspection.damage.len() == earlier_damage {
@@ -176,7 +176,7 @@ pub fn inspect_members(
     if let Some(ident) = &inspection.ident
         && let Some(entries) = log.db.cf_handle(ENTRIES)
     {
-        let reader = LogReader { db: &log.db, entries, store: ident.store };
+        let reader = LogReader { db: &log.db, entries, archive: &log.archive, store: ident.store };
         inspection.hard_state = inspection.record_error(reader.hard_state());
         let mut recovery = Recovery::default();
         let scanned = reader.scan(inspection.applied.next()..=LogIndex(u64::MAX), |entry| {

@@ -4,7 +4,8 @@
 //! DIR/lock           locked while a node runs
 //! DIR/log/           one RocksDB, with a write-ahead log: one sync per group of writes
 //!   default            batch mark · identity · base · hard state
-//!   entries            index ──▶ record
+//!   entries            index ──▶ record, or the locator of a record of at least 1 KiB
+//!   archive/           the files of the write-ahead log that contain such records
 //!   last-synced        note: a batch that is known to be synced
 //! DIR/log.manifest   note: how many bytes of that database's MANIFEST were synced when it was opened
 //! DIR/last-run       note: whether the store was closed, and which files it had
@@ -46,6 +47,7 @@
 
 #![warn(missing_docs)]
 
+mod archive;
 mod compaction;
 mod database;
 mod directory;

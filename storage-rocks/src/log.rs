@@ -3,8 +3,11 @@
 //! ```text
 //!   write ──▶ one batch: mark · removals · entries · hard state ──▶ write-ahead log ──▶ one sync ──▶ durable
 //!                                                               ╰─▶ memory ──▶ files, later
+//!                                                                   (of a large entry only its locator)
 //!   read ───▶ entries in order of key, each checked against the key under which it was found
 //! ```
+//!
+//! A large entry is read from the [archive](crate::archive) of the write-ahead log.
 //!
 //! Reads start above the base. Entries at or below the base may remain in files until compaction, or in a run of no-ops
 //! that ends above the base.
@@ -23,14 +26,20 @@ use consensus_api::{Data, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, Sh
 use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, ReadOptions};
 
-use crate::database::{Batch, Database, Durability};
+use crate::archive::Archive;
+use crate::database::{Batch, Database, Durability, check_background};
 use crate::error::StorageError;
+use crate::integrity::STEP_BYTES;
 use crate::preflight;
-use crate::record::{BASE_KEY, HARD_STATE_KEY, decode_record, decode_value, entry_key, key_after, key_index};
+use crate::record::{
+    BASE_KEY, HARD_STATE_KEY, Locator, Stored, decode_record, decode_value, entry_key, key_after, key_index,
+};
 
 /// Up to this many entries are deleted one by one. A range tombstone would slow down every later read; single
 /// tombstones disappear with the next compaction.
 const SINGLE_DELETES_MAX: u64 = 1024;
+/// The space that a record takes in a batch beyond its entry: its header, its key and its locator.
+const RECORD_FLAT_BYTES: usize = 160;
 
 /// A [`LogStore`] on RocksDB, opened by [`RocksStore::open`](crate::RocksStore::open).
 pub struct RocksLog {
@@ -45,9 +54,10 @@ pub struct RocksLog {
 
 impl RocksLog {
     pub(crate) fn open(database: Database, store: StoreId) -> Result<RocksLog, StorageError> {
-        let reader = LogReader { db: &database.db, entries: database.entries(), store };
+        let reader = LogReader { db: &database.db, entries: database.entries(), archive: &database.archive, store };
         let base = reader.base()?;
         let highest = reader.last_index()?.unwrap_or_default().max(base.index);
+        reader.remove_unused_files(base.index)?;
         Ok(RocksLog {
             database,
             store,
@@ -72,7 +82,8 @@ impl RocksLog {
     }
 
     fn reader(&self) -> LogReader<'_> {
-        LogReader { db: &self.database.db, entries: self.database.entries(), store: self.store }
+        let database = &self.database;
+        LogReader { db: &database.db, entries: database.entries(), archive: &database.archive, store: self.store }
     }
 
     fn set_base(&self, base: LogId) {
@@ -93,6 +104,47 @@ impl RocksLog {
 
     pub(crate) fn highest(&self) -> LogIndex {
         LogIndex(self.highest.load(Ordering::Acquire))
+    }
+
+    /// Frees the space of all trimmed entries.
+    pub(crate) fn compact(&self) -> Result<(), StorageError> {
+        let (database, archive) = (&self.database, &self.database.archive);
+        let _flushes = database.allow_flushes();
+        for (file, highest) in archive.partly_trimmed(self.base().index) {
+            // Move the file's remaining entries into the database. No write can replace them while the batch is built.
+            database.commit(0, None, Durability::Synced, |batch| {
+                let reader = self.reader();
+                reader.scan_locators(self.base().index.next()..=highest, |locator| {
+                    if archive.is_in(file, &locator) {
+                        batch.put_record(self.store, &reader.load(&locator)?)?;
+                    }
+                    Ok(ControlFlow::Continue(()))
+                })
+            })?;
+            archive.remove_file(file);
+        }
+        database.db.compact_range_cf(database.entries(), None::<&[u8]>, Some(key_after(self.base().index)));
+        check_background(&database.db)
+    }
+
+    /// Reads the next entries of `rest` for the scrub, and removes them from `rest`. Returns their size, or `None` if no
+    /// entry remains or the archive is empty.
+    pub(crate) fn check_archived(&self, rest: &mut RangeInclusive<LogIndex>) -> Result<Option<u64>, StorageError> {
+        if self.database.archive.is_empty() {
+            return Ok(None);
+        }
+        let _reading = self.database.archive.begin_read();
+        let (reader, last) = (self.reader(), *rest.end());
+        let (mut next, mut bytes) = (self.base().index.next().max(*rest.start()), 0_u64);
+        // The other records count too, or a step could pass any number of them.
+        reader.scan_stored(next..=last, |stored| {
+            let record = reader.load_stored(stored?)?;
+            next = record.last_index().next();
+            bytes += record.first().size_bytes() as u64;
+            Ok(if bytes < STEP_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+        })?;
+        *rest = next..=last;
+        Ok((bytes > 0).then_some(bytes))
     }
 
     /// Adds the entry changes of `writes` to the batch. Returns the new upper bound on the indexes.
@@ -123,7 +175,7 @@ impl RocksLog {
         let edges: Vec<LogIndex> = edges.chain(removed_from).collect();
         let base = self.base().index;
         for edge in edges {
-            let stored = self.reader().record_at(edge)?.into_iter().flat_map(Record::into_entries);
+            let stored = self.reader().run_at(edge)?.into_iter().flat_map(Record::into_entries);
             for entry in stored.filter(|entry| base < entry.index && entry.index <= kept_through) {
                 entries.entry(entry.index).or_insert(entry);
             }
@@ -171,6 +223,7 @@ impl LogStore for RocksLog {
     }
 
     fn recover(&self, tail_bytes_max: usize) -> Result<RecoveredLog, StorageError> {
+        let _reading = self.database.archive.begin_read();
         let mut recovery = Recovery { tail_bytes_max, ..Recovery::default() };
         self.reader().scan(self.base().index.next()..=LogIndex(u64::MAX), |entry| {
             recovery.add(entry?);
@@ -188,7 +241,7 @@ impl LogStore for RocksLog {
             return Ok(());
         }
         let ranges = writes.iter().flat_map(|write| write.entries.ranges());
-        let bytes = ranges.map(|(entry, _)| entry.size_bytes() + 64).sum();
+        let bytes = ranges.map(|(entry, _)| entry.size_bytes() + RECORD_FLAT_BYTES).sum();
         let commit = writes.iter().rev().find_map(|write| write.commit);
         self.database.commit(bytes, commit, Durability::AsOpened, |batch| {
             let highest = self.put_entries(batch, writes)?;
@@ -207,6 +260,7 @@ impl LogStore for RocksLog {
     }
 
     fn read(&self, range: RangeInclusive<LogIndex>, bytes_max: usize) -> Result<Vec<SharedEntry>, StorageError> {
+        let _reading = self.database.archive.begin_read();
         let first = self.base().index.next().max(*range.start());
         let mut entries: Vec<SharedEntry> = Vec::new();
         let mut bytes = 0;
@@ -228,13 +282,16 @@ impl LogStore for RocksLog {
             return Ok(());
         }
         // Always sync: the files are deleted next, and a crash must not restore the old base without them.
+        let mut number = 0;
         self.database.commit(0, None, Durability::Synced, |batch| {
+            number = batch.number;
             batch.delete_entries(old.index.next(), base.index);
             self.highest.fetch_max(base.index.0, Ordering::AcqRel);
             batch.put(BASE_KEY, &(self.store, base))
         })?;
         self.set_base(base);
         self.database.counter.trim(base.index);
+        self.database.archive.remove_trimmed(number, base.index);
         let (from, to) = (entry_key(LogIndex::ZERO), entry_key(base.index));
         if let Err(error) = self.database.db.delete_file_in_range_cf(self.database.entries(), from, to) {
             // This only costs disk space, until the next compaction.
@@ -244,13 +301,16 @@ impl LogStore for RocksLog {
     }
 
     fn reset_to(&self, base: LogId) -> Result<(), StorageError> {
+        let mut number = 0;
         self.database.commit(0, None, Durability::Synced, |batch| {
+            number = batch.number;
             batch.delete_entries(LogIndex::ZERO, self.highest());
             self.highest.store(base.index.0, Ordering::Release);
             batch.put(BASE_KEY, &(self.store, base))
         })?;
         self.set_base(base);
         self.database.counter.opened_with(&Default::default());
+        self.database.archive.remove_trimmed(number, LogIndex(u64::MAX));
         Ok(())
     }
 }
@@ -282,6 +342,7 @@ impl Recovery {
 pub(crate) struct LogReader<'a> {
     pub(crate) db: &'a DB,
     pub(crate) entries: &'a ColumnFamily,
+    pub(crate) archive: &'a Archive,
     pub(crate) store: StoreId,
 }
 
@@ -304,14 +365,57 @@ impl LogReader<'_> {
         Ok(index)
     }
 
-    /// Returns the record that contains this index.
-    fn record_at(&self, index: LogIndex) -> Result<Option<Record>, StorageError> {
+    /// Tells the archive which of its files are in use, and deletes the other files.
+    fn remove_unused_files(&self, base: LogIndex) -> Result<(), StorageError> {
+        if self.archive.is_empty() {
+            return Ok(());
+        }
+        let scanned = self.scan_locators(base.next()..=LogIndex(u64::MAX), |locator| {
+            self.archive.note_use(&locator);
+            Ok(ControlFlow::Continue(()))
+        });
+        match scanned {
+            Ok(()) => self.archive.remove_unused(),
+            // Keep all files. Recovery reads the same records, and reports the damage.
+            Err(error) if error.damage().is_some() || matches!(error, StorageError::MisplacedRecord { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the run of no-ops that contains this index.
+    fn run_at(&self, index: LogIndex) -> Result<Option<Record>, StorageError> {
         let mut found = None;
-        self.scan_records(index..=index, |record| {
-            found = Some(record?);
+        self.scan_stored(index..=index, |stored| {
+            if let Stored::Record(record) = stored? {
+                found = Some(record).filter(Record::is_run);
+            }
             Ok(ControlFlow::Break(()))
         })?;
         Ok(found)
+    }
+
+    /// Reads a record from the archive, and checks it like a record from the database.
+    fn load(&self, locator: &Locator) -> Result<Record, StorageError> {
+        decode_record(self.store, &entry_key(locator.index), &self.archive.read(locator)?)
+    }
+
+    fn load_stored(&self, stored: Stored) -> Result<Record, StorageError> {
+        match stored {
+            Stored::Record(record) => Ok(record),
+            Stored::Locator(locator) => self.load(&locator),
+        }
+    }
+
+    /// Visits the locators of `range` in order, until `visit` breaks.
+    fn scan_locators(
+        &self,
+        range: RangeInclusive<LogIndex>,
+        mut visit: impl FnMut(Locator) -> Result<ControlFlow<()>, StorageError>,
+    ) -> Result<(), StorageError> {
+        self.scan_stored(range, |stored| match stored? {
+            Stored::Locator(locator) => visit(locator),
+            Stored::Record(_) => Ok(ControlFlow::Continue(())),
+        })
     }
 
     /// Visits the entries of `range` in order, or the error that prevents reading one, until `visit` breaks.
@@ -320,8 +424,8 @@ impl LogReader<'_> {
         range: RangeInclusive<LogIndex>,
         mut visit: impl FnMut(Result<SharedEntry, StorageError>) -> Result<ControlFlow<()>, StorageError>,
     ) -> Result<(), StorageError> {
-        self.scan_records(range.clone(), |record| {
-            let entries = match record {
+        self.scan_stored(range.clone(), |stored| {
+            let entries = match stored.and_then(|stored| self.load_stored(stored)) {
                 Ok(record) => record.into_entries().take_while(|entry| entry.index <= *range.end()),
                 Err(error) => return visit(Err(error)),
             };
@@ -334,11 +438,11 @@ impl LogReader<'_> {
         })
     }
 
-    /// Works like [`scan`](Self::scan), but visits the records that contain an entry of `range`.
-    fn scan_records(
+    /// Works like [`scan`](Self::scan), but visits the records and locators that contain an entry of `range`.
+    fn scan_stored(
         &self,
         range: RangeInclusive<LogIndex>,
-        mut visit: impl FnMut(Result<Record, StorageError>) -> Result<ControlFlow<()>, StorageError>,
+        mut visit: impl FnMut(Result<Stored, StorageError>) -> Result<ControlFlow<()>, StorageError>,
     ) -> Result<(), StorageError> {
         if range.is_empty() {
             return Ok(());
@@ -349,9 +453,9 @@ impl LogReader<'_> {
         let mut iterator = self.db.raw_iterator_cf_opt(self.entries, options);
         iterator.seek(entry_key(*range.start()));
         while let Some((key, value)) = iterator.item() {
-            let record = decode_record(self.store, key, value);
-            let is_beyond = record.as_ref().is_ok_and(|record| record.first().index > end);
-            if is_beyond || visit(record)?.is_break() || key_index(key) >= end {
+            let stored = Stored::decode(self.store, key, value);
+            let is_beyond = stored.as_ref().is_ok_and(|stored| stored.first_index() > end);
+            if is_beyond || visit(stored)?.is_break() || key_index(key) >= end {
                 break;
             }
             iterator.next();

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::DB;
 
+use crate::archive::Archive;
 use crate::directory;
 use crate::error::StorageError;
 use crate::manifest_repair::{RepairedFiles, view_repaired};
@@ -21,6 +22,7 @@ use crate::wal;
 /// The log's database, opened read-only, with the write-ahead log replayed in memory.
 pub(crate) struct ReadOnlyLog {
     pub(crate) db: DB,
+    pub(crate) archive: Archive,
     // Dropped after the database.
     files: RepairedFiles,
     path: PathBuf,
@@ -40,7 +42,7 @@ impl ReadOnlyLog {
         options.set_max_open_files(64);
         let db = DB::open_cf_for_read_only(&options, &files.path, &families, false)
             .map_err(StorageError::rocks("read the log"))?;
-        Ok(Some(ReadOnlyLog { db, files, path }))
+        Ok(Some(ReadOnlyLog { db, archive: Archive::open_to_read(&path)?, files, path }))
     }
 
     /// Checks that no synced batch is missing. Returns how many torn batches would be discarded.

@@ -6,6 +6,7 @@
 //!              "base"                   (store, LogId)
 //!              "hard"                   (store, bytes)
 //!   entries    last index               (store, Record)            numbers are big endian: keys sort by index
+//!                                       or 0xff, (store, Locator)  for a record of at least 1 KiB
 //! ```
 //!
 //! A [`Record`] is an entry or a run of no-ops. Its key is its last index, so a seek finds the record of any index.
@@ -25,6 +26,10 @@ pub(crate) const BATCH_KEY: &[u8] = b"batch";
 pub(crate) const IDENT_KEY: &[u8] = b"stamp";
 pub(crate) const BASE_KEY: &[u8] = b"base";
 pub(crate) const HARD_STATE_KEY: &[u8] = b"hard";
+/// A record of at least this size is stored only in the write-ahead log. A run of no-ops is always smaller.
+pub(crate) const LOCATED_BYTES_MIN: usize = 1 << 10;
+/// The first byte of a stored [`Locator`]. A record begins with the version of the codec instead.
+pub(crate) const LOCATOR_TAG: u8 = 0xff;
 
 /// The record that every batch begins with. Each mark overwrites the previous mark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -35,6 +40,42 @@ pub(crate) struct BatchMark {
     pub(crate) synced: u64,
     /// The commit index that was known when this batch was written.
     pub(crate) commit: LogIndex,
+}
+
+/// The place of a record with one entry in the [archive](crate::archive).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Locator {
+    pub(crate) index: LogIndex,
+    /// The number of the batch that contains the record.
+    pub(crate) batch: u64,
+    /// The offset of the record within the batch.
+    pub(crate) offset: usize,
+    pub(crate) bytes: usize,
+    /// The record's first bytes. They include its checksum, which distinguishes it from other records of this index.
+    pub(crate) header: [u8; codec::HEADER_BYTES],
+}
+
+/// A value of the `entries` column family.
+pub(crate) enum Stored {
+    Record(Record),
+    Locator(Locator),
+}
+
+impl Stored {
+    /// Decodes the value found under `key`, and checks that it belongs there.
+    pub(crate) fn decode(store: StoreId, key: &[u8], bytes: &[u8]) -> Result<Stored, StorageError> {
+        let Some(bytes) = bytes.strip_prefix(&[LOCATOR_TAG]) else {
+            return decode_record(store, key, bytes).map(Stored::Record);
+        };
+        decode_under(store, key, bytes, |locator: &Locator| locator.index).map(Stored::Locator)
+    }
+
+    pub(crate) fn first_index(&self) -> LogIndex {
+        match self {
+            Stored::Record(record) => record.first().index,
+            Stored::Locator(locator) => locator.index,
+        }
+    }
 }
 
 pub(crate) fn entry_key(index: LogIndex) -> [u8; 8] {
@@ -63,12 +104,21 @@ pub(crate) fn key_index(key: &[u8]) -> LogIndex {
 
 /// Decodes the record of entries found under `key`, and checks that it belongs there.
 pub(crate) fn decode_record(store: StoreId, key: &[u8], bytes: &[u8]) -> Result<Record, StorageError> {
+    decode_under(store, key, bytes, Record::last_index)
+}
+
+fn decode_under<T: Decode<()>>(
+    store: StoreId,
+    key: &[u8],
+    bytes: &[u8],
+    last_index: impl Fn(&T) -> LogIndex,
+) -> Result<T, StorageError> {
     let index = key_index(key);
     let what = || format!("entry {index} of the log");
-    let (owner, record): (StoreId, Record) =
+    let (owner, record): (StoreId, T) =
         codec::decode(bytes).map_err(|source| StorageError::DamagedRecord { what: what(), source })?;
-    if owner != store || record.last_index() != index || key != entry_key(index) {
-        let found = format!("entry {} of store {owner}", record.last_index());
+    if owner != store || last_index(&record) != index || key != entry_key(index) {
+        let found = format!("entry {} of store {owner}", last_index(&record));
         return Err(StorageError::MisplacedRecord { what: what(), found });
     }
     Ok(record)

@@ -1,14 +1,16 @@
 //! Reads all stored data in small steps, to find damage before a client or a peer needs the data.
 //!
 //! ```text
-//!   lengths of the files ──▶ records of the tables ──▶ records of the log ──▶ checksums of each snapshot
+//!   lengths of the files ──▶ records of the tables ──▶ records of the log ──▶ its archived entries
+//!                        ──▶ checksums of each snapshot
 //! ```
 //!
 //! The scrub checks that the log's write-ahead log was not removed or emptied. Only a start reads all of it.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
-use consensus_api::{ScrubStep, Store};
+use consensus_api::{LogIndex, ScrubStep, Store};
 
 use crate::directory;
 use crate::error::StorageError;
@@ -26,6 +28,8 @@ pub struct ScrubPass {
 enum Stage {
     Tables(Cursor),
     Log(Cursor),
+    /// The indexes that remain to be read.
+    Archive(RangeInclusive<LogIndex>),
     Snapshot(Box<SnapshotCheck>),
 }
 
@@ -74,6 +78,7 @@ impl ScrubPass {
                 cursor.step(&live.db).map_err(|error| live.note_damage(error))?.map(ScrubStep::Read)
             }
             Stage::Log(cursor) => cursor.step(&log.database().db)?.map(ScrubStep::Read),
+            Stage::Archive(rest) => log.check_archived(rest)?.map(ScrubStep::Read),
             Stage::Snapshot(check) => check.step(&snapshots)?,
         };
         if !matches!(step, Some(ScrubStep::Read(_))) {
@@ -86,6 +91,7 @@ impl ScrubPass {
 fn stages_of(store: &RocksStore) -> VecDeque<Stage> {
     let mut stages =
         VecDeque::from([Stage::Tables(store.tables().live().cursor()), Stage::Log(Cursor::new(&[DEFAULT, ENTRIES]))]);
+    stages.push_back(Stage::Archive(LogIndex::ZERO..=store.log().highest()));
     let snapshots = store.snapshots().retained.list();
     stages.extend(snapshots.into_iter().map(|snapshot| Stage::Snapshot(Box::new(SnapshotCheck::new(snapshot)))));
     stages

@@ -23,7 +23,8 @@ pub const MEMORY_BYTES_DEFAULT: usize = 32 << 20;
 /// families with large records fill two, one of which is being flushed.
 const BUFFERS: usize = 2;
 const MARKS_BUFFER_BYTES: usize = 1 << 20;
-const LOG_WAL_BYTES_MAX: u64 = 128 << 20;
+/// RocksDB begins a new file of the write-ahead log at this size. A trim frees only whole files of the archive.
+const LOG_WAL_BYTES_MAX: u64 = 16 << 20;
 const FILE_BYTES: u64 = 64 << 20;
 /// Values of at least this size are stored in separate value files, which compaction does not rewrite. Without them,
 /// compaction wrote three times as much as was put, in a workload that put 16 KiB values and deleted old values.

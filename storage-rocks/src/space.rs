@@ -1,13 +1,11 @@
 //! Measures and reclaims a store's disk space. All of these calls block on disk I/O.
 
-use consensus_api::{LogStore, Store};
+use consensus_api::Store;
 
-use crate::database::check_background;
 use crate::directory;
 use crate::error::StorageError;
 use crate::file_sizes::FileSizes;
 use crate::files;
-use crate::record::key_after;
 use crate::store::RocksStore;
 
 /// The disk space of a store, as [`RocksStore::check_space`] measures it.
@@ -68,12 +66,9 @@ impl RocksStore {
     /// Frees the space of all trimmed entries. A trim alone deletes only some of their files.
     ///
     /// # Errors
-    /// Fails if RocksDB reports a background error.
+    /// Fails if RocksDB reports an error, or if a remaining entry cannot be read or written again.
     pub fn compact_log(&self) -> Result<(), StorageError> {
-        let log = self.log();
-        let database = log.database();
-        database.db.compact_range_cf(database.entries(), None::<&[u8]>, Some(key_after(log.base().index)));
-        check_background(&database.db)
+        self.log().compact()
     }
 
     /// Frees the space of deleted records, except for large values in files that also contain live values. `live_bytes`

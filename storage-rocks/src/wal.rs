@@ -1,4 +1,4 @@
-//! Finds the [`BatchMark`]s in RocksDB's write-ahead log.
+//! Reads RocksDB's write-ahead log: the [`BatchMark`]s, and the large records of the [archive](crate::archive).
 //!
 //! RocksDB's replay stops at the first damage and ignores what follows. If a readable batch 8 follows, it proves that
 //! the missing batch 7 was synced.
@@ -19,6 +19,8 @@
 
 use std::fs;
 use std::io::{self, Read};
+use std::ops::{ControlFlow, Range};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use consensus_api::codec;
@@ -56,7 +58,7 @@ pub(crate) fn scan(directory: &Path, recovered: u64) -> io::Result<WalScan> {
     // The file and the offset after the last replayed batch.
     let mut intact_end = (0, 0);
     for (number, file) in files.iter().enumerate() {
-        for (mark, end) in read_marks(&fs::read(file)?, recovered) {
+        for (mark, end) in read_marks(fs::File::open(file)?, recovered)? {
             wal.add(mark);
             intact_end = (number, end);
         }
@@ -75,6 +77,11 @@ pub(crate) fn scan(directory: &Path, recovered: u64) -> io::Result<WalScan> {
 /// Lists the write-ahead log's files, oldest first. They are sorted by number, because as text `1000000.log` comes
 /// before `999999.log`.
 pub(crate) fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(numbered_files(directory)?.into_iter().map(|(_, path)| path).collect())
+}
+
+/// Works like [`files`], and also returns the number of each file.
+pub(crate) fn numbered_files(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut files: Vec<(u64, PathBuf)> = Vec::new();
     for item in fs::read_dir(directory)? {
         let path = item?.path();
@@ -82,7 +89,7 @@ pub(crate) fn files(directory: &Path) -> io::Result<Vec<PathBuf>> {
         files.extend(number.map(|number| (number, path)));
     }
     files.sort_unstable();
-    Ok(files.into_iter().map(|(_, path)| path).collect())
+    Ok(files)
 }
 
 /// Returns whether a file in `directory` begins with a record. A file that was emptied while it was open begins with
@@ -109,32 +116,76 @@ pub(crate) fn lost(directory: &Path) -> StorageError {
 }
 
 /// Reads the marks of a file up to batch `last`, each with the end of its record.
-fn read_marks(file: &[u8], last: u64) -> Vec<(BatchMark, usize)> {
+fn read_marks(file: impl Read, last: u64) -> io::Result<Vec<(BatchMark, usize)>> {
     let mut marks = Vec::new();
-    let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
-    for (number, block) in file.chunks(BLOCK_BYTES).enumerate() {
+    follow(file, 0, |mark, record| {
+        if mark.number <= last {
+            marks.push((mark, record.end));
+        }
+        if mark.number < last { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(marks)
+}
+
+/// Follows the headers of a file, and visits the mark and the offsets of each record until `visit` breaks. `file` must
+/// be at the offset `from`, which is zero or the end of a record.
+pub(crate) fn follow(
+    mut file: impl Read,
+    from: usize,
+    mut visit: impl FnMut(BatchMark, Range<usize>) -> ControlFlow<()>,
+) -> io::Result<()> {
+    let mut head: Vec<u8> = Vec::with_capacity(HEAD_BYTES_MAX);
+    let mut block: Vec<u8> = Vec::with_capacity(BLOCK_BYTES);
+    let (mut offset, mut start) = (from, from);
+    loop {
+        let wanted = BLOCK_BYTES - offset % BLOCK_BYTES;
+        block.clear();
+        file.by_ref().take(wanted as u64).read_to_end(&mut block)?;
         let mut at = 0;
         while let Some(header) = block.get(at..at + HEADER_BYTES) {
             let length = usize::from(u16::from_le_bytes([header[4], header[5]]));
             let kind = header[6];
             let Some(part) = block.get(at + HEADER_BYTES..at + HEADER_BYTES + length) else { break };
-            at += HEADER_BYTES + length;
             if kind == 1 || kind == 2 {
                 head.clear();
+                start = offset + at;
             }
+            at += HEADER_BYTES + length;
             let room = HEAD_BYTES_MAX - head.len();
             head.extend_from_slice(&part[..part.len().min(room)]);
-            if kind != 1 && kind != 4 {
-                continue;
-            }
-            let mark = head.get(BATCH_HEADER_BYTES..).and_then(parse_mark);
-            marks.extend(mark.filter(|mark| mark.number <= last).map(|mark| (mark, number * BLOCK_BYTES + at)));
-            if mark.is_some_and(|mark| mark.number >= last) {
-                return marks;
+            if (kind == 1 || kind == 4)
+                && let Some(mark) = head.get(BATCH_HEADER_BYTES..).and_then(parse_mark)
+                && visit(mark, start..offset + at).is_break()
+            {
+                return Ok(());
             }
         }
+        if block.len() < wanted {
+            return Ok(());
+        }
+        offset += wanted;
     }
-    marks
+}
+
+/// Reads `length` bytes at `offset` within the record that begins at the file's offset `start`. Checks no checksum.
+pub(crate) fn read_part(file: &fs::File, start: usize, offset: usize, length: usize) -> io::Result<Vec<u8>> {
+    // A record fills each block but its last, so each further block has exactly one header before the record's bytes.
+    let position = |offset: usize| {
+        let (before, per_block) = (start % BLOCK_BYTES + offset, BLOCK_BYTES - HEADER_BYTES);
+        (start / BLOCK_BYTES + before / per_block) * BLOCK_BYTES + HEADER_BYTES + before % per_block
+    };
+    let (first, last) = (position(offset), position(offset + length.saturating_sub(1)));
+    let mut bytes = vec![0_u8; last + 1 - first];
+    file.read_exact_at(&mut bytes, first as u64)?;
+    let in_first_block = BLOCK_BYTES - first % BLOCK_BYTES;
+    let mut kept = in_first_block;
+    for block in (in_first_block..bytes.len()).step_by(BLOCK_BYTES) {
+        let part = block + HEADER_BYTES..bytes.len().min(block + BLOCK_BYTES);
+        bytes.copy_within(part.clone(), kept);
+        kept += part.len();
+    }
+    bytes.truncate(length);
+    Ok(bytes)
 }
 
 /// Returns the bytes of a file from offset `from`, without the header that begins each block, so that a mark that spans
@@ -236,9 +287,33 @@ mod tests {
         for filler in [0, 100, BLOCK_BYTES - 80, BLOCK_BYTES, 3 * BLOCK_BYTES] {
             let mut file = Vec::new();
             let ends: Vec<usize> = (1..=9).map(|number| append(&mut file, &record(number, filler))).collect();
-            let marks = read_marks(&file, 7);
+            let marks = read_marks(&file[..], 7).unwrap();
             assert_eq!(numbers(&marks), [1, 2, 3, 4, 5, 6, 7], "filler {filler}");
             assert_eq!(marks[6].1, ends[6]);
+        }
+    }
+
+    #[test]
+    fn a_part_of_a_record_is_read_wherever_the_record_begins() {
+        let mut second = record(2, 0);
+        second.extend((0..3 * BLOCK_BYTES).map(|at| (at % 251) as u8));
+        let file = tempfile::tempfile().unwrap();
+        for left in 0..2 * HEADER_BYTES {
+            let mut bytes = Vec::new();
+            let from = append(&mut bytes, &vec![9; BLOCK_BYTES - HEADER_BYTES - left]);
+            append(&mut bytes, &second);
+            file.write_all_at(&bytes, 0).unwrap();
+            let mut records = Vec::new();
+            let visit = |_: BatchMark, record: Range<usize>| {
+                records.push(record);
+                ControlFlow::Continue(())
+            };
+            follow(&bytes[from..], from, visit).unwrap();
+            assert_eq!((records.len(), records[0].end), (1, bytes.len()));
+            for (offset, length) in [(0, second.len()), (3, 1), (1, BLOCK_BYTES - HEADER_BYTES), (40_000, 40_000)] {
+                let part = read_part(&file, records[0].start, offset, length).unwrap();
+                assert!(part == second[offset..offset + length], "{left} bytes left, {length} bytes at {offset}");
+            }
         }
     }
 

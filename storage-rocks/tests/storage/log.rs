@@ -352,8 +352,8 @@ fn files_stay_small_over_a_million_entries_with_trims() {
     const BATCH: u64 = 500;
     const TRIM_EACH: u64 = 10_000;
     const TAIL: u64 = 10_000;
-    /// The size limit of the write-ahead log, and one batch more.
-    const WAL_BYTES_MAX: u64 = 136 << 20;
+    /// Two files of the write-ahead log, one of which is being flushed, and some batches more.
+    const WAL_BYTES_MAX: u64 = 40 << 20;
     /// Flushed data that are not compacted with their deletions yet.
     const FILES_BYTES_MAX: u64 = 48 << 20;
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod archive;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod copies;
 mod disk;
