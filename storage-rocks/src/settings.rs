@@ -1,9 +1,8 @@
 //! The options of the two RocksDBs, and how they share the store's memory.
 //!
 //! ```text
-//!   log     write buffers 1/4 · block cache 1/16
+//!   log     write buffers 15/128, even while flushes lag · block cache 1/128
 //!   tables  write buffers 1/4 · block cache 3/16
-//!   log     1/4 for two more write buffers, while flushes lag
 //! ```
 
 use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, Options};
@@ -22,7 +21,8 @@ pub const MEMORY_BYTES_DEFAULT: usize = 32 << 20;
 /// The number of write buffers that share a budget. Column families with small records never fill their buffer;
 /// families with large records fill two, one of which is being flushed.
 const BUFFERS: usize = 2;
-const MARKS_BUFFER_BYTES: usize = 1 << 20;
+/// The maximum number of write buffers of each column family of the log. They hold no large entries, so they are small.
+const LOG_BUFFERS_MAX: i32 = 3;
 /// RocksDB begins a new file of the write-ahead log at this size. A trim frees only whole files of the archive.
 const LOG_WAL_BYTES_MAX: u64 = 16 << 20;
 const FILE_BYTES: u64 = 64 << 20;
@@ -94,12 +94,14 @@ pub(crate) fn log_open() -> Options {
 }
 
 pub(crate) fn log_families(memory_bytes: usize) -> [ColumnFamilyDescriptor; 2] {
-    let mut marks = family(MARKS_BUFFER_BYTES);
+    let mut marks = family(memory_bytes / 128);
+    marks.set_max_write_buffer_number(LOG_BUFFERS_MAX);
     marks.set_compression_type(DBCompressionType::None);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_size(32 << 10);
-    blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes / 16));
-    let mut entries = family(memory_bytes / 4 / BUFFERS);
+    blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes / 128));
+    let mut entries = family(memory_bytes / 32);
+    entries.set_max_write_buffer_number(LOG_BUFFERS_MAX);
     // Entries are trimmed soon, and compressing them took more time than writing the larger files.
     entries.set_compression_type(DBCompressionType::None);
     entries.set_block_based_table_factory(&blocks);
