@@ -147,7 +147,7 @@ pub const VOID_REPLY: &[u8] = b"void";
 ///
 /// It has two configurations because in Multi-Paxos a change takes effect some slots after its entry. A node that
 /// restarts in between needs the previous configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct AppliedMembership {
     /// The configuration of the latest change, or the initial configuration.
     pub latest: Arc<Membership>,
@@ -161,18 +161,6 @@ pub struct AppliedMembership {
     pub era: Era,
     /// The index of the StopSign before the current era, or zero in the first era.
     pub era_base: LogIndex,
-}
-
-/// The value must be the whole input, because in backups of version 0.1 it ends before the era.
-impl<C> Decode<C> for AppliedMembership {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (latest, since, previous, voted) = Decode::decode(decoder)?;
-        let (era, era_base) = match Decode::decode(decoder) {
-            Err(DecodeError::UnexpectedEnd { .. }) => Default::default(),
-            decoded => decoded?,
-        };
-        Ok(AppliedMembership { latest, since, previous, voted, era, era_base })
-    }
 }
 
 impl AppliedMembership {
@@ -271,15 +259,6 @@ mod tests {
         assert!(!applied.apply(LogIndex(7), &members(3, &[1, 3])));
         assert_eq!(applied, before);
         assert!(applied.apply(LogIndex(8), &members(2, &[1, 3])));
-    }
-
-    #[test]
-    fn a_record_without_an_era_is_of_the_first_one() {
-        let mut applied = AppliedMembership::initial(members(0, &[1]));
-        let old = crate::codec::encode(&(&applied.latest, applied.since, &applied.previous, &applied.voted));
-        assert_eq!(old.and_then(|old| crate::codec::decode(&old)), Ok(applied.clone()));
-        assert!(applied.end_era(LogIndex(5), &members(0, &[1])));
-        assert_eq!(crate::codec::encode(&applied).and_then(|new| crate::codec::decode(&new)), Ok(applied));
     }
 
     #[test]

@@ -54,11 +54,6 @@ pub trait Tables: TableRead + Send + Sync + 'static {
     /// Returns the value of `key` that would survive a power loss now.
     fn get_persisted(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Self::Error>;
 
-    /// Removes a table's keys up to and including `last`, now or later, from both the live and the durable data. This
-    /// is far cheaper than deleting each key. The keys must no longer be needed: a reader may find some and miss
-    /// others.
-    fn discard(&self, table: Table, last: &[u8]) -> Result<(), Self::Error>;
-
     /// Makes every batch so far durable.
     fn flush(&self) -> Result<(), Self::Error>;
 }

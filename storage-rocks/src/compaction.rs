@@ -10,21 +10,34 @@ use crate::error::StorageError;
 use crate::file_sizes::{Background, COMPACTION_BYTES_MAX, FileSizes};
 use crate::generations::Generation;
 
-/// Value files are rewritten while more than one in this many bytes belongs to a deleted value.
+/// To reclaim space, value files are rewritten while more than one in this many bytes belongs to a deleted value.
 const BYTES_PER_DELETED_BYTE: u64 = 16;
+/// The same for the background compaction.
+const BACKGROUND_BYTES_PER_DELETED_BYTE: u64 = 4;
 const UNBOUNDED: Option<&[u8]> = None;
 
 impl Generation {
     /// Sets which files are compacted automatically. Does nothing during a manual compaction.
-    pub(crate) fn set_background(&self, wanted: Background) -> Result<(), StorageError> {
-        let Some(mut background) = self.background.try_lock() else { return Ok(()) };
-        if *background != wanted {
-            *background = wanted;
-            for family in self.families() {
+    ///
+    /// RocksDB rewrites the oldest value files whenever a compaction passes their keys, even if they contain nothing to
+    /// drop. So a table gets [`Background::AllFiles`] only while its value files hold many deleted values.
+    pub(crate) fn set_background(&self, allowed: Background) -> Result<(), StorageError> {
+        let Some(mut current) = self.background.try_lock() else { return Ok(()) };
+        for (family, current) in self.families().into_iter().zip(current.iter_mut()) {
+            let is_dense = self.property(family, "rocksdb.num-blob-files")? > 0
+                && !self.has_deleted_values(family, BACKGROUND_BYTES_PER_DELETED_BYTE)?;
+            let wanted = if allowed == Background::AllFiles && is_dense { Background::SortedFiles } else { allowed };
+            if std::mem::replace(current, wanted) != wanted {
                 self.configure(family, wanted, wanted.age_cutoff())?;
             }
         }
         Ok(())
+    }
+
+    /// Returns whether more than one in `bytes_per_deleted_byte` bytes of the value files belongs to a deleted value.
+    fn has_deleted_values(&self, family: &ColumnFamily, bytes_per_deleted_byte: u64) -> Result<bool, StorageError> {
+        let deleted_bytes = self.property(family, "rocksdb.live-blob-file-garbage-size")?;
+        Ok(deleted_bytes > self.property(family, "rocksdb.live-blob-file-size")? / bytes_per_deleted_byte)
     }
 
     /// Removes deleted records from each table whose compaction fits into `room_bytes`, along with the value files that
@@ -44,11 +57,9 @@ impl Generation {
     pub(crate) fn rewrite_values(&self, room_bytes: u64) -> Result<bool, StorageError> {
         let file_bytes = FileSizes::of(self.path()).largest_value_file_bytes.max(1);
         for family in self.families() {
-            let deleted_bytes = self.property(family, "rocksdb.live-blob-file-garbage-size")?;
-            let all_bytes = self.property(family, "rocksdb.live-blob-file-size")?;
             let sorted_bytes = self.property(family, "rocksdb.live-sst-files-size")?;
             let fitting = room_bytes.saturating_sub(sorted_bytes) / file_bytes;
-            if fitting > 0 && deleted_bytes > all_bytes / BYTES_PER_DELETED_BYTE {
+            if fitting > 0 && self.has_deleted_values(family, BYTES_PER_DELETED_BYTE)? {
                 self.rewrite_oldest_values(family, fitting)?;
                 return Ok(true);
             }
@@ -83,14 +94,16 @@ impl Generation {
     }
 
     fn compact_family(&self, family: &ColumnFamily, age_cutoff: f64) -> Result<(), StorageError> {
-        let background = self.background.lock();
+        let backgrounds = self.background.lock();
+        let at = self.families().into_iter().position(|other| std::ptr::eq(other, family));
+        let background = at.map_or(Background::Nothing, |at| backgrounds[at]);
         self.configure(family, Background::Nothing, age_cutoff)?;
         let mut options = CompactOptions::default();
         // Without this, RocksDB may only move the files to the last level. It does so even if one file ends with the
         // tombstone of the other file's first key, and the deleted value then stays.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         self.db.compact_range_cf_opt(family, UNBOUNDED, UNBOUNDED, &options);
-        self.configure(family, *background, background.age_cutoff())?;
+        self.configure(family, background, background.age_cutoff())?;
         check_background(&self.db)
     }
 

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   log     write buffers 15/128, even while flushes lag · block cache 1/128
-//!   tables  write buffers 1/4 · block cache 3/16
+//!   tables  write buffers 1/2 · cache of blocks and value files 1/4
+//!   tables  1/8 for write buffers that exceed their budget while flushes lag
 //! ```
 
 use rocksdb::{BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, Options};
@@ -112,7 +113,9 @@ pub(crate) fn tables_open(memory_bytes: usize) -> Options {
     let mut options = common();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    options.set_db_write_buffer_size(memory_bytes / 4);
+    options.set_db_write_buffer_size(memory_bytes / 2);
+    // A start and a list read value files in order, which the kernel's read-ahead makes fast.
+    options.set_advise_random_on_open(false);
     options
 }
 
@@ -121,17 +124,18 @@ pub(crate) fn table_families<N: AsRef<str>>(
     memory_bytes: usize,
     background: Background,
 ) -> Vec<ColumnFamilyDescriptor> {
-    let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes * 3 / 16));
+    let (mut blocks, cache) = (BlockBasedOptions::default(), Cache::new_lru_cache(memory_bytes / 4));
+    blocks.set_block_cache(&cache);
     blocks.set_bloom_filter(10.0, false);
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
     let describe = |name: &N| {
-        let mut table = family(memory_bytes / 4 / BUFFERS);
+        let mut table = family(memory_bytes / 2 / BUFFERS);
         table.set_block_based_table_factory(&blocks);
         table.set_enable_blob_files(true);
         table.set_min_blob_size(SEPARATE_VALUE_BYTES_MIN);
         table.set_blob_compression_type(DBCompressionType::Lz4);
+        table.set_blob_cache(&cache);
         table.set_enable_blob_gc(true);
         table.set_blob_file_size(VALUE_FILE_BYTES);
         table.set_blob_gc_age_cutoff(background.age_cutoff());

@@ -165,12 +165,6 @@ impl Tables for RocksTables {
         Ok(value.map_err(live.failed("read a table"))?.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    fn discard(&self, table: Table, last: &[u8]) -> Result<(), StorageError> {
-        let live = self.live();
-        let discarded = live.db.delete_file_in_range_cf(live.family(table), &[][..], last);
-        discarded.map_err(StorageError::rocks("delete old files of the tables"))
-    }
-
     fn flush(&self) -> Result<(), StorageError> {
         let mut options = FlushOptions::default();
         options.set_wait(true);

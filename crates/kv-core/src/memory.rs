@@ -17,6 +17,8 @@ pub enum Share {
     EntryCache,
     /// The newest changes of the keys, for reads and watches.
     RecentChanges,
+    /// The values that gets have read from the tables.
+    ValueCache,
     /// The metadata of the changes that the history keeps.
     History,
     /// Large requests, from their arrival until their response.
@@ -47,21 +49,22 @@ pub enum Share {
 /// For each share: its name in the metrics, and its MiB of the smallest limit, of 1 GiB, and of each further GiB. The
 /// program itself takes most of the smallest limit. The caches get most of the further memory, because only they
 /// benefit from any amount.
-const SHARES: [(Share, &str, [usize; 3]); 14] = [
-    (Share::Store, "store", [8, 32, 384]),
+const SHARES: [(Share, &str, [usize; 3]); 15] = [
+    (Share::Store, "store", [8, 32, 128]),
     (Share::EntryCache, "entry_cache", [2, 8, 64]),
     (Share::RecentChanges, "recent_changes", [4, 16, 128]),
+    (Share::ValueCache, "value_cache", [2, 48, 256]),
     (Share::History, "history", [8, 16, 32]),
-    (Share::Requests, "requests", [16, 128, 64]),
+    (Share::Requests, "requests", [16, 112, 64]),
     (Share::Writes, "writes", [8, 64, 32]),
     (Share::Renewals, "renewals", [4, 32, 0]),
     (Share::Reads, "reads", [4, 32, 16]),
     (Share::Results, "results", [24, 224, 80]),
-    (Share::Responses, "responses", [16, 160, 64]),
-    (Share::Watches, "watches", [12, 128, 64]),
+    (Share::Responses, "responses", [16, 144, 64]),
+    (Share::Watches, "watches", [12, 112, 64]),
     (Share::SmallMessages, "small_messages", [16, 24, 8]),
     (Share::Frames, "frames", [16, 32, 16]),
-    (Share::Other, "other", [118, 128, 72]),
+    (Share::Other, "other", [116, 128, 72]),
 ];
 
 /// The memory limits of a node.
@@ -174,7 +177,12 @@ impl Memory {
                 Share::Watches => Some(&self.watches),
                 Share::SmallMessages => Some(&self.small_messages),
                 Share::Frames => Some(&self.frames),
-                Share::Store | Share::EntryCache | Share::RecentChanges | Share::History | Share::Other => None,
+                Share::Store
+                | Share::EntryCache
+                | Share::RecentChanges
+                | Share::ValueCache
+                | Share::History
+                | Share::Other => None,
             };
             ShareUsage {
                 name,

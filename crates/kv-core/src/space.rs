@@ -36,6 +36,8 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The history grows beyond its base size only while this many margins can be written before the disk is full.
 const HISTORY_MARGINS_MIN: u64 = 2;
+/// The maximum space that stays free for a purge. A larger store is purged in several steps.
+const PURGE_BYTES_MAX: u64 = 2 << 30;
 
 /// The space that the replicated state uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -155,13 +157,22 @@ impl SpaceMonitor {
         tokio::join!(self.measure(), reclaiming);
     }
 
+    /// Records a measurement. A purge needs free space too, so that space counts as required.
+    fn record(&self, disk: DiskSpace) {
+        let kv = &self.backend.kv;
+        // The rest is for the log, and for the compaction that frees the old blocks.
+        kv.limit_purge(disk.available_bytes.saturating_sub(disk.margin_bytes / 2));
+        let required_bytes = disk.required_bytes + kv.purge_bytes().min(PURGE_BYTES_MAX);
+        self.latest.send_modify(|space| space.record(DiskSpace { required_bytes, ..disk }));
+    }
+
     async fn measure(&self) {
         let (mut warnings, mut failure) = (Warnings::default(), Warning::default());
         loop {
             let mut pause = CHECK_INTERVAL_MAX;
             if let Some(disk) = &self.disk {
                 match on_disk(disk, |disk| disk.check_space()).await {
-                    Ok(found) => self.latest.send_modify(|space| space.record(found)),
+                    Ok(found) => self.record(found),
                     Err(error) if failure.is_due() => tracing::warn!(%error, "cannot measure the disk"),
                     Err(_) => {}
                 }

@@ -40,8 +40,8 @@
 //!   auth, error
 //! ```
 //!
-//! The tables store items in the order of their changes, not of their keys. A write is appended, and serves both as the
-//! data and as the history for watches. An in-memory index finds the current item of each key. The log makes commands
+//! The tables store items in the order of their changes, not of their keys. A write is appended to a block, where it
+//! serves both as the data and as the history for watches. An in-memory index finds the current item of each key. The log makes commands
 //! durable, so the tables may lag. They always hold the state as of some index, even after a power failure or in a
 //! snapshot, and the machine continues from that index.
 //!
@@ -64,7 +64,7 @@ mod sessions;
 mod state;
 mod tables;
 
-pub use apply::machine::{KvMachine, applied_state, read_applied};
+pub use apply::machine::{KvMachine, applied_state, count_keys, read_applied};
 pub use auth::{AUTH_CHANGED_REPLY, AuthChange, AuthState, PasswordHash, ROOT_ROLE, User, batch_in};
 pub use error::KvError;
 /// Commands and replies.
@@ -83,5 +83,4 @@ pub use state::change_log::CHANGE_LOG_BYTES_DEFAULT;
 pub use state::retention::{HistoryRetention, HistoryUsage};
 pub use state::scan::ScanLimits;
 pub use tables::digest::digest_of;
-pub use tables::old_format::count_keys;
 pub use tables::schema;

@@ -189,18 +189,6 @@ impl Tables for MemoryTables {
         self.state.read().persisted.get(table, key)
     }
 
-    fn discard(&self, table: Table, last: &[u8]) -> Result<(), Infallible> {
-        let mut state = self.state.write();
-        let State { live, persisted, .. } = &mut *state;
-        for contents in [live, persisted] {
-            let map = contents.table_mut(table);
-            while map.first_key_value().is_some_and(|(key, _)| **key <= *last) {
-                map.pop_first();
-            }
-        }
-        Ok(())
-    }
-
     fn flush(&self) -> Result<(), Infallible> {
         self.persist(usize::MAX);
         Ok(())

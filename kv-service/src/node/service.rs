@@ -44,6 +44,7 @@ pub(super) fn start<S: NodeStore>(
     }
     machine.on_new_revision(Box::new(revisions.announcer()));
     machine.limit_recent_changes(config.memory.bytes(Share::RecentChanges));
+    machine.cache_values(config.memory.bytes(Share::ValueCache));
     history::configure(&mut machine, config);
     let kv = machine.reader();
     let node = ready.start_with(machine)?;

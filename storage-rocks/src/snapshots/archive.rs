@@ -4,8 +4,9 @@
 //!   "quorate\0" · version u32 · length u32 · manifest · files, one after another        numbers are little endian
 //! ```
 //!
-//! Nothing follows the last file. The manifest and every file have a checksum. In version 4, the id of the snapshot's
-//! cluster precedes the manifest, within the same length and checksum. A file of version 3 names no cluster.
+//! Nothing follows the last file. The manifest and every file have a checksum. The id of the snapshot's cluster, if it is
+//! known, precedes the manifest, within the same length and checksum. Version 4 always names a cluster, and version 3
+//! never does. Their tables may be in an older format, which the state machine converts.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
@@ -18,8 +19,8 @@ use super::manifest;
 use crate::error::StorageError;
 
 const MAGIC: &[u8; 8] = b"quorate\0";
-const VERSION: u32 = 4;
-const VERSION_WITHOUT_CLUSTER: u32 = 3;
+const VERSION: u32 = 5;
+const VERSION_MIN: u32 = 3;
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// Receives the bytes of the files, with their offset.
@@ -40,14 +41,10 @@ pub(crate) fn write_header(
     snapshot: &SnapshotManifest,
     out: &mut impl Write,
 ) -> Result<(), StorageError> {
-    let (version, encoded) = match cluster {
-        Some(cluster) => (VERSION, codec::encode(&(cluster, snapshot.clone()))),
-        None => (VERSION_WITHOUT_CLUSTER, codec::encode(snapshot)),
-    };
-    let encoded = encoded.map_err(manifest::not_encodable)?;
+    let encoded = codec::encode(&(cluster, snapshot.clone())).map_err(manifest::not_encodable)?;
     // The cast is exact: the size limit of an encoded value is far lower.
     let length = encoded.len() as u32;
-    let header = [&MAGIC[..], &version.to_le_bytes(), &length.to_le_bytes(), &encoded].concat();
+    let header = [&MAGIC[..], &VERSION.to_le_bytes(), &length.to_le_bytes(), &encoded].concat();
     write(out, &header)
 }
 
@@ -77,9 +74,9 @@ fn read_cluster_and_manifest(input: &mut impl Read) -> Result<(Option<ClusterId>
         return invalid("it does not begin with the magic bytes");
     }
     let version = number(8);
-    if version != VERSION && version != VERSION_WITHOUT_CLUSTER {
+    if !(VERSION_MIN..=VERSION).contains(&version) {
         return invalid(&format!(
-            "it has format version {version}, but this build reads version {VERSION_WITHOUT_CLUSTER} or {VERSION}"
+            "it has format version {version}, but this build reads version {VERSION_MIN} to {VERSION}"
         ));
     }
     let length = usize::try_from(number(12)).unwrap_or(usize::MAX);
@@ -88,10 +85,10 @@ fn read_cluster_and_manifest(input: &mut impl Read) -> Result<(Option<ClusterId>
     }
     let mut encoded = vec![0; length];
     fill(input, &mut encoded, "its manifest")?;
-    let decoded = if version == VERSION {
-        codec::decode::<(ClusterId, SnapshotManifest)>(&encoded).map(|(cluster, snapshot)| (Some(cluster), snapshot))
-    } else {
-        codec::decode::<SnapshotManifest>(&encoded).map(|snapshot| (None, snapshot))
+    let decoded = match version {
+        3 => codec::decode(&encoded).map(|snapshot| (None, snapshot)),
+        4 => codec::decode(&encoded).map(|(cluster, snapshot)| (Some(cluster), snapshot)),
+        _ => codec::decode::<(Option<ClusterId>, SnapshotManifest)>(&encoded),
     };
     let (cluster, snapshot) = decoded.or_else(|error| invalid(&format!("its manifest is damaged ({error})")))?;
     manifest::check(&snapshot)?;

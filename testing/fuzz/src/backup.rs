@@ -21,6 +21,7 @@ pub static BACKUP: Target = Target {
         Format { run: check_file, seeds: files, memory_bytes_max: DECODING_BYTES_MAX },
         Format { run: check_parts::<3>, seeds: inputs_in_parts, memory_bytes_max: DECODING_BYTES_MAX },
         Format { run: check_parts::<4>, seeds: inputs_in_parts, memory_bytes_max: DECODING_BYTES_MAX },
+        Format { run: check_parts::<5>, seeds: inputs_in_parts, memory_bytes_max: DECODING_BYTES_MAX },
     ],
 };
 
@@ -55,8 +56,11 @@ fn assemble(version: u32, input: &[u8]) -> Option<Vec<u8>> {
         file.checksum = Sha256::digest(content).into();
     }
     manifest.id = manifest.hash().unwrap();
-    // Version 3 names no cluster.
-    let encoded = if version == 3 { codec::encode(&manifest) } else { codec::encode(&(ClusterId(7), manifest)) };
+    let encoded = match version {
+        3 => codec::encode(&manifest),
+        4 => codec::encode(&(ClusterId(7), manifest)),
+        _ => codec::encode(&(Some(ClusterId(7)), manifest)),
+    };
     let encoded = encoded.unwrap();
     let length = u32::try_from(encoded.len()).unwrap().to_le_bytes();
     Some([MAGIC, &version.to_le_bytes()[..], &length[..], &encoded[..], &contents.concat()[..]].concat())

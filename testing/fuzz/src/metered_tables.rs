@@ -62,10 +62,6 @@ impl Tables for MeteredTables {
         self.tables.get_persisted(table, key)
     }
 
-    fn discard(&self, table: Table, last: &[u8]) -> Result<(), Infallible> {
-        self.tables.discard(table, last)
-    }
-
     fn flush(&self) -> Result<(), Infallible> {
         self.tables.flush()
     }

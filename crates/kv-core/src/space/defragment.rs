@@ -62,7 +62,7 @@ async fn compact(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError
 
 async fn compact_tables(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
     reclaim::compact_tables(disk, backend.kv.items_bytes()).await?;
-    if !on_disk(disk, |disk| disk.rewrite_all_values()).await? {
+    if !on_disk(disk, |disk| disk.rewrite_all_values()).await? || !backend.kv.was_purge_complete() {
         tracing::warn!("deleted values remain in the files; free space on the disk, and defragment again");
     }
     Ok(())

@@ -33,14 +33,13 @@ use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
 use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
-use crate::state::change_log::Segment;
 use crate::state::retention::HistoryRetention;
 use crate::state::store::{Store, read_progress};
 use crate::state::{IndexProgress, MvccState, ReportProgress, compacted, flush};
 use crate::tables::import::ImportRecord;
 use crate::tables::schema::{
-    AUTH_KEY, CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY,
-    Progress, VALUES,
+    AUTH_KEY, CHANGES, HISTORY_KEY, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY, Progress,
+    VALUES,
 };
 use crate::tables::{any_tables, digest, old_format, position, read};
 
@@ -73,8 +72,6 @@ pub struct KvMachine {
     recent_bytes_max: usize,
     /// The size of all changes when [`BEFORE_ALL`] was last deleted.
     merged_at_bytes: u64,
-    /// The size of all changes when files of old changes were last discarded.
-    discarded_at_bytes: u64,
     /// How often the tables were written for a snapshot since the last merge.
     flushes: u32,
     /// The tables that were changed since [`BEFORE_ALL`] was last deleted there.
@@ -134,7 +131,6 @@ impl KvMachine {
             written_mvcc,
             store: Arc::new(store),
             merged_at_bytes,
-            discarded_at_bytes: merged_at_bytes,
             flushes: 0,
             unmerged: BTreeSet::new(),
             sessions: Arc::new(Mutex::new(sessions)),
@@ -163,6 +159,12 @@ impl KvMachine {
     /// Sets how many bytes of recent changes stay in memory, where reads find them without the tables.
     pub fn limit_recent_changes(&mut self, bytes_max: usize) {
         self.recent_bytes_max = bytes_max;
+    }
+
+    /// Keeps up to this many bytes of the values that gets have read from the tables in memory. By default none are
+    /// kept. Only the first call has an effect.
+    pub fn cache_values(&mut self, bytes_max: usize) {
+        self.store.values.enable(bytes_max);
     }
 
     /// Sets how many bytes of changes may accumulate before they are written to the tables. With zero, each entry is
@@ -222,20 +224,16 @@ impl KvMachine {
 
     /// Deletes [`BEFORE_ALL`] in the tables where a merge is due. `bytes` is the size of all changes so far.
     fn merge_files(&mut self, bytes: u64, batch: &mut TableBatch) {
-        for table in [CHANGES, ITEMS, VALUES] {
+        for table in [CHANGES, VALUES] {
             if batch.changes.iter().any(|(changed, ..)| *changed == table) {
                 self.unmerged.insert(table);
             }
         }
-        // Large files of the table `changes` need no merge: they are discarded before they pile up.
-        let has_small_files = self.flushes >= MERGE_INTERVAL_FLUSHES;
-        if has_small_files || bytes - self.merged_at_bytes >= MERGE_INTERVAL_BYTES {
+        if self.flushes >= MERGE_INTERVAL_FLUSHES || bytes - self.merged_at_bytes >= MERGE_INTERVAL_BYTES {
             (self.merged_at_bytes, self.flushes) = (bytes, 0);
-            for table in [ITEMS, VALUES].into_iter().chain(has_small_files.then_some(CHANGES)) {
-                // In a table without new files, the deletion alone would create a file.
-                if self.unmerged.remove(&table) {
-                    batch.delete(table, Bytes::from_static(&BEFORE_ALL));
-                }
+            // In a table without new files, the deletion alone would create a file.
+            for table in std::mem::take(&mut self.unmerged) {
+                batch.delete(table, Bytes::from_static(&BEFORE_ALL));
             }
         }
     }
@@ -284,23 +282,7 @@ impl KvMachine {
         let evicted = self.store.write_long(|state| state.written(progress, self.recent_bytes_max));
         drop(evicted);
         self.unwritten_bytes = 0;
-        self.discard_evicted(bytes)
-    }
-
-    /// Periodically discards the files of changes that were evicted from the change log, unless recovery from a power
-    /// failure would still need them.
-    fn discard_evicted(&mut self, bytes: u64) -> Result<(), KvError> {
-        if bytes - self.discarded_at_bytes <= self.store.read().change_log.bytes_max() / 4 {
-            return Ok(());
-        }
-        self.discarded_at_bytes = bytes;
-        let tables = &self.store.tables;
-        let start = tables.get_persisted(META, HISTORY_KEY).map_err(KvError::tables)?;
-        let start: Segment = read::decode(HISTORY_KEY, start)?.unwrap_or_default();
-        match start.number.checked_sub(1) {
-            Some(last) => tables.discard(CHANGES, &last.to_be_bytes()).map_err(KvError::tables),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
     /// See [`KvReader::request_purge`].
@@ -309,8 +291,7 @@ impl KvMachine {
         while self.store.write_long(|state| state.change_log.purge()) {
             self.write()?;
         }
-        let log_start = self.store.read().change_log.start().number;
-        flush::delete_before(&*self.store.tables, log_start)
+        flush::rewrite_blocks(&self.store)
     }
 
     /// See [`KvReader::request_purge_of_compacted`].
@@ -322,7 +303,7 @@ impl KvMachine {
         }
         // The tables must record which previous items are gone, even if no step had anything else to write.
         self.write()?;
-        flush::delete_before(&*self.store.tables, first.number)
+        flush::rewrite_blocks(&self.store)
     }
 
     /// Removes the cluster-specific state: the members, the last entry's ballot, and the sessions, which end as if they
@@ -487,7 +468,6 @@ impl StateMachine for KvMachine {
         self.written_membership = self.applied.membership.clone();
         self.written_mvcc = self.store.read().mvcc.clone();
         self.merged_at_bytes = self.store.read().change_log.end_bytes();
-        self.discarded_at_bytes = self.merged_at_bytes;
         self.unwritten_bytes = 0;
         (self.on_new_revision)(self.revision());
         self.applied()
@@ -510,7 +490,8 @@ impl StateMachine for KvMachine {
 /// # Errors
 /// If the tables cannot be read or are damaged.
 pub fn applied_state(tables: &(impl TableRead + ?Sized)) -> Result<AppliedState, KvError> {
-    let Progress { index, log_time, hash, items_hash, .. } = old_format::read_progress(tables)?;
+    old_format::check_format(tables)?;
+    let Progress { index, log_time, hash, items_hash, .. } = read_progress(tables)?;
     let position = position::read(tables)?;
     let membership = read::meta(tables, MEMBERS_KEY)?;
     if position.index != index {
@@ -518,6 +499,14 @@ pub fn applied_state(tables: &(impl TableRead + ?Sized)) -> Result<AppliedState,
         return Err(KvError::damaged("the applied position", reason));
     }
     Ok(AppliedState { position, log_time, hash, state_hash: items_hash, membership })
+}
+
+/// Returns the number of keys in the tables.
+///
+/// # Errors
+/// If the tables cannot be read or are damaged.
+pub fn count_keys(tables: &(impl TableRead + ?Sized)) -> Result<u64, KvError> {
+    Ok(read_progress(tables)?.keys)
 }
 
 /// Wraps [`applied_state`] as a [`ReadApplied`](consensus_api::ReadApplied) function, for snapshot stores.

@@ -16,13 +16,12 @@ use parking_lot::RwLockReadGuard;
 
 use super::OpError;
 use super::view::LazyItem;
-use crate::error::KvError;
 use crate::state::store::{ReadError, Store};
 use crate::state::{IndexedItem, State};
 use crate::tables::any_tables::AnyTables;
-use crate::tables::read;
-use crate::tables::record::{StoredChange, StoredValue, number_in};
-use crate::tables::schema::{CHANGES, ITEMS};
+use crate::tables::block::{Block, scan_changes};
+use crate::tables::record::{StoredChange, StoredValue};
+use crate::tables::schema::CHANGES;
 
 /// The maximum number of changes read at a time. The state machine waits while they are read from memory.
 const CHUNK_CHANGES: u64 = 512;
@@ -62,7 +61,7 @@ impl<'a> ChangeRef<'a> {
     pub(super) fn value_bytes(self) -> usize {
         match self {
             ChangeRef::Recent(change) => change.item.as_ref().map_or(0, |item| item.value.len()),
-            ChangeRef::Stored(change) => change.item.map_or(0, |item| item.value.len()),
+            ChangeRef::Stored(change) => change.value_bytes(),
         }
     }
 
@@ -190,30 +189,28 @@ impl History<'_> {
         mut visit: impl FnMut(u64, ChangeRef<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let mut flow = ControlFlow::Continue(());
-        read::scan(self.tables()?, CHANGES, &numbers.start.to_be_bytes(), Some(&end.to_be_bytes()), |key, stored| {
-            let number = number_in(key)?;
+        scan_changes(self.tables()?, numbers.start..end, |number, change| {
             if number != numbers.start {
-                return Ok(ControlFlow::Break(()));
+                return ControlFlow::Break(());
             }
-            flow = visit(number, ChangeRef::Stored(StoredChange::parse(number, stored)?));
+            flow = visit(number, ChangeRef::Stored(change));
             numbers.start += u64::from(flow.is_continue());
-            Ok(flow)
+            flow
         })?;
         // The change log has no gaps, so a missing change was evicted during the read.
         if flow.is_break() || numbers.start >= end { Ok(()) } else { Err(ReadError::Removed) }
     }
 
     fn record(&self, number: u64) -> Result<Record, ReadError> {
-        if let Some(change) = self.state()?.recent_change(number) {
+        let state = self.state()?;
+        if let Some(change) = state.recent_change(number) {
             return Ok(ChangeRef::Recent(change).to_record(number));
         }
-        // Check the tables in the order in which a record moves between them.
-        for table in [CHANGES, ITEMS] {
-            if let Some(stored) = self.tables()?.get(table, &number.to_be_bytes()).map_err(KvError::tables)? {
-                return Ok(ChangeRef::Stored(StoredChange::parse(number, &stored)?).to_record(number));
-            }
-        }
-        Err(ReadError::Removed)
+        let last = state.blocks.find(number).filter(|_| self.may_block).ok_or(ReadError::Removed)?;
+        drop(state);
+        let stored = self.store.read_record(CHANGES, last)?;
+        let change = Block::parse(last, &stored)?.seek(number)?.ok_or(ReadError::Removed)?;
+        Ok(ChangeRef::Stored(change).to_record(number))
     }
 
     /// Returns the item that the key had at the revision before this change.

@@ -48,7 +48,8 @@ impl KvReader {
         self.store.get(key)
     }
 
-    /// Like [`get`](KvReader::get), but never waits for a disk or a large revision.
+    /// Like [`get`](KvReader::get), but never waits for a disk or a large revision. It finds the values of recent
+    /// changes, and [cached](crate::KvMachine::cache_values) values.
     ///
     /// # Errors
     /// If the read would have to wait, returns an upper bound for the size of the value in bytes.
@@ -120,9 +121,28 @@ impl KvReader {
     }
 
     /// Tells the machine whether disk space is low. While it is, further changes shrink the change log to its base
-    /// size, whatever the [`HistoryRetention`](crate::HistoryRetention). The replicated state does not change.
+    /// size, whatever the [`HistoryRetention`](crate::HistoryRetention), and only a purge rewrites blocks. The
+    /// replicated state does not change.
     pub fn set_space_low(&self, is_low: bool) {
         self.store.is_space_low.store(is_low, Ordering::Relaxed);
+    }
+
+    /// Returns an upper estimate of the bytes that a purge writes before a compaction of the store frees any. A purge
+    /// rewrites each block of changes that holds both needed and replaced values.
+    pub fn purge_bytes(&self) -> u64 {
+        self.store.summary(|summary| summary.blocks_bytes.min(summary.items_bytes))
+    }
+
+    /// Makes each later purge stop rewriting blocks once it has written this many bytes, plus at most 2 MiB. There is
+    /// no limit by default.
+    pub fn limit_purge(&self, bytes_max: u64) {
+        self.store.purge_bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
+    /// Returns false if the last purge left replaced values in the tables because of its
+    /// [limit](KvReader::limit_purge).
+    pub fn was_purge_complete(&self) -> bool {
+        self.store.was_purge_complete.load(Ordering::Relaxed)
     }
 
     /// Asks the machine to free disk space. Before its next snapshot, it trims the change log to 1/64 of its base size,

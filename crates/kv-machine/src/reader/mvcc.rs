@@ -60,15 +60,15 @@ impl KvReader {
         let key = range.keys.single_key()?;
         op.check(&KvLimits::APPLIED).ok()?;
         let state = self.store.try_read()?;
-        let indexed = state.get(key);
+        let (indexed, revision) = (state.get(key), state.revision.max(1));
         let item = match indexed.filter(|indexed| passes_filters(range, indexed.into())) {
             Some(indexed) if range.keys_only => Some(indexed.with_value(Data::default())),
-            Some(indexed) => Some(state.recent_item(&indexed)?.clone()),
+            Some(indexed) => Some(self.store.item_in_memory(state, &indexed)?),
             None => None,
         };
         let items = item.map_or_else(Vec::new, |item| vec![ScanItem { key: key.clone(), item }]);
         let outcome = Outcome::Range { items, more: false, count: indexed.is_some().into() };
-        Some(Reply { revision: state.revision.max(1), outcome })
+        Some(Reply { revision, outcome })
     }
 
     /// Returns the next page of events. May wait for the disk. Rejects a revision that is compacted or has over 256 MiB

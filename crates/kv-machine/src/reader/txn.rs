@@ -87,8 +87,7 @@ fn fetch(store: &Store, result: PendingResult) -> Result<OperationResult, ReadEr
             OperationResult::Got { item: located.map(|located| fetch_item(key, located)).transpose()? }
         }
         PendingResult::Scanned(page) => {
-            let items = page.found.into_iter().map(|(key, located)| fetch_item(Data(key), located));
-            OperationResult::Scanned { items: items.collect::<Result<_, _>>()?, more: page.more }
+            OperationResult::Scanned { items: store.fetch_all(page.found)?, more: page.more }
         }
     })
 }

@@ -1,21 +1,20 @@
 //! A gap-free log of recent changes, and its eviction policy.
 //!
 //! ```text
-//!   table `changes`    ┃ 7  8  9  10 11 12 …       the change log: all changes, for watches
-//!                      ┃ ╲     ╲                    whole files before it are discarded
-//!   table `items`       1  4  6                     changes that were evicted before being replaced
+//!   stored changes    1     4  6  ┃ 7  8  9  10 11 12 …       the change log: all changes, for watches
+//!                     └─────┴──┴── changes that were evicted before being replaced
 //! ```
 //!
-//! Most changes are replaced before they are evicted, and then cost nothing more. A change that is still the current
-//! item of its key moves to the table `items`. It stays there until a later change of the key has been evicted too:
-//! from then on, no read can see the state between the two changes.
+//! Most changes are replaced before they are evicted, and are then dropped from their [blocks](super::blocks). A change
+//! that is still the current item of its key is kept until a later change of the key has been evicted too: from then
+//! on, no read can see the state between the two changes.
 //!
 //! Reads of older revisions need the *previous* item of each change. So with mvcc commands, a change counts as replaced
 //! only once its successor has reached the older half of the log. The newer half then has all its previous items, and a
-//! frequently written key still moves nothing to the table `items`.
+//! frequently written key still leaves nothing behind.
 //!
-//! Items are removed in bulk. An LSM tree merges a file with all files whose keys it overlaps: if each file removed
-//! some old items, each file would be merged with nearly the whole table.
+//! Kept changes are dropped in bulk. An LSM tree merges a file with all files whose keys it overlaps: if each file
+//! edited some old blocks, each file would be merged with nearly the whole table.
 //!
 //! The log is divided into segments, which are evicted as a whole, so that only segments need a byte offset. The log is
 //! local: each node keeps as many bytes as it is configured to. Young changes [extend](super::retention) the newer
@@ -27,6 +26,7 @@ use bincode::{Decode, Encode};
 use consensus_api::LogTime;
 
 use super::retention::{Extension, HistoryRetention, HistoryUsage};
+use crate::tables::block::Footprint;
 
 /// The default base size of the change log in bytes.
 pub const CHANGE_LOG_BYTES_DEFAULT: u64 = 64 << 20;
@@ -34,9 +34,9 @@ const SEGMENTS: u64 = 64;
 const SEGMENT_BYTES_MAX: u64 = 64 << 10;
 /// A segment of this size ends with a large revision.
 const LARGE_SEGMENT_BYTES: u64 = 2 * SEGMENT_BYTES_MAX;
-/// The maximum number of changes that a small batch moves to the table `items` or removes from it. The state machine
-/// waits for the batch.
-const MOVED_PER_BATCH_MAX: usize = 4096;
+/// The maximum number of evicted changes that a small batch keeps, and of kept changes that it drops. Either may
+/// rewrite a block, and the state machine waits for the batch.
+const KEPT_PER_BATCH_MAX: usize = 4096;
 /// The memory charged for a change. A queue doubles its capacity when it grows.
 const CHANGE_MEMORY_BYTES: usize = 2 * size_of::<Logged>();
 
@@ -50,22 +50,27 @@ pub(crate) struct Segment {
     pub(crate) bytes_before: u64,
 }
 
-/// A change that a later change of the same key has replaced.
+/// A change that a later change of the same key has replaced, or a deletion that has nothing left to delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Replaced {
     pub(crate) number: u64,
-    /// Whether its value is in the table `values`.
-    pub(crate) has_long_value: bool,
+    pub(crate) footprint: Footprint,
 }
 
-/// The changes evicted since the tables were last written. The next batch must include all of them: after a power
-/// failure, any remainder would be forgotten.
+/// What a change does, with its footprint.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Kind {
+    Put(Footprint),
+    Deletion(Footprint),
+}
+
+/// The changes evicted since the tables were last written.
 #[derive(Debug, Default)]
-pub(crate) struct Evicted {
-    /// The numbers of the changes that move to the table `items`, in order.
-    pub(crate) kept: Vec<u64>,
-    /// The numbers of the other evicted changes that have a long value to remove.
-    pub(crate) long_values: Vec<u64>,
+struct Evicted {
+    /// The number of changes that are kept.
+    kept: usize,
+    /// The other changes. The next batch must drop all of them: recovery would take any remainder for kept changes.
+    replaced: Vec<Replaced>,
 }
 
 /// The metadata of a change, packed into eight bytes because the log may hold a million changes.
@@ -75,28 +80,44 @@ struct Logged(u64);
 impl Logged {
     const IS_REPLACED: u64 = 1;
     const IS_DELETION: u64 = 2;
-    const HAS_LONG_VALUE: u64 = 4;
-    const BEFORE_HAS_LONG_VALUE: u64 = 8;
     /// The previous change stays in the tables until this change is evicted.
-    const KEEPS_BEFORE: u64 = 16;
+    const KEEPS_BEFORE: u64 = 4;
     /// A change between the previous one and this one may have been dropped.
-    const BEFORE_IS_UNCERTAIN: u64 = 32;
-    const FLAGS: u32 = 6;
+    const BEFORE_IS_UNCERTAIN: u64 = 8;
+    /// The positions of this change's footprint, of the previous change's footprint, and of that change's number.
+    const FOOTPRINT_AT: u32 = 4;
+    const BEFORE_FOOTPRINT_AT: u32 = Logged::FOOTPRINT_AT + Footprint::BITS;
+    const PREVIOUS_AT: u32 = Logged::BEFORE_FOOTPRINT_AT + Footprint::BITS;
+
+    fn new(kind: Kind, replaced: Option<Replaced>) -> Logged {
+        let own = match kind {
+            Kind::Put(footprint) => footprint.to_bits() << Logged::FOOTPRINT_AT,
+            Kind::Deletion(footprint) => (footprint.to_bits() << Logged::FOOTPRINT_AT) | Logged::IS_DELETION,
+        };
+        let Some(Replaced { number, footprint }) = replaced else { return Logged(own) };
+        // At 100,000 changes per second, 48 bits last for 89 years.
+        assert!(number.leading_zeros() >= Logged::PREVIOUS_AT, "the change number {number} is too large");
+        let before = (number << Logged::PREVIOUS_AT) | (footprint.to_bits() << Logged::BEFORE_FOOTPRINT_AT);
+        Logged(own | before | Logged::KEEPS_BEFORE)
+    }
 
     fn has(self, flag: u64) -> bool {
         self.0 & flag != 0
     }
 
+    fn footprint(self) -> Footprint {
+        Footprint::from_bits(self.0 >> Logged::FOOTPRINT_AT)
+    }
+
     /// Returns the number of the change that this change replaced, or zero.
     fn previous(self) -> u64 {
-        self.0 >> Logged::FLAGS
+        self.0 >> Logged::PREVIOUS_AT
     }
 
     /// Returns the replaced change, if this change keeps it in the tables.
     fn before(self) -> Option<Replaced> {
-        let number = self.previous();
-        let has_long_value = self.has(Logged::BEFORE_HAS_LONG_VALUE);
-        self.has(Logged::KEEPS_BEFORE).then_some(Replaced { number, has_long_value })
+        let footprint = Footprint::from_bits(self.0 >> Logged::BEFORE_FOOTPRINT_AT);
+        self.has(Logged::KEEPS_BEFORE).then_some(Replaced { number: self.previous(), footprint })
     }
 }
 
@@ -115,7 +136,7 @@ pub(crate) struct ChangeLog {
     /// From this number on, each change keeps its previous change. It is never before the start of the log.
     previous_from: u64,
     evicted: Evicted,
-    /// The changes to remove from the table `items`.
+    /// The kept changes that are no longer needed, in the order in which they may be dropped.
     obsolete: VecDeque<Replaced>,
     /// The size of the changes that were evicted since the last removal began.
     evicted_bytes: u64,
@@ -141,11 +162,10 @@ impl ChangeLog {
         }
     }
 
-    /// Queues for removal what change `number` in the table `items` makes obsolete: the change that it replaced and, if
-    /// it is a deletion, itself.
-    pub(crate) fn restore_item(&mut self, number: u64, replaced: Option<Replaced>, is_deletion: bool) {
-        self.obsolete.extend(replaced);
-        self.obsolete.extend(is_deletion.then_some(Replaced { number, has_long_value: false }));
+    /// Queues a change before the log that recovery has found to be no longer needed. A deletion must follow the item
+    /// that it deleted.
+    pub(crate) fn restore_obsolete(&mut self, change: Replaced) {
+        self.obsolete.push_back(change);
     }
 
     pub(crate) fn limit(&mut self, bytes_max: u64) {
@@ -220,29 +240,14 @@ impl ChangeLog {
         self.segments.front().copied().unwrap_or(self.end)
     }
 
-    /// Adds the next change. `has_long_value` is `None` for a deletion.
-    pub(crate) fn push(
-        &mut self,
-        revision: u64,
-        bytes: usize,
-        has_long_value: Option<bool>,
-        replaced: Option<Replaced>,
-    ) {
+    /// Adds the next change.
+    pub(crate) fn push(&mut self, revision: u64, bytes: usize, kind: Kind, replaced: Option<Replaced>) {
         let segment_bytes = (self.bytes_max / SEGMENTS).min(SEGMENT_BYTES_MAX);
         let is_full = |last: &Segment| self.end.bytes_before - last.bytes_before >= segment_bytes;
         if self.segments.back().is_none_or(|last| revision != self.end.revision && is_full(last)) {
             self.segments.push_back(Segment { revision, ..self.end });
         }
-        let mut logged = match has_long_value {
-            None => Logged::IS_DELETION,
-            Some(true) => Logged::HAS_LONG_VALUE,
-            Some(false) => 0,
-        };
-        if let Some(Replaced { number, has_long_value }) = replaced {
-            logged |= (number << Logged::FLAGS) | Logged::KEEPS_BEFORE;
-            logged |= if has_long_value { Logged::BEFORE_HAS_LONG_VALUE } else { 0 };
-        }
-        self.logged.push_back(Logged(logged));
+        self.logged.push_back(Logged::new(kind, replaced));
         self.end =
             Segment { number: self.end.number + 1, revision, bytes_before: self.end.bytes_before + bytes as u64 };
         if !self.keeps_previous {
@@ -308,7 +313,7 @@ impl ChangeLog {
         self.trim_to(self.bytes_max + self.extension.bytes(), self.bytes_max / 2, keep_from);
     }
 
-    /// Takes one step towards a short log and a table `items` without replaced items. Returns whether a batch must be
+    /// Takes one step towards a short log, before which only current items remain. Returns whether a batch must be
     /// written; if so, write the batch and call this again.
     pub(crate) fn purge(&mut self) -> bool {
         let start = self.start();
@@ -330,7 +335,7 @@ impl ChangeLog {
         }
         while let [Some(oldest), Some(next)] = [0, 1].map(|at| self.segments.get(at).copied())
             && next.number <= first.number
-            && self.evicted.kept.len() < MOVED_PER_BATCH_MAX
+            && self.evicted.kept < KEPT_PER_BATCH_MAX
         {
             self.evict_segment(oldest, next);
         }
@@ -349,15 +354,15 @@ impl ChangeLog {
             }
         }
         self.is_removing = !self.obsolete.is_empty();
-        has_trimmed || self.is_removing || !self.evicted.kept.is_empty()
+        has_trimmed || self.is_removing || self.evicted.kept > 0
     }
 
     fn trim_to(&mut self, bytes_max: u64, after_large_bytes_min: u64, keep_from: u64) {
         // Evict changes faster than they are added, or the log would stay too large.
-        let moved_max = (MOVED_PER_BATCH_MAX as u64).max(2 * (self.end.number - keep_from));
+        let kept_max = (KEPT_PER_BATCH_MAX as u64).max(2 * (self.end.number - keep_from));
         while let [Some(first), Some(second)] = [0, 1].map(|at| self.segments.get(at).copied())
             && second.number <= keep_from
-            && (self.evicted.kept.len() as u64) < moved_max
+            && (self.evicted.kept as u64) < kept_max
             && self.end.bytes_before - first.bytes_before > bytes_max
             && (second.bytes_before - first.bytes_before < LARGE_SEGMENT_BYTES
                 || self.end.bytes_before - second.bytes_before >= after_large_bytes_min)
@@ -382,20 +387,25 @@ impl ChangeLog {
         // Queue the previous item first. If a deletion were removed before the item that it deleted, a power failure in
         // between would bring the item back.
         self.obsolete.extend(logged.before());
-        if !logged.has(Logged::IS_REPLACED) {
-            self.evicted.kept.push(number);
-            self.obsolete.extend(logged.has(Logged::IS_DELETION).then_some(Replaced { number, has_long_value: false }));
-        } else if logged.has(Logged::HAS_LONG_VALUE) {
-            self.evicted.long_values.push(number);
+        let change = Replaced { number, footprint: logged.footprint() };
+        if logged.has(Logged::IS_REPLACED) {
+            self.evicted.replaced.push(change);
+        } else {
+            self.evicted.kept += 1;
+            self.obsolete.extend(logged.has(Logged::IS_DELETION).then_some(change));
         }
     }
 
-    pub(crate) fn take_evicted(&mut self) -> Evicted {
-        std::mem::take(&mut self.evicted)
+    /// Returns the changes that the next batch drops. The tables have the changes up to the number `written`.
+    pub(crate) fn take_dropped(&mut self, written: u64) -> Vec<Replaced> {
+        let Evicted { kept, replaced: mut dropped } = std::mem::take(&mut self.evicted);
+        // The cast is exact: these changes are in memory.
+        dropped.extend(self.take_obsolete((self.end.number - 1 - written) as usize + kept));
+        dropped
     }
 
-    /// Returns the changes to remove from the table `items` now, in a batch that already has `added` changes.
-    pub(crate) fn take_obsolete(&mut self, added: usize) -> Vec<Replaced> {
+    /// Returns the obsolete changes to drop now, in a batch that adds or keeps `added` changes.
+    pub(super) fn take_obsolete(&mut self, added: usize) -> Vec<Replaced> {
         if !self.is_removing && self.evicted_bytes > self.bytes_max / 2 {
             (self.is_removing, self.evicted_bytes) = (true, 0);
         }
@@ -403,7 +413,7 @@ impl ChangeLog {
             return Vec::new();
         }
         // Remove items faster than they are added, or the removal would never finish.
-        let count = self.obsolete.len().min(MOVED_PER_BATCH_MAX.max(2 * added));
+        let count = self.obsolete.len().min(KEPT_PER_BATCH_MAX.max(2 * added));
         let taken = self.obsolete.drain(..count).collect();
         self.is_removing = !self.obsolete.is_empty();
         taken
@@ -440,7 +450,19 @@ mod tests {
     }
 
     fn change(number: u64) -> Option<Replaced> {
-        Some(Replaced { number, has_long_value: true })
+        Some(Replaced { number, footprint: Footprint::of(b"k", 1 << 20) })
+    }
+
+    fn put(value_bytes: usize) -> Kind {
+        Kind::Put(Footprint::of(b"k", value_bytes))
+    }
+
+    fn deletion() -> Kind {
+        Kind::Deletion(Footprint::of(b"k", 0))
+    }
+
+    fn take_evicted(log: &mut ChangeLog) -> Evicted {
+        std::mem::take(&mut log.evicted)
     }
 
     fn obsolete(log: &ChangeLog) -> Vec<u64> {
@@ -451,20 +473,20 @@ mod tests {
     fn an_evicted_current_item_is_kept_until_its_successor_is_evicted_too() {
         let mut log = of_changes(250);
         // 1 and 2 write a key each, 3 replaces 2, and 5 deletes the key of 1.
-        for (number, has_long_value, replaced) in
-            [(1, Some(true), None), (2, Some(true), None), (3, Some(false), change(2)), (4, Some(false), None)]
+        for (number, kind, replaced) in
+            [(1, put(1 << 20), None), (2, put(1 << 20), None), (3, put(1), change(2)), (4, put(1), None)]
         {
-            log.push(number, 100, has_long_value, replaced);
+            log.push(number, 100, kind, replaced);
             log.trim(number);
         }
-        let Evicted { kept, long_values } = log.take_evicted();
-        assert_eq!((kept, long_values, obsolete(&log), log.start().number), (vec![1], vec![2], vec![], 3));
-        log.push(5, 100, None, change(1));
+        let Evicted { kept, replaced } = take_evicted(&mut log);
+        assert_eq!((kept, replaced, obsolete(&log), log.start().number), (1, Vec::from_iter(change(2)), vec![], 3));
+        log.push(5, 100, deletion(), change(1));
         for number in 6..8 {
-            log.push(number, 100, Some(false), None);
+            log.push(number, 100, put(1), None);
             log.trim(number);
         }
-        assert_eq!((log.take_evicted().kept, obsolete(&log)), (vec![3, 4, 5], vec![1, 5]));
+        assert_eq!((take_evicted(&mut log).kept, obsolete(&log)), (3, vec![1, 5]));
         assert_eq!((log.start().number, log.segment_of(5)), (6, None));
         assert_eq!(log.segment_of(6).unwrap().number, 6);
         log.limit(0);
@@ -475,11 +497,11 @@ mod tests {
     #[test]
     fn a_revision_that_is_larger_than_the_log_stays_until_half_of_the_log_follows_it() {
         let mut log = of_changes(100_000);
-        (0..20).for_each(|_| log.push(1, 10_000, None, None));
+        (0..20).for_each(|_| log.push(1, 10_000, deletion(), None));
         for revision in 2..=6 {
             assert!(log.segment_of(1).is_some(), "before revision {revision}");
             let number = log.next_number();
-            log.push(revision, 10_000, Some(false), None);
+            log.push(revision, 10_000, put(1), None);
             log.trim(number);
         }
         assert_eq!(log.start().revision, 2);
@@ -491,18 +513,13 @@ mod tests {
         let mut removed = Vec::new();
         for number in 1..=60_000_u64 {
             // The replaced change was already evicted, since the log holds 10,000 changes.
-            log.push(
-                number,
-                100,
-                Some(false),
-                number.checked_sub(12_000).filter(|before| *before > 0).and_then(change),
-            );
+            log.push(number, 100, put(1), number.checked_sub(12_000).filter(|before| *before > 0).and_then(change));
             log.trim(number);
-            log.take_evicted();
+            take_evicted(&mut log);
             removed.push(log.take_obsolete(1).len());
         }
         let batches: Vec<&usize> = removed.iter().filter(|count| **count > 0).collect();
-        assert!(batches.len() < 100 && batches.iter().all(|count| **count <= MOVED_PER_BATCH_MAX), "{batches:?}");
+        assert!(batches.len() < 100 && batches.iter().all(|count| **count <= KEPT_PER_BATCH_MAX), "{batches:?}");
         assert!(log.obsolete.len() < 10_000 && removed.iter().sum::<usize>() > 25_000);
     }
 
@@ -510,15 +527,15 @@ mod tests {
     fn a_log_that_became_too_large_shrinks_in_steps() {
         let mut log = of_changes(1 << 40);
         for number in 1..=30_000 {
-            log.push(number, 100, Some(false), None);
+            log.push(number, 100, put(1), None);
         }
         log.limit(100_000);
         let mut steps = 0;
         while log.start().number < 28_000 {
             // The tables are not written after each entry.
             (0..3).for_each(|_| log.trim(30_000));
-            let kept = log.take_evicted().kept.len();
-            assert!((1..2 * MOVED_PER_BATCH_MAX).contains(&kept), "{kept}");
+            let kept = take_evicted(&mut log).kept;
+            assert!((1..2 * KEPT_PER_BATCH_MAX).contains(&kept), "{kept}");
             steps += 1;
         }
         assert!(steps > 5);

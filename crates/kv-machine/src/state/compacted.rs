@@ -12,9 +12,8 @@ use std::ops::ControlFlow;
 use super::change_log::Segment;
 use super::store::Store;
 use crate::error::KvError;
-use crate::tables::read;
-use crate::tables::record::{StoredChange, change_bytes, number_in};
-use crate::tables::schema::CHANGES;
+use crate::tables::block::scan_changes;
+use crate::tables::record::change_bytes;
 
 /// Returns `first` and the number `end`, or `None` if there was no compaction. All changes must be in the tables.
 pub(crate) fn bounds(store: &Store) -> Result<Option<(Segment, u64)>, KvError> {
@@ -26,22 +25,20 @@ pub(crate) fn bounds(store: &Store) -> Result<Option<(Segment, u64)>, KvError> {
     };
     // A restored cluster has skipped revisions, so it may have no change at or after the compaction.
     let (mut first, mut end) = (Segment { revision: state.revision + 1, ..segment }, segment.number);
+    let numbers = segment.number..state.change_log.next_number();
     drop(state);
-    read::scan(&*store.tables, CHANGES, &segment.number.to_be_bytes(), None, |key, stored| {
-        let number = number_in(key)?;
-        let change = StoredChange::parse(number, stored)?;
+    scan_changes(&*store.tables, numbers, |number, change| {
         if change.revision < compacted {
-            let value_bytes = change.item.map_or(0, |item| item.value.len());
             first.number = number + 1;
-            first.bytes_before += change_bytes(change.key, value_bytes) as u64;
+            first.bytes_before += change_bytes(change.key, change.value_bytes()) as u64;
         } else {
             first.revision = first.revision.min(change.revision);
         }
         if change.revision > compacted {
-            return Ok(ControlFlow::Break(()));
+            return ControlFlow::Break(());
         }
         end = number + 1;
-        Ok(ControlFlow::Continue(()))
+        ControlFlow::Continue(())
     })?;
     Ok(Some((first, end)))
 }

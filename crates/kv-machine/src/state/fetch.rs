@@ -1,89 +1,109 @@
-//! Reads the values of a page from the tables.
+//! Reads values that are not among the recent changes.
 //!
-//! The tables are ordered by change number. Keys that were written at about the same time therefore have neighbouring
-//! records, and one scan reads such a run of records without a lookup for each.
+//! Keys that were written at about the same time share a block, and a page reads each of its blocks once. Only single
+//! values pass through the [cache](super::value_cache): a list would fill it with values that are not read again.
 
-use std::ops::ControlFlow;
+use bytes::Bytes;
+use consensus_api::{Data, Table};
+use kv_api::{Item, ScanItem};
 
-use bytes::{Bytes, BytesMut};
-use consensus_api::Table;
-use kv_api::{ITEM_OVERHEAD_BYTES, ScanItem};
-
+use super::IndexedItem;
 use super::store::{Located, ReadError, Store};
 use crate::error::KvError;
-use crate::tables::read;
-use crate::tables::record::{is_long, number_in};
+use crate::tables::block::Block;
+use crate::tables::record::{StoredValue, is_long};
+use crate::tables::schema::{CHANGES, VALUES};
 
-/// The minimum number of records in a run. Starting a scan costs more than a lookup.
-const RUN_RECORDS_MIN: usize = 8;
-/// The maximum difference between the numbers of two consecutive records of a run.
-const RUN_DISTANCE_MAX: u64 = 4;
-
-/// A record that a page needs.
+/// An item of a page whose value is in a block.
 struct Wanted {
-    table: Table,
-    number: u64,
+    /// The key of the block.
+    last: u64,
     /// The position of the item in the page.
     at: usize,
-    /// An upper bound for the size of the record.
-    bytes: usize,
+    indexed: IndexedItem,
 }
 
 impl Store {
+    /// Reads an item's value if it is not in memory.
+    pub(crate) fn fetch(&self, key: &[u8], located: Located) -> Result<Item, ReadError> {
+        let (last, indexed) = match located {
+            Located::Here(item) => return Ok(item),
+            Located::InTable(last, indexed) => (last, indexed),
+        };
+        if let Some(value) = self.values.get(&indexed) {
+            return Ok(indexed.with_value(value));
+        }
+        let value = if is_long(indexed.value_bytes()) {
+            self.read_long_value(&indexed)?
+        } else {
+            let stored = self.read_record(CHANGES, last)?;
+            Data(Bytes::copy_from_slice(value_in(&mut Block::parse(last, &stored)?, key, &indexed)?))
+        };
+        self.values.insert(&indexed, &value);
+        Ok(indexed.with_value(value))
+    }
+
     /// Works like [`Store::fetch`] for many items, and returns them in the same order.
     pub(crate) fn fetch_all(&self, found: Vec<(Bytes, Located)>) -> Result<Vec<ScanItem>, ReadError> {
-        let records = self.read_runs(&found)?;
-        let mut items = Vec::with_capacity(found.len());
-        for ((key, located), record) in found.into_iter().zip(records) {
-            let item = match (located, record) {
-                (Located::InTable(_, indexed), Some(record)) => self.item_in(&key, &indexed, record)?,
-                (located, _) => self.fetch(&key, located)?,
+        let (mut items, mut wanted) = (Vec::with_capacity(found.len()), Vec::new());
+        for (at, (key, located)) in found.into_iter().enumerate() {
+            let item = match located {
+                Located::Here(item) => item,
+                Located::InTable(_, indexed) if is_long(indexed.value_bytes()) => {
+                    indexed.with_value(self.read_long_value(&indexed)?)
+                }
+                Located::InTable(last, indexed) => {
+                    let without_value = indexed.with_value(Data::default());
+                    wanted.push(Wanted { last, at, indexed });
+                    without_value
+                }
             };
             items.push(ScanItem { key: key.into(), item });
+        }
+        wanted.sort_unstable_by_key(|wanted| (wanted.last, wanted.indexed.number));
+        for in_block in wanted.chunk_by(|one, next| one.last == next.last) {
+            self.fill_from_block(in_block, &mut items)?;
         }
         Ok(items)
     }
 
-    /// Returns the record of each item that a scan has found.
-    fn read_runs(&self, found: &[(Bytes, Located)]) -> Result<Vec<Option<Bytes>>, KvError> {
-        let mut wanted = Vec::new();
-        for (at, (key, located)) in found.iter().enumerate() {
-            if let Located::InTable(table, indexed) = located {
-                let value_bytes = indexed.value_bytes();
-                let bytes = value_bytes + if is_long(value_bytes) { 0 } else { ITEM_OVERHEAD_BYTES + key.len() };
-                wanted.push(Wanted { table: *table, number: indexed.number, at, bytes });
-            }
+    /// Sets the values of items that share a block, and whose numbers ascend.
+    fn fill_from_block(&self, wanted: &[Wanted], items: &mut [ScanItem]) -> Result<(), ReadError> {
+        let stored = self.read_record(CHANGES, wanted[0].last)?;
+        let mut block = Block::parse(wanted[0].last, &stored)?;
+        // The caller has reserved memory for the values, so they must not keep a much larger block alive.
+        let wanted_bytes: usize = wanted.iter().map(|wanted| wanted.indexed.value_bytes()).sum();
+        let shares_block = wanted_bytes >= stored.len() / 8 * 7;
+        for Wanted { at, indexed, .. } in wanted {
+            let value = value_in(&mut block, &items[*at].key, indexed)?;
+            let value = if shares_block { stored.slice_ref(value) } else { Bytes::copy_from_slice(value) };
+            items[*at].item.value = Data(value);
         }
-        wanted.sort_unstable_by_key(|record| (record.table.0, record.number));
-        let mut records = vec![None; found.len()];
-        for run in wanted.chunk_by(|one, next| one.table == next.table && next.number - one.number <= RUN_DISTANCE_MAX)
-        {
-            if run.len() >= RUN_RECORDS_MIN {
-                self.read_run(run, &mut records)?;
-            }
-        }
-        Ok(records)
+        Ok(())
     }
 
-    /// Copies the records of a run into one allocation. Stops early if the other records in between are larger than the
-    /// run, so that a page never reads much more than it returns.
-    fn read_run(&self, run: &[Wanted], records: &mut [Option<Bytes>]) -> Result<(), KvError> {
-        let [first, .., last] = run else { return Ok(()) };
-        let run_bytes: usize = run.iter().map(|record| record.bytes).sum();
-        let (mut buffer, mut rest, mut skipped_bytes) = (BytesMut::with_capacity(run_bytes), run.iter().peekable(), 0);
-        let (start, end) = (first.number.to_be_bytes(), (last.number + 1).to_be_bytes());
-        read::scan(&*self.tables, first.table, &start, Some(&end), |key, stored| {
-            let number = number_in(key)?;
-            while rest.next_if(|missing| missing.number < number).is_some() {}
-            match rest.next_if(|record| record.number == number) {
-                Some(record) => {
-                    buffer.extend_from_slice(stored);
-                    records[record.at] = Some(buffer.split().freeze());
-                }
-                None => skipped_bytes += stored.len(),
-            }
-            Ok(if skipped_bytes > run_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })
+    fn read_long_value(&self, indexed: &IndexedItem) -> Result<Data, ReadError> {
+        let value = self.read_record(VALUES, indexed.number)?;
+        if value.len() == indexed.value_bytes() { Ok(Data(value)) } else { Err(ReadError::Removed) }
+    }
+
+    pub(crate) fn read_record(&self, table: Table, number: u64) -> Result<Bytes, ReadError> {
+        self.tables.get(table, &number.to_be_bytes()).map_err(KvError::tables)?.ok_or(ReadError::Removed)
+    }
+}
+
+/// Finds the value of an item in the rest of a block. The block may have lost the change since it was located, and a
+/// snapshot that replaces the tables has other blocks.
+fn value_in<'a>(block: &mut Block<'a>, key: &[u8], indexed: &IndexedItem) -> Result<&'a [u8], ReadError> {
+    let change = block.seek(indexed.number)?.ok_or(ReadError::Removed)?;
+    if change.key != key {
+        let what = format!("change {} of the key \"{}\"", indexed.number, key.escape_ascii());
+        let reason = format!("its record belongs to the key \"{}\"", change.key.escape_ascii());
+        return Err(KvError::damaged(what, reason).into());
+    }
+    match change.item.map(|item| item.value) {
+        Some(StoredValue::Inline(value)) => Ok(value),
+        Some(StoredValue::Long { .. }) | None => Err(ReadError::Removed),
     }
 }
 
@@ -95,14 +115,14 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use consensus_api::tables::Visit;
-    use consensus_api::{TableBatch, TableRead, Tables};
-    use kv_api::Item;
+    use consensus_api::{
+        Ballot, Entry, LogIndex, LogTime, Payload, RequestId, StateMachine, Table, TableBatch, TableRead, Tables,
+    };
+    use kv_api::{Command, Expect, KeyRange};
     use storage_memory::MemoryTables;
 
     use super::*;
-    use crate::state::IndexedItem;
-    use crate::tables::any_tables::erase;
-    use crate::tables::schema::VALUES;
+    use crate::{KvMachine, ScanLimits};
 
     /// Tables that count their lookups and scans.
     #[derive(Default)]
@@ -138,28 +158,53 @@ mod tests {
             self.inner.get_persisted(table, key)
         }
 
-        fn discard(&self, table: Table, last: &[u8]) -> Result<(), Infallible> {
-            self.inner.discard(table, last)
-        }
-
         fn flush(&self) -> Result<(), Infallible> {
             self.inner.flush()
         }
     }
 
-    #[test]
-    fn neighbouring_values_are_read_with_one_scan() {
+    /// Returns a machine whose tables have the keys 199 down to 0, each with a value of 1,000 such bytes.
+    fn stored_keys() -> (KvMachine, Arc<CountingTables>) {
         let tables = Arc::new(CountingTables::default());
-        let store = Store::open(erase(tables.clone()), &|_| ()).unwrap();
-        let mut batch = TableBatch::default();
-        (0..200_u8).for_each(|number| batch.put(VALUES, u64::from(number).to_be_bytes().to_vec(), vec![number; 2000]));
-        tables.write(batch).unwrap();
-        let numbers: Vec<u8> = (0..100).rev().filter(|number| *number != 50).chain([150, 199]).collect();
-        let item = Item { value: Default::default(), version: 1, create_revision: 1, mod_revision: 1, session: None };
-        let locate = |number: &u8| Located::InTable(VALUES, IndexedItem::new(u64::from(*number), b"k", &item, 0, 2000));
+        let mut machine = KvMachine::open(tables.clone()).unwrap();
+        machine.limit_recent_changes(0);
+        for (index, key) in (1..).map(LogIndex).zip((0..200_u8).rev()) {
+            let put = Command::Put { key: vec![key].into(), value: vec![key; 1000].into(), expect: Expect::Any };
+            let payload = Payload::Command { id: RequestId::default(), data: put.encode().unwrap().into() };
+            let entry = Entry { index, ballot: Ballot::ZERO, log_time: LogTime::default(), payload };
+            machine.apply(&[Arc::new(entry)]).unwrap();
+        }
+        machine.write_tables().unwrap();
         tables.reads.store(0, Ordering::Relaxed);
-        let items = store.fetch_all(numbers.iter().map(|number| (Bytes::new(), locate(number))).collect()).unwrap();
-        assert_eq!(items.iter().map(|found| found.item.value[1999]).collect::<Vec<u8>>(), numbers);
-        assert_eq!(tables.reads.load(Ordering::Relaxed), 3);
+        (machine, tables)
+    }
+
+    #[test]
+    fn a_page_reads_each_block_once() {
+        let (machine, tables) = stored_keys();
+        let page = machine.reader().scan(&KeyRange::default(), ScanLimits::default()).unwrap();
+        assert!(page.items.iter().map(|found| found.item.value[999]).eq(0..200));
+        assert_eq!(tables.reads.load(Ordering::Relaxed), 200_usize.div_ceil(9));
+    }
+
+    #[test]
+    fn a_value_that_was_read_once_is_found_without_the_tables() {
+        let (mut machine, tables) = stored_keys();
+        machine.cache_values(1 << 20);
+        let kv = machine.reader();
+        assert_eq!(kv.get_recent(&[7]), Err(1000));
+        let item = kv.get(&[7]).unwrap();
+        assert_eq!((kv.get_recent(&[7]), kv.get(&[7]).unwrap()), (Ok(item.clone()), item));
+        assert_eq!(tables.reads.load(Ordering::Relaxed), 1);
+    }
+
+    #[test]
+    fn the_cache_stays_within_its_limit() {
+        let (mut machine, _) = stored_keys();
+        machine.cache_values(50_000);
+        let kv = machine.reader();
+        (0..200).for_each(|key| drop(kv.get(&[key]).unwrap()));
+        let cached = (0..200).filter(|key| kv.get_recent(&[*key]).is_ok()).count();
+        assert!((1..=50).contains(&cached), "{cached}");
     }
 }

@@ -1,84 +1,79 @@
-//! Flushes changes to the tables: adds the new changes to a batch, and moves or deletes the records that the
-//! [change log](super::change_log) has evicted.
+//! Flushes changes to the tables: adds the new changes to a batch, and edits the [blocks](super::blocks) whose changes
+//! the [change log](super::change_log) has dropped.
 
-use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use consensus_api::TableBatch;
 
-use super::change_log::{Evicted, Replaced};
+use super::blocks::BlockEdit;
 use super::store::{ReadError, Store};
 use crate::error::KvError;
 use crate::tables::any_tables::AnyTables;
-use crate::tables::read;
-use crate::tables::record::{ChangeWriter, number_in};
-use crate::tables::schema::{CHANGES, ITEMS, VALUES};
+use crate::tables::block::{self, Block, BlockWriter};
+use crate::tables::record::number_key;
+use crate::tables::schema::{CHANGES, REMAINING, VALUES};
 
-/// Adds the unwritten changes to the batch, moves the items that were evicted from the change log, and removes obsolete
-/// items.
+/// The maximum number of blocks that one batch of a purge rewrites.
+const PURGED_BLOCKS_MAX: usize = 128;
+
+/// Adds the unwritten changes to the batch, and removes the dropped changes.
 pub(crate) fn add(store: &Store, batch: &mut TableBatch) -> Result<(), KvError> {
-    let Evicted { kept, long_values } = store.write().change_log.take_evicted();
     let written = store.read().written_progress().changes;
-    let (in_tables, in_memory) = kept.split_at(kept.partition_point(|number| *number <= written));
-    move_items(&*store.tables, in_tables, batch)?;
-    let mut writer = ChangeWriter::default();
-    let state = store.read();
-    let log_start = state.change_log.start().number;
-    let mut log_writer = ChangeWriter::for_changes(state.unwritten().map(|(_, change)| change));
-    for (number, change) in state.unwritten() {
-        if number >= log_start {
-            log_writer.put(batch, CHANGES, number, change);
-        } else if in_memory.binary_search(&number).is_ok() {
-            writer.put(batch, ITEMS, number, change);
+    let mut dropped = store.write_long(|state| state.change_log.take_dropped(written));
+    dropped.sort_unstable_by_key(|change| change.number);
+    let (in_tables, in_memory) = dropped.split_at(dropped.partition_point(|change| change.number <= written));
+    let mut writer = BlockWriter::default();
+    for (number, change) in store.read().unwritten() {
+        if in_memory.binary_search_by_key(&number, |dropped| dropped.number).is_err() {
+            writer.put(batch, number, change);
         }
     }
-    drop(state);
-    for number in long_values {
-        batch.delete(VALUES, writer.number_key(number));
+    let added = writer.finish(batch);
+    // A rewrite takes space before a compaction frees more. On a nearly full disk only a purge rewrites, with a limit.
+    let may_rewrite = !store.is_space_low.load(Ordering::Relaxed);
+    let edits = store.write_long(|state| {
+        added.into_iter().for_each(|(members, units)| state.blocks.add(members, units, 0));
+        state.blocks.drop_changes(in_tables, may_rewrite)
+    });
+    for change in in_tables.iter().filter(|change| change.footprint.has_long_value()) {
+        batch.delete(VALUES, number_key(change.number));
     }
-    let obsolete = store.write_long(|state| state.change_log.take_obsolete(batch.changes.len()));
-    for Replaced { number, has_long_value } in obsolete {
-        let key = writer.number_key(number);
-        if has_long_value {
-            batch.delete(VALUES, key.clone());
-        }
-        batch.delete(ITEMS, key);
+    edits.into_iter().try_for_each(|edit| add_edit(&*store.tables, edit, batch))
+}
+
+/// Rewrites the blocks that have dropped changes, within the [limit](crate::KvReader::limit_purge) of a purge. All
+/// changes must be in the tables.
+pub(crate) fn rewrite_blocks(store: &Store) -> Result<(), KvError> {
+    let (mut from, mut bytes, bytes_max) = (0, 0, store.purge_bytes_max.load(Ordering::Relaxed));
+    while bytes < bytes_max {
+        let edits = store.write_long(|state| state.blocks.rewrite(from, PURGED_BLOCKS_MAX));
+        let Some(last) = edits.last() else { break };
+        from = last.remaining.last + 1;
+        let mut batch = TableBatch::default();
+        edits.into_iter().try_for_each(|edit| add_edit(&*store.tables, edit, &mut batch))?;
+        bytes += batch.changes.iter().filter_map(|(.., record)| Some(record.as_ref()?.len() as u64)).sum::<u64>();
+        store.tables.write(batch).map_err(KvError::tables)?;
     }
+    store.was_purge_complete.store(!store.read().blocks.has_dropped(from), Ordering::Relaxed);
     Ok(())
 }
 
-/// Copies the changes with these numbers, in order, from `changes` to `items`.
-fn move_items(tables: &AnyTables, numbers: &[u64], batch: &mut TableBatch) -> Result<(), KvError> {
-    let [first, ..] = numbers else { return Ok(()) };
-    let mut missing = numbers.iter().peekable();
-    read::scan(tables, CHANGES, &first.to_be_bytes(), None, |key, stored| {
-        let number = number_in(key)?;
-        if missing.next_if_eq(&&number).is_some() {
-            batch.put(ITEMS, Bytes::copy_from_slice(key), Bytes::copy_from_slice(stored));
-        }
-        Ok(if missing.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-    })?;
-    match missing.next() {
-        Some(number) => Err(KvError::damaged(format!("change {number}"), ReadError::Removed)),
-        None => Ok(()),
+fn add_edit(tables: &AnyTables, edit: BlockEdit, batch: &mut TableBatch) -> Result<(), KvError> {
+    let BlockEdit { remaining, is_rewrite, is_marked } = edit;
+    let key = number_key(remaining.last);
+    if !is_rewrite {
+        batch.put(REMAINING, key, remaining.bits.to_le_bytes().to_vec());
+        return Ok(());
     }
-}
-
-/// Deletes the changes before `log_start`, which must already be recorded in the tables. Without a purge, these changes
-/// are discarded later, as whole files.
-pub(crate) fn delete_before(tables: &AnyTables, log_start: u64) -> Result<(), KvError> {
-    const BATCH_CHANGES_MAX: usize = 4096;
-    let mut next = 0;
-    loop {
-        let mut batch = TableBatch::default();
-        read::scan(tables, CHANGES, &u64::to_be_bytes(next), Some(&log_start.to_be_bytes()), |key, _| {
-            next = number_in(key)? + 1;
-            batch.delete(CHANGES, Bytes::copy_from_slice(key));
-            Ok(if batch.changes.len() < BATCH_CHANGES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-        })?;
-        if batch.changes.is_empty() {
-            return Ok(());
-        }
-        tables.write(batch).map_err(KvError::tables)?;
+    if is_marked {
+        batch.delete(REMAINING, key.clone());
     }
+    if remaining.bits == 0 {
+        batch.delete(CHANGES, key);
+        return Ok(());
+    }
+    let stored = tables.get(CHANGES, &key).map_err(KvError::tables)?;
+    let stored = stored.ok_or_else(|| block::damaged(remaining.last, ReadError::Removed))?;
+    batch.put(CHANGES, key, Block::parse(remaining.last, &stored)?.retain(remaining)?);
+    Ok(())
 }

@@ -3,17 +3,20 @@
 //! Reading and hashing the changes takes about as long as sorting them for the index, so with many keys, two threads
 //! share the work.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::mpsc::sync_channel;
 
-use consensus_api::{Table, TableRead};
+use consensus_api::TableRead;
 
 use super::IndexedItem;
+use super::blocks::Blocks;
 use super::index_key::IndexKey;
 use crate::error::KvError;
+use crate::tables::block::{self, Block, Footprint, Members};
 use crate::tables::read;
 use crate::tables::record::{StoredChange, number_in};
-use crate::tables::schema::{CHANGES, ITEMS};
+use crate::tables::schema::{CHANGES, Progress, REMAINING};
 
 /// The number of changes sent to the second thread at a time. With fewer keys, no second thread is started.
 const BATCH_CHANGES: usize = 4096;
@@ -21,7 +24,6 @@ const QUEUED_BATCHES_MAX: usize = 4;
 
 /// A stored change without its value.
 pub(crate) struct ScannedChange {
-    pub(crate) table: Table,
     pub(crate) number: u64,
     pub(crate) revision: u64,
     pub(crate) key: IndexKey,
@@ -29,57 +31,78 @@ pub(crate) struct ScannedChange {
     pub(crate) indexed: Option<IndexedItem>,
 }
 
-/// Visits the table `items` and then the change log, which begins at number `log_start`, in order. `keys` is an
-/// estimate of the number of keys.
+/// Visits the changes that tables at `progress` have not dropped, in order. Returns the directory of their blocks.
 #[allow(clippy::disallowed_methods, reason = "nothing is applied until the index is complete")]
 pub(crate) fn for_each_change(
     tables: &(impl TableRead + ?Sized),
-    log_start: u64,
-    keys: u64,
+    progress: &Progress,
     visit: impl FnMut(ScannedChange) + Send,
-) -> Result<(), KvError> {
-    if keys < BATCH_CHANGES as u64 {
-        return scan(tables, log_start, visit);
+) -> Result<Blocks, KvError> {
+    if progress.keys < BATCH_CHANGES as u64 {
+        return scan(tables, progress.changes, visit);
     }
     std::thread::scope(|scope| {
         let (sender, batches) = sync_channel::<Vec<ScannedChange>>(QUEUED_BATCHES_MAX);
         scope.spawn(move || batches.into_iter().flatten().for_each(visit));
         // Sending fails only if the thread has panicked, and the scope propagates that panic.
         let mut batch = Vec::new();
-        scan(tables, log_start, |change| {
+        let blocks = scan(tables, progress.changes, |change| {
             batch.push(change);
             if batch.len() == BATCH_CHANGES {
                 let _ = sender.send(std::mem::replace(&mut batch, Vec::with_capacity(BATCH_CHANGES)));
             }
         })?;
         let _ = sender.send(batch);
-        Ok(())
+        Ok(blocks)
     })
 }
 
+/// Visits the blocks up to the change `number_max`. Later blocks belong to an unfinished import.
 fn scan(
     tables: &(impl TableRead + ?Sized),
-    log_start: u64,
+    number_max: u64,
     mut visit: impl FnMut(ScannedChange),
-) -> Result<(), KvError> {
-    // The later records of the table `items` belong to an unfinished import.
-    let items_end = log_start.to_be_bytes();
-    for (table, first, end) in [(ITEMS, 0, Some(&items_end[..])), (CHANGES, log_start, None)] {
-        read::scan(tables, table, &u64::to_be_bytes(first), end, |key, stored| {
-            visit(parse(table, number_in(key)?, stored)?);
-            Ok(ControlFlow::Continue(()))
-        })?;
-    }
-    Ok(())
+) -> Result<Blocks, KvError> {
+    let (marks, mut blocks) = (read_marks(tables)?, Blocks::default());
+    read::scan(tables, CHANGES, &[], Some(&number_max.saturating_add(1).to_be_bytes()), |key, stored| {
+        let block = Block::parse(number_in(key)?, stored)?;
+        let Members { last, bits } = block.members();
+        let remaining = Members { last, bits: marks.get(&last).map_or(bits, |remaining| remaining & bits) };
+        let (mut remaining_units, mut dropped_units) = (0, 0);
+        for found in block {
+            let (number, change) = found?;
+            let units = Footprint::of(change.key, change.value_bytes()).units();
+            if remaining.contains(number) {
+                remaining_units += units;
+                visit(without_value(number, change));
+            } else {
+                dropped_units += units;
+            }
+        }
+        blocks.add(remaining, remaining_units, dropped_units);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(blocks)
 }
 
-fn parse(table: Table, number: u64, stored: &[u8]) -> Result<ScannedChange, KvError> {
-    let StoredChange { revision, key, item } = StoredChange::parse(number, stored)?;
+/// Reads the table `remaining`.
+fn read_marks(tables: &(impl TableRead + ?Sized)) -> Result<BTreeMap<u64, u64>, KvError> {
+    let mut marks = BTreeMap::new();
+    read::scan(tables, REMAINING, &[], None, |key, stored| {
+        let last = number_in(key)?;
+        let bits = stored.try_into().map_err(|_| block::damaged(last, "the set of its changes has the wrong size"))?;
+        marks.insert(last, u64::from_le_bytes(bits));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(marks)
+}
+
+fn without_value(number: u64, StoredChange { revision, key, item }: StoredChange<'_>) -> ScannedChange {
     let indexed = item.map(|stored| {
         let item = stored.without_value(revision);
         IndexedItem::new(number, key, &item, stored.value.hash(), stored.value.len())
     });
-    Ok(ScannedChange { table, number, revision, key: IndexKey::new(key), indexed })
+    ScannedChange { number, revision, key: IndexKey::new(key), indexed }
 }
 
 #[cfg(test)]
@@ -90,22 +113,23 @@ mod tests {
     use storage_memory::MemoryTables;
 
     use super::*;
-    use crate::tables::record::ChangeWriter;
+    use crate::tables::block::BlockWriter;
 
     #[test]
     fn loading_on_two_threads_keeps_the_order_and_reports_damage() {
         let (tables, mut batch, count) = (MemoryTables::default(), TableBatch::default(), 2 * BATCH_CHANGES as u64 + 1);
+        let mut writer = BlockWriter::default();
         for number in 1..=count {
-            let change = Change { revision: number, key: "key".into(), item: None };
-            ChangeWriter::default().put(&mut batch, if number < 100 { ITEMS } else { CHANGES }, number, &change);
+            writer.put(&mut batch, number, &Change { revision: number, key: "key".into(), item: None });
         }
+        writer.finish(&mut batch);
         tables.write(batch).unwrap();
-        let mut numbers = Vec::new();
-        for_each_change(&tables, 100, count, |change| numbers.push(change.number)).unwrap();
+        let (progress, mut numbers) = (Progress { changes: count, keys: count, ..Progress::default() }, Vec::new());
+        for_each_change(&tables, &progress, |change| numbers.push(change.number)).unwrap();
         assert!(numbers.into_iter().eq(1..=count));
         let mut damage = TableBatch::default();
         damage.put(CHANGES, count.to_be_bytes().to_vec(), "short");
         tables.write(damage).unwrap();
-        assert!(matches!(for_each_change(&tables, 100, count, drop), Err(KvError::Damaged { .. })));
+        assert!(matches!(for_each_change(&tables, &progress, drop), Err(KvError::Damaged { .. })));
     }
 }

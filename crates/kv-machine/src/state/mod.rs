@@ -4,8 +4,10 @@
 //!   items     key → number of its last change, version, revisions      every key, so a miss never reads the tables
 //!   recent    [ … │ … ]                                                the newest changes, with their values
 //!                 └ changes from here on are not in the tables yet
+//!   blocks    number of a change → its block in the tables
 //! ```
 
+mod blocks;
 pub(crate) mod change_log;
 pub(crate) mod compacted;
 mod counted_tree;
@@ -24,15 +26,17 @@ pub(crate) mod scan;
 mod sorted_runs;
 pub(crate) mod store;
 mod summary;
+mod value_cache;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use consensus_api::{AppliedMembership, LogTime, NodeId, Table, TableRead};
+use consensus_api::{AppliedMembership, LogTime, NodeId, TableRead};
 use kv_api::{Change, Item, KeyRange};
 
-use self::change_log::{ChangeLog, Replaced, Segment};
+use self::blocks::Blocks;
+use self::change_log::{ChangeLog, Kind, Replaced, Segment};
 use self::deletions::{Deletion, Deletions};
 use self::index::Index;
 use self::index_key::IndexKey;
@@ -42,10 +46,11 @@ use self::restored_items::RestoredItems;
 use self::retention::HistoryUsage;
 use crate::auth::AuthState;
 use crate::error::KvError;
+use crate::tables::block::Footprint;
 use crate::tables::old_format::read_auth;
 use crate::tables::read;
-use crate::tables::record::{change_bytes, is_long, item_hash, length};
-use crate::tables::schema::{CHANGES, HISTORY_KEY, ITEMS, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress, VALUES};
+use crate::tables::record::{change_bytes, item_hash, length};
+use crate::tables::schema::{HISTORY_KEY, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress};
 
 /// How far the key index has been built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,8 +113,8 @@ impl IndexedItem {
         Item { value, version, create_revision, mod_revision, session: self.owner().map(Owner::to_stored) }
     }
 
-    fn replaced(&self) -> Replaced {
-        Replaced { number: self.number, has_long_value: is_long(self.value_bytes()) }
+    fn replaced(&self, key: &[u8]) -> Replaced {
+        Replaced { number: self.number, footprint: Footprint::of(key, self.value_bytes()) }
     }
 }
 
@@ -143,8 +148,7 @@ pub(crate) struct State {
     recent_bytes: usize,
     /// The progress record in the tables.
     written: Progress,
-    /// The items of changes before this number are in the table `items`; the others are in `changes`.
-    items_end: u64,
+    pub(crate) blocks: Blocks,
     pub(crate) change_log: ChangeLog,
 }
 
@@ -186,42 +190,31 @@ impl State {
             recent: VecDeque::new(),
             recent_bytes: 0,
             written: *progress,
-            items_end: start.number,
+            blocks: Blocks::default(),
             change_log: ChangeLog::starting_at(start),
         };
         if state.mvcc.is_some() {
             state.change_log.keep_previous();
         }
         let (mut changes_read, keys, mut restored) = (0_u64, progress.keys, RestoredItems::default());
-        load::for_each_change(tables, start.number, keys, |change| {
+        state.blocks = load::for_each_change(tables, progress, |change| {
             if changes_read.is_multiple_of(CHANGES_PER_REPORT) {
                 report(IndexProgress { changes_read, keys });
             }
             changes_read += 1;
-            state.restore(change, &mut restored);
+            let ScannedChange { number, revision, key, indexed } = change;
+            if number < start.number {
+                restored.push(number, key, indexed);
+            } else {
+                restored.move_into(&mut state);
+                state.log(revision, key.as_bytes(), indexed);
+            }
         })?;
         restored.move_into(&mut state);
         state.change_log.restore_previous_from(read::meta(tables, PREVIOUS_KEY)?);
         // An earlier deletion may have been linked to an older item than the item that it deleted.
         state.deletions.forget_before(state.change_log.previous_from(), usize::MAX);
         Ok(state)
-    }
-
-    /// Returns the number of keys in the tables, and the hash of their items.
-    pub(crate) fn summarize(tables: &(impl TableRead + ?Sized)) -> Result<(u64, u64), KvError> {
-        let state = State::read_changes(tables, &Progress::default(), &|_| ())?;
-        Ok((state.items.len() as u64, state.items_hash))
-    }
-
-    /// Collects a change from before the change log in `restored`, or applies a change of the log.
-    fn restore(&mut self, change: ScannedChange, restored: &mut RestoredItems) {
-        let ScannedChange { table, number, revision, key, indexed } = change;
-        if table == CHANGES {
-            restored.move_into(self);
-            self.log(revision, key.as_bytes(), indexed);
-        } else {
-            restored.push(number, key, indexed);
-        }
     }
 
     /// Returns the mvcc state, and creates it on first use.
@@ -266,13 +259,14 @@ impl State {
 
     /// Adds a change to the log and its item to the index. Returns the size of the change.
     fn log(&mut self, revision: u64, key: &[u8], indexed: Option<IndexedItem>) -> usize {
-        let value_bytes = indexed.as_ref().map(IndexedItem::value_bytes);
-        let bytes = change_bytes(key, value_bytes.unwrap_or(0));
+        let value_bytes = indexed.as_ref().map_or(0, IndexedItem::value_bytes);
+        let (bytes, footprint) = (change_bytes(key, value_bytes), Footprint::of(key, value_bytes));
+        let kind = if indexed.is_some() { Kind::Put(footprint) } else { Kind::Deletion(footprint) };
         if indexed.is_none() {
             self.record_deletion(key);
         }
         let replaced = self.replace(key, indexed);
-        self.change_log.push(revision, bytes, value_bytes.map(is_long), replaced);
+        self.change_log.push(revision, bytes, kind, replaced);
         bytes
     }
 
@@ -320,16 +314,7 @@ impl State {
         }?;
         self.items_hash = self.items_hash.wrapping_sub(before.hash);
         self.items_bytes -= change_bytes(key, before.value_bytes()) as u64;
-        Some(before.replaced())
-    }
-
-    /// Returns the table that holds the value of an item that is not recent.
-    pub(crate) fn table_of(&self, indexed: &IndexedItem) -> Table {
-        match indexed {
-            indexed if is_long(indexed.value_bytes()) => VALUES,
-            indexed if indexed.number < self.items_end => ITEMS,
-            _ => CHANGES,
-        }
+        Some(before.replaced(key))
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<IndexedItem> {
@@ -395,9 +380,9 @@ impl State {
         self.written
     }
 
-    /// Returns the approximate memory use of the key index.
+    /// Returns the approximate memory use of the key index and of the directory of blocks.
     pub(crate) fn index_bytes(&self) -> usize {
-        self.items.memory_bytes()
+        self.items.memory_bytes() + self.blocks.memory_bytes()
     }
 
     pub(crate) fn key_count(&self) -> usize {
@@ -416,7 +401,6 @@ impl State {
     /// returns them so that the caller can drop them outside the lock.
     pub(crate) fn written(&mut self, progress: Progress, recent_bytes_max: usize) -> Vec<Change> {
         self.written = progress;
-        self.items_end = self.change_log.start().number;
         let mut evicted = Vec::new();
         let mut last_revision = None;
         while let Some(change) = self.recent.front()

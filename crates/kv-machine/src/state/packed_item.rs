@@ -12,6 +12,7 @@ use kv_api::SessionId;
 use super::IndexedItem;
 use super::owner::Owner;
 use super::packed_list::PackedValue;
+use crate::tables::leb128;
 
 /// The size of a permanent item whose number and revisions are below 2^28, whose version is below 128, and whose value
 /// is shorter than 16 KiB. Lower numbers take less.
@@ -23,12 +24,8 @@ pub(super) fn pack(item: &IndexedItem) -> PackedValue {
         packed.append(&owner.to_stored().0.to_le_bytes());
     }
     packed.append(&item.hash.to_le_bytes());
-    for mut rest in [item.number, item.version, item.create_revision, item.mod_revision, u64::from(item.value_bytes)] {
-        while rest >= 0x80 {
-            packed.append(&[rest as u8 | 0x80]);
-            rest >>= 7;
-        }
-        packed.append(&[rest as u8]);
+    for number in [item.number, item.version, item.create_revision, item.mod_revision, u64::from(item.value_bytes)] {
+        leb128::put(number, |byte| packed.append(&[byte]));
     }
     packed
 }
@@ -60,15 +57,7 @@ fn take_owner(rest: &mut &[u8]) -> Option<Owner> {
 
 #[inline]
 fn take_number(rest: &mut &[u8]) -> u64 {
-    let (mut number, mut shift) = (0_u64, 0_u32);
-    loop {
-        let [byte] = take_bytes::<1>(rest);
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return number;
-        }
-        shift += 7;
-    }
+    leb128::take(rest).unwrap_or_else(|| unreachable!("a packed item is too short"))
 }
 
 #[inline]

@@ -1,12 +1,14 @@
 //! Builds the index from the stored changes before the change log, which are most of the changes in a large store.
 //! Sorting them and building the tree from left to right avoids the cache misses of inserting each key.
 
+use super::change_log::Replaced;
 use super::index::IndexBuilder;
 use super::index_key::IndexKey;
 use super::packed_item::{pack, unpack};
 use super::packed_list::PackedValue;
 use super::sorted_runs::SortedRuns;
 use super::{IndexedItem, State};
+use crate::tables::block::Footprint;
 
 /// The changes that are not in the index yet. The value of a put is its packed item. The value of a deletion is its
 /// number in eight bytes, which is shorter than any packed item.
@@ -30,20 +32,15 @@ impl RestoredItems {
         // The item that the next change replaces.
         let mut before: Option<IndexedItem> = None;
         while let Some((key, value)) = changes.next() {
-            let replaced = before.take().map(|before| before.replaced());
-            if let Ok(number) = <[u8; 8]>::try_from(&value[..]) {
-                state.change_log.restore_item(u64::from_le_bytes(number), replaced, true);
-                continue;
+            if let Some(replaced) = before.take() {
+                state.change_log.restore_obsolete(replaced.replaced(key.as_bytes()));
             }
-            let indexed = if changes.next_key() == Some(&key) {
-                *before.insert(unpack(&value))
+            if let Ok(number) = <[u8; 8]>::try_from(&value[..]).map(u64::from_le_bytes) {
+                state.change_log.restore_obsolete(Replaced { number, footprint: Footprint::of(key.as_bytes(), 0) });
+            } else if changes.next_key() == Some(&key) {
+                before = Some(unpack(&value));
             } else {
-                let indexed = index.push(key.as_bytes(), &value);
-                state.add_to_totals(key.as_bytes(), &indexed);
-                indexed
-            };
-            if replaced.is_some() {
-                state.change_log.restore_item(indexed.number, replaced, false);
+                state.add_to_totals(key.as_bytes(), &index.push(key.as_bytes(), &value));
             }
         }
         state.items = index.finish();
@@ -88,7 +85,8 @@ mod tests {
                 let indexed = indexed.map(|indexed| IndexedItem { number, ..indexed });
                 restored.push(number, IndexKey::new(key), indexed);
                 let replaced = applied.replace(key, indexed);
-                applied.change_log.restore_item(number, replaced, indexed.is_none());
+                let deletion = indexed.is_none().then_some(Replaced { number, footprint: Footprint::of(key, 0) });
+                replaced.into_iter().chain(deletion).for_each(|change| applied.change_log.restore_obsolete(change));
             }
             restored.move_into(&mut loaded);
             prop_assert_eq!(items(&loaded), items(&applied));

@@ -8,25 +8,26 @@
 //! a writer that may take long uses [`Store::write_long`].
 
 use std::fmt;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
-use consensus_api::{Data, Table};
 use kv_api::{Item, KeyRange, KvLimits};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::scan::{Page, PageBuilder, ScanLimits};
 use super::summary::Summary;
+use super::value_cache::ValueCache;
 use super::{IndexedItem, ReportProgress, State};
 use crate::error::KvError;
 use crate::tables::any_tables::AnyTables;
 use crate::tables::read;
-use crate::tables::record::{StoredChange, StoredValue, is_long};
-use crate::tables::schema::{CHANGES, ITEMS, PROGRESS_KEY, Progress};
+use crate::tables::record::is_long;
+use crate::tables::schema::{PROGRESS_KEY, Progress};
 
 pub(crate) struct Store {
     pub(crate) tables: Box<AnyTables>,
     state: RwLock<State>,
+    pub(crate) values: ValueCache,
     /// The summary from before the long write in progress, if any. No long write can begin while a reader holds this
     /// lock.
     before_long_write: RwLock<Option<Summary<'static>>>,
@@ -36,6 +37,10 @@ pub(crate) struct Store {
     pub(crate) wants_purge_of_compacted: AtomicBool,
     /// See [`KvReader::set_space_low`](crate::KvReader::set_space_low).
     pub(crate) is_space_low: AtomicBool,
+    /// See [`KvReader::limit_purge`](crate::KvReader::limit_purge).
+    pub(crate) purge_bytes_max: AtomicU64,
+    /// See [`KvReader::was_purge_complete`](crate::KvReader::was_purge_complete).
+    pub(crate) was_purge_complete: AtomicBool,
 }
 
 impl fmt::Debug for Store {
@@ -47,7 +52,8 @@ impl fmt::Debug for Store {
 /// An item, or the location of its value in the tables.
 pub(crate) enum Located {
     Here(Item),
-    InTable(Table, IndexedItem),
+    /// The key of the record that has the value, and the item.
+    InTable(u64, IndexedItem),
 }
 
 impl Located {
@@ -76,10 +82,13 @@ impl Store {
         Ok(Store {
             tables,
             state: RwLock::new(state),
+            values: ValueCache::default(),
             before_long_write: RwLock::new(None),
             wants_purge: AtomicBool::new(false),
             wants_purge_of_compacted: AtomicBool::new(false),
             is_space_low: AtomicBool::new(false),
+            purge_bytes_max: AtomicU64::new(u64::MAX),
+            was_purge_complete: AtomicBool::new(true),
         })
     }
 
@@ -146,7 +155,14 @@ impl Store {
     pub(crate) fn get_recent(&self, key: &[u8]) -> Result<Option<Item>, usize> {
         let state = self.try_read().ok_or(KvLimits::APPLIED.value_bytes_max)?;
         let Some(indexed) = state.get(key) else { return Ok(None) };
-        state.recent_item(&indexed).cloned().map(Some).ok_or(indexed.value_bytes())
+        self.item_in_memory(state, &indexed).map(Some).ok_or(indexed.value_bytes())
+    }
+
+    /// Releases the lock, and returns the item if its change is recent or its value is cached.
+    pub(crate) fn item_in_memory(&self, state: RwLockReadGuard<'_, State>, indexed: &IndexedItem) -> Option<Item> {
+        let recent = state.recent_item(indexed).cloned();
+        drop(state);
+        recent.or_else(|| Some(indexed.with_value(self.values.get(indexed)?)))
     }
 
     /// Returns the first items of the range, all as of one revision. `changed` overrides items of the range, and must
@@ -166,43 +182,6 @@ impl Store {
             };
             Ok((Page { items: self.fetch_all(found)?, more, bytes }, revision))
         })
-    }
-
-    /// Reads an item's value if it is not in memory.
-    pub(crate) fn fetch(&self, key: &[u8], located: Located) -> Result<Item, ReadError> {
-        let (table, indexed) = match located {
-            Located::Here(item) => return Ok(item),
-            Located::InTable(table, indexed) => (table, indexed),
-        };
-        let get = |table| self.tables.get(table, &indexed.number.to_be_bytes()).map_err(KvError::tables);
-        let stored = match get(table)? {
-            // The change may have been evicted from the change log meanwhile, here or in a snapshot that replaces these
-            // tables.
-            None if table == CHANGES => get(ITEMS)?,
-            stored => stored,
-        };
-        self.item_in(key, &indexed, stored.ok_or(ReadError::Removed)?)
-    }
-
-    /// Builds the item from its record. The record is the value itself if the value is long, and otherwise the change
-    /// that wrote it.
-    pub(super) fn item_in(&self, key: &[u8], indexed: &IndexedItem, stored: Bytes) -> Result<Item, ReadError> {
-        let number = indexed.number;
-        if is_long(indexed.value_bytes()) {
-            let is_whole = stored.len() == indexed.value_bytes();
-            return if is_whole { Ok(indexed.with_value(Data(stored))) } else { Err(ReadError::Removed) };
-        }
-        let change = StoredChange::parse(number, &stored)?;
-        if change.key != key {
-            let reason = format!("its record belongs to the key \"{}\"", change.key.escape_ascii());
-            return Err(
-                KvError::damaged(format!("change {number} of the key \"{}\"", key.escape_ascii()), reason).into()
-            );
-        }
-        match change.item.map(|item| item.value) {
-            Some(StoredValue::Inline(value)) => Ok(indexed.with_value(Data(stored.slice_ref(value)))),
-            Some(StoredValue::Long { .. }) | None => Err(ReadError::Removed),
-        }
     }
 
     /// Retries a read whose records were removed concurrently. That takes as many changes as the change log holds, so
@@ -260,7 +239,9 @@ pub(crate) fn merge(state: &State, range: &KeyRange, changed: &[(&Bytes, Option<
 pub(crate) fn locate(state: &State, indexed: &IndexedItem) -> Located {
     match state.recent_item(indexed) {
         Some(item) => Located::Here(item.clone()),
-        None => Located::InTable(state.table_of(indexed), *indexed),
+        None if is_long(indexed.value_bytes()) => Located::InTable(indexed.number, *indexed),
+        // If the change was dropped meanwhile, no block has it, and a read of any key finds that out.
+        None => Located::InTable(state.blocks.find(indexed.number).unwrap_or(indexed.number), *indexed),
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) struct Summary<'a> {
     pub(crate) key_count: usize,
     pub(crate) index_bytes: usize,
     pub(crate) items_bytes: u64,
+    pub(crate) blocks_bytes: u64,
     pub(crate) history: HistoryUsage,
     pub(crate) auth: Cow<'a, Arc<AuthState>>,
     pub(crate) membership: Option<Cow<'a, AppliedMembership>>,
@@ -30,6 +31,7 @@ impl Summary<'_> {
             key_count: state.key_count(),
             index_bytes: state.index_bytes(),
             items_bytes: state.items_bytes,
+            blocks_bytes: state.blocks.remaining_bytes(),
             history: state.history_usage(),
             auth: Cow::Borrowed(&state.auth),
             membership: state.membership.as_ref().map(Cow::Borrowed),
@@ -38,9 +40,9 @@ impl Summary<'_> {
     }
 
     pub(crate) fn copy_of(state: &State) -> Summary<'static> {
-        let Summary { revision, key_count, index_bytes, items_bytes, history, .. } = Summary::of(state);
+        let Summary { revision, key_count, index_bytes, items_bytes, blocks_bytes, history, .. } = Summary::of(state);
         let auth = Cow::Owned(state.auth.clone());
         let (membership, mvcc) = (state.membership.clone().map(Cow::Owned), state.mvcc.clone().map(Cow::Owned));
-        Summary { revision, key_count, index_bytes, items_bytes, history, auth, membership, mvcc }
+        Summary { revision, key_count, index_bytes, items_bytes, blocks_bytes, history, auth, membership, mvcc }
     }
 }

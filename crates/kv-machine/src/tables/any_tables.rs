@@ -55,10 +55,6 @@ impl<T: Tables> Tables for WithBoxedErrors<Arc<T>> {
         self.0.get_persisted(table, key).map_err(boxed)
     }
 
-    fn discard(&self, table: Table, last: &[u8]) -> Result<(), TablesError> {
-        self.0.discard(table, last).map_err(boxed)
-    }
-
     fn flush(&self) -> Result<(), TablesError> {
         self.0.flush().map_err(boxed)
     }

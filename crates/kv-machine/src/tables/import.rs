@@ -1,6 +1,6 @@
 //! The record of the last import.
 //!
-//! An unfinished import keeps its items in the tables `items` and `values`, under the numbers that the next changes
+//! An unfinished import keeps its items in the tables `changes` and `values`, under the numbers that the next changes
 //! would get. Neither the index nor recovery knows these numbers, so no read finds the items.
 
 use std::ops::Range;
@@ -10,7 +10,8 @@ use consensus_api::{Data, TableBatch, TableRead};
 use kv_api::ImportReply;
 
 use super::read;
-use super::schema::{IMPORT_KEY, ITEMS, META, VALUES};
+use super::record::number_key;
+use super::schema::{CHANGES, IMPORT_KEY, META, VALUES};
 use crate::error::KvError;
 
 /// The progress of an import. It is equal on all replicas, and so makes the digest cover the added items.
@@ -50,8 +51,8 @@ impl ImportRecord {
         batch.delete(META, IMPORT_KEY);
         if self.finished_at.is_none() {
             for number in self.numbers() {
-                batch.delete(ITEMS, number.to_be_bytes().to_vec());
-                batch.delete(VALUES, number.to_be_bytes().to_vec());
+                batch.delete(CHANGES, number_key(number));
+                batch.delete(VALUES, number_key(number));
             }
         }
     }

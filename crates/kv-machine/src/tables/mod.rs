@@ -1,8 +1,10 @@
 //! The stored format: the tables, their keys and their records. This module knows nothing of the state in memory.
 
 pub(crate) mod any_tables;
+pub(crate) mod block;
 pub(crate) mod digest;
 pub(crate) mod import;
+pub(crate) mod leb128;
 pub(crate) mod old_format;
 pub(crate) mod position;
 pub(crate) mod read;

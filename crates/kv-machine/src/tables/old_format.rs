@@ -1,57 +1,43 @@
-//! The tables of version 0.1, in old backups.
+//! The tables of the data formats 8 to 11, in old backups. They have one record for each change.
 //!
 //! ```text
-//!   data      key → item      ┌────────┬─────────┬─────────────────┬──────────────┬─────────────────────────┬───────┐
-//!                             │ 1 or 2 │ version │ create_revision │ mod_revision │ in format 2: session,   │ value │
-//!                             │ 1 B    │ u64 LE  │ u64 LE          │ u64 LE       │ u128 LE                 │       │
-//!                             └────────┴─────────┴─────────────────┴──────────────┴─────────────────────────┴───────┘
-//!   changes   recent changes, in another format
-//!   sessions  heads with other fields, and records of ephemeral keys
-//! ```
+//!   changes   number → change      the change log; records before its start may be left over
+//!   items     number → change      the changes that were still needed when they left the change log
+//!   values    number → value       the values of more than 1,024 bytes
 //!
-//! Backups of builds between that version and the current format have no table `items`. Its records are in `changes`,
-//! and the start of the change log has a different key.
+//!   ┌──────┬──────────┬─────────┬─────────────────┬──────────────────┬─────────────┬───────────────────────────┐
+//!   │ kind │ revision │ version │ create_revision │ session u128 LE, │ key: length │ value; if it is long, its │
+//!   │ 1 B  │ u64 LE   │ u64 LE  │ u64 LE          │ if ephemeral     │ u32 LE, key │ length u32 LE, hash u64 LE│
+//!   └──────┴──────────┴─────────┴─────────────────┴──────────────────┴─────────────┴───────────────────────────┘
+//!   a deletion has only kind, revision and key
+//! ```
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes, TryGetError};
-use consensus_api::{LogIndex, LogTime, TableRead};
-use kv_api::Item;
+use bytes::Buf;
+use consensus_api::TableRead;
+use kv_api::SessionId;
 
 use super::read;
-use super::schema::{AUTH_KEY, OLD_ITEMS, PROGRESS_KEY, Progress};
+use super::record::{StoredChange, StoredItem, StoredValue};
+use super::schema::{AUTH_KEY, HISTORY_KEY, META, PROGRESS_KEY};
 use crate::auth::{AuthState, User};
 use crate::error::KvError;
 
-const PERMANENT: u8 = 1;
-const EPHEMERAL: u8 = 2;
+/// Holds the start of the change log. Tables have either this key or [`HISTORY_KEY`], which tells the formats apart.
+pub(crate) const OLD_HISTORY_KEY: &[u8] = b"local/log-start";
 
-/// Reads the progress record in any format. The old formats lack the number of changes, the number of keys and the hash
-/// of the items. The oldest also lacks the hash of the entries.
-pub(crate) fn read_progress(tables: &(impl TableRead + ?Sized)) -> Result<Progress, KvError> {
-    Ok(match old_progress(tables)? {
-        Some(progress) => progress,
-        None => read::meta(tables, PROGRESS_KEY)?.unwrap_or_default(),
-    })
-}
+const DELETED: u8 = 2;
+const PERMANENT: u8 = 3;
+const EPHEMERAL: u8 = 4;
+/// Added to the kind if the value is in the table `values`.
+const HAS_LONG_VALUE: u8 = 0x10;
 
-/// Reads an old progress record. Returns `None` if the tables are not of version 0.1.
-pub(crate) fn old_progress(tables: &(impl TableRead + ?Sized)) -> Result<Option<Progress>, KvError> {
-    type First = (LogIndex, LogTime, u64);
-    type Second = (LogIndex, LogTime, u64, u64);
-    if let Ok(Some((index, log_time, revision))) = read::meta::<First>(tables, PROGRESS_KEY) {
-        return Ok(Some(Progress { index, log_time, revision, ..Progress::default() }));
-    }
-    let second = read::meta::<Second>(tables, PROGRESS_KEY).ok().flatten();
-    Ok(second.map(|(index, log_time, hash, revision)| Progress {
-        index,
-        log_time,
-        hash,
-        revision,
-        ..Progress::default()
-    }))
+/// Checks that the tables are blank, or have a format that this build reads or converts.
+pub(crate) fn check_format(tables: &(impl TableRead + ?Sized)) -> Result<(), KvError> {
+    let has = |key| tables.get(META, key).map(|record| record.is_some()).map_err(KvError::tables);
+    if has(HISTORY_KEY)? || has(OLD_HISTORY_KEY)? || !has(PROGRESS_KEY)? { Ok(()) } else { Err(KvError::FormatTooOld) }
 }
 
 /// Reads the users in any format. Up to data format 10, the record ends before the named roles.
@@ -68,36 +54,27 @@ pub(crate) fn read_auth(tables: &(impl TableRead + ?Sized)) -> Result<AuthState,
     }
 }
 
-/// Returns the number of keys in tables of any version.
-///
-/// # Errors
-/// If the tables cannot be read or are damaged.
-pub fn count_keys(tables: &(impl TableRead + ?Sized)) -> Result<u64, KvError> {
-    if old_progress(tables)?.is_none() {
-        return Ok(read_progress(tables)?.keys);
+/// Parses a change. Its value may be [`StoredValue::Long`] although the current format would store it inline.
+pub(crate) fn parse_change(mut stored: &[u8]) -> Option<StoredChange<'_>> {
+    let (kind, revision) = (stored.try_get_u8().ok()?, stored.try_get_u64_le().ok()?);
+    if kind == DELETED {
+        return Some(StoredChange { revision, key: take_key(&mut stored)?, item: None });
     }
-    let mut keys = 0;
-    read::scan(tables, OLD_ITEMS, &[], None, |_, _| {
-        keys += 1;
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(keys)
+    let (version, create_revision) = (stored.try_get_u64_le().ok()?, stored.try_get_u64_le().ok()?);
+    let session = match kind & !HAS_LONG_VALUE {
+        PERMANENT => None,
+        EPHEMERAL => Some(SessionId(stored.try_get_u128_le().ok()?)),
+        _ => return None,
+    };
+    let key = take_key(&mut stored)?;
+    let value = match kind & HAS_LONG_VALUE {
+        0 => StoredValue::Inline(stored),
+        _ => StoredValue::Long { bytes: stored.try_get_u32_le().ok()?, hash: stored.try_get_u64_le().ok()? },
+    };
+    Some(StoredChange { revision, key, item: Some(StoredItem { version, create_revision, session, value }) })
 }
 
-/// Parses a record of the table `data`. Returns `None` for an ephemeral item.
-pub(crate) fn parse(key: &[u8], stored: Bytes) -> Result<Option<Item>, KvError> {
-    let damaged = |reason: &str| KvError::damaged(format!("the item \"{}\"", key.escape_ascii()), reason);
-    let (format, item) = parse_item(stored).map_err(|_| damaged("its record is too short"))?;
-    match format {
-        PERMANENT => Ok(Some(item)),
-        EPHEMERAL => Ok(None),
-        _ => Err(damaged("this build does not know its format")),
-    }
-}
-
-fn parse_item(mut stored: Bytes) -> Result<(u8, Item), TryGetError> {
-    let format = stored.try_get_u8()?;
-    let (version, create_revision) = (stored.try_get_u64_le()?, stored.try_get_u64_le()?);
-    let mod_revision = stored.try_get_u64_le()?;
-    Ok((format, Item { value: stored.into(), version, create_revision, mod_revision, session: None }))
+fn take_key<'a>(stored: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = stored.try_get_u32_le().ok()? as usize;
+    stored.split_off(..length)
 }

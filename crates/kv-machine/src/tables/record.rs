@@ -1,41 +1,33 @@
-//! The stored format of a change.
+//! The stored format of a change, within a [block](super::block).
 //!
 //! ```text
-//!   ┌──────┬──────────┬─────────┬─────────────────┬──────────────────┬─────────────┬───────────────────────────┐
-//!   │ kind │ revision │ version │ create_revision │ session u128 LE, │ key: length │ value; if it is long, its │
-//!   │ 1 B  │ u64 LE   │ u64 LE  │ u64 LE          │ if ephemeral     │ u32 LE, key │ length u32 LE, hash u64 LE│
-//!   └──────┴──────────┴─────────┴─────────────────┴──────────────────┴─────────────┴───────────────────────────┘
-//!   a deletion has only kind, revision and key
+//!   ┌──────┬──────────┬─────────────┬─────────┬─────────────────┬──────────────────┬────────────────────────────┐
+//!   │ kind │ revision │ key: length │ version │ revision minus  │ session u128 LE, │ value: length, and then    │
+//!   │ 1 B  │          │ and bytes   │         │ create_revision │ if ephemeral     │ its bytes or a hash u64 LE │
+//!   └──────┴──────────┴─────────────┴─────────┴─────────────────┴──────────────────┴────────────────────────────┘
+//!   a deletion ends after the key; numbers without a size are LEB128
 //! ```
 //!
-//! A long value is stored in a separate table, under the same number: recovery reads all change records, and must not
+//! A long value is stored in a separate table, under the number of its change: recovery reads all blocks, and must not
 //! take longer because the values are large. The tables check the integrity of the bytes.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use consensus_api::{Table, TableBatch};
+use bytes::{Buf, BufMut};
 use kv_api::{Change, Item, SessionId};
 use twox_hash::XxHash3_64;
 
-use super::schema::VALUES;
+use super::leb128;
 use crate::error::KvError;
 
-/// The maximum size of an inline value. A longer value is stored in the table `values`.
-const INLINE_VALUE_BYTES_MAX: usize = 1024;
+/// The maximum size of a value in a block. A longer value is stored in the table `values`.
+const INLINE_VALUE_BYTES_MAX: usize = 4096;
 /// The overhead that every byte limit charges for a change, on top of its key and value.
 const CHANGE_BYTES: usize = 64;
-
-/// The maximum size of a record and its number, without the key and the value.
-const RECORD_BYTES: usize = 64;
-/// The size of the length and hash that a record stores in place of a long value.
-const LONG_VALUE_BYTES: usize = 12;
 
 const DELETED: u8 = 2;
 const PERMANENT: u8 = 3;
 const EPHEMERAL: u8 = 4;
-/// Added to the kind if the value is in the table `values`.
-const HAS_LONG_VALUE: u8 = 0x10;
 
-/// A change as read from the table.
+/// A change as a block holds it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoredChange<'a> {
     pub(crate) revision: u64,
@@ -105,82 +97,17 @@ pub(crate) fn item_hash(key: &[u8], item: &Item, value_hash: u64) -> u64 {
     XxHash3_64::oneshot(&parts)
 }
 
-/// Returns the maximum size of a change's record and its number.
-fn record_bytes_max(change: &Change) -> usize {
-    let value_bytes = change.item.as_ref().map_or(0, |item| item.value.len());
-    RECORD_BYTES + change.key.len() + if is_long(value_bytes) { LONG_VALUE_BYTES } else { value_bytes }
-}
-
-/// Adds changes to a batch. By default, each record has its own allocation: an in-memory store retains the record,
-/// which must not keep other records alive.
-#[derive(Debug, Default)]
-pub(crate) struct ChangeWriter {
-    buffer: BytesMut,
-}
-
-impl ChangeWriter {
-    /// Creates a writer with one allocation for all these changes. Use it only for the table `changes`, whose records
-    /// are removed in order.
-    pub(crate) fn for_changes<'a>(changes: impl Iterator<Item = &'a Change>) -> ChangeWriter {
-        ChangeWriter { buffer: BytesMut::with_capacity(changes.map(record_bytes_max).sum()) }
-    }
-
-    /// Puts a change into the table `changes` or `items`, and its long value into `values`.
-    pub(crate) fn put(&mut self, batch: &mut TableBatch, table: Table, number: u64, change: &Change) {
-        self.buffer.reserve(record_bytes_max(change));
-        let long_value = change.item.as_ref().map(|item| &item.value).filter(|value| is_long(value.len()));
-        let key = self.number_key(number);
-        if let Some(value) = long_value {
-            batch.put(VALUES, Bytes::copy_from_slice(&key), value.0.clone());
-        }
-        let record = self.record(change, long_value.is_some());
-        batch.put(table, key, record);
-    }
-
-    pub(crate) fn number_key(&mut self, number: u64) -> Bytes {
-        self.buffer.put_u64(number);
-        self.buffer.split().freeze()
-    }
-
-    fn record(&mut self, change: &Change, has_long_value: bool) -> Bytes {
-        let Change { revision, key, item } = change;
-        let out = &mut self.buffer;
-        let long = if has_long_value { HAS_LONG_VALUE } else { 0 };
-        match item {
-            Some(item) => {
-                out.put_u8(long + if item.session.is_some() { EPHEMERAL } else { PERMANENT });
-                for number in [*revision, item.version, item.create_revision] {
-                    out.put_u64_le(number);
-                }
-                if let Some(session) = item.session {
-                    out.put_u128_le(session.0);
-                }
-            }
-            None => {
-                out.put_u8(DELETED);
-                out.put_u64_le(*revision);
-            }
-        }
-        out.put_u32_le(length(key.len()));
-        out.put_slice(key);
-        match item {
-            Some(item) if has_long_value => {
-                out.put_u32_le(length(item.value.len()));
-                out.put_u64_le(XxHash3_64::oneshot(&item.value));
-            }
-            Some(item) => out.put_slice(&item.value),
-            None => {}
-        }
-        out.split().freeze()
-    }
-}
-
 pub(crate) fn length(bytes: usize) -> u32 {
     // The limits of keys and values are far lower.
     u32::try_from(bytes).unwrap_or_else(|_| unreachable!("a key or value has {bytes} bytes"))
 }
 
-/// Parses the change number in a key of `changes`, `items` or `values`.
+/// Returns the key of a change number in the tables.
+pub(crate) fn number_key(number: u64) -> Vec<u8> {
+    number.to_be_bytes().to_vec()
+}
+
+/// Parses the change number in a key of the tables.
 pub(crate) fn number_in(key: &[u8]) -> Result<u64, KvError> {
     key.try_into()
         .map(u64::from_be_bytes)
@@ -188,85 +115,100 @@ pub(crate) fn number_in(key: &[u8]) -> Result<u64, KvError> {
 }
 
 impl<'a> StoredChange<'a> {
-    pub(crate) fn parse(number: u64, stored: &'a [u8]) -> Result<StoredChange<'a>, KvError> {
-        let damaged = |reason: &str| KvError::damaged(format!("change {number}"), reason);
-        let change = parse(stored).map_err(|_| damaged("its record is too short"))?;
-        change.ok_or_else(|| damaged("this build does not know its format"))
+    pub(crate) fn of(change: &'a Change) -> StoredChange<'a> {
+        let item = change.item.as_ref().map(|item| {
+            let Item { version, create_revision, session, .. } = *item;
+            let value = match item.value.len() {
+                bytes if is_long(bytes) => {
+                    StoredValue::Long { bytes: length(bytes), hash: XxHash3_64::oneshot(&item.value) }
+                }
+                _ => StoredValue::Inline(&item.value),
+            };
+            StoredItem { version, create_revision, session, value }
+        });
+        StoredChange { revision: change.revision, key: &change.key, item }
     }
-}
 
-/// Returns `None` for an unknown kind.
-fn parse(mut stored: &[u8]) -> Result<Option<StoredChange<'_>>, TryGetError> {
-    let kind = stored.try_get_u8()?;
-    let revision = stored.try_get_u64_le()?;
-    let (version, create_revision, session) = match kind & !HAS_LONG_VALUE {
-        DELETED => {
-            let key = parse_key(&mut stored)?;
-            return Ok(Some(StoredChange { revision, key, item: None }));
+    /// Returns the length of the value, or zero for a deletion.
+    pub(crate) fn value_bytes(&self) -> usize {
+        self.item.map_or(0, |item| item.value.len())
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.push(self.item.map_or(DELETED, |item| if item.session.is_some() { EPHEMERAL } else { PERMANENT }));
+        leb128::put(self.revision, |byte| out.push(byte));
+        leb128::put(self.key.len() as u64, |byte| out.push(byte));
+        out.extend_from_slice(self.key);
+        let Some(StoredItem { version, create_revision, session, value }) = self.item else { return };
+        leb128::put(version, |byte| out.push(byte));
+        leb128::put(self.revision.wrapping_sub(create_revision), |byte| out.push(byte));
+        if let Some(session) = session {
+            out.put_u128_le(session.0);
         }
-        PERMANENT => (stored.try_get_u64_le()?, stored.try_get_u64_le()?, None),
-        EPHEMERAL => (stored.try_get_u64_le()?, stored.try_get_u64_le()?, Some(SessionId(stored.try_get_u128_le()?))),
-        _ => return Ok(None),
-    };
-    let key = parse_key(&mut stored)?;
-    let value = if kind & HAS_LONG_VALUE == 0 {
-        StoredValue::Inline(stored)
-    } else {
-        StoredValue::Long { bytes: stored.try_get_u32_le()?, hash: stored.try_get_u64_le()? }
-    };
-    Ok(Some(StoredChange { revision, key, item: Some(StoredItem { version, create_revision, session, value }) }))
-}
+        leb128::put(value.len() as u64, |byte| out.push(byte));
+        match value {
+            StoredValue::Inline(value) => out.extend_from_slice(value),
+            StoredValue::Long { hash, .. } => out.put_u64_le(hash),
+        }
+    }
 
-fn parse_key<'a>(stored: &mut &'a [u8]) -> Result<&'a [u8], TryGetError> {
-    let length = stored.try_get_u32_le()? as usize;
-    stored.split_off(..length).ok_or(TryGetError { requested: length, available: stored.len() })
+    /// Takes a change from the front of `stored`. Returns `None` if the bytes are not a change.
+    #[inline]
+    pub(super) fn take(stored: &mut &'a [u8]) -> Option<StoredChange<'a>> {
+        let kind = *stored.split_off_first().filter(|kind| (DELETED..=EPHEMERAL).contains(kind))?;
+        let revision = leb128::take(stored)?;
+        let key_bytes = usize::try_from(leb128::take(stored)?).ok()?;
+        let key = stored.split_off(..key_bytes)?;
+        if kind == DELETED {
+            return Some(StoredChange { revision, key, item: None });
+        }
+        let (version, create_revision) = (leb128::take(stored)?, revision.wrapping_sub(leb128::take(stored)?));
+        let session = if kind == EPHEMERAL { Some(SessionId(stored.try_get_u128_le().ok()?)) } else { None };
+        let value = match u32::try_from(leb128::take(stored)?).ok()? {
+            bytes if is_long(bytes as usize) => StoredValue::Long { bytes, hash: stored.try_get_u64_le().ok()? },
+            bytes => StoredValue::Inline(stored.split_off(..bytes as usize)?),
+        };
+        Some(StoredChange { revision, key, item: Some(StoredItem { version, create_revision, session, value }) })
+    }
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::tables::schema::CHANGES;
 
-    fn stored(change: &Change) -> TableBatch {
-        let mut batch = TableBatch::default();
-        ChangeWriter::default().put(&mut batch, CHANGES, 7, change);
-        batch
+    fn encoded(change: &Change) -> Vec<u8> {
+        let mut out = Vec::new();
+        StoredChange::of(change).encode(&mut out);
+        out
     }
 
     #[test]
-    fn a_change_round_trips_and_a_truncated_or_unknown_record_is_an_error() {
-        let item = Item { value: "value".into(), version: 3, create_revision: 5, mod_revision: 9, session: None };
+    fn a_change_round_trips_and_a_truncated_or_unknown_change_is_rejected() {
+        let item = Item { value: "value".into(), version: 3, create_revision: 5, mod_revision: 999, session: None };
+        let extreme = Item { version: u64::MAX, create_revision: u64::MAX, ..item.clone() };
         let ephemeral = Item { session: Some(SessionId(u128::MAX - 7)), ..item.clone() };
-        for item in [Some(item), Some(ephemeral), None] {
-            let change = Change { revision: 9, key: "key".into(), item };
-            let batch = stored(&change);
-            let [(CHANGES, key, Some(record))] = &batch.changes[..] else { panic!("{batch:?}") };
-            assert_eq!(number_in(key).unwrap(), 7);
-            let parsed = StoredChange::parse(7, record).unwrap();
-            assert_eq!((parsed.revision, parsed.key), (9, b"key".as_ref()));
-            assert_eq!(parsed.item.is_some(), change.item.is_some());
-            if let (Some(parsed), Some(item)) = (parsed.item, &change.item) {
-                assert_eq!((parsed.version, parsed.create_revision, parsed.session), (3, 5, item.session));
-                assert!(matches!(parsed.value, StoredValue::Inline(b"value")));
-            }
-            let key_end = record.len() - change.item.as_ref().map_or(0, |item| item.value.len());
-            for length in 0..key_end {
-                assert!(StoredChange::parse(7, &record[..length]).is_err(), "{length} bytes were decoded");
+        for item in [Some(item), Some(extreme), Some(ephemeral), None] {
+            let record = encoded(&Change { revision: 999, key: "key".into(), item: item.clone() });
+            let mut rest = &record[..];
+            let parsed = StoredChange::take(&mut rest).unwrap();
+            assert_eq!((parsed.revision, parsed.key, rest.len()), (999, b"key".as_ref(), 0));
+            assert!(parsed.item.is_none_or(|item| matches!(item.value, StoredValue::Inline(b"value"))));
+            assert_eq!(parsed.item.map(|item| Item { value: "value".into(), ..item.without_value(999) }), item);
+            for length in 0..record.len() {
+                assert!(StoredChange::take(&mut &record[..length]).is_none(), "{length} bytes were decoded");
             }
             let unknown = [&[EPHEMERAL + 1], &record[1..]].concat();
-            assert!(matches!(StoredChange::parse(7, &unknown), Err(KvError::Damaged { .. })));
+            assert!(StoredChange::take(&mut &unknown[..]).is_none());
         }
     }
 
     #[test]
-    fn a_long_value_has_a_record_of_its_own() {
+    fn a_long_value_is_stored_as_its_length_and_hash() {
         let value = vec![b'x'; INLINE_VALUE_BYTES_MAX + 1];
         let item = Item { value: value.clone().into(), version: 1, create_revision: 1, mod_revision: 1, session: None };
-        let batch = stored(&Change { revision: 1, key: "k".into(), item: Some(item) });
-        let [(VALUES, _, Some(long)), (CHANGES, _, Some(record))] = &batch.changes[..] else { panic!("{batch:?}") };
-        assert_eq!(long, &value);
-        let found = StoredChange::parse(7, record).unwrap().item.unwrap().value;
+        let record = encoded(&Change { revision: 1, key: "k".into(), item: Some(item) });
+        let found = StoredChange::take(&mut &record[..]).unwrap().item.unwrap().value;
         assert!(matches!(found, StoredValue::Long { .. }) && record.len() < 100);
         assert_eq!((found.len(), found.hash()), (value.len(), XxHash3_64::oneshot(&value)));
     }

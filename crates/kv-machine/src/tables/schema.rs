@@ -1,8 +1,8 @@
 //! The tables and their keys.
 //!
 //! ```text
-//!   changes   number of a change  →  the item that it wrote, or the key that it deleted (see `record`)
-//!   items     number of a change  →  the same, once it has left the change log (see `change_log`)
+//!   changes   number of a change  →  a block of changes up to that number (see `block` and `record`)
+//!   remaining number of a change  →  the changes of that block that are still needed, unless all are
 //!   values    number of a change  →  its value, if that is long
 //!   meta      "progress"          →  see `Progress`
 //!             "members"           →  membership
@@ -10,33 +10,35 @@
 //!             "mvcc"              →  last compaction and client URLs, from the first mvcc command on
 //!             "import"          →  the progress of the last import, if any (see `import`)
 //!             "local/position"    →  index and ballot of the last applied entry
-//!             "local/log-start"   →  the first change of the gap-free log (see `change_log`)
+//!             "local/change-log"  →  the first change of the gap-free log (see `change_log`)
 //!             "local/previous"    →  with "mvcc": the change from which all previous items are kept
 //!   sessions  kind, session, …    →  session state for exactly-once writes, and leases (see `session_store`)
-//!   data      key                 →  item, in backups of version 0.1 only (see `old_format`)
+//!   data, items                   →  only in old backups (see `old_format`)
 //! ```
 //!
 //! Keys of `meta` that begin with `local/` differ between replicas, and the digest skips them: two Paxos replicas may
-//! hold the same value under different ballots. The digest also skips changes and items, since each node keeps as many
+//! hold the same value under different ballots. The digest also skips the changes, since each node keeps as many
 //! old changes as it is configured to. The progress record contains a hash of the current items instead.
 
 use bincode::{Decode, Encode};
 use consensus_api::{LogIndex, LogTime, Table};
 
 /// The names of the tables, by number. Open a store with these.
-pub const TABLES: [&str; 6] = ["data", "meta", "sessions", "changes", "values", "items"];
-/// The items of version 0.1. This table is empty, except in a backup of that version.
-pub const OLD_ITEMS: Table = Table(0);
+pub const TABLES: [&str; 7] = ["data", "meta", "sessions", "changes", "values", "items", "remaining"];
+/// This table is always empty. Old backups have it, and a store refuses tables that it does not know.
+pub const UNUSED: Table = Table(0);
 /// The metadata: one record for each of the `_KEY` constants in this module.
 pub const META: Table = Table(1);
 /// The sessions and leases. They are part of the replicated state, and so of the digest.
 pub const SESSIONS: Table = Table(2);
-/// The change log, keyed by change number (big endian).
+/// The blocks of changes, each keyed by the number of its last change (big endian).
 pub const CHANGES: Table = Table(3);
-/// The values longer than 1,024 bytes, keyed by the number of the change that wrote them.
+/// The values longer than 4,096 bytes, keyed by the number of the change that wrote them.
 pub const VALUES: Table = Table(4);
-/// The changes that are still needed after their eviction from the change log, keyed by change number.
-pub const ITEMS: Table = Table(5);
+/// The changes before the change log in an old backup. A restore leaves this table empty.
+pub const OLD_ITEMS: Table = Table(5);
+/// For each block that still holds dropped changes, under the block's key: the set of its other changes.
+pub const REMAINING: Table = Table(6);
 
 /// Holds a [`Progress`].
 pub const PROGRESS_KEY: &[u8] = b"progress";
@@ -47,7 +49,7 @@ pub const AUTH_KEY: &[u8] = b"auth";
 /// Holds a [`consensus_api::LogId`].
 pub const POSITION_KEY: &[u8] = b"local/position";
 /// Holds the start of the change log.
-pub const HISTORY_KEY: &[u8] = b"local/log-start";
+pub const HISTORY_KEY: &[u8] = b"local/change-log";
 /// Holds the last compaction and the client URLs.
 pub const MVCC_KEY: &[u8] = b"mvcc";
 /// Holds the change number from which the tables have the previous item of every change.

@@ -89,7 +89,7 @@ fn pages_of_any_size_return_each_change_once_and_in_order() {
 #[test]
 fn pages_continue_from_the_tables_into_memory() {
     // The last two changes stay in memory. Each value is long enough to have a record of its own.
-    let (mut kv, value) = (TestKv::with_memory((0, 5_000)), "x".repeat(2_000));
+    let (mut kv, value) = (TestKv::with_memory((0, 12_500)), "x".repeat(5_000));
     let all: Vec<Change> = (1..=5).map(|revision| wrote("k", &value, revision, 1, revision)).collect();
     for _ in &all {
         kv.put("k", &value);
@@ -199,7 +199,7 @@ fn the_oldest_changes_are_removed_beyond_the_size_limit() {
 fn a_deleted_key_leaves_nothing_behind() {
     let mut kv = TestKv::new();
     kv.machine.limit_change_log(0);
-    for (key, value) in [("k", "short".to_owned()), ("l", "long".repeat(1_000))] {
+    for (key, value) in [("k", "short".to_owned()), ("l", "long".repeat(1_500))] {
         kv.put(key, &value);
         kv.delete(key);
     }

@@ -73,7 +73,7 @@ proptest! {
         let values = ["", "a", "bb", "ccc", "dddd", "eeeee", "long", "longer"];
         let command = |(key, value): &(u8, usize)| match values[*value] {
             "" => Command::Delete { key: vec![*key].into(), expect: Expect::Any },
-            "long" | "longer" => put(&[*key as char].iter().collect::<String>(), &values[*value].repeat(300), Expect::Any),
+            "long" | "longer" => put(&[*key as char].iter().collect::<String>(), &values[*value].repeat(1100), Expect::Any),
             value => put(&[*key as char].iter().collect::<String>(), value, Expect::Any),
         };
         let log = entries(&commands.iter().map(command).collect::<Vec<_>>());

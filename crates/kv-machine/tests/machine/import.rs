@@ -18,7 +18,7 @@ const LAZY: (usize, usize) = (usize::MAX, usize::MAX);
 /// Returns a short, a long and a leased item, whose revisions do not follow the order of the keys.
 fn source() -> Vec<ScanItem> {
     let leased = Item { session: Some(LEASE.as_owner()), ..item("leased", 1, 40, 40) };
-    [("a", item("short", 3, 20, 800)), ("b", item(&"long".repeat(500), 2, 5, 6)), ("c", leased)]
+    [("a", item("short", 3, 20, 800)), ("b", item(&"long".repeat(1500), 2, 5, 6)), ("c", leased)]
         .map(|(key, item)| ScanItem { key: data(key), item })
         .to_vec()
 }
@@ -113,7 +113,7 @@ fn a_replica_that_installs_a_snapshot_at_any_step_agrees_with_the_others() {
 
 #[test]
 fn a_write_of_a_client_discards_an_unfinished_import_on_every_replica() {
-    let (value, mut digests) = ("own".repeat(500), Vec::new());
+    let (value, mut digests) = ("own".repeat(1500), Vec::new());
     for mut kv in [TestKv::new(), TestKv::with_memory(LAZY)] {
         run_all(&mut kv, 1, &steps()[..3]);
         assert_eq!(kv.put("a", &value), Reply::Written { version: 1, revision: 1 });
@@ -140,7 +140,7 @@ fn keys_that_were_deleted_before_an_import_do_not_return() {
     for mut kv in [TestKv::new(), TestKv::with_memory(LAZY)] {
         kv.machine.limit_change_log(1);
         run_all(&mut kv, 1, &steps()[..3]);
-        kv.put("x", &"old".repeat(500));
+        kv.put("x", &"old".repeat(1500));
         kv.put("y", "old");
         kv.delete("x");
         kv.delete("y");

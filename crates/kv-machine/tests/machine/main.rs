@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod auth;
+mod blocks;
 mod bounds;
 mod changes;
 mod durability;

@@ -2,76 +2,67 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Ballot, LogId, LogIndex, LogTime, NodeId, StateMachine, TableBatch, Tables, codec};
+use bytes::BufMut;
+use consensus_api::{Ballot, LogId, LogIndex, LogTime, NodeId, TableBatch, Tables, codec};
 use kv_machine::{
-    Changes, KeyRange, KvMachine, RESTORED_REVISIONS_SKIPPED, ScanLimits, count_keys, schema, strip_cluster_state,
+    Changes, KeyRange, KvError, KvMachine, RESTORED_REVISIONS_SKIPPED, ScanLimits, applied_state, count_keys, schema,
+    strip_cluster_state,
 };
 use storage_memory::MemoryTables;
 use twox_hash::XxHash3_64;
 
-use crate::test_kv::{TestKv, data, initial_members, item};
+use crate::test_kv::{TestKv, initial_members, item};
 
-const REVISION: u64 = 9;
-
-fn old_item(session: Option<u128>, value: &[u8], [version, create_revision, mod_revision]: [u64; 3]) -> Vec<u8> {
-    let numbers = [version, create_revision, mod_revision].map(u64::to_le_bytes);
-    let session = session.map(u128::to_le_bytes);
-    let format = if session.is_some() { 2 } else { 1 };
-    [&[format][..], numbers.as_flattened(), session.as_ref().map_or(&[], |session| &session[..]), value].concat()
+fn position() -> LogId {
+    LogId { index: LogIndex(20), ballot: Ballot::new(3, NodeId(1)) }
 }
 
-fn backup(progress: impl bincode::Encode) -> MemoryTables {
-    let position = LogId { index: LogIndex(20), ballot: Ballot::new(3, NodeId(1)) };
-    let mut batch = TableBatch::default();
-    batch.put(schema::OLD_ITEMS, "b", old_item(None, b"first", [1, 2, 2]));
-    batch.put(schema::OLD_ITEMS, "a", old_item(None, &[b'x'; 5_000], [3, 1, REVISION]));
-    batch.put(schema::OLD_ITEMS, "lock", old_item(Some(7), b"holder", [1, 4, 4]));
-    batch.put(schema::META, schema::PROGRESS_KEY, codec::encode(&progress).unwrap());
-    batch.put(schema::META, schema::POSITION_KEY, codec::encode(&position).unwrap());
-    batch.put(schema::META, schema::MEMBERS_KEY, codec::encode(&initial_members([1])).unwrap());
-    batch.put(schema::SESSIONS, [&[1][..], &[7; 16]].concat(), "an open session");
-    batch.put(schema::CHANGES, 9_u64.to_be_bytes().to_vec(), "recent changes");
-    let tables = MemoryTables::new();
-    tables.write(batch).unwrap();
-    tables
-}
-
-fn check_restored(backup: MemoryTables) {
-    assert_eq!(count_keys(&backup).unwrap(), 3);
-    let tables = std::sync::Arc::new(backup);
-    strip_cluster_state(tables.clone()).unwrap();
-    assert_eq!(count_keys(&*tables).unwrap(), 2);
-    let mut kv = TestKv::over(tables.checkpoint());
-    assert_eq!((kv.applied_index(), kv.machine.revision()), (LogIndex(20), REVISION + RESTORED_REVISIONS_SKIPPED));
-    assert_eq!(kv.item("b"), Some(item("first", 1, 2, 2)));
-    assert_eq!(kv.item("a"), Some(item(&"x".repeat(5_000), 3, 1, REVISION)));
-    assert_eq!((kv.item("lock"), kv.session_records()), (None, 0));
-    let changes = kv.reader().changes(&KeyRange::prefix(""), 1, ScanLimits::default()).unwrap();
-    assert!(matches!(changes, Changes::Compacted { .. }), "{changes:?}");
-    kv.put("b", "second");
-    assert_eq!(kv.value("b"), Some(data("second")));
-}
-
-/// The change log begins at change 6; "k" was replaced before, "l" within it, and "m" deleted before.
-#[test]
-fn a_backup_with_old_items_among_the_changes_can_be_restored() {
-    let mut old = TestKv::new();
-    for (key, value) in [("k", "1"), ("k", "2"), ("l", "long"), ("m", "1")] {
-        old.put(key, &value.repeat(1_000));
+/// Adds the record of a change whose number is its revision and which creates or deletes a key. Returns the hash of its
+/// item.
+fn put_old(batch: &mut TableBatch, table: consensus_api::Table, number: u64, key: &str, value: Option<&str>) -> u64 {
+    let (mut record, bytes) = (Vec::new(), value.unwrap_or_default().as_bytes());
+    record.put_u8(value.map_or(2, |value| if value.len() > 1024 { 0x13 } else { 3 }));
+    [number, 1, number].into_iter().take(if value.is_some() { 3 } else { 1 }).for_each(|part| record.put_u64_le(part));
+    record.put_u32_le(key.len() as u32);
+    record.put_slice(key.as_bytes());
+    if bytes.len() > 1024 {
+        record.put_u32_le(bytes.len() as u32);
+        record.put_u64_le(XxHash3_64::oneshot(bytes));
+        batch.put(schema::VALUES, number.to_be_bytes().to_vec(), bytes.to_vec());
+    } else {
+        record.put_slice(bytes);
     }
-    old.delete("m");
-    old.put("l", "new");
-    old.machine.flush().unwrap();
-    let tables = old.tables.clone();
-    let mut batch = TableBatch::default();
-    batch.delete(schema::META, schema::HISTORY_KEY);
-    batch.put(schema::META, "local/history", codec::encode(&(6_u64, 6_u64, 9_000_u64)).unwrap());
+    batch.put(table, number.to_be_bytes().to_vec(), record);
+    let hashed = [XxHash3_64::oneshot(key.as_bytes()), XxHash3_64::oneshot(bytes), 1, number, number, 0, 0];
+    XxHash3_64::oneshot(hashed.map(u64::to_le_bytes).as_flattened())
+}
+
+#[test]
+fn a_backup_with_one_record_for_each_change_keeps_its_items_and_its_history() {
+    let (medium, long, mut batch) = ("m".repeat(2000), "l".repeat(5000), TableBatch::default());
+    put_old(&mut batch, schema::CHANGES, 1, "left over", Some("x"));
+    put_old(&mut batch, schema::OLD_ITEMS, 2, "deleted", Some(&medium));
+    put_old(&mut batch, schema::OLD_ITEMS, 100, "deleted", None);
+    let current = [(3, "a", "short"), (4, "b", &medium), (101, "c", &long), (102, "d", &medium), (103, "e", "short")];
+    let hashes = current.map(|(number, key, value)| {
+        put_old(&mut batch, if number < 102 { schema::OLD_ITEMS } else { schema::CHANGES }, number, key, Some(value))
+    });
+    let items_hash = hashes.into_iter().fold(0, u64::wrapping_add);
+    let progress = (LogIndex(20), LogTime { millis: 5 }, 77_u64, 103_u64, 103_u64, 5_u64, items_hash);
+    batch.put(schema::META, "progress", codec::encode(&progress).unwrap());
+    batch.put(schema::META, "local/position", codec::encode(&position()).unwrap());
+    batch.put(schema::META, "local/log-start", codec::encode(&(102_u64, 102_u64, 9_000_u64)).unwrap());
+    let tables = std::sync::Arc::new(MemoryTables::new());
     tables.write(batch).unwrap();
+    assert_eq!(count_keys(&*tables).unwrap(), 5);
     strip_cluster_state(tables.clone()).unwrap();
     let kv = TestKv::over(tables.checkpoint());
-    assert_eq!((kv.stored_items(), kv.stored_changes()), (5, 1));
-    assert_eq!(kv.value("k"), Some(data(&"2".repeat(1_000))));
-    assert_eq!((kv.value("l"), kv.value("m")), (Some(data("new")), None));
+    for (number, key, value) in current {
+        assert_eq!(kv.item(key), Some(item(value, 1, number, number)));
+    }
+    assert_eq!((kv.reader().key_count(), kv.stored_values(), kv.records(schema::OLD_ITEMS).len()), (5, 1, 0));
+    let history = kv.reader().changes(&KeyRange::default(), 102, ScanLimits::default()).unwrap();
+    assert!(matches!(&history, Changes::Page { changes, .. } if changes.len() == 2), "{history:?}");
 }
 
 /// Returns the tables of data format 10 after an mvcc command has put "k" at revision 2, and that revision was
@@ -82,7 +73,7 @@ fn backup_of_format_10() -> MemoryTables {
     let hashed = [XxHash3_64::oneshot(b"k"), XxHash3_64::oneshot(b"v"), 1, 2, 2, 0, 0].map(u64::to_le_bytes);
     let items_hash = XxHash3_64::oneshot(hashed.as_flattened());
     let progress = (LogIndex(20), LogTime { millis: 5 }, 77_u64, 2_u64, 1_u64, 1_u64, items_hash);
-    let position = codec::encode(&LogId { index: LogIndex(20), ballot: Ballot::new(3, NodeId(1)) }).unwrap();
+    let position = codec::encode(&position()).unwrap();
     let mvcc = (Some(2_u64), true, BTreeMap::from([(NodeId(1), "http://node-1:2379".to_owned())]));
     let mut batch = TableBatch::default();
     batch.put(schema::CHANGES, 1_u64.to_be_bytes().to_vec(), change);
@@ -107,17 +98,10 @@ fn a_backup_of_format_10_can_be_restored() {
 }
 
 #[test]
-fn a_backup_without_a_hash_can_be_restored() {
-    check_restored(backup((LogIndex(20), LogTime { millis: 5 }, REVISION)));
-}
-
-#[test]
-fn a_backup_with_recent_changes_in_slices_can_be_restored() {
-    check_restored(backup((LogIndex(20), LogTime { millis: 5 }, 77_u64, REVISION)));
-}
-
-#[test]
-fn a_machine_does_not_open_on_old_tables() {
-    let tables = backup((LogIndex(20), LogTime { millis: 5 }, 77_u64, REVISION));
-    assert!(KvMachine::open(tables.into()).is_err());
+fn a_backup_before_format_8_is_refused_with_the_way_to_convert_it() {
+    let (tables, mut batch) = (MemoryTables::new(), TableBatch::default());
+    batch.put(schema::META, "progress", codec::encode(&(LogIndex(20), LogTime { millis: 5 }, 9_u64)).unwrap());
+    tables.write(batch).unwrap();
+    assert!(matches!(applied_state(&tables), Err(KvError::FormatTooOld)));
+    assert!(matches!(KvMachine::open(tables.into()), Err(KvError::FormatTooOld)));
 }

@@ -14,20 +14,20 @@ fn purge(kv: &mut TestKv) {
 #[test]
 fn a_purge_removes_deleted_values_without_further_writes() {
     let mut kv = TestKv::new();
-    kv.machine.limit_change_log(64_000);
+    kv.machine.limit_change_log(160_000);
     for key in 10..50 {
-        kv.put(&key.to_string(), &"v".repeat(2000));
+        kv.put(&key.to_string(), &"v".repeat(5000));
     }
     for key in 11..50 {
         kv.delete(&key.to_string());
     }
-    assert_eq!((kv.stored_values(), kv.reader().items_bytes()), (39, 64 + 2 + 2000), "the deletes displace one");
+    assert_eq!((kv.stored_values(), kv.reader().items_bytes()), (39, 64 + 2 + 5000), "the deletes displace one");
     let digest = kv.digest();
     purge(&mut kv);
     assert_eq!((kv.stored_values(), kv.stored_items()), (1, 1));
     assert!(kv.stored_changes() <= 16);
     let mut kv = kv.restart();
-    assert_eq!((kv.digest(), kv.reader().items_bytes()), (digest, 64 + 2 + 2000));
+    assert_eq!((kv.digest(), kv.reader().items_bytes()), (digest, 64 + 2 + 5000));
 }
 
 proptest! {
@@ -35,15 +35,15 @@ proptest! {
     #[test]
     fn a_power_failure_during_a_purge_changes_no_item(
         steps in proptest::collection::vec((0..5_u8, 0..4_usize, any::<bool>()), 1..50),
-        history_bytes in 0..200_000_u64,
+        history_bytes in 0..800_000_u64,
         kept_batches in 0..80_usize,
     ) {
         let command = |(key, size, _): &(u8, usize, bool)| match size {
             0 => Command::Delete { key: data(&key.to_string()), expect: Expect::Any },
-            _ => put(&key.to_string(), &"v".repeat(400 * size), Expect::Any),
+            _ => put(&key.to_string(), &"v".repeat(1600 * size), Expect::Any),
         };
         let log = entries(&steps.iter().map(command).collect::<Vec<_>>());
-        let (mut steady, mut kv) = (TestKv::new(), TestKv::with_memory((3000, 0)));
+        let (mut steady, mut kv) = (TestKv::new(), TestKv::with_memory((12_000, 0)));
         steady.machine.apply(&log).unwrap();
         kv.machine.limit_change_log(history_bytes);
         for (entry, (.., purges)) in log.iter().zip(&steps) {

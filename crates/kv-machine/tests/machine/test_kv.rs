@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use consensus_api::{
     AppliedMembership, Ballot, Data, Entry, LogIndex, LogTime, Member, Membership, NodeId, Payload, RequestId,
-    SharedEntry, StateMachine, StoreId, Table, TableRead,
+    SharedEntry, StateMachine, StoreId, Table, TableRead, codec,
 };
 use kv_machine::{
     Batch, Command, Expect, Item, KvMachine, KvReader, Operation, Replies, Reply, Request, SessionId, SessionTag, Txn,
@@ -31,6 +31,7 @@ fn open_machine(tables: &Arc<MemoryTables>, (unwritten_bytes_max, recent_bytes_m
     let mut machine = KvMachine::open(tables.clone()).unwrap();
     machine.limit_unwritten_changes(unwritten_bytes_max);
     machine.limit_recent_changes(recent_bytes_max);
+    machine.cache_values(recent_bytes_max.min(1 << 20));
     machine
 }
 
@@ -147,14 +148,36 @@ impl TestKv {
         self.records(schema::SESSIONS).len()
     }
 
-    /// The number of changes in the tables.
+    /// The number of stored changes in the change log or beyond it.
     pub(crate) fn stored_changes(&self) -> usize {
-        self.records(schema::CHANGES).len()
+        let start = self.log_start();
+        self.stored_numbers().iter().filter(|number| **number >= start).count()
     }
 
-    /// The number of items in the tables that have left the change log.
+    /// The number of stored changes that have left the change log, and are not dropped.
     pub(crate) fn stored_items(&self) -> usize {
-        self.records(schema::ITEMS).len()
+        self.stored_numbers().len() - self.stored_changes()
+    }
+
+    /// The size of all blocks of changes.
+    pub(crate) fn blocks_bytes(&self) -> usize {
+        self.records(schema::CHANGES).iter().map(|(_, block)| block.len()).sum()
+    }
+
+    fn log_start(&self) -> u64 {
+        let start = self.tables.get(schema::META, schema::HISTORY_KEY).unwrap();
+        start.map_or(1, |start| codec::decode::<(u64, u64, u64)>(&start).unwrap().0)
+    }
+
+    /// The numbers of the changes in the blocks, without the dropped changes.
+    fn stored_numbers(&self) -> Vec<u64> {
+        let mut numbers = Vec::new();
+        for (mut key, block) in self.records(schema::CHANGES) {
+            let members = self.tables.get(schema::REMAINING, &key).unwrap().unwrap_or(block).get_u64_le();
+            let last = key.get_u64();
+            numbers.extend((0..64).filter(|bit| members & (1 << bit) != 0).map(|bit| last - bit));
+        }
+        numbers
     }
 
     /// The number of long values in the tables.
@@ -162,11 +185,11 @@ impl TestKv {
         self.records(schema::VALUES).len()
     }
 
-    /// The keys of a table, each with the length of its value.
-    fn records(&self, table: Table) -> Vec<(Bytes, usize)> {
+    /// The keys of a table, each with its value.
+    pub(crate) fn records(&self, table: Table) -> Vec<(Bytes, Bytes)> {
         let mut records = Vec::new();
         let Ok(()) = self.tables.scan(table, &[], None, &mut |key, value| {
-            records.push((Bytes::copy_from_slice(key), value.len()));
+            records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
             ControlFlow::Continue(())
         });
         records

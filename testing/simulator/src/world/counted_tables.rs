@@ -56,10 +56,6 @@ impl Tables for CountedTables {
         self.access().get_persisted(table, key)
     }
 
-    fn discard(&self, table: Table, last: &[u8]) -> Result<(), Infallible> {
-        self.access().discard(table, last)
-    }
-
     fn flush(&self) -> Result<(), Infallible> {
         self.access().flush()
     }

@@ -18,11 +18,12 @@ use super::KvMachine;
 use crate::error::KvError;
 use crate::sessions::{Sessions, session_store};
 use crate::state::owner::Owner;
+use crate::tables::block::{BlockWriter, scan_changes};
 use crate::tables::import::ImportRecord;
 use crate::tables::read;
-use crate::tables::record::{ChangeWriter, StoredChange, change_bytes, item_hash, number_in};
+use crate::tables::record::{change_bytes, item_hash};
 use crate::tables::schema::{
-    CHANGES, HISTORY_KEY, IMPORT_KEY, ITEMS, META, MVCC_KEY, PROGRESS_KEY, Progress, SESSIONS, VALUES,
+    CHANGES, HISTORY_KEY, IMPORT_KEY, META, MVCC_KEY, PROGRESS_KEY, Progress, REMAINING, SESSIONS, VALUES,
 };
 
 /// Why a step is not applied: it is rejected without a change, or the machine fails.
@@ -119,7 +120,7 @@ impl KvMachine {
     }
 
     fn add_items(&mut self, mut record: ImportRecord, items: Vec<ScanItem>) -> Result<ImportReply, StepError> {
-        let (mut batch, mut writer) = (TableBatch::default(), ChangeWriter::default());
+        let (mut batch, mut writer) = (TableBatch::default(), BlockWriter::default());
         for ScanItem { key, item } in items {
             if key.0 <= record.last_key.0 {
                 return Err(ImportError::Invalid("its keys do not ascend".to_owned()).into());
@@ -131,8 +132,9 @@ impl KvMachine {
             record.items_hash = record.items_hash.wrapping_add(hash);
             record.mod_revision_max = record.mod_revision_max.max(item.mod_revision);
             record.last_key = key.clone();
-            writer.put(&mut batch, ITEMS, number, &Change { revision: item.mod_revision, key, item: Some(item) });
+            writer.put(&mut batch, number, &Change { revision: item.mod_revision, key, item: Some(item) });
         }
+        writer.finish(&mut batch);
         let reply = record.reply();
         self.import = Some(record);
         self.write_step(batch)?;
@@ -154,7 +156,7 @@ impl KvMachine {
         session_store::write_modified(&mut owners, &mut last)?;
         self.put_imported_state(&record, revision, &mut last)?;
         self.write_edited(|batch| {
-            // The batch may move changes of the history that is being deleted.
+            // The batch may rewrite blocks of the history that is being deleted.
             batch.changes.retain(|(table, ..)| [META, SESSIONS].contains(table));
             batch.changes.append(&mut last.changes);
         })?;
@@ -170,16 +172,15 @@ impl KvMachine {
             granted.map_err(|rejection| ImportError::Lease { id: lease.id, rejection })?;
         }
         let mut failure = None;
-        read::scan(&*self.store.tables, ITEMS, &record.first_number.to_be_bytes(), None, |key, stored| {
-            let change = StoredChange::parse(number_in(key)?, stored)?;
+        scan_changes(&*self.store.tables, record.numbers(), |_, change| {
             if let Some(Owner::Lease(lease)) = change.item.and_then(|item| item.session).map(Owner::from_stored) {
                 if let Err(rejection) = owners.leases.check_attach(lease) {
                     failure = Some(ImportError::Lease { id: lease.0, rejection });
-                    return Ok(ControlFlow::Break(()));
+                    return ControlFlow::Break(());
                 }
                 owners.leases.add_key(lease, &Bytes::copy_from_slice(change.key));
             }
-            Ok(ControlFlow::Continue(()))
+            ControlFlow::Continue(())
         })?;
         match failure {
             Some(error) => Err(error.into()),
@@ -188,10 +189,10 @@ impl KvMachine {
     }
 
     /// Returns the batch that deletes all changes before the number `end`. If only the change log were dropped, a key
-    /// whose deletion is in the log would return from the table `items`.
+    /// whose deletion is in the log would return from an older block.
     fn delete_history(&self, end: u64) -> Result<TableBatch, KvError> {
         let mut batch = TableBatch::default();
-        for table in [CHANGES, ITEMS, VALUES] {
+        for table in [CHANGES, REMAINING, VALUES] {
             read::scan(&*self.store.tables, table, &[], Some(&end.to_be_bytes()), |key, _| {
                 batch.delete(table, Bytes::copy_from_slice(key));
                 Ok(ControlFlow::Continue(()))

@@ -5,14 +5,14 @@ use std::ops::ControlFlow;
 use consensus_api::{StateMachine, TableRead};
 use kv_machine::KeyRange;
 use kv_machine::mvcc::Command;
-use kv_machine::schema::{CHANGES, ITEMS, VALUES};
+use kv_machine::schema::{CHANGES, VALUES};
 
 use super::{delete, pairs_at, put, query, run, write};
 use crate::test_kv::TestKv;
 
 fn is_stored(kv: &TestKv, text: &str) -> bool {
     let mut is_found = false;
-    for table in [CHANGES, ITEMS, VALUES] {
+    for table in [CHANGES, VALUES] {
         let Ok(()) = kv.tables.scan(table, &[], None, &mut |_, value| {
             is_found |= value.windows(text.len()).any(|part| part == text.as_bytes());
             ControlFlow::Continue(())
@@ -29,12 +29,13 @@ fn compact_and_purge(kv: &mut TestKv, revision: u64) {
 
 #[test]
 fn a_purge_removes_the_compacted_values_and_keeps_the_later_history() {
-    for (secret, is_evicted) in [("secret".to_owned(), false), ("secret".repeat(500), false), ("secret".into(), true)] {
+    for (secret, is_evicted) in [("secret".to_owned(), false), ("secret".repeat(1000), false), ("secret".into(), true)]
+    {
         let mut kv = TestKv::new();
         write(&mut kv, put("s", &secret));
         let revision = write(&mut kv, put("k", "old")).revision;
         if is_evicted {
-            // The current value moves to the table `items`.
+            // The current value leaves the change log.
             compact_and_purge(&mut kv, revision);
         }
         let deleted_at = write(&mut kv, delete(KeyRange::key("s"))).revision;

@@ -24,7 +24,7 @@ fn the_newer_half_of_the_log_keeps_all_previous_items_in_bounded_space() {
 }
 
 #[test]
-fn a_frequently_written_key_moves_nothing_to_the_items_table() {
+fn a_frequently_written_key_leaves_nothing_before_the_change_log() {
     let mut kv = TestKv::new();
     kv.machine.limit_change_log(2000);
     for _ in 0..100 {

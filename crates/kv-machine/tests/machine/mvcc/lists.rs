@@ -67,7 +67,7 @@ fn a_page_and_its_count_visit_neither_the_other_keys_nor_the_later_changes() {
 #[test]
 fn the_pieces_of_a_large_range_show_one_revision_while_keys_change() {
     let mut kv = TestKv::new();
-    write_all(&mut kv, (0..1000).map(|number| put(&key(2 * number), &"v".repeat(3 * number))));
+    write_all(&mut kv, (0..1000).map(|number| put(&key(2 * number), &"v".repeat(5 * number))));
     let Outcome::Range { items: expected, .. } = kv.reader().read(&range_at(0)).unwrap().unwrap().outcome else {
         panic!("not the outcome of a range")
     };

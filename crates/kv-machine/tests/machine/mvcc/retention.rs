@@ -117,7 +117,7 @@ fn low_disk_space_returns_the_log_to_its_base_size_and_a_purge_removes_young_cha
     churn(&mut kv, 100);
     kv.reader().request_purge();
     kv.machine.write_tables().unwrap();
-    assert_eq!((kept_changes(&kv), kv.stored_values()), (1, 1));
+    assert_eq!((kept_changes(&kv), kv.stored_changes(), kv.blocks_bytes() / 2000), (1, 1, 1));
 }
 
 #[test]

@@ -1,0 +1,108 @@
+//! Blocks of changes: the space that they take, and how often a value is written.
+
+use consensus_api::StateMachine;
+use kv_machine::{Command, Expect, schema};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use crate::test_kv::{TestKv, data, entries, put};
+
+const VALUE_BYTES: usize = 200;
+
+fn with_short_history() -> TestKv {
+    let mut kv = TestKv::with_memory((64 << 10, 0));
+    kv.machine.limit_change_log(20_000);
+    kv
+}
+
+fn put_all(kv: &mut TestKv, keys: impl Iterator<Item = usize>, letter: &str) {
+    keys.for_each(|key| drop(kv.put(&key.to_string(), &letter.repeat(VALUE_BYTES))));
+    kv.machine.write_tables().unwrap();
+}
+
+fn purge(kv: &mut TestKv) {
+    kv.reader().request_purge();
+    kv.machine.write_tables().unwrap();
+}
+
+#[test]
+fn values_that_are_never_replaced_stay_in_their_blocks() {
+    let mut kv = with_short_history();
+    put_all(&mut kv, 0..1000, "a");
+    let before = kv.records(schema::CHANGES);
+    put_all(&mut kv, 1000..2000, "a");
+    let after = kv.records(schema::CHANGES);
+    assert!(before.len() < 1000 / 30 && after.starts_with(&before), "{} blocks", before.len());
+    assert!(kv.stored_items() > 1800 && kv.records(schema::REMAINING).is_empty());
+}
+
+#[test]
+fn replaced_values_take_at_most_as_much_space_as_the_current_values() {
+    let mut kv = with_short_history();
+    put_all(&mut kv, 0..3000, "a");
+    let current_bytes = kv.blocks_bytes();
+    for step in [2, 3, 5, 7, 2, 11, 3] {
+        put_all(&mut kv, (0..3000).step_by(step), "b");
+        assert!(kv.blocks_bytes() < 2 * current_bytes, "{} bytes after step {step}", kv.blocks_bytes());
+    }
+    purge(&mut kv);
+    assert!(kv.blocks_bytes() < current_bytes * 102 / 100 && kv.records(schema::REMAINING).is_empty());
+}
+
+#[test]
+fn with_little_disk_space_only_a_purge_rewrites_blocks_and_only_up_to_its_limit() {
+    let mut kv = with_short_history();
+    put_all(&mut kv, 0..12_000, "a");
+    let full_bytes = kv.blocks_bytes();
+    kv.reader().set_space_low(true);
+    (0..12_000).filter(|key| key % 4 != 0).for_each(|key| drop(kv.delete(&key.to_string())));
+    kv.reader().limit_purge(0);
+    purge(&mut kv);
+    assert!(kv.blocks_bytes() > full_bytes * 99 / 100 && !kv.reader().was_purge_complete());
+    // The marks of the blocks survive a restart.
+    let mut kv = kv.restart();
+    kv.reader().limit_purge(1);
+    purge(&mut kv);
+    assert!((full_bytes / 2..full_bytes * 3 / 4).contains(&kv.blocks_bytes()) && !kv.reader().was_purge_complete());
+    kv.reader().limit_purge(kv.reader().purge_bytes());
+    purge(&mut kv);
+    assert!(kv.blocks_bytes() < full_bytes * 26 / 100 && kv.reader().was_purge_complete());
+    assert_eq!((kv.value("4"), kv.value("5")), (Some(data(&"a".repeat(VALUE_BYTES))), None));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    /// Recovery compares all items with their number and hash in the progress record, so it finds a dropped item that
+    /// returns from a block.
+    #[test]
+    fn blocks_that_lose_their_changes_one_by_one_survive_power_failures(
+        commands in vec((0..60_u8, prop_oneof![Just(0_usize), 1..50_usize, 300..1500_usize, 4090..4100_usize]), 1..500),
+        failures in vec((1..150_usize, 0..20_usize, any::<bool>()), 0..6),
+        history_bytes in 0..30_000_u64,
+        unwritten_bytes in 0..30_000_usize,
+    ) {
+        let command = |(key, bytes): &(u8, usize)| match bytes {
+            0 => Command::Delete { key: data(&key.to_string()), expect: Expect::Any },
+            _ => put(&key.to_string(), &"v".repeat(*bytes), Expect::Any),
+        };
+        let log = entries(&commands.iter().map(command).collect::<Vec<_>>());
+        let (mut steady, mut kv) = (TestKv::new(), TestKv::with_memory((unwritten_bytes, 0)));
+        steady.machine.apply(&log).unwrap();
+        for (applied, kept, is_space_low) in failures.into_iter().chain([(log.len(), usize::MAX, false)]) {
+            kv.machine.limit_change_log(history_bytes);
+            kv.reader().set_space_low(is_space_low);
+            for entry in log[kv.applied_index().0 as usize..].iter().take(applied) {
+                kv.machine.apply(std::slice::from_ref(entry)).unwrap();
+            }
+            if kept == usize::MAX {
+                kv.machine.flush().unwrap();
+            }
+            kv.tables.crash(kept);
+            kv = kv.restart();
+        }
+        for key in (0..60).map(|key| key.to_string()) {
+            prop_assert_eq!(kv.item(&key), steady.item(&key));
+        }
+    }
+}
