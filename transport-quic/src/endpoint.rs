@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use consensus_api::Lane;
 use quinn::congestion::CubicConfig;
-use quinn::{AckFrequencyConfig, ClientConfig, Connection, Endpoint, IdleTimeout, ServerConfig, TransportConfig, VarInt};
+use quinn::{
+    AckFrequencyConfig, ClientConfig, Connection, Endpoint, IdleTimeout, ServerConfig, TransportConfig, VarInt,
+};
 use socket2::{Domain, Protocol, Socket, Type};
 use tracing::debug;
 

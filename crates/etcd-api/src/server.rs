@@ -125,9 +125,8 @@ impl Server {
 
     /// Serves a request. If a call fails before its first response, the response's extensions contain its [`Status`].
     pub(crate) fn call(&self, request: impl Into<Routed>, sender: Arc<Client>) -> BoxFuture<'_, Response<Body>> {
-        let respond = |outcome: Result<Response<Body>, Error>| {
-            outcome.unwrap_or_else(|error| Status::from(error).into_http())
-        };
+        let respond =
+            |outcome: Result<Response<Body>, Error>| outcome.unwrap_or_else(|error| Status::from(error).into_http());
         let Routed(handler) = request.into();
         match handler {
             Handler::Direct { method, needs_leader, body } => {
