@@ -349,13 +349,16 @@ impl ConnectionState {
         Ok(written?)
     }
 
-    /// Takes the next part of the readable gets, as far as it fits into the frame. Adds the gets whose values are in
-    /// memory to the frame, and returns the other gets with their ids.
+    /// Takes the next part of the readable gets, up to about [`FRAME_BYTES_TARGET`] of values. Adds the gets whose
+    /// values are in memory to the frame, and returns the other gets with their ids.
     fn read_from_memory(&mut self, frame: &mut Vec<ClientAnswer>) -> (Vec<u64>, Vec<PendingGet>) {
         let (mut ids, mut pending) = (Vec::new(), Vec::new());
-        let mut bytes: usize = frame.iter().map(|answered| answer_bytes(&answered.answer)).sum();
+        // The values that the previous call has read count towards this part, because no pool reserves their memory.
+        // Other responses must not count: a steady flow of large results would starve the gets.
+        let values = frame.iter().filter(|answered| matches!(answered.answer, Answer::Got(_)));
+        let mut bytes: usize = values.map(|answered| answer_bytes(&answered.answer)).sum();
         let gets = part_requests(self.readable.len(), self.backlog.outstanding(), UNDIVIDED_GETS_MAX);
-        let answers_max = (frame.len() + gets).min(FRAME_REQUESTS_MAX);
+        let answers_max = frame.len() + gets.min(FRAME_REQUESTS_MAX);
         frame.reserve(gets);
         // Fetch the permissions for each frame, because a slow client can keep gets waiting beyond a revocation.
         let mut permissions = None;
@@ -478,4 +481,42 @@ async fn scan(service: Arc<Service>, principal: Arc<Principal>, scan: Scan) -> D
     let answer = page.map_or_else(|error| Answer::Failed(failure(error)), Answer::Scanned);
     reservation.shrink_to(answer_bytes(&answer));
     Done::Scan { answered: ClientAnswer { id, answer }, bytes, reservation }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use kv_api::wire::{ClientRequest, Request};
+    use kv_core::testing::{FakeLog, anonymous};
+
+    use super::*;
+
+    fn large_item() -> Item {
+        let value = Data::from(vec![0_u8; FRAME_BYTES_TARGET]);
+        Item { value, version: 1, create_revision: 1, mod_revision: 1, session: None }
+    }
+
+    /// Returns whether a readable get joins a frame that already has these responses.
+    async fn get_joins(answers: Vec<Answer>) -> bool {
+        let mut state = ConnectionState::new(FakeLog::alone().service(), anonymous());
+        let request = Request::Get { key: Data::from("k"), consistency: Consistency::Stale };
+        let get = ClientRequest { id: 0, request };
+        state.backlog.push(&state.service, &state.principal, get, TIMEOUT).await.unwrap();
+        state.readable.extend(state.backlog.take_gets(Consistency::Stale).gets);
+        let mut frame = Vec::from_iter(answers.into_iter().map(|answer| ClientAnswer { id: 1, answer }));
+        state.read_from_memory(&mut frame);
+        frame.last() == Some(&ClientAnswer { id: 0, answer: Answer::Got(None) })
+    }
+
+    #[tokio::test]
+    async fn the_responses_to_scans_do_not_postpone_a_get() {
+        let items = vec![ScanItem { key: Data::from("large"), item: large_item() }];
+        assert!(get_joins(vec![Answer::Scanned(ScanPage { items, ..ScanPage::default() })]).await);
+        assert!(get_joins(vec![Answer::Scanned(ScanPage::default()); FRAME_REQUESTS_MAX]).await);
+    }
+
+    #[tokio::test]
+    async fn a_get_waits_until_a_large_value_from_the_disk_is_written() {
+        assert!(!get_joins(vec![Answer::Got(Some(large_item()))]).await);
+    }
 }
