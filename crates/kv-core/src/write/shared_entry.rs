@@ -66,8 +66,8 @@ enum Response {
 
 impl Writer {
     /// Admits and executes one request. Under load, a small write of a single key shares its entry with concurrent
-    /// writes: it may then wait for about a millisecond before it is proposed, and time out up to 10 ms early. Any
-    /// other request gets an entry of its own.
+    /// writes: it may then wait for about 2 ms before it is proposed, and time out up to 10 ms early. Any other
+    /// request gets an entry of its own.
     ///
     /// # Errors
     /// The errors of [`Writer::admit`] and [`Writer::submit`], including the error of this request.
