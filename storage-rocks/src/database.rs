@@ -168,7 +168,7 @@ impl Database {
         let Batch { batch, located, .. } = batch;
         let write = || self.db.write_opt(batch, &options).map_err(StorageError::rocks("write to the log"));
         match located {
-            Some(located) => self.archive.retain(located, write)?,
+            Some(located) => self.archive.retain(located, write).inspect_err(|_| self.keep_files())?,
             None => write()?,
         }
         drop(no_flush);
@@ -179,6 +179,14 @@ impl Database {
             writer.synced = mark.number;
         }
         Ok(())
+    }
+
+    /// Stops RocksDB from deleting files. If the link has failed, the database has locators whose only file a flush
+    /// would delete. The next start archives that file.
+    fn keep_files(&self) {
+        if let Err(error) = self.db.disable_file_deletions() {
+            tracing::warn!(%error, "cannot keep the write-ahead log after a failed write");
+        }
     }
 
     /// Writes an empty last batch, which records that all earlier batches are synced. Damage to any of them can then be

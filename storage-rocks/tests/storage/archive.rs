@@ -128,6 +128,19 @@ fn a_crash_before_the_link_loses_no_entry() {
     }
 }
 
+#[test]
+fn a_compaction_after_a_failed_link_leaves_the_log_intact() {
+    let disk = Disk::default();
+    let store = disk.open_store().unwrap();
+    store.log().write(&[put(1, [entry(1, 1, "small")])]).unwrap();
+    store.log().trim(base(1)).unwrap();
+    fs::remove_dir_all(disk.log_path().join("archive")).unwrap();
+    store.log().write(&[put(2, [large(2)])]).unwrap_err();
+    store.compact_log().unwrap();
+    drop(store);
+    assert_holds(&disk.open_log().unwrap(), [large(2)]);
+}
+
 /// A power failure can bring back a deleted file, without the bytes of a failed sync.
 #[test]
 fn a_start_makes_its_own_copy_of_the_write_ahead_log_and_keeps_it() {
