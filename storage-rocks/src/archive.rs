@@ -18,17 +18,20 @@
 
 mod batch_index;
 mod listing;
+mod remover;
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use consensus_api::LogIndex;
 use nix::errno::Errno;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::Mutex;
 
 use self::batch_index::BatchIndexes;
 use self::listing::ArchivedFile;
+use self::remover::Remover;
 use crate::directory;
 use crate::error::StorageError;
 use crate::files;
@@ -76,8 +79,9 @@ pub(crate) struct Archive {
     /// The last of the files, if this run has linked it. It is locked from before a batch with large records is written
     /// until `files` covers the batch.
     linked: Mutex<Option<File>>,
-    /// Each read holds this lock in shared mode.
-    reads: RwLock<()>,
+    /// Increases whenever files are removed from `files`.
+    removals: AtomicU64,
+    remover: Remover,
     indexes: Mutex<BatchIndexes>,
     can_link: bool,
     _lock: Option<File>,
@@ -111,7 +115,8 @@ impl Archive {
             log: log.to_owned(),
             files: Mutex::new(found),
             linked: Mutex::new(None),
-            reads: RwLock::new(()),
+            removals: AtomicU64::new(0),
+            remover: Remover::default(),
             indexes: Mutex::default(),
             can_link: false,
             _lock: None,
@@ -153,9 +158,16 @@ impl Archive {
         length.map_err(|error| StorageError::io("measure the write-ahead log in", &self.log)(error))
     }
 
-    /// Keeps the files of all locators that the caller finds in the database, until the guard is dropped.
-    pub(crate) fn begin_read(&self) -> RwLockReadGuard<'_, ()> {
-        self.reads.read()
+    /// Calls `read`, which finds locators in the database and reads their records. Repeats the call if it fails while
+    /// files are removed, because it may have found a locator that no longer exists. So a trim waits for no read.
+    pub(crate) fn retry_after_removal<T, E>(&self, mut read: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+        loop {
+            let removals = self.removals.load(Ordering::SeqCst);
+            let outcome = read();
+            if outcome.is_ok() || self.removals.load(Ordering::SeqCst) == removals {
+                return outcome;
+            }
+        }
     }
 
     /// Returns the encoded record that a locator names.
@@ -210,7 +222,7 @@ impl Archive {
         files::sync_directory(&listing::directory(&self.log))
     }
 
-    /// Deletes the files that are unused because the synced batch `batch` has removed all entries up to `through`.
+    /// Begins to delete the files that are unused since the synced batch `batch` removed all entries up to `through`.
     pub(crate) fn remove_trimmed(&self, batch: u64, through: LogIndex) {
         let is_trimmed = |located: Located| located.last_batch < batch && located.highest <= through;
         self.remove(|file| file.located.is_some_and(is_trimmed));
@@ -229,22 +241,20 @@ impl Archive {
         file_of(&mut self.files.lock(), locator.batch).is_some_and(|file| file.name == name)
     }
 
-    /// Deletes a file whose last locator a synced batch has replaced.
+    /// Begins to delete a file whose last locator a synced batch has replaced.
     pub(crate) fn remove_file(&self, name: FileName) {
         self.remove(|file| file.name == name);
     }
 
+    /// Waits until the files whose deletion has begun are gone.
+    pub(crate) fn wait_for_removals(&self) {
+        self.remover.wait();
+    }
+
     fn remove(&self, is_unused: impl Fn(&ArchivedFile) -> bool) {
-        if !self.files.lock().iter().any(&is_unused) {
-            return;
-        }
-        // Wait for the reads that may still see the removed locators.
-        drop(self.reads.write());
-        for file in self.take(is_unused) {
-            // This needs no sync: if the name returns after a power failure, the start removes it.
-            if let Err(error) = fs::remove_file(&file.path) {
-                tracing::warn!(%error, path = %file.path.display(), "cannot remove a file; the next start tries again");
-            }
+        let unused = self.take(is_unused);
+        if !unused.is_empty() {
+            self.remover.remove(unused.into_iter().map(|file| file.path).collect());
         }
     }
 
@@ -258,6 +268,7 @@ impl Archive {
         }
         let (unused, used): (Vec<_>, Vec<_>) = std::mem::take(&mut *all).into_iter().partition(is_unused);
         *all = used;
+        self.removals.fetch_add(u64::from(!unused.is_empty()), Ordering::SeqCst);
         unused
     }
 }

@@ -123,6 +123,7 @@ impl RocksLog {
             })?;
             archive.remove_file(file);
         }
+        archive.wait_for_removals();
         database.db.compact_range_cf(database.entries(), None::<&[u8]>, Some(key_after(self.base().index)));
         check_background(&database.db)
     }
@@ -133,7 +134,10 @@ impl RocksLog {
         if self.database.archive.is_empty() {
             return Ok(None);
         }
-        let _reading = self.database.archive.begin_read();
+        self.database.archive.retry_after_removal(|| self.check_next_entries(rest))
+    }
+
+    fn check_next_entries(&self, rest: &mut RangeInclusive<LogIndex>) -> Result<Option<u64>, StorageError> {
         let (reader, last) = (self.reader(), *rest.end());
         let (mut next, mut bytes) = (self.base().index.next().max(*rest.start()), 0_u64);
         // The other records count too, or a step could pass any number of them.
@@ -223,11 +227,13 @@ impl LogStore for RocksLog {
     }
 
     fn recover(&self, tail_bytes_max: usize) -> Result<RecoveredLog, StorageError> {
-        let _reading = self.database.archive.begin_read();
-        let mut recovery = Recovery { tail_bytes_max, ..Recovery::default() };
-        self.reader().scan(self.base().index.next()..=LogIndex(u64::MAX), |entry| {
-            recovery.add(entry?);
-            Ok(ControlFlow::Continue(()))
+        let recovery = self.database.archive.retry_after_removal(|| {
+            let mut recovery = Recovery { tail_bytes_max, ..Recovery::default() };
+            self.reader().scan(self.base().index.next()..=LogIndex(u64::MAX), |entry| {
+                recovery.add(entry?);
+                Ok(ControlFlow::Continue(()))
+            })?;
+            Ok::<_, StorageError>(recovery)
         })?;
         let mut recovered = recovery.finish();
         self.database.counter.opened_with(&recovered.ballots);
@@ -260,20 +266,21 @@ impl LogStore for RocksLog {
     }
 
     fn read(&self, range: RangeInclusive<LogIndex>, bytes_max: usize) -> Result<Vec<SharedEntry>, StorageError> {
-        let _reading = self.database.archive.begin_read();
-        let first = self.base().index.next().max(*range.start());
-        let mut entries: Vec<SharedEntry> = Vec::new();
-        let mut bytes = 0;
-        self.reader().scan(first..=*range.end(), |entry| {
-            let entry = entry?;
-            bytes += entry.size_bytes();
-            if bytes > bytes_max && !entries.is_empty() {
-                return Ok(ControlFlow::Break(()));
-            }
-            entries.push(entry);
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok(entries)
+        self.database.archive.retry_after_removal(|| {
+            let first = self.base().index.next().max(*range.start());
+            let mut entries: Vec<SharedEntry> = Vec::new();
+            let mut bytes = 0;
+            self.reader().scan(first..=*range.end(), |entry| {
+                let entry = entry?;
+                bytes += entry.size_bytes();
+                if bytes > bytes_max && !entries.is_empty() {
+                    return Ok(ControlFlow::Break(()));
+                }
+                entries.push(entry);
+                Ok(ControlFlow::Continue(()))
+            })?;
+            Ok(entries)
+        })
     }
 
     fn trim(&self, base: LogId) -> Result<(), StorageError> {
@@ -311,6 +318,7 @@ impl LogStore for RocksLog {
         self.set_base(base);
         self.database.counter.opened_with(&Default::default());
         self.database.archive.remove_trimmed(number, LogIndex(u64::MAX));
+        self.database.archive.wait_for_removals();
         Ok(())
     }
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use consensus_api::store::REPLACE_NODE;
 use consensus_api::{Data, Entry, LogId, LogIndex, LogStore, Payload, RequestId, ScrubStep, SharedEntry, Store, Write};
@@ -181,6 +182,10 @@ fn a_trim_deletes_exactly_the_files_without_a_remaining_entry() {
     let log = disk.open_log().unwrap();
     for (index, files) in [(2, 3), (4, 2), (5, 1), (6, 0)] {
         log.trim(base(index)).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while archived(&disk).len() > files && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+        }
         assert_eq!(archived(&disk).len(), files, "after a trim through {index}");
         assert_holds(&log, (index + 1..=6).map(large));
     }
