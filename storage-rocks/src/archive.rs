@@ -71,6 +71,20 @@ pub(crate) struct FileName {
     first_batch: u64,
 }
 
+/// The file that a scan has read last. Consecutive entries usually share a file, which is then opened only once.
+#[derive(Default)]
+pub(crate) struct OpenFile(Option<(FileName, File)>);
+
+impl OpenFile {
+    fn get(&mut self, name: FileName, path: &Path) -> io::Result<&File> {
+        let file = match self.0.take() {
+            Some((open, file)) if open == name => file,
+            _ => File::open(path)?,
+        };
+        Ok(&self.0.insert((name, file)).1)
+    }
+}
+
 pub(crate) struct Archive {
     /// The directory of the log's database.
     log: PathBuf,
@@ -171,22 +185,22 @@ impl Archive {
     }
 
     /// Returns the encoded record that a locator names.
-    pub(crate) fn read(&self, locator: &Locator) -> Result<Vec<u8>, StorageError> {
-        self.read_once(locator).or_else(|_| {
+    pub(crate) fn read(&self, locator: &Locator, open: &mut OpenFile) -> Result<Vec<u8>, StorageError> {
+        self.read_once(locator, open).or_else(|_| {
             // A locator is visible before its file is linked.
             drop(self.linked.lock());
-            self.read_once(locator)
+            self.read_once(locator, open)
         })
     }
 
-    fn read_once(&self, locator: &Locator) -> Result<Vec<u8>, StorageError> {
+    fn read_once(&self, locator: &Locator, open: &mut OpenFile) -> Result<Vec<u8>, StorageError> {
         let lacks = |path: PathBuf, why: &str| StorageError::IncompleteFile {
             path,
             what: format!("lacks entry {} of the log, because {why}", locator.index),
         };
         let found = file_of(&mut self.files.lock(), locator.batch).map(|file| (file.name, file.path.clone()));
         let Some((name, path)) = found else { return Err(lacks(listing::directory(&self.log), "a file is missing")) };
-        match self.read_from(name, &path, locator) {
+        match open.get(name, &path).and_then(|file| self.read_from(name, file, locator)) {
             Ok(Some(bytes)) if bytes.starts_with(&locator.header) => Ok(bytes),
             Ok(_) => Err(lacks(path, "the file is damaged or the next file is missing")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(lacks(path, "the file is missing")),
@@ -196,10 +210,9 @@ impl Archive {
         }
     }
 
-    fn read_from(&self, name: FileName, path: &Path, locator: &Locator) -> io::Result<Option<Vec<u8>>> {
-        let file = File::open(path)?;
-        let start = self.indexes.lock().find(name, &file, locator.batch)?;
-        start.map(|start| wal::read_part(&file, start, locator.offset, locator.bytes)).transpose()
+    fn read_from(&self, name: FileName, file: &File, locator: &Locator) -> io::Result<Option<Vec<u8>>> {
+        let start = self.indexes.lock().find(name, file, locator.batch)?;
+        start.map(|start| wal::read_part(file, start, locator.offset, locator.bytes)).transpose()
     }
 
     /// Notes that the database has this locator. A start calls it for each locator.

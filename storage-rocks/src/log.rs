@@ -26,7 +26,7 @@ use consensus_api::{Data, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, Sh
 use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, ReadOptions};
 
-use crate::archive::Archive;
+use crate::archive::{Archive, OpenFile};
 use crate::database::{Batch, Database, Durability, check_background};
 use crate::error::StorageError;
 use crate::integrity::STEP_BYTES;
@@ -113,10 +113,10 @@ impl RocksLog {
         for (file, highest) in archive.partly_trimmed(self.base().index) {
             // Move the file's remaining entries into the database. No write can replace them while the batch is built.
             database.commit(0, None, Durability::Synced, |batch| {
-                let reader = self.reader();
+                let (reader, mut open) = (self.reader(), OpenFile::default());
                 reader.scan_locators(self.base().index.next()..=highest, |locator| {
                     if archive.is_in(file, &locator) {
-                        batch.put_record(self.store, &reader.load(&locator)?)?;
+                        batch.put_record(self.store, &reader.load(&locator, &mut open)?)?;
                     }
                     Ok(ControlFlow::Continue(()))
                 })
@@ -138,11 +138,11 @@ impl RocksLog {
     }
 
     fn check_next_entries(&self, rest: &mut RangeInclusive<LogIndex>) -> Result<Option<u64>, StorageError> {
-        let (reader, last) = (self.reader(), *rest.end());
+        let (reader, last, mut open) = (self.reader(), *rest.end(), OpenFile::default());
         let (mut next, mut bytes) = (self.base().index.next().max(*rest.start()), 0_u64);
         // The other records count too, or a step could pass any number of them.
         reader.scan_stored(next..=last, |stored| {
-            let record = reader.load_stored(stored?)?;
+            let record = reader.load_stored(stored?, &mut open)?;
             next = record.last_index().next();
             bytes += record.first().size_bytes() as u64;
             Ok(if bytes < STEP_BYTES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
@@ -403,14 +403,14 @@ impl LogReader<'_> {
     }
 
     /// Reads a record from the archive, and checks it like a record from the database.
-    fn load(&self, locator: &Locator) -> Result<Record, StorageError> {
-        decode_record(self.store, &entry_key(locator.index), &self.archive.read(locator)?)
+    fn load(&self, locator: &Locator, open: &mut OpenFile) -> Result<Record, StorageError> {
+        decode_record(self.store, &entry_key(locator.index), &self.archive.read(locator, open)?)
     }
 
-    fn load_stored(&self, stored: Stored) -> Result<Record, StorageError> {
+    fn load_stored(&self, stored: Stored, open: &mut OpenFile) -> Result<Record, StorageError> {
         match stored {
             Stored::Record(record) => Ok(record),
-            Stored::Locator(locator) => self.load(&locator),
+            Stored::Locator(locator) => self.load(&locator, open),
         }
     }
 
@@ -432,8 +432,9 @@ impl LogReader<'_> {
         range: RangeInclusive<LogIndex>,
         mut visit: impl FnMut(Result<SharedEntry, StorageError>) -> Result<ControlFlow<()>, StorageError>,
     ) -> Result<(), StorageError> {
+        let mut open = OpenFile::default();
         self.scan_stored(range.clone(), |stored| {
-            let entries = match stored.and_then(|stored| self.load_stored(stored)) {
+            let entries = match stored.and_then(|stored| self.load_stored(stored, &mut open)) {
                 Ok(record) => record.into_entries().take_while(|entry| entry.index <= *range.end()),
                 Err(error) => return visit(Err(error)),
             };
