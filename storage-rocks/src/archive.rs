@@ -249,6 +249,11 @@ impl Archive {
         trimmed.map(|(name, located)| (name, located.highest)).collect()
     }
 
+    /// Returns the free space of the archive's disk.
+    pub(crate) fn available_bytes(&self) -> Result<u64, StorageError> {
+        Ok(files::file_system(&self.log)?.available_bytes)
+    }
+
     /// Returns whether the file `name` contains the record of this locator.
     pub(crate) fn is_in(&self, name: FileName, locator: &Locator) -> bool {
         file_of(&mut self.files.lock(), locator.batch).is_some_and(|file| file.name == name)

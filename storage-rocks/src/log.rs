@@ -26,7 +26,7 @@ use consensus_api::{Data, LogCounts, LogId, LogIndex, LogStore, RecoveredLog, Sh
 use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, ReadOptions};
 
-use crate::archive::{Archive, OpenFile};
+use crate::archive::{Archive, FileName, OpenFile};
 use crate::database::{Batch, Database, Durability, check_background};
 use crate::error::StorageError;
 use crate::integrity::STEP_BYTES;
@@ -106,11 +106,16 @@ impl RocksLog {
         LogIndex(self.highest.load(Ordering::Acquire))
     }
 
-    /// Frees the space of all trimmed entries.
+    /// Frees the space of all trimmed entries, except in archived files whose other entries do not fit on the disk.
     pub(crate) fn compact(&self) -> Result<(), StorageError> {
         let (database, archive) = (&self.database, &self.database.archive);
         let _flushes = database.allow_flushes();
         for (file, highest) in archive.partly_trimmed(self.base().index) {
+            // A full disk would fail the write or its flush, and stop the node. The entries are written to the
+            // write-ahead log, flushed and compacted.
+            if 3 * self.remaining_bytes(file, highest)? > archive.available_bytes()? {
+                continue;
+            }
             // Move the file's remaining entries into the database. No write can replace them while the batch is built.
             database.commit(0, None, Durability::Synced, |batch| {
                 let (reader, mut open) = (self.reader(), OpenFile::default());
@@ -126,6 +131,18 @@ impl RocksLog {
         archive.wait_for_removals();
         database.db.compact_range_cf(database.entries(), None::<&[u8]>, Some(key_after(self.base().index)));
         check_background(&database.db)
+    }
+
+    /// Returns the size of the records that are still in use in an archived file with this highest index.
+    fn remaining_bytes(&self, file: FileName, highest: LogIndex) -> Result<u64, StorageError> {
+        let mut bytes = 0;
+        self.reader().scan_locators(self.base().index.next()..=highest, |locator| {
+            if self.database.archive.is_in(file, &locator) {
+                bytes += locator.bytes as u64;
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(bytes)
     }
 
     /// Reads the next entries of `rest` for the scrub, and removes them from `rest`. Returns their size, or `None` if no

@@ -63,7 +63,8 @@ impl RocksStore {
         self.reserve.lock().release()
     }
 
-    /// Frees the space of all trimmed entries. A trim alone deletes only some of their files.
+    /// Frees the space of all trimmed entries. A trim alone deletes only some of their files. A file of the archive
+    /// stays if the disk has too little free space to write its remaining entries again.
     ///
     /// # Errors
     /// Fails if RocksDB reports an error, or if a remaining entry cannot be read or written again.
