@@ -174,6 +174,33 @@ async fn a_node_stops_at_any_damage_to_the_file_current_of_its_log(engine: &'sta
     }
 }
 
+async fn a_node_stops_at_any_damage_to_an_archived_file_of_its_log(engine: &'static str) {
+    let mut cluster = Cluster::start_with(engine, 1, &QUICK_ELECTIONS).await;
+    let client = cluster.http_client(&[1]);
+    for key in 0..KEYS {
+        client.put_until_ok(&format!("k{key}"), &value(key)).await;
+    }
+    // After a start, only the archive has the entries.
+    cluster.kill(1);
+    cluster.run(1);
+    cluster.wait_until_up(1).await;
+    cluster.kill(1);
+    let path = file_of(&cluster, 1, "log/archive", ".log");
+    let (intact, first) = (fs::read(&path).unwrap(), value(0));
+    let in_value = intact.windows(32).position(|bytes| bytes == &first.as_bytes()[..32]).unwrap();
+    for damage in [Damage::Missing, Damage::Short, Damage::FlippedBit] {
+        match damage {
+            // The file also contains small records, which are not read from it.
+            Damage::FlippedBit => flip_bit(&path, (intact.len() - in_value) as u64),
+            _ => damage.apply(&path),
+        }
+        run(&mut cluster.command(1, &cluster.data_dir(1))).fails(1, &["entry ", " of the log"]);
+        fs::write(&path, &intact).unwrap();
+    }
+    cluster.run(1);
+    assert_intact(&cluster, 1).await;
+}
+
 async fn a_node_repairs_its_tables_from_a_stored_snapshot(engine: &'static str) {
     tables_are_repaired(engine, false, "CURRENT", Damage::Missing).await;
 }
@@ -250,6 +277,7 @@ with_each_engine!(
     a_node_stops_at_any_damage_to_a_sorted_file_of_its_log,
     a_node_stops_at_any_damage_to_the_manifest_of_its_log,
     a_node_stops_at_any_damage_to_the_file_current_of_its_log,
+    a_node_stops_at_any_damage_to_an_archived_file_of_its_log,
     a_node_repairs_its_tables_from_a_stored_snapshot,
     a_node_stops_at_a_short_write_ahead_log_even_if_its_tables_are_damaged,
     a_node_repairs_its_tables_from_a_log_that_spans_a_switch,

@@ -20,7 +20,7 @@ const NO_LIMIT: usize = 1 << 30;
 /// An entry of this size spans several blocks of a file.
 const BYTES: usize = 100_000;
 
-fn sized(index: u64, round: u8, bytes: usize) -> SharedEntry {
+pub(crate) fn sized(index: u64, round: u8, bytes: usize) -> SharedEntry {
     let data: Vec<u8> = (0..bytes as u64).map(|at| ((at + index) % 251) as u8 ^ round).collect();
     let payload = Payload::Command { id: RequestId::default(), data: Data::from(data) };
     Arc::new(Entry { payload, ..Entry::clone(&entry(index, 1, "")) })
@@ -34,7 +34,7 @@ fn write_each(log: &RocksLog, indexes: impl IntoIterator<Item = u64>) {
     indexes.into_iter().for_each(|index| log.write(&[put(index, [large(index)])]).unwrap());
 }
 
-fn base(index: u64) -> LogId {
+pub(crate) fn base(index: u64) -> LogId {
     LogId { index: LogIndex(index), ..LogId::default() }
 }
 
@@ -43,7 +43,7 @@ fn archived(disk: &Disk) -> Vec<PathBuf> {
 }
 
 #[track_caller]
-fn assert_holds(log: &RocksLog, expected: impl IntoIterator<Item = SharedEntry>) {
+pub(crate) fn assert_holds(log: &RocksLog, expected: impl IntoIterator<Item = SharedEntry>) {
     let found = log.read(LogIndex(1)..=LogIndex(u64::MAX), NO_LIMIT).unwrap();
     let indexes: Vec<u64> = found.iter().map(|entry| entry.index.0).collect();
     assert!(found == expected.into_iter().collect::<Vec<_>>(), "found {indexes:?}");

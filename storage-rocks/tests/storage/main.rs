@@ -4,6 +4,8 @@
 
 mod archive;
 #[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+mod archive_power_loss;
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
 mod copies;
 mod disk;
 mod identity;
