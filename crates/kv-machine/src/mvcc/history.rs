@@ -19,9 +19,8 @@ use super::view::LazyItem;
 use crate::state::store::{ReadError, Store};
 use crate::state::{IndexedItem, State};
 use crate::tables::any_tables::AnyTables;
-use crate::tables::block::{Block, scan_changes};
+use crate::tables::block::scan_changes;
 use crate::tables::record::{StoredChange, StoredValue};
-use crate::tables::schema::CHANGES;
 
 /// The maximum number of changes read at a time. The state machine waits while they are read from memory.
 const CHUNK_CHANGES: u64 = 512;
@@ -208,9 +207,7 @@ impl History<'_> {
         }
         let last = state.blocks.find(number).filter(|_| self.may_block).ok_or(ReadError::Removed)?;
         drop(state);
-        let stored = self.store.read_record(CHANGES, last)?;
-        let change = Block::parse(last, &stored)?.seek(number)?.ok_or(ReadError::Removed)?;
-        Ok(ChangeRef::Stored(change).to_record(number))
+        self.store.read_change(last, number, |change| ChangeRef::Stored(change).to_record(number))
     }
 
     /// Returns the item that the key had at the revision before this change.

@@ -3,6 +3,8 @@
 //! Keys that were written at about the same time share a block, and a page reads each of its blocks once. Only single
 //! values pass through the [cache](super::value_cache): a list would fill it with values that are not read again.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use consensus_api::{Data, Table};
 use kv_api::{Item, ScanItem};
@@ -10,8 +12,8 @@ use kv_api::{Item, ScanItem};
 use super::IndexedItem;
 use super::store::{Located, ReadError, Store};
 use crate::error::KvError;
-use crate::tables::block::Block;
-use crate::tables::record::{StoredValue, is_long};
+use crate::tables::block::{Block, scan_changes};
+use crate::tables::record::{StoredChange, StoredValue, is_long};
 use crate::tables::schema::{CHANGES, VALUES};
 
 /// An item of a page whose value is in a block.
@@ -36,8 +38,7 @@ impl Store {
         let value = if is_long(indexed.value_bytes()) {
             self.read_long_value(&indexed)?
         } else {
-            let stored = self.read_record(CHANGES, last)?;
-            Data(Bytes::copy_from_slice(value_in(&mut Block::parse(last, &stored)?, key, &indexed)?))
+            self.read_short_value(last, key, &indexed)?
         };
         self.values.insert(&indexed, &value);
         Ok(indexed.with_value(value))
@@ -62,7 +63,16 @@ impl Store {
         }
         wanted.sort_unstable_by_key(|wanted| (wanted.last, wanted.indexed.number));
         for in_block in wanted.chunk_by(|one, next| one.last == next.last) {
-            self.fill_from_block(in_block, &mut items)?;
+            match self.fill_from_block(in_block, &mut items) {
+                // The changes may be in other blocks; see `read_change`.
+                Err(ReadError::Removed) => {
+                    for Wanted { last, at, indexed } in in_block {
+                        let value = self.read_short_value(*last, &items[*at].key, indexed)?;
+                        items[*at].item.value = value;
+                    }
+                }
+                filled => filled?,
+            }
         }
         Ok(items)
     }
@@ -75,11 +85,42 @@ impl Store {
         let wanted_bytes: usize = wanted.iter().map(|wanted| wanted.indexed.value_bytes()).sum();
         let shares_block = wanted_bytes >= stored.len() / 8 * 7;
         for Wanted { at, indexed, .. } in wanted {
-            let value = value_in(&mut block, &items[*at].key, indexed)?;
+            let change = block.seek(indexed.number)?.ok_or(ReadError::Removed)?;
+            let value = value_in(change, &items[*at].key, indexed)?;
             let value = if shares_block { stored.slice_ref(value) } else { Bytes::copy_from_slice(value) };
             items[*at].item.value = Data(value);
         }
         Ok(())
+    }
+
+    /// Passes a stored change to `read`. `last` is the key of its block according to the state.
+    ///
+    /// Each node ends its blocks at other changes. So after a snapshot has replaced the tables, and until the state is
+    /// reloaded, the change may be in another block.
+    pub(crate) fn read_change<R>(
+        &self,
+        last: u64,
+        number: u64,
+        read: impl Fn(StoredChange<'_>) -> R,
+    ) -> Result<R, ReadError> {
+        let stored = self.tables.get(CHANGES, &last.to_be_bytes()).map_err(KvError::tables)?;
+        if let Some(stored) = &stored
+            && let Some(change) = Block::parse(last, stored)?.seek(number)?
+        {
+            return Ok(read(change));
+        }
+        let mut found = None;
+        scan_changes(&*self.tables, number..number.saturating_add(1), |_, change| {
+            found = Some(read(change));
+            ControlFlow::Break(())
+        })?;
+        found.ok_or(ReadError::Removed)
+    }
+
+    fn read_short_value(&self, last: u64, key: &[u8], indexed: &IndexedItem) -> Result<Data, ReadError> {
+        self.read_change(last, indexed.number, |change| {
+            value_in(change, key, indexed).map(|value| Data(Bytes::copy_from_slice(value)))
+        })?
     }
 
     fn read_long_value(&self, indexed: &IndexedItem) -> Result<Data, ReadError> {
@@ -87,15 +128,13 @@ impl Store {
         if value.len() == indexed.value_bytes() { Ok(Data(value)) } else { Err(ReadError::Removed) }
     }
 
-    pub(crate) fn read_record(&self, table: Table, number: u64) -> Result<Bytes, ReadError> {
+    fn read_record(&self, table: Table, number: u64) -> Result<Bytes, ReadError> {
         self.tables.get(table, &number.to_be_bytes()).map_err(KvError::tables)?.ok_or(ReadError::Removed)
     }
 }
 
-/// Finds the value of an item in the rest of a block. The block may have lost the change since it was located, and a
-/// snapshot that replaces the tables has other blocks.
-fn value_in<'a>(block: &mut Block<'a>, key: &[u8], indexed: &IndexedItem) -> Result<&'a [u8], ReadError> {
-    let change = block.seek(indexed.number)?.ok_or(ReadError::Removed)?;
+/// Returns the value of an item from the change that wrote it.
+fn value_in<'a>(change: StoredChange<'a>, key: &[u8], indexed: &IndexedItem) -> Result<&'a [u8], ReadError> {
     if change.key != key {
         let what = format!("change {} of the key \"{}\"", indexed.number, key.escape_ascii());
         let reason = format!("its record belongs to the key \"{}\"", change.key.escape_ascii());

@@ -240,7 +240,7 @@ pub(crate) fn locate(state: &State, indexed: &IndexedItem) -> Located {
     match state.recent_item(indexed) {
         Some(item) => Located::Here(item.clone()),
         None if is_long(indexed.value_bytes()) => Located::InTable(indexed.number, *indexed),
-        // If the change was dropped meanwhile, no block has it, and a read of any key finds that out.
+        // If the change was dropped meanwhile, the directory lacks it, and the read searches the tables.
         None => Located::InTable(state.blocks.find(indexed.number).unwrap_or(indexed.number), *indexed),
     }
 }

@@ -1,7 +1,7 @@
 //! Blocks of changes: the space that they take, and how often a value is written.
 
-use consensus_api::StateMachine;
-use kv_machine::{Command, Expect, schema};
+use consensus_api::{StateMachine, TableBatch, Tables};
+use kv_machine::{Command, Expect, KeyRange, ScanLimits, schema};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -68,6 +68,26 @@ fn with_little_disk_space_only_a_purge_rewrites_blocks_and_only_up_to_its_limit(
     purge(&mut kv);
     assert!(kv.blocks_bytes() < full_bytes * 26 / 100 && kv.reader().was_purge_complete());
     assert_eq!((kv.value("4"), kv.value("5")), (Some(data(&"a".repeat(VALUE_BYTES))), None));
+}
+
+#[test]
+fn reads_find_their_values_in_the_blocks_of_a_snapshot_before_the_state_is_reloaded() {
+    for (own_bytes, other_bytes) in [(0, 64 << 10), (64 << 10, 0)] {
+        let (mut kv, mut other) = (TestKv::with_memory((own_bytes, 0)), TestKv::with_memory((other_bytes, 0)));
+        put_all(&mut kv, 0..10, "a");
+        put_all(&mut other, 0..10, "a");
+        let mut batch = TableBatch::default();
+        for (key, _) in kv.records(schema::CHANGES) {
+            batch.delete(schema::CHANGES, key);
+        }
+        for (key, block) in other.records(schema::CHANGES) {
+            batch.put(schema::CHANGES, key, block);
+        }
+        kv.tables.write(batch).unwrap();
+        let scan = |kv: &TestKv| kv.reader().scan(&KeyRange::default(), ScanLimits::default()).unwrap().items;
+        assert_eq!(scan(&kv), scan(&other));
+        assert_eq!(kv.value("3"), Some(data(&"a".repeat(VALUE_BYTES))));
+    }
 }
 
 proptest! {
