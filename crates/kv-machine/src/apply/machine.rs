@@ -297,12 +297,13 @@ impl KvMachine {
     /// See [`KvReader::request_purge_of_compacted`].
     fn purge_compacted(&mut self) -> Result<(), KvError> {
         self.write()?;
-        let Some((first, end)) = compacted::bounds(&self.store)? else { return Ok(()) };
-        while self.store.write_long(|state| state.change_log.purge_before(first, end)) {
+        if let Some((first, end)) = compacted::bounds(&self.store)? {
+            while self.store.write_long(|state| state.change_log.purge_before(first, end)) {
+                self.write()?;
+            }
+            // The tables must record which previous items are gone, even if no step had anything else to write.
             self.write()?;
         }
-        // The tables must record which previous items are gone, even if no step had anything else to write.
-        self.write()?;
         flush::rewrite_blocks(&self.store)
     }
 

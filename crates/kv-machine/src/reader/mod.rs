@@ -152,7 +152,8 @@ impl KvReader {
     }
 
     /// Asks the machine to delete, before its next snapshot, every value that was replaced or deleted at or before the
-    /// revision of the last compaction. The changes from that revision on stay. The replicated state does not change.
+    /// revision of the last compaction. The changes from that revision on stay. Even without a compaction, the blocks
+    /// lose the changes that were already dropped. The replicated state does not change.
     pub fn request_purge_of_compacted(&self) {
         self.store.wants_purge_of_compacted.store(true, Ordering::Relaxed);
     }

@@ -90,6 +90,22 @@ fn reads_find_their_values_in_the_blocks_of_a_snapshot_before_the_state_is_reloa
     }
 }
 
+#[test]
+fn a_defragmentation_removes_dropped_values_even_without_a_compaction() {
+    let mut kv = with_short_history();
+    kv.put("key", "secret");
+    put_all(&mut kv, 0..20, "a");
+    kv.delete("key");
+    put_all(&mut kv, 20..1000, "a");
+    let has_secret = |kv: &TestKv| {
+        kv.records(schema::CHANGES).iter().any(|(_, block)| block.windows(6).any(|bytes| bytes == b"secret"))
+    };
+    let before = has_secret(&kv);
+    kv.reader().request_purge_of_compacted();
+    kv.machine.write_tables().unwrap();
+    assert_eq!((before, has_secret(&kv)), (true, false));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
