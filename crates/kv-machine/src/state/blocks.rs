@@ -10,13 +10,15 @@
 //!
 //! So a value is written once if it is replaced soon or never, and all rewrites together write less than was put.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::change_log::Replaced;
 use crate::tables::block::{Footprint, Members};
 
 /// A rewrite must free at least this many units. Smaller gains are not worth a read of the block.
 const FREED_UNITS_MIN: u16 = 8;
+/// The maximum number of blocks that one batch rewrites. The state machine reads them, and holds the results in memory.
+const REWRITES_MAX: usize = 512;
 /// The approximate memory use of a block in the directory. The nodes of the map are about half full.
 const BLOCK_MEMORY_BYTES: usize = 2 * size_of::<(u64, Usage)>();
 
@@ -28,6 +30,17 @@ struct Usage {
     remaining_units: u16,
     /// The units of the dropped changes that are still in the block.
     dropped_units: u16,
+}
+
+impl Usage {
+    fn is_sparse(&self) -> bool {
+        self.dropped_units >= self.remaining_units.max(FREED_UNITS_MIN)
+    }
+
+    fn rewrite(&mut self, last: u64) -> BlockEdit {
+        self.dropped_units = 0;
+        BlockEdit { remaining: Members { last, bits: self.remaining }, is_rewrite: true, is_marked: true }
+    }
 }
 
 /// What the tables must do with a block.
@@ -44,6 +57,9 @@ pub(crate) struct BlockEdit {
 pub(crate) struct Blocks {
     by_last: BTreeMap<u64, Usage>,
     remaining_units: u64,
+    /// The keys of the sparse blocks that exceeded [`REWRITES_MAX`]. After a restart, such a block waits for its next
+    /// dropped change or for a purge.
+    postponed: BTreeSet<u64>,
 }
 
 impl Blocks {
@@ -58,10 +74,10 @@ impl Blocks {
         Members { last: *last, bits: usage.remaining }.contains(number).then_some(*last)
     }
 
-    /// Drops stored changes, whose numbers must ascend. Returns one edit for each of their blocks. Without
-    /// `may_rewrite`, no edit needs free space for a new record of its block.
+    /// Drops stored changes, whose numbers must ascend. Returns one edit for each of their blocks, and for some blocks
+    /// whose rewrite was postponed. Without `may_rewrite`, no edit needs free space for a new record of its block.
     pub(crate) fn drop_changes(&mut self, mut changes: &[Replaced], may_rewrite: bool) -> Vec<BlockEdit> {
-        let mut edits = Vec::new();
+        let (mut edits, mut rewrites_left) = (Vec::new(), if may_rewrite { REWRITES_MAX } else { 0 });
         while let Some(first) = changes.first() {
             let Some((&last, usage)) = self.by_last.range_mut(first.number..).next() else {
                 unreachable!("change {} is dropped, but is in no block", first.number)
@@ -75,15 +91,22 @@ impl Blocks {
                 self.remaining_units -= u64::from(footprint.units());
                 changes = &changes[1..];
             }
-            let is_sparse = usage.dropped_units >= usage.remaining_units.max(FREED_UNITS_MIN);
-            let is_rewrite = remaining.bits == 0 || (may_rewrite && is_sparse);
+            let is_rewrite = remaining.bits == 0 || (rewrites_left > 0 && usage.is_sparse());
             usage.remaining = remaining.bits;
             if remaining.bits == 0 {
                 self.by_last.remove(&last);
             } else if is_rewrite {
                 usage.dropped_units = 0;
+                rewrites_left -= 1;
+            } else if may_rewrite && usage.is_sparse() {
+                self.postponed.insert(last);
             }
             edits.push(BlockEdit { remaining, is_rewrite, is_marked });
+        }
+        // While rewrites are left, no block with an edit is sparse. So no block gets a second edit.
+        for last in std::iter::from_fn(|| self.postponed.pop_first()).take(rewrites_left) {
+            let sparse = self.by_last.get_mut(&last).filter(|usage| usage.is_sparse());
+            edits.extend(sparse.map(|usage| usage.rewrite(last)));
         }
         edits
     }
@@ -91,11 +114,7 @@ impl Blocks {
     /// Returns the edits that rewrite the first `count_max` blocks that have dropped changes, from the key `from` on.
     pub(crate) fn rewrite(&mut self, from: u64, count_max: usize) -> Vec<BlockEdit> {
         let marked = self.by_last.range_mut(from..).filter(|(_, usage)| usage.dropped_units > 0);
-        let edits = marked.take(count_max).map(|(last, usage)| {
-            usage.dropped_units = 0;
-            BlockEdit { remaining: Members { last: *last, bits: usage.remaining }, is_rewrite: true, is_marked: true }
-        });
-        edits.collect()
+        marked.take(count_max).map(|(last, usage)| usage.rewrite(*last)).collect()
     }
 
     /// Returns whether a block from the key `from` on has dropped changes.
@@ -138,6 +157,19 @@ mod tests {
         assert_eq!(blocks.drop_changes(&changes[..1], true), edit(0b0001, true, true));
         assert_eq!(blocks.drop_changes(&changes[3..], true), edit(0, true, false));
         assert_eq!((blocks.memory_bytes(), blocks.remaining_bytes()), (0, 0));
+    }
+
+    #[test]
+    fn the_rewrites_after_a_large_deletion_are_spread_over_several_batches() {
+        let (mut blocks, mut dropped, footprint) = (Blocks::default(), Vec::new(), Footprint::of(b"k", 4000));
+        for last in (2_u64..).step_by(2).take(2 * REWRITES_MAX + 1) {
+            blocks.add(Members { last, bits: 0b11 }, 2 * footprint.units(), 0);
+            dropped.push(Replaced { number: last, footprint });
+        }
+        let rewrites = [&dropped[..], &dropped[..0], &dropped[..0], &dropped[..0]]
+            .map(|changes| blocks.drop_changes(changes, true).iter().filter(|edit| edit.is_rewrite).count());
+        assert_eq!(rewrites, [REWRITES_MAX, REWRITES_MAX, 1, 0]);
+        assert!(!blocks.has_dropped(0));
     }
 
     #[test]
