@@ -61,6 +61,9 @@ fn add_change(
     batch: &mut TableBatch,
 ) -> Result<(), KvError> {
     let damaged = |reason| KvError::damaged(format!("change {number} of the backup"), reason);
+    if number == 0 {
+        return Err(damaged("its number is invalid"));
+    }
     let value;
     let mut change = parse_change(stored).ok_or_else(|| damaged("its record cannot be decoded"))?;
     if let Some(item) = &mut change.item

@@ -98,6 +98,14 @@ fn a_backup_of_format_10_can_be_restored() {
 }
 
 #[test]
+fn an_old_backup_with_the_change_number_zero_is_reported_as_damaged() {
+    let (tables, mut batch) = (std::sync::Arc::new(backup_of_format_10()), TableBatch::default());
+    put_old(&mut batch, schema::OLD_ITEMS, 0, "key", Some("value"));
+    tables.write(batch).unwrap();
+    assert!(matches!(strip_cluster_state(tables), Err(KvError::Damaged { .. })));
+}
+
+#[test]
 fn a_backup_before_format_8_is_refused_with_the_way_to_convert_it() {
     let (tables, mut batch) = (MemoryTables::new(), TableBatch::default());
     batch.put(schema::META, "progress", codec::encode(&(LogIndex(20), LogTime { millis: 5 }, 9_u64)).unwrap());
