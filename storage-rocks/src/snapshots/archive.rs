@@ -4,9 +4,9 @@
 //!   "quorate\0" · version u32 · length u32 · manifest · files, one after another        numbers are little endian
 //! ```
 //!
-//! Nothing follows the last file. The manifest and every file have a checksum. The id of the snapshot's cluster, if it is
-//! known, precedes the manifest, within the same length and checksum. Version 4 always names a cluster, and version 3
-//! never does. Their tables may be in an older format, which the state machine converts.
+//! Nothing follows the last file. The manifest and every file have a checksum. The id of the snapshot's cluster, if it
+//! is known, precedes the manifest, within the same length and checksum. Version 4 always names a cluster, and version
+//! 3 never does. Their tables may be in an older format, which the state machine converts.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};

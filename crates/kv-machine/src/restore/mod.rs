@@ -20,7 +20,8 @@ use crate::tables::any_tables::{self, AnyTables};
 pub const RESTORED_REVISIONS_SKIPPED: u64 = 1_000_000_000_000;
 
 /// Durably removes the cluster-specific state: the members, the ballot of the last applied entry, the sessions and the
-/// leases. A new cluster can start from the result, under any engine. The tables may come from a backup of data format 8 or later.
+/// leases. A new cluster can start from the result, under any engine. The tables may come from a backup of data
+/// format 8 or later.
 ///
 /// Sessions and leases end as if they had expired, and their keys are deleted, at one revision for each owner that has
 /// keys: no lock may outlive its holder. Late clients of the old cluster get

@@ -1,7 +1,7 @@
 //! Reads values that are not among the recent changes.
 //!
-//! Keys that were written at about the same time share a block, and a page reads each of its blocks once. Only single
-//! values pass through the [cache](super::value_cache): a list would fill it with values that are not read again.
+//! Keys that were written at about the same time share a block, and a page reads each of its blocks once. Pages bypass
+//! the [cache](super::value_cache): a list would fill it with values that are not read again.
 
 use std::ops::ControlFlow;
 
