@@ -119,6 +119,12 @@ impl Space {
     }
 }
 
+/// Returns the bytes that a purge may write. The margin stays free for the log, and for the compaction that frees the
+/// old blocks: that must rewrite at least one whole file of values.
+fn purge_room_bytes(disk: DiskSpace) -> u64 {
+    disk.available_bytes.saturating_sub(disk.margin_bytes)
+}
+
 fn percent(part: u64, whole: u64) -> u64 {
     part.saturating_mul(100).checked_div(whole).unwrap_or(0)
 }
@@ -160,8 +166,7 @@ impl SpaceMonitor {
     /// Records a measurement. A purge needs free space too, so that space counts as required.
     fn record(&self, disk: DiskSpace) {
         let kv = &self.backend.kv;
-        // The rest is for the log, and for the compaction that frees the old blocks.
-        kv.limit_purge(disk.available_bytes.saturating_sub(disk.margin_bytes / 2));
+        kv.limit_purge(purge_room_bytes(disk));
         let required_bytes = disk.required_bytes + kv.purge_bytes().min(PURGE_BYTES_MAX);
         self.latest.send_modify(|space| space.record(DiskSpace { required_bytes, ..disk }));
     }
@@ -257,6 +262,11 @@ mod tests {
         let mut space = Space::default();
         space.record(disk(100_000, 5_000));
         assert_eq!((space.disk_percent(), space.check(Usage::default())), (95, Ok(())));
+    }
+
+    #[test]
+    fn a_purge_leaves_the_whole_margin_free() {
+        assert_eq!([90, 106].map(|available_mb| purge_room_bytes(disk(400, available_mb))), [0, 10 << 20]);
     }
 
     #[test]
