@@ -4,6 +4,7 @@
 //! Each entry is inserted with a *stamp*, such as a revision, and an iterator can skip the entries with low stamps. To
 //! save memory, only the nodes store a stamp, which is an upper bound for their entries.
 
+use std::hint::black_box;
 use std::ops::Range;
 use std::slice;
 
@@ -60,6 +61,19 @@ impl CountedTree {
             node = &node.children[node.child_for(key)];
         }
         Some(node.list.get(node.list.search(key).ok()?).1)
+    }
+
+    /// Loads the entries of these keys into the CPU's cache. A lookup waits for several cache misses, one after
+    /// another. Here all keys descend together, so that their misses overlap.
+    pub(super) fn prefetch(&self, keys: &[&[u8]]) {
+        let mut nodes = vec![&self.root; keys.len()];
+        // All leaves have the same depth.
+        while nodes.first().is_some_and(|node| !node.is_leaf()) {
+            nodes.iter_mut().zip(keys).for_each(|(node, key)| *node = &node.children[node.child_for(key)]);
+            black_box(nodes.iter().fold(0, |widths, node| widths ^ node.list.len() ^ node.children.len()));
+            nodes.iter().for_each(|node| node.list.prefetch_slots());
+        }
+        nodes.iter().zip(keys).for_each(|(node, key)| node.list.prefetch_record(key));
     }
 
     /// Inserts an entry or replaces its value, and returns the previous value. The value must fit a [`PackedValue`].
@@ -359,6 +373,7 @@ pub(super) mod tests {
                     None => (tree.remove(&key), expected.remove(&key)),
                 };
                 prop_assert_eq!(previous.map(|previous| previous.to_vec()), wanted.map(value));
+                tree.prefetch(&[&key, &[], &[u8::MAX; 9]]);
                 prop_assert_eq!(tree.get(&key).map(|found| found.to_vec()), stamp.map(value));
                 prop_assert_eq!(tree.count_before(&key), expected.range(..key.clone()).count());
                 if at.is_multiple_of(32) {

@@ -36,6 +36,11 @@ impl Index {
         self.tree.get(key).map(unpack)
     }
 
+    /// See [`CountedTree::prefetch`].
+    pub(super) fn prefetch(&self, keys: &[&[u8]]) {
+        self.tree.prefetch(keys);
+    }
+
     /// Returns the previous item.
     pub(super) fn insert(&mut self, key: &[u8], item: IndexedItem) -> Option<IndexedItem> {
         self.tree.insert(key, &pack(&item), item.create_revision).map(|previous| unpack(&previous))

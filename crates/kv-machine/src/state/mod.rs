@@ -317,6 +317,11 @@ impl State {
         Some(before.replaced(key))
     }
 
+    /// Makes the next lookups of these keys faster.
+    pub(crate) fn prefetch(&self, keys: &[&[u8]]) {
+        self.items.prefetch(keys);
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<IndexedItem> {
         self.items.get(key)
     }

@@ -9,6 +9,7 @@
 //! and the slots, and then only the records with the head of its key. With many keys, each record is a cache miss.
 
 use std::cmp::Ordering;
+use std::hint::black_box;
 use std::ops::{Deref, Range};
 
 /// The maximum length of a value.
@@ -98,8 +99,7 @@ impl PackedList {
             return Err(if key < prefix { 0 } else { self.len });
         }
         let (head, slots) = (head_of(key, self.prefix_bytes), self.slots());
-        // The CPU fetches the cache lines of a linear search in parallel, and those of a binary search one by one.
-        let mut low = slots.iter().filter(|slot| head_in(slot) < head).count();
+        let mut low = self.count_heads_below(head);
         let mut high = low + slots[low..].iter().take_while(|slot| head_in(slot) == head).count();
         while low < high {
             let middle = low + (high - low) / 2;
@@ -110,6 +110,28 @@ impl PackedList {
             }
         }
         Err(low)
+    }
+
+    /// Loads what a search reads first into the CPU's cache: the prefix and the slots.
+    #[inline]
+    pub(super) fn prefetch_slots(&self) {
+        black_box(self.bytes.first().copied());
+        prefetch(self.slots().as_flattened());
+    }
+
+    /// Loads the first record with the head of this key into the CPU's cache.
+    #[inline]
+    pub(super) fn prefetch_record(&self, key: &[u8]) {
+        let at = self.count_heads_below(head_of(key, self.prefix_bytes));
+        if at < self.len {
+            black_box([self.bytes[self.start(at)], self.bytes[self.start(at + 1) - 1]]);
+        }
+    }
+
+    #[inline]
+    fn count_heads_below(&self, head: u32) -> usize {
+        // The CPU fetches the cache lines of a linear search in parallel, and those of a binary search one by one.
+        self.slots().iter().filter(|slot| head_in(slot) < head).count()
     }
 
     /// Inserts an entry or replaces its value, and returns the previous value. A value of the same length moves no
@@ -276,6 +298,13 @@ pub(super) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
     let chunks = one.as_chunks::<CHUNK_BYTES>().0.iter().zip(other.as_chunks::<CHUNK_BYTES>().0);
     let start = CHUNK_BYTES * chunks.take_while(|(left, right)| left == right).count();
     start + one[start..].iter().zip(&other[start..]).take_while(|(left, right)| left == right).count()
+}
+
+/// Reads a byte of each cache line. Nothing depends on these bytes, so the CPU continues while they arrive.
+#[inline]
+fn prefetch(bytes: &[u8]) {
+    const CACHE_LINE_BYTES: usize = 64;
+    black_box(bytes.iter().step_by(CACHE_LINE_BYTES).chain(bytes.last()).fold(0, |bits, byte| bits | byte));
 }
 
 /// Rounds a size up to a size class of jemalloc, which has four classes for each doubling.

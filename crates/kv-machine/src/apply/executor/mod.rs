@@ -12,6 +12,7 @@ mod native;
 use std::collections::BTreeSet;
 
 use consensus_api::{LogIndex, LogTime};
+use kv_api::mvcc::{Command as MvccCommand, Op};
 use kv_api::{
     BATCH_RESULT_BYTES_MAX, BATCH_WRITTEN_BYTES_MAX, Batch, Command, CommandError, Quantity, Replies, Reply, Request,
     SessionId, SessionLimit, SessionTag,
@@ -28,6 +29,9 @@ use crate::state::store::Store;
 /// entries, and execute no requests until then. This bounds the changes of a single entry. It is a constant because it
 /// affects the result of commands.
 const ENDS_PER_ENTRY_MAX: usize = 4096;
+
+/// The number of requests whose keys are looked up together. What the lookups read fits into the CPU's first cache.
+const PREFETCHED_REQUESTS: usize = 32;
 
 /// Executes the commands of an entry, one after the other.
 pub(crate) struct Executor<'a> {
@@ -172,9 +176,22 @@ impl<'a> Executor<'a> {
         let Some(batch) = batch.filter(|batch| (1..=Batch::REQUESTS_MAX).contains(&batch.requests.len())) else {
             return Ok(Replies { replies: vec![Reply::Malformed] });
         };
-        let replies =
-            batch.requests.into_iter().map(|request| self.execute_request(request)).collect::<Result<_, _>>()?;
+        let (mut replies, mut requests) = (Vec::with_capacity(batch.requests.len()), batch.requests.into_iter());
+        while requests.len() > 0 {
+            self.prefetch(&requests.as_slice()[..requests.len().min(PREFETCHED_REQUESTS)]);
+            for request in requests.by_ref().take(PREFETCHED_REQUESTS) {
+                replies.push(self.execute_request(request)?);
+            }
+        }
         Ok(Replies { replies })
+    }
+
+    /// Looks up the keys of the next puts together, which is faster than one by one.
+    fn prefetch(&self, requests: &[Request]) {
+        if requests.len() > 1 {
+            let keys: Vec<&[u8]> = requests.iter().filter_map(|request| key_of_put(&request.command)).collect();
+            self.overlay.store().read().prefetch(&keys);
+        }
     }
 
     fn execute_request(&mut self, request: Request) -> Result<Reply, KvError> {
@@ -286,5 +303,16 @@ impl<'a> Executor<'a> {
         Quantity::BatchBytes.check(self.written_bytes + bytes, BATCH_WRITTEN_BYTES_MAX)?;
         self.written_bytes += bytes;
         Ok(())
+    }
+}
+
+fn key_of_put(command: &Command) -> Option<&[u8]> {
+    match command {
+        Command::Put { key, .. } => Some(key),
+        Command::Mvcc(command) => match &**command {
+            MvccCommand::Op(Op::Put(put)) | MvccCommand::UserOp { op: Op::Put(put), .. } => Some(&put.key),
+            _ => None,
+        },
+        _ => None,
     }
 }
