@@ -26,9 +26,9 @@ use crate::auth::{Need, Principal};
 use crate::error::{Error, Unknown};
 
 /// The number of proposals in progress at which further writes are queued.
-const PERMITS: usize = 4;
+const PERMITS: usize = 2;
 /// The maximum time that queued writes wait for a permit. They are then proposed without a permit.
-const WAIT_MAX: Duration = Duration::from_millis(1);
+const WAIT_MAX: Duration = Duration::from_millis(5);
 /// The maximum size of a write that may share an entry. For a larger write, the cost of an entry matters little.
 const WRITE_BYTES_MAX: usize = 8 << 10;
 /// The maximum difference between the deadlines in an entry. The entry has the earliest of these deadlines.
@@ -66,7 +66,7 @@ enum Response {
 
 impl Writer {
     /// Admits and executes one request. Under load, a small write of a single key shares its entry with concurrent
-    /// writes: it may then wait for about 2 ms before it is proposed, and time out up to 10 ms early. Any other
+    /// writes: it may then wait for about 6 ms before it is proposed, and time out up to 10 ms early. Any other
     /// request gets an entry of its own.
     ///
     /// # Errors
