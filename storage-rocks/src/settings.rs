@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   log     write buffers 15/128, even while flushes lag · block cache 1/128
-//!   tables  write buffers 1/2 · cache of blocks and value files 1/4
+//!   tables  write buffers 1/2 · block cache 1/4
 //!   tables  1/8 for write buffers that exceed their budget while flushes lag
 //! ```
 
@@ -124,8 +124,9 @@ pub(crate) fn table_families<N: AsRef<str>>(
     memory_bytes: usize,
     background: Background,
 ) -> Vec<ColumnFamilyDescriptor> {
-    let (mut blocks, cache) = (BlockBasedOptions::default(), Cache::new_lru_cache(memory_bytes / 4));
-    blocks.set_block_cache(&cache);
+    // Value files have no cache here: the kernel caches them, and a list would only pay for filling a cache.
+    let mut blocks = BlockBasedOptions::default();
+    blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes / 4));
     blocks.set_bloom_filter(10.0, false);
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
@@ -135,7 +136,6 @@ pub(crate) fn table_families<N: AsRef<str>>(
         table.set_enable_blob_files(true);
         table.set_min_blob_size(SEPARATE_VALUE_BYTES_MIN);
         table.set_blob_compression_type(DBCompressionType::Lz4);
-        table.set_blob_cache(&cache);
         table.set_enable_blob_gc(true);
         table.set_blob_file_size(VALUE_FILE_BYTES);
         table.set_blob_gc_age_cutoff(background.age_cutoff());

@@ -52,8 +52,8 @@ pub enum Share {
 const SHARES: [(Share, &str, [usize; 3]); 15] = [
     (Share::Store, "store", [8, 32, 128]),
     (Share::EntryCache, "entry_cache", [2, 8, 64]),
-    (Share::RecentChanges, "recent_changes", [4, 16, 128]),
-    (Share::ValueCache, "value_cache", [2, 48, 256]),
+    (Share::RecentChanges, "recent_changes", [4, 8, 128]),
+    (Share::ValueCache, "value_cache", [2, 56, 256]),
     (Share::History, "history", [8, 16, 32]),
     (Share::Requests, "requests", [16, 112, 64]),
     (Share::Writes, "writes", [8, 64, 32]),
