@@ -36,8 +36,8 @@ STEPS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
 PREVIOUS ?= 7bf7955b
-# The builds that `make test-old-format` runs: data formats 10, 9 and 8, with protocol versions 9, 8 and 7.
-OLD_FORMAT ?= 015652d4 96937799 c990115
+# The builds that `make test-old-format` runs: data formats 11 to 8, with protocol versions 10 to 7.
+OLD_FORMAT ?= 7bf7955b 015652d4 96937799 c990115
 
 # Cargo compiles a crate again for each set of features that a command asks of it. With the whole workspace and --examples selected
 # (there are none) this is the set of `make test`, which then compiles nothing again.

@@ -178,7 +178,7 @@ fn the_oldest_changes_are_removed_beyond_the_size_limit() {
         assert_eq!(kv.machine.revision() + 1, revision);
         kv.put("k", &value);
         kv.machine.flush().unwrap();
-        // Ten of 165 bytes, and a quarter more until files are discarded.
+        // Ten of 165 bytes, and the newest change.
         let kept = kv.stored_changes();
         // What recovery finds is one segment.
         assert!(kept <= 15 && (kept >= 11 || revision < 11 || (26..37).contains(&revision)), "{kept} at {revision}");
