@@ -92,7 +92,8 @@ mod tests {
             database.commit(0, None, Durability::Synced, |batch| batch.put(record::IDENT_KEY, &stored)).unwrap();
             drop(database);
             let files = || -> std::collections::BTreeMap<_, _> {
-                let paths = std::fs::read_dir(&log).unwrap().map(|file| file.unwrap().path());
+                let files = [&log, &log.join("archive")].map(|directory| std::fs::read_dir(directory).unwrap());
+                let paths = files.into_iter().flatten().map(|file| file.unwrap().path()).filter(|path| path.is_file());
                 paths.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
             };
             let before = files();

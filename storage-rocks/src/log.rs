@@ -474,6 +474,8 @@ impl LogReader<'_> {
             return Ok(());
         }
         let (mut options, end) = (ReadOptions::default(), *range.end());
+        // Entries are read in order and mostly once, and a cached block would hide damage from the scrub.
+        options.fill_cache(false);
         // The key of the last record may lie beyond the range.
         options.set_iterate_upper_bound(key_after(LogIndex(end.0.saturating_add(RECORD_ENTRIES_MAX as u64))));
         let mut iterator = self.db.raw_iterator_cf_opt(self.entries, options);

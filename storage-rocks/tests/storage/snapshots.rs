@@ -251,8 +251,8 @@ fn a_truncated_or_corrupt_file_is_rejected_with_the_reason() {
         error(&corrupted);
     }
     let mut newer = file.clone();
-    newer[8] = 5;
-    assert!(error(&newer).contains("version 5, but this build reads version 3 or 4"));
+    newer[8] = 6;
+    assert!(error(&newer).contains("version 6, but this build reads version 3 to 5"));
     let mut longer = file.clone();
     longer.push(0);
     assert!(error(&longer).contains("follows"));

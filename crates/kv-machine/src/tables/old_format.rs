@@ -21,7 +21,7 @@ use kv_api::SessionId;
 
 use super::read;
 use super::record::{StoredChange, StoredItem, StoredValue};
-use super::schema::{AUTH_KEY, HISTORY_KEY, META, PROGRESS_KEY};
+use super::schema::{AUTH_KEY, HISTORY_KEY, META, POSITION_KEY};
 use crate::auth::{AuthState, User};
 use crate::error::KvError;
 
@@ -37,7 +37,7 @@ const HAS_LONG_VALUE: u8 = 0x10;
 /// Checks that the tables are blank, or have a format that this build reads or converts.
 pub(crate) fn check_format(tables: &(impl TableRead + ?Sized)) -> Result<(), KvError> {
     let has = |key| tables.get(META, key).map(|record| record.is_some()).map_err(KvError::tables);
-    if has(HISTORY_KEY)? || has(OLD_HISTORY_KEY)? || !has(PROGRESS_KEY)? { Ok(()) } else { Err(KvError::FormatTooOld) }
+    if has(HISTORY_KEY)? || has(OLD_HISTORY_KEY)? || !has(POSITION_KEY)? { Ok(()) } else { Err(KvError::FormatTooOld) }
 }
 
 /// Reads the users in any format. Up to data format 10, the record ends before the named roles.

@@ -109,6 +109,7 @@ fn an_old_backup_with_the_change_number_zero_is_reported_as_damaged() {
 fn a_backup_before_format_8_is_refused_with_the_way_to_convert_it() {
     let (tables, mut batch) = (MemoryTables::new(), TableBatch::default());
     batch.put(schema::META, "progress", codec::encode(&(LogIndex(20), LogTime { millis: 5 }, 9_u64)).unwrap());
+    batch.put(schema::META, "local/position", codec::encode(&position()).unwrap());
     tables.write(batch).unwrap();
     assert!(matches!(applied_state(&tables), Err(KvError::FormatTooOld)));
     assert!(matches!(KvMachine::open(tables.into()), Err(KvError::FormatTooOld)));

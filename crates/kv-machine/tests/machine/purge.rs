@@ -14,7 +14,7 @@ fn purge(kv: &mut TestKv) {
 #[test]
 fn a_purge_removes_deleted_values_without_further_writes() {
     let mut kv = TestKv::new();
-    kv.machine.limit_change_log(160_000);
+    kv.machine.limit_change_log(158_000);
     for key in 10..50 {
         kv.put(&key.to_string(), &"v".repeat(5000));
     }

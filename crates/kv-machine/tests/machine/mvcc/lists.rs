@@ -81,7 +81,7 @@ fn the_pieces_of_a_large_range_show_one_revision_while_keys_change() {
         items.extend(kv.reader().next_piece(&mut listing).unwrap().unwrap());
     }
     assert!(listing.is_complete() && items.len() == 1000 && items == expected);
-    assert_eq!((listing.count, listing.more, listing.encoded_bytes), (1000, false, 6 * 1000 + 3 * 499_500));
+    assert_eq!((listing.count, listing.more, listing.encoded_bytes), (1000, false, 6 * 1000 + 5 * 499_500));
 }
 
 #[test]

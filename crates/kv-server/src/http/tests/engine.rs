@@ -14,7 +14,7 @@ async fn a_switch_shows_in_engine_status_and_metrics() {
     let members = json!([{"id": 1, "reachable": true, "caught_up": true}]);
     assert_eq!(reply, json!({"engine": "paxos", "era": 1, "switched": true, "members": members}));
     let expected =
-        json!({"engine": "paxos", "era": 1, "first_engine": "raft", "can_switch_to": "raft", "protocol_version": 10});
+        json!({"engine": "paxos", "era": 1, "first_engine": "raft", "can_switch_to": "raft", "protocol_version": 11});
     assert_eq!(node.get("/v1/engine").await.ok().json(), expected);
     let status = node.get("/v1/status").await.ok().json();
     assert_eq!(json!([status["engine"], status["era"], status["ballot"]["round"]]), json!(["paxos", 1, 4]));
