@@ -101,7 +101,7 @@ pub enum StorageError {
     OtherFormat {
         /// The data directory, or the manifest of a snapshot.
         path: PathBuf,
-        /// The stored format number.
+        /// The stored format number. It includes the features only if they are the sole difference.
         found: u32,
         /// The format number of this build.
         expected: u32,

@@ -59,6 +59,8 @@ pub(crate) fn from_stored(path: &Path, bytes: &[u8]) -> Result<StoreIdent, Stora
 pub(crate) fn with_features(path: &Path, bytes: &[u8]) -> Result<(StoreIdent, u8), StorageError> {
     let (found, ident): (u32, Data) = decode("the identity", bytes)?;
     let Some(features) = (0..=KNOWN_FEATURES).find(|features| format_at(*features) == found) else {
+        // With its features, the older format 11 would look like a newer format 211.
+        let found = if found % 100 == FORMAT { found } else { found % 100 };
         return Err(StorageError::OtherFormat { path: path.to_owned(), found, expected: FORMAT });
     };
     Ok((decode("the identity", &ident.0)?, features))
@@ -102,7 +104,7 @@ mod tests {
             let memory_bytes = MEMORY_BYTES_DEFAULT;
             let options = StoreOptions { sync: true, tables: &[], applied: |_| Ok(Default::default()), memory_bytes };
             let error = RocksStore::open(root.path(), owner, options).err().unwrap();
-            assert!(matches!(error, StorageError::OtherFormat { found, .. } if found == old), "{error}");
+            assert!(matches!(error, StorageError::OtherFormat { found, .. } if found == FORMAT - 1), "{error}");
             assert!(error.to_string().contains("save a backup with that build"), "{error}");
             assert!(files() == before, "the log has changed");
         }
