@@ -197,9 +197,11 @@ impl RocksSnapshots {
     fn create_checkpoint(&self, taking: &Path, live: &Generation) -> Result<SnapshotManifest, StorageError> {
         // Check the free space first, because a failed flush is fatal to the tables.
         files::check_free_space(taking.parent().unwrap_or(taking), live.unflushed_bytes()?)?;
+        // The checkpoint's own flush can return early, and the snapshot would then lack the last batches.
+        live.flush().or_else(|error| check_background(&live.db).and(Err(error)))?;
         let checkpoint = Checkpoint::new(&live.db).map_err(StorageError::rocks("prepare a snapshot"))?;
         if let Err(source) = checkpoint.create_checkpoint(taking) {
-            // The checkpoint flushes first, and a failed flush is fatal to the tables.
+            // The checkpoint flushes again, and a failed flush is fatal to the tables.
             check_background(&live.db)?;
             return Err(StorageError::rocks("take a snapshot of the tables")(source));
         }

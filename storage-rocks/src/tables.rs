@@ -70,11 +70,36 @@ impl Generation {
 
     /// Returns the size of the table data that is only in memory, which is an upper bound on what a flush writes.
     pub(crate) fn unflushed_bytes(&self) -> Result<u64, StorageError> {
-        let sizes = self.families().into_iter().map(|family| {
-            let size = self.db.property_int_value_cf(family, properties::CUR_SIZE_ALL_MEM_TABLES);
-            Ok(size.map_err(StorageError::rocks("read RocksDB's memory usage"))?.unwrap_or(0))
+        self.sum_of(properties::CUR_SIZE_ALL_MEM_TABLES)
+    }
+
+    /// Writes every batch so far to the files. Other threads may write meanwhile.
+    ///
+    /// An atomic flush of RocksDB 11.8.1 can return as soon as an earlier flush has finished, so one call is not
+    /// enough; see `findings/rocksdb-atomic-flush-returns-early.sh`. But each call waits for at least the oldest flush.
+    /// The memtables that are left after the first call therefore bound the number of further calls.
+    pub(crate) fn flush(&self) -> Result<(), StorageError> {
+        let mut options = FlushOptions::default();
+        options.set_wait(true);
+        let flush_and_count_memtables = || {
+            self.db.flush_cfs_opt(&self.families(), &options).map_err(self.failed("flush the tables"))?;
+            self.sum_of(properties::NUM_IMMUTABLE_MEM_TABLE)
+        };
+        for _ in 0..flush_and_count_memtables()? {
+            if flush_and_count_memtables()? == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the sum of a property of the memtables over all tables.
+    fn sum_of(&self, property: &properties::PropName) -> Result<u64, StorageError> {
+        let values = self.families().into_iter().map(|family| {
+            let value = self.db.property_int_value_cf(family, property);
+            Ok(value.map_err(StorageError::rocks("read RocksDB's memory usage"))?.unwrap_or(0))
         });
-        sizes.sum()
+        values.sum()
     }
 
     /// Returns the table's column family. It can be missing only after [`open_to_read`](Generation::open_to_read),
@@ -166,10 +191,7 @@ impl Tables for RocksTables {
     }
 
     fn flush(&self) -> Result<(), StorageError> {
-        let mut options = FlushOptions::default();
-        options.set_wait(true);
-        let live = self.live();
-        live.db.flush_cfs_opt(&live.families(), &options).map_err(live.failed("flush the tables"))
+        self.live().flush()
     }
 }
 

@@ -19,7 +19,7 @@ use testkit::snapshot_store::{OpenStore, SnapshotDisk};
 use crate::disk::{Disk, OPTIONS, copy};
 
 pub(crate) const META: Table = Table(1);
-const APPLIED: &[u8] = b"applied";
+pub(crate) const APPLIED: &[u8] = b"applied";
 const DIRECTORY: &str = "SNAPSHOT_TEST_DIR";
 
 /// Reads the applied state from the test's tables.

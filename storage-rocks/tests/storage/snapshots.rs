@@ -6,22 +6,56 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use consensus_api::{
-    AppliedState, LogIndex, LogStore, SnapshotId, SnapshotManifest, SnapshotStore, Store, TableRead, Tables, codec,
+    AppliedState, LogIndex, LogStore, SnapshotId, SnapshotManifest, SnapshotStore, Store, Table, TableRead, Tables,
+    codec,
 };
 use power_loss::UnsyncedData;
-use storage_rocks::{RocksTables, StorageError, check_export};
+use storage_rocks::{MEMORY_BYTES_DEFAULT, RocksTables, StorageError, check_export};
 use testkit::log_store::LogStoreFactory;
 use testkit::snapshot_store;
 
 use crate::disk::{Disk, length, open, truncate};
 use crate::snapshot_disk::{
-    Child, applied, corrupt, directory_of_child, exported, index_of, input_file, inspect, names, numbered, synchronize,
-    wait_for_parent, write,
+    APPLIED, Child, META, applied, corrupt, directory_of_child, exported, index_of, input_file, inspect, names,
+    numbered, synchronize, wait_for_parent, write,
 };
 
 #[test]
 fn it_passes_the_snapshot_store_tests() {
     snapshot_store::run_all(Disk::default);
+}
+
+/// Fills the write buffer of one table, and then writes batch 2 to the other table only. That starts a flush, which is
+/// still running when this function returns.
+fn write_during_a_flush(tables: &RocksTables) {
+    let mut large = numbered(1);
+    large.put(Table(0), "large", vec![7; MEMORY_BYTES_DEFAULT / 2]);
+    tables.write(large).unwrap();
+    let mut small = numbered(2);
+    small.changes.retain(|(table, _, _)| *table == META);
+    tables.write(small).unwrap();
+}
+
+#[test]
+fn a_snapshot_during_a_flush_has_the_last_batch() {
+    for _ in 0..5 {
+        let disk = Disk::default();
+        let store = disk.open_store().unwrap();
+        write_during_a_flush(&store.tables());
+        assert_eq!(store.snapshots().take().unwrap().position.index, LogIndex(2));
+    }
+}
+
+#[test]
+fn a_flush_during_a_flush_persists_the_last_batch() {
+    for _ in 0..5 {
+        let disk = Disk::default();
+        let store = disk.open_store().unwrap();
+        let tables = store.tables();
+        write_during_a_flush(&tables);
+        tables.flush().unwrap();
+        assert_eq!(tables.get_persisted(META, APPLIED).unwrap(), tables.get(META, APPLIED).unwrap());
+    }
 }
 
 #[test]
