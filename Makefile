@@ -35,7 +35,7 @@ FLAGS ?=
 STEPS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
-PREVIOUS ?= 7bf7955b
+PREVIOUS ?= 1f5f3a3d
 # The builds that `make test-old-format` runs: data formats 11 to 8, with protocol versions 10 to 7.
 OLD_FORMAT ?= 7bf7955b 015652d4 96937799 c990115
 
