@@ -128,10 +128,10 @@ struct PreparedCall {
     operation: Option<Operation>,
     is_http2: bool,
     sender: Arc<Client>,
-    admission: Admission,
+    request: CheckedRequest,
 }
 
-enum Admission {
+enum CheckedRequest {
     Admitted(Routed, Busy),
     Rejected(Box<(Request<Incoming>, Status)>),
 }
@@ -197,22 +197,22 @@ impl ConnectionState {
         let operation = metrics::operation(request.uri().path());
         let is_http2 = request.version() == Version::HTTP_2;
         let sender = self.sender(token_in(request.headers()));
-        let admission = match self.begin(&mut request, &sender) {
-            Ok(busy) => Admission::Admitted(Routed::from(request.map(Body::new)), busy),
-            Err(status) => Admission::Rejected(Box::new((request, status))),
+        let request = match self.begin(&mut request, &sender) {
+            Ok(busy) => CheckedRequest::Admitted(Routed::from(request.map(Body::new)), busy),
+            Err(status) => CheckedRequest::Rejected(Box::new((request, status))),
         };
-        PreparedCall { operation, is_http2, sender, admission }
+        PreparedCall { operation, is_http2, sender, request }
     }
 
     async fn respond(
         self: Arc<Self>,
-        PreparedCall { operation, is_http2, sender, admission }: PreparedCall,
+        PreparedCall { operation, is_http2, sender, request }: PreparedCall,
     ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = BoxError>>, Infallible> {
         let Context { api, store, .. } = &*self.context;
         let timer = operation.map(|it| store.service.metrics().start_timer(Interface::Etcd, it));
-        let (response, busy) = match admission {
-            Admission::Admitted(request, busy) => (api.call(request, sender).await, busy),
-            Admission::Rejected(rejected) => {
+        let (response, busy) = match request {
+            CheckedRequest::Admitted(request, busy) => (api.call(request, sender).await, busy),
+            CheckedRequest::Rejected(rejected) => {
                 let (request, status) = *rejected;
                 (server::rejection(&request, status), self.counted.begin_anonymous_request())
             }
