@@ -20,7 +20,7 @@ use tempfile::TempDir;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Measures whole replicas.
+/// Measures whole replicas, and the libraries that they use.
 #[derive(Parser)]
 struct Arguments {
     #[command(subcommand)]
