@@ -86,6 +86,14 @@ impl Database {
         Ok(Database { db, archive, sync, counter, last_run: None, last_synced, writer, manual_flush })
     }
 
+    /// Enables compactions in the background. Call it once the manifest's length is
+    /// [recorded](crate::manifest_repair::record_length).
+    pub(crate) fn enable_compactions(&self) -> Result<(), StorageError> {
+        let options = [("disable_auto_compactions", "false")];
+        let enabled = self.db.set_options(&options).and_then(|()| self.db.set_options_cf(self.entries(), &options));
+        enabled.map_err(StorageError::rocks("configure the compaction of the log"))
+    }
+
     /// Allows manual flushes and compactions until the guard is dropped. They could delete a file of the write-ahead
     /// log before the archive has linked it, so meanwhile all records are stored in the database.
     pub(crate) fn allow_flushes(&self) -> MutexGuard<'_, ()> {

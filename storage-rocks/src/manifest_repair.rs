@@ -18,6 +18,8 @@
 //! the replayed batches in two records: without the second record, the batch marks would be in files but the entries
 //! would not. Both records are synced before the new manifest is used, so they cannot be torn. The manifest's length at
 //! that point is therefore [recorded](record_length), and the manifest is never truncated below it.
+//! Compactions begin only afterwards, because their records can be torn. The first open appends a record that can be
+//! torn too, but that database has no sorted files yet, so it needs no recorded length.
 //!
 //! Damage before intact records is not left to RocksDB either: it mistakes a header of zeros for padding and skips the
 //! rest of the block without an error.
@@ -58,7 +60,8 @@ struct TornManifest {
 }
 
 /// Truncates a torn last record of the manifest in `directory`. The database must be closed. If `record` names a note,
-/// keeps at least the length in that note; if the note is missing or damaged, truncates nothing.
+/// keeps at least the length in that note; if the note is missing or damaged, truncates nothing unless the database has
+/// no sorted files.
 ///
 /// # Errors
 /// Returns [`StorageError::DamagedManifest`] if an intact record follows the damaged record, or if the damage begins
@@ -125,8 +128,11 @@ fn find_torn(directory: &Path, record: Option<&Path>) -> Result<Option<TornManif
         None => 0,
         Some(record) => {
             let recorded: Option<SyncedLength> = files::read_note(record)?;
-            let recorded = recorded.filter(|recorded| recorded.name == name);
-            recorded.map_or(if is_intact { 0 } else { u64::MAX }, |recorded| recorded.bytes)
+            match recorded.filter(|recorded| recorded.name == name) {
+                Some(recorded) => recorded.bytes,
+                None if is_intact || !has_sorted_files(directory)? => 0,
+                None => u64::MAX,
+            }
         }
     };
     if (complete as u64) < synced || contains_record_start(&bytes[intact..]) {
@@ -135,6 +141,16 @@ fn find_torn(directory: &Path, record: Option<&Path>) -> Result<Option<TornManif
     // RocksDB refuses an empty manifest.
     let is_torn = !is_intact && complete > 0;
     Ok(is_torn.then_some(TornManifest { path, bytes, complete }))
+}
+
+fn has_sorted_files(directory: &Path) -> Result<bool, StorageError> {
+    for item in fs::read_dir(directory).map_err(StorageError::io("list", directory))? {
+        let path = item.map_err(StorageError::io("list", directory))?.path();
+        if path.extension().is_some_and(|extension| extension == "sst") {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the end of the last complete record, and the end of the last intact part of a record.
@@ -264,6 +280,19 @@ mod tests {
             assert_eq!(fs::read(&manifest).unwrap(), file, "the file is unchanged");
         }
         assert!(opens(&directory), "RocksDB skips zeros and the records after them");
+    }
+
+    #[test]
+    fn without_a_recorded_length_only_a_database_without_sorted_files_is_cut_off() {
+        for (flushes, is_cut_off) in [(0, true), (1, false)] {
+            let (directory, manifest) = flushed(flushes, 1);
+            let sound = fs::read(&manifest).unwrap();
+            let torn = [&sound[..], &[0; 30]].concat();
+            fs::write(&manifest, &torn).unwrap();
+            let outcome = cut_off(directory.path(), Some(&directory.path().join("missing note")));
+            assert_eq!(outcome.is_ok(), is_cut_off, "{outcome:?}");
+            assert_eq!(fs::read(&manifest).unwrap(), if is_cut_off { sound } else { torn });
+        }
     }
 
     #[test]

@@ -94,15 +94,18 @@ pub(crate) fn log_open() -> Options {
     options
 }
 
+/// Returns the column families of the log. They are not compacted until the store has been opened.
 pub(crate) fn log_families(memory_bytes: usize) -> [ColumnFamilyDescriptor; 2] {
     let mut marks = family(memory_bytes / 128);
     marks.set_max_write_buffer_number(LOG_BUFFERS_MAX);
+    marks.set_disable_auto_compactions(true);
     marks.set_compression_type(DBCompressionType::None);
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_size(32 << 10);
     blocks.set_block_cache(&Cache::new_lru_cache(memory_bytes / 128));
     let mut entries = family(memory_bytes / 32);
     entries.set_max_write_buffer_number(LOG_BUFFERS_MAX);
+    entries.set_disable_auto_compactions(true);
     // Entries are trimmed soon, and compressing them took more time than writing the larger files.
     entries.set_compression_type(DBCompressionType::None);
     entries.set_block_based_table_factory(&blocks);

@@ -116,6 +116,7 @@ impl RocksStore {
         let mut database = Database::open(&log_path, (options.sync, options.memory_bytes), last_batch)?;
         directory::sync_names(path)?;
         manifest_repair::record_length(&log_path, &length_record)?;
+        database.enable_compactions()?;
         ident.boots += 1;
         write_ident(&database, &ident, features)?;
         database.last_run = Some(LastRun::begin(path, &lock)?);
