@@ -20,6 +20,8 @@ pub(crate) fn estimate_index_bytes(keys: u64, key_bytes: u64) -> u64 {
 #[derive(Debug, Default)]
 pub(super) struct Index {
     tree: CountedTree,
+    /// The number of keys that have an owner.
+    owned: usize,
 }
 
 impl Index {
@@ -43,11 +45,18 @@ impl Index {
 
     /// Returns the previous item.
     pub(super) fn insert(&mut self, key: &[u8], item: IndexedItem) -> Option<IndexedItem> {
-        self.tree.insert(key, &pack(&item), item.create_revision).map(|previous| unpack(&previous))
+        self.owned += usize::from(item.owner.is_some());
+        self.tree.insert(key, &pack(&item), item.create_revision).map(|previous| self.on_removed(&previous))
     }
 
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<IndexedItem> {
-        self.tree.remove(key).map(|previous| unpack(&previous))
+        self.tree.remove(key).map(|previous| self.on_removed(&previous))
+    }
+
+    fn on_removed(&mut self, packed: &[u8]) -> IndexedItem {
+        let item = unpack(packed);
+        self.owned -= usize::from(item.owner.is_some());
+        item
     }
 
     /// Iterates in order over the keys of a range that were created at `revision` or later, with their items. The
@@ -81,9 +90,9 @@ impl Index {
         range.end.as_deref().map_or(self.len(), before).saturating_sub(before(&range.start[..]))
     }
 
-    /// Iterates in order over the keys that have an owner.
+    /// Iterates in order over the keys that have an owner. It visits all keys up to the last of them.
     pub(super) fn owned_keys(&self) -> impl Iterator<Item = (&[u8], Owner)> {
-        self.tree.iter_from(&[], 0).filter_map(|(key, packed)| Some((key, unpack_owner(packed)?)))
+        self.tree.iter_from(&[], 0).filter_map(|(key, packed)| Some((key, unpack_owner(packed)?))).take(self.owned)
     }
 }
 
@@ -91,18 +100,20 @@ impl Index {
 #[derive(Debug, Default)]
 pub(super) struct IndexBuilder {
     tree: TreeBuilder,
+    owned: usize,
 }
 
 impl IndexBuilder {
     /// Adds the next key with its packed item, and returns that item.
     pub(super) fn push(&mut self, key: &[u8], packed: &[u8]) -> IndexedItem {
         let item = unpack(packed);
+        self.owned += usize::from(item.owner.is_some());
         self.tree.push(key, packed, item.create_revision);
         item
     }
 
     pub(super) fn finish(self) -> Index {
-        Index { tree: self.tree.finish() }
+        Index { tree: self.tree.finish(), owned: self.owned }
     }
 }
 

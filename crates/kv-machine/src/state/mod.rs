@@ -26,6 +26,7 @@ pub(crate) mod scan;
 mod sorted_runs;
 pub(crate) mod store;
 mod summary;
+mod threads;
 mod value_cache;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -40,9 +41,8 @@ use self::change_log::{ChangeLog, Kind, Replaced, Segment};
 use self::deletions::{Deletion, Deletions};
 use self::index::Index;
 use self::index_key::IndexKey;
-use self::load::ScannedChange;
+use self::load::{Loader, ScannedChange};
 use self::owner::Owner;
-use self::restored_items::RestoredItems;
 use self::retention::HistoryUsage;
 use crate::auth::AuthState;
 use crate::error::KvError;
@@ -64,8 +64,6 @@ pub struct IndexProgress {
 /// Receives the progress of the index, possibly on another thread.
 pub(crate) type ReportProgress<'a> = &'a (dyn Fn(IndexProgress) + Sync);
 
-/// The number of changes between two reports of the progress.
-const CHANGES_PER_REPORT: u64 = 4096;
 /// The memory that a recent change uses beyond [`change_bytes`], which already covers the allocator's overhead. For
 /// small values, this is most of the memory.
 const RECENT_CHANGE_BYTES: usize = size_of::<Change>();
@@ -155,7 +153,7 @@ pub(crate) struct State {
 impl State {
     /// Reads the tables, which are at `progress`.
     pub(crate) fn load(
-        tables: &(impl TableRead + ?Sized),
+        tables: &(impl TableRead + Sync + ?Sized),
         progress: &Progress,
         report: ReportProgress<'_>,
     ) -> Result<State, KvError> {
@@ -172,7 +170,7 @@ impl State {
     }
 
     fn read_changes(
-        tables: &(impl TableRead + ?Sized),
+        tables: &(impl TableRead + Sync + ?Sized),
         progress: &Progress,
         report: ReportProgress<'_>,
     ) -> Result<State, KvError> {
@@ -196,13 +194,9 @@ impl State {
         if state.mvcc.is_some() {
             state.change_log.keep_previous();
         }
-        let (mut changes_read, keys, mut restored) = (0_u64, progress.keys, RestoredItems::default());
-        state.blocks = load::for_each_change(tables, progress, |change| {
-            if changes_read.is_multiple_of(CHANGES_PER_REPORT) {
-                report(IndexProgress { changes_read, keys });
-            }
-            changes_read += 1;
-            let ScannedChange { number, revision, key, indexed } = change;
+        let loader = Loader::new(tables, progress, report)?;
+        let (mut restored, earlier_blocks) = loader.sort_before(start.number)?;
+        let later_blocks = loader.visit_from(start.number, |ScannedChange { number, revision, key, indexed }| {
             if number < start.number {
                 restored.push(number, key, indexed);
             } else {
@@ -211,6 +205,9 @@ impl State {
             }
         })?;
         restored.move_into(&mut state);
+        for (remaining, remaining_units, dropped_units) in earlier_blocks.into_iter().chain(later_blocks) {
+            state.blocks.add(remaining, remaining_units, dropped_units);
+        }
         state.change_log.restore_previous_from(read::meta(tables, PREVIOUS_KEY)?);
         // An earlier deletion may have been linked to an older item than the item that it deleted.
         state.deletions.forget_before(state.change_log.previous_from(), usize::MAX);

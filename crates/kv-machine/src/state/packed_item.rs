@@ -18,6 +18,7 @@ use crate::tables::leb128;
 /// is shorter than 16 KiB. Lower numbers take less.
 pub(super) const TYPICAL_ITEM_BYTES: usize = 24;
 
+#[inline]
 pub(super) fn pack(item: &IndexedItem) -> PackedValue {
     let mut packed = PackedValue::new(&[u8::from(item.owner.is_some())]);
     if let Some(owner) = item.owner {

@@ -7,13 +7,20 @@ use super::index_key::IndexKey;
 use super::packed_item::{pack, unpack};
 use super::packed_list::PackedValue;
 use super::sorted_runs::SortedRuns;
-use super::{IndexedItem, State};
+use super::{IndexedItem, State, threads};
 use crate::tables::block::Footprint;
 
 /// The changes that are not in the index yet. The value of a put is its packed item. The value of a deletion is its
 /// number in eight bytes, which is shorter than any packed item.
 #[derive(Default)]
 pub(super) struct RestoredItems(SortedRuns);
+
+struct MergedChange {
+    /// Whether the key has a later change.
+    is_replaced: bool,
+    key: IndexKey,
+    value: PackedValue,
+}
 
 impl RestoredItems {
     /// Adds a change, whose number must be the highest so far. `indexed` is `None` for a deletion.
@@ -22,27 +29,40 @@ impl RestoredItems {
         self.0.push(key, &value);
     }
 
+    /// Sorts the changes so far and frees the buffers, so that [`RestoredItems::append`] has little to do.
+    pub(super) fn sorted(self) -> RestoredItems {
+        let mut sorted = RestoredItems::default();
+        sorted.append(self);
+        sorted
+    }
+
+    /// Adds changes whose numbers are higher than all numbers so far.
+    pub(super) fn append(&mut self, later: RestoredItems) {
+        self.0.append(later.0);
+    }
+
     /// Moves the changes, if there are any, into a state that has no keys yet. The change log learns which changes are
     /// obsolete, for each key in the order of their numbers.
     pub(super) fn move_into(&mut self, state: &mut State) {
-        if self.0.is_empty() {
+        let count = self.0.count();
+        if count == 0 {
             return;
         }
         let (mut changes, mut index) = (std::mem::take(&mut self.0).merge(), IndexBuilder::default());
-        // The item that the next change replaces.
-        let mut before: Option<IndexedItem> = None;
-        while let Some((key, value)) = changes.next() {
-            if let Some(replaced) = before.take() {
-                state.change_log.restore_obsolete(replaced.replaced(key.as_bytes()));
+        let merge = |emit: &mut dyn FnMut(MergedChange)| {
+            while let Some((key, value)) = changes.next() {
+                emit(MergedChange { is_replaced: changes.next_key() == Some(&key), key, value });
             }
+        };
+        threads::pipe(count, merge, |MergedChange { is_replaced, key, value }| {
             if let Ok(number) = <[u8; 8]>::try_from(&value[..]).map(u64::from_le_bytes) {
                 state.change_log.restore_obsolete(Replaced { number, footprint: Footprint::of(key.as_bytes(), 0) });
-            } else if changes.next_key() == Some(&key) {
-                before = Some(unpack(&value));
+            } else if is_replaced {
+                state.change_log.restore_obsolete(unpack(&value).replaced(key.as_bytes()));
             } else {
                 state.add_to_totals(key.as_bytes(), &index.push(key.as_bytes(), &value));
             }
-        }
+        });
         state.items = index.finish();
     }
 }
@@ -90,6 +110,7 @@ mod tests {
             }
             restored.move_into(&mut loaded);
             prop_assert_eq!(items(&loaded), items(&applied));
+            prop_assert!(loaded.owned_keys().eq(applied.owned_keys()));
             let totals = |state: &State| (state.counts(), state.items_bytes, state.index_bytes());
             prop_assert_eq!(totals(&loaded), totals(&applied));
             let mut expected = obsolete(&mut applied);

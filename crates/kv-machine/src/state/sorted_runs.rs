@@ -21,17 +21,28 @@ pub(super) struct SortedRuns {
     keys: Vec<(IndexKey, u32, u32)>,
     values: Vec<u8>,
     key_bytes: usize,
+    count: u64,
 }
 
 impl SortedRuns {
-    pub(super) fn is_empty(&self) -> bool {
-        self.runs.is_empty() && self.keys.is_empty()
+    /// Returns the number of entries.
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// Adds entries that count as having arrived after the entries so far.
+    pub(super) fn append(&mut self, mut later: SortedRuns) {
+        self.finish_run();
+        later.finish_run();
+        self.runs.append(&mut later.runs);
+        self.count += later.count;
     }
 
     pub(super) fn push(&mut self, key: IndexKey, value: &PackedValue) {
         // The casts are exact: a run has a few megabytes of values.
         let start = self.values.len() as u32;
         self.values.extend_from_slice(value);
+        self.count += 1;
         self.key_bytes += key.as_bytes().len();
         self.keys.push((key, start, self.values.len() as u32));
         if self.keys.len() == RUN_ENTRIES_MAX || self.key_bytes >= RUN_KEY_BYTES_MAX {
@@ -40,6 +51,9 @@ impl SortedRuns {
     }
 
     fn finish_run(&mut self) {
+        if self.keys.is_empty() {
+            return;
+        }
         // The offsets of the values keep equal keys in the order of their arrival.
         self.keys.sort_unstable();
         let (mut run, mut block) = (Run::default(), ListBuilder::default());
@@ -73,11 +87,13 @@ struct Run {
 
 impl Run {
     /// Returns the key of the next entry.
+    #[inline]
     fn key(&self) -> Option<IndexKey> {
         Some(IndexKey::new(self.blocks.front()?.key(self.at)))
     }
 
     /// Removes the next entry, which must exist, and returns its value.
+    #[inline]
     fn take_value(&mut self) -> PackedValue {
         let value = PackedValue::new(self.blocks[0].get(self.at).1);
         self.at += 1;
