@@ -169,7 +169,7 @@ lint: deps
 	$(CARGO) fetch --locked --quiet
 	scripts/cargo-deny --offline check licenses bans sources
 	$(CARGO) clippy --release --workspace --all-targets -- --deny warnings
-	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --no-deps
+	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --release --workspace --lib --examples --no-deps
 
 # Downloads the RustSec database.
 advisories:

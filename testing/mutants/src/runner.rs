@@ -81,13 +81,12 @@ pub(crate) fn searches(mutant: &Mutant) -> impl Iterator<Item = Search<'_>> {
 impl Programs {
     /// Compiles the copy. It shares the compiled dependencies in `target` with the workspace.
     pub(crate) fn build(copy: &Path, target: &Path, searches: &[Search<'_>]) -> Result<Programs> {
-        let mut built = build_tests(copy, target, ["--package=simulator", "--test=scenarios"])?;
-        if searches.iter().any(|search| search.engine == Engine::Core) {
-            built.extend(build_tests(copy, target, ["--package=kv-core", "--lib"])?);
-        }
+        let needs_core = searches.iter().any(|search| search.engine == Engine::Core);
+        let tests: &[&str] = if needs_core { &["scenarios", "core_tests"] } else { &["scenarios"] };
+        let mut built = build_tests(copy, target, tests)?;
         let (simulator, scenarios) =
             built.remove("simulator").zip(built.remove("scenarios")).ok_or("cargo has built no simulator")?;
-        Ok(Programs { simulator, scenarios, core_tests: built.remove("kv_core") })
+        Ok(Programs { simulator, scenarios, core_tests: built.remove("core_tests") })
     }
 
     /// Runs until something fails. Returns `None` if nothing does: the mutant is not found.
@@ -169,11 +168,12 @@ impl Programs {
 }
 
 /// Builds the selected tests. Returns them and the programs that they use, by name.
-fn build_tests(copy: &Path, target: &Path, selection: [&str; 2]) -> Result<BTreeMap<String, PathBuf>> {
+fn build_tests(copy: &Path, target: &Path, tests: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = Command::new(cargo)
-        .args(["test", "--release", "--no-run"])
-        .args(selection)
+        // With fewer packages the dependencies would have other features than in `make test`, and be compiled again.
+        .args(["test", "--release", "--no-run", "--workspace"])
+        .args(tests.iter().map(|test| format!("--test={test}")))
         .arg("--message-format=json")
         .current_dir(copy)
         // Only intermediate files are shared, so that the copy's programs do not replace the real ones.

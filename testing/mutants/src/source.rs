@@ -26,6 +26,10 @@ fn mutant_is_active(name: &str) -> bool {
 }
 "#;
 
+/// The target that is added to the manifest of `kv-core`. Its unit tests then have a name of their own, by which cargo can
+/// select them from the whole workspace.
+const CORE_TESTS: &str = "\n[[test]]\nname = \"core_tests\"\npath = \"src/lib.rs\"\n";
+
 /// Copies the workspace's packages to `copy`, with all mutants.
 pub(crate) fn copy_with_mutants(metadata: &Metadata, mutants: &[Mutant], copy: &Path) -> Result<()> {
     let root = metadata.workspace_root.as_std_path();
@@ -40,6 +44,9 @@ pub(crate) fn copy_with_mutants(metadata: &Metadata, mutants: &[Mutant], copy: &
         let content = match edited.get(file) {
             Some(text) => text.clone().into_bytes(),
             None if file == Path::new("Cargo.toml") => manifest(root)?.into_bytes(),
+            None if file == Path::new("crates/kv-core/Cargo.toml") => {
+                (fs::read_to_string(root.join(file))? + CORE_TESTS).into_bytes()
+            }
             None => fs::read(root.join(file))?,
         };
         let target = copy.join(file);
