@@ -22,6 +22,8 @@ use crate::tables::schema::{CHANGES, Progress, REMAINING};
 
 /// The number of changes between two reports of the progress.
 const CHANGES_PER_REPORT: u64 = 4096;
+/// The number of changes that pass to the thread that inserts them at a time.
+const BATCH_CHANGES: usize = 4096;
 /// A thread reads at least this range of change numbers at a time. Unit tests use short ranges to get many of them.
 const PART_NUMBERS_MIN: u64 = if cfg!(test) { 100 } else { 1 << 17 };
 /// An old store has dropped most of its changes, so the number of parts must not grow with the change numbers.
@@ -80,7 +82,7 @@ impl<'a, T: TableRead + Sync + ?Sized> Loader<'a, T> {
         visit: impl FnMut(ScannedChange) + Send,
     ) -> Result<Vec<ScannedBlock>, KvError> {
         let keys = number.min(self.end)..self.end;
-        threads::pipe(keys.end - keys.start, |emit| self.scan(keys, emit), visit)
+        threads::pipe(keys.end - keys.start, BATCH_CHANGES, |emit| self.scan(keys, emit), visit)
     }
 
     /// Visits the changes of the blocks with these keys.
@@ -161,7 +163,7 @@ mod tests {
     use crate::state::State;
     use crate::tables::block::BlockWriter;
 
-    const CHANGES_COUNT: u64 = 3 * threads::BATCH_ITEMS as u64;
+    const CHANGES_COUNT: u64 = 3 * BATCH_CHANGES as u64;
     const KEYS: u64 = 1000;
 
     /// Returns tables whose changes put the same keys again and again.

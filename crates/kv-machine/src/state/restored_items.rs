@@ -5,22 +5,18 @@ use super::change_log::Replaced;
 use super::index::IndexBuilder;
 use super::index_key::IndexKey;
 use super::packed_item::{pack, unpack};
-use super::packed_list::PackedValue;
+use super::packed_list::{PackedList, PackedValue};
 use super::sorted_runs::SortedRuns;
 use super::{IndexedItem, State, threads};
 use crate::tables::block::Footprint;
+
+/// The number of merged blocks that pass to the thread that builds the tree at a time.
+const BATCH_BLOCKS: usize = 8;
 
 /// The changes that are not in the index yet. The value of a put is its packed item. The value of a deletion is its
 /// number in eight bytes, which is shorter than any packed item.
 #[derive(Default)]
 pub(super) struct RestoredItems(SortedRuns);
-
-struct MergedChange {
-    /// Whether the key has a later change.
-    is_replaced: bool,
-    key: IndexKey,
-    value: PackedValue,
-}
 
 impl RestoredItems {
     /// Adds a change, whose number must be the highest so far. `indexed` is `None` for a deletion.
@@ -48,21 +44,20 @@ impl RestoredItems {
         if count == 0 {
             return;
         }
-        let (mut changes, mut index) = (std::mem::take(&mut self.0).merge(), IndexBuilder::default());
-        let merge = |emit: &mut dyn FnMut(MergedChange)| {
+        let (blocks, mut index) = (std::mem::take(&mut self.0).merge(), IndexBuilder::default());
+        let add = |block: PackedList| {
+            let mut changes = block.iter().peekable();
             while let Some((key, value)) = changes.next() {
-                emit(MergedChange { is_replaced: changes.next_key() == Some(&key), key, value });
+                if let Ok(number) = <[u8; 8]>::try_from(value).map(u64::from_le_bytes) {
+                    state.change_log.restore_obsolete(Replaced { number, footprint: Footprint::of(key, 0) });
+                } else if changes.peek().is_some_and(|(next_key, _)| *next_key == key) {
+                    state.change_log.restore_obsolete(unpack(value).replaced(key));
+                } else {
+                    state.add_to_totals(key, &index.push(key, value));
+                }
             }
         };
-        threads::pipe(count, merge, |MergedChange { is_replaced, key, value }| {
-            if let Ok(number) = <[u8; 8]>::try_from(&value[..]).map(u64::from_le_bytes) {
-                state.change_log.restore_obsolete(Replaced { number, footprint: Footprint::of(key.as_bytes(), 0) });
-            } else if is_replaced {
-                state.change_log.restore_obsolete(unpack(&value).replaced(key.as_bytes()));
-            } else {
-                state.add_to_totals(key.as_bytes(), &index.push(key.as_bytes(), &value));
-            }
-        });
+        threads::pipe(count, BATCH_BLOCKS, |emit| blocks.for_each(emit), add);
         state.items = index.finish();
     }
 }

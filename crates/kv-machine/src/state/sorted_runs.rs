@@ -69,11 +69,12 @@ impl SortedRuns {
         self.key_bytes = 0;
     }
 
-    /// Returns all entries in key order. Entries with equal keys are in the order of their arrival.
+    /// Returns all entries in key order, in blocks. Entries with equal keys are in the same block, in the order of their
+    /// arrival.
     pub(super) fn merge(mut self) -> MergedRuns {
         self.finish_run();
         let next_keys = self.runs.iter().enumerate().filter_map(|(at, run)| Some(Reverse((run.key()?, at)))).collect();
-        MergedRuns { runs: self.runs, next_keys }
+        MergedRuns { runs: self.runs, next_keys, block: ListBuilder::default() }
     }
 }
 
@@ -92,16 +93,16 @@ impl Run {
         Some(IndexKey::new(self.blocks.front()?.key(self.at)))
     }
 
-    /// Removes the next entry, which must exist, and returns its value.
+    /// Moves the next entry, which must exist, to `merged`.
     #[inline]
-    fn take_value(&mut self) -> PackedValue {
-        let value = PackedValue::new(self.blocks[0].get(self.at).1);
+    fn move_entry(&mut self, merged: &mut ListBuilder) {
+        let (key, value) = self.blocks[0].get(self.at);
+        merged.push(key, value);
         self.at += 1;
         if self.at == self.blocks[0].len() {
             self.blocks.pop_front();
             self.at = 0;
         }
-        value
     }
 }
 
@@ -110,27 +111,27 @@ pub(super) struct MergedRuns {
     runs: Vec<Run>,
     /// The next key of each unfinished run, with the position of that run.
     next_keys: BinaryHeap<Reverse<(IndexKey, usize)>>,
-}
-
-impl MergedRuns {
-    /// Returns the key of the entry that the iterator yields next.
-    pub(super) fn next_key(&self) -> Option<&IndexKey> {
-        self.next_keys.peek().map(|Reverse((key, _))| key)
-    }
+    block: ListBuilder,
 }
 
 impl Iterator for MergedRuns {
-    type Item = (IndexKey, PackedValue);
+    type Item = PackedList;
 
-    #[inline]
-    fn next(&mut self) -> Option<(IndexKey, PackedValue)> {
-        let mut lowest = self.next_keys.peek_mut()?;
-        let Reverse((_, at)) = *lowest;
-        let value = self.runs[at].take_value();
-        let Reverse((key, _)) = match self.runs[at].key() {
-            Some(next) => std::mem::replace(&mut *lowest, Reverse((next, at))),
-            None => PeekMut::pop(lowest),
-        };
-        Some((key, value))
+    fn next(&mut self) -> Option<PackedList> {
+        // The key that has filled the block.
+        let mut last_key = None;
+        while let Some(mut lowest) = self.next_keys.peek_mut() {
+            let Reverse((key, at)) = &*lowest;
+            if self.block.len() >= BLOCK_ENTRIES_MAX - 1 && last_key.get_or_insert_with(|| key.clone()) != key {
+                break;
+            }
+            let run = &mut self.runs[*at];
+            run.move_entry(&mut self.block);
+            match run.key() {
+                Some(next) => lowest.0.0 = next,
+                None => drop(PeekMut::pop(lowest)),
+            }
+        }
+        (self.block.len() > 0).then(|| self.block.finish())
     }
 }

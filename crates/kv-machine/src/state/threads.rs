@@ -5,8 +5,8 @@ use std::sync::mpsc::sync_channel;
 
 use parking_lot::Mutex;
 
-/// The number of items that pass to another thread at a time. Fewer items are not worth a thread.
-pub(super) const BATCH_ITEMS: usize = 4096;
+/// Fewer changes are not worth a second thread.
+const CHANGES_MIN: u64 = 4096;
 const QUEUED_BATCHES_MAX: usize = 4;
 const THREADS_MAX: usize = 8;
 
@@ -42,15 +42,16 @@ pub(super) fn map<P: Send, R: Send, E: Send>(
     finished.into_iter().map(|(_, result)| result).collect()
 }
 
-/// Passes the items that `produce` emits to `consume`, in order. `consume` runs on a second thread if `expected_items`
-/// fill a batch.
+/// Passes the items that `produce` emits to `consume`, in order. If they stand for many `changes`, `consume` runs on
+/// a second thread, which gets `batch_items` at a time.
 #[allow(clippy::disallowed_methods, reason = "nothing is applied until the index is complete")]
 pub(super) fn pipe<T: Send, R>(
-    expected_items: u64,
+    changes: u64,
+    batch_items: usize,
     produce: impl FnOnce(&mut dyn FnMut(T)) -> R,
     mut consume: impl FnMut(T) + Send,
 ) -> R {
-    if expected_items < BATCH_ITEMS as u64 {
+    if changes < CHANGES_MIN {
         return produce(&mut consume);
     }
     std::thread::scope(|scope| {
@@ -60,8 +61,8 @@ pub(super) fn pipe<T: Send, R>(
         let mut batch = Vec::new();
         let result = produce(&mut |item| {
             batch.push(item);
-            if batch.len() == BATCH_ITEMS {
-                let _ = sender.send(std::mem::replace(&mut batch, Vec::with_capacity(BATCH_ITEMS)));
+            if batch.len() == batch_items {
+                let _ = sender.send(std::mem::replace(&mut batch, Vec::with_capacity(batch_items)));
             }
         });
         let _ = sender.send(batch);
@@ -82,9 +83,9 @@ mod tests {
 
     #[test]
     fn a_pipe_keeps_the_order_on_one_thread_and_on_two() {
-        for expected_items in [0, u64::MAX] {
-            let (items, mut received) = (0..2 * BATCH_ITEMS + 1, Vec::new());
-            pipe(expected_items, |emit| items.clone().for_each(emit), |item| received.push(item));
+        for changes in [0, u64::MAX] {
+            let (items, mut received) = (0..1001, Vec::new());
+            pipe(changes, 10, |emit| items.clone().for_each(emit), |item| received.push(item));
             assert!(received.into_iter().eq(items));
         }
     }
