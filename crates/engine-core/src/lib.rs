@@ -3,6 +3,7 @@
 //! [`ProtocolEngine`] turns a [`Protocol`](consensus_api::Protocol) into an [`Engine`](consensus_api::Engine). It adds
 //! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_ticker`]) and
 //! leader [`placement`]. [`Switchable`] combines two protocols, so that a running cluster can switch between them.
+//! A [`Variation`] changes a part of an existing protocol.
 //!
 //! A protocol uses the other modules as it needs them:
 //!
@@ -34,6 +35,8 @@ pub mod reads;
 mod record_list;
 pub mod sequential_log;
 pub mod switchable;
+pub mod variation;
 
 pub use protocol_engine::{EngineMessage, ProtocolEngine};
 pub use switchable::Switchable;
+pub use variation::{Variation, Varied};

@@ -6,6 +6,7 @@ pub(crate) mod entry_data;
 mod paxos;
 mod raft;
 mod switchable;
+mod variation;
 
 use std::fmt;
 use std::hash::Hash;

@@ -1,0 +1,99 @@
+//! A [`Variation`] has the messages and the invariants of its base protocol.
+
+use engine_core::{Variation, Varied};
+
+use super::{CarriedEntries, DescribedProtocol, DurableClaims, Epochs};
+
+#[deny(clippy::missing_trait_methods)]
+impl<V: Variation> DescribedProtocol for Varied<V>
+where
+    V::Base: DescribedProtocol,
+{
+    const SKIPPED_CHECKS: &'static [&'static str] = <V::Base as DescribedProtocol>::SKIPPED_CHECKS;
+
+    const ROUND_IS_EPOCH: bool = <V::Base as DescribedProtocol>::ROUND_IS_EPOCH;
+
+    const EPOCHS: Epochs = <V::Base as DescribedProtocol>::EPOCHS;
+
+    fn describe(message: &Self::Message) -> String {
+        <V::Base as DescribedProtocol>::describe(message)
+    }
+
+    fn claims(message: &Self::Message) -> DurableClaims {
+        <V::Base as DescribedProtocol>::claims(message)
+    }
+
+    fn is_vote(message: &Self::Message) -> bool {
+        <V::Base as DescribedProtocol>::is_vote(message)
+    }
+
+    fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>> {
+        <V::Base as DescribedProtocol>::carried_entries(message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::marker::PhantomData;
+
+    use consensus_api::{EngineConfig, EngineName, EngineOption, Era, MonoTime, Protocol};
+    use engine_core::{Variation, Varied};
+    use engine_multipaxos::MultiPaxosProtocol;
+    use engine_raft::RaftProtocol;
+
+    use crate::protocol::DescribedProtocol;
+
+    const ADDED: EngineOption = EngineOption::optimisation("added", "Does nothing.");
+
+    #[derive(Debug)]
+    struct Renamed<P>(PhantomData<P>);
+
+    impl<P: Protocol> Variation for Renamed<P> {
+        type Base = P;
+
+        const NAME: EngineName = EngineName::new("renamed");
+
+        fn options() -> Vec<EngineOption> {
+            vec![ADDED]
+        }
+
+        fn new(_: &EngineConfig, _: MonoTime) -> Self {
+            Renamed(PhantomData)
+        }
+    }
+
+    fn assert_inherits<P: DescribedProtocol, W: DescribedProtocol>() {
+        assert_eq!([W::NAME, W::name_in(Era(0)), W::name_in(Era(1))], [EngineName::new("renamed"); 3]);
+        assert_eq!((W::READS, W::FLEXIBLE_QUORUMS), (P::READS, P::FLEXIBLE_QUORUMS));
+        assert_eq!(W::options(), [P::options(), vec![ADDED]].concat());
+        assert_eq!(W::options_in(Era(0)), W::options());
+        assert_eq!((W::SKIPPED_CHECKS, W::ROUND_IS_EPOCH), (P::SKIPPED_CHECKS, P::ROUND_IS_EPOCH));
+        assert_eq!(W::EPOCHS, P::EPOCHS);
+    }
+
+    #[test]
+    fn a_variation_has_its_own_name_and_the_capabilities_of_its_base() {
+        assert_inherits::<RaftProtocol, Varied<Renamed<RaftProtocol>>>();
+        assert_inherits::<MultiPaxosProtocol, Varied<Renamed<MultiPaxosProtocol>>>();
+    }
+
+    /// Returns the names of the constants and methods in the first top-level block whose head contains `head`.
+    fn items<'a>(source: &'a str, head: &str) -> BTreeSet<&'a str> {
+        let block = source.lines().skip_while(|line| !line.contains(head)).take_while(|line| *line != "}");
+        let declarations = block.filter_map(|line| line.strip_prefix("    fn ").or(line.strip_prefix("    const ")));
+        let names: BTreeSet<&str> = declarations.filter_map(|rest| rest.split(['(', '<', ':']).next()).collect();
+        assert!(!names.is_empty(), "no block begins with '{head}'");
+        names
+    }
+
+    /// Clippy has no lint for a constant that keeps its default, so this test compares the source texts.
+    #[test]
+    fn the_wrapper_defines_every_constant_and_method_of_both_traits() {
+        let declared = items(include_str!("../../../../consensus-api/src/protocol.rs"), "pub trait Protocol:");
+        let defined = items(include_str!("../../../../crates/engine-core/src/variation.rs"), "Protocol for Varied<V>");
+        assert_eq!(defined, declared);
+        let declared = items(include_str!("../protocol.rs"), "pub trait DescribedProtocol:");
+        assert_eq!(items(include_str!("variation.rs"), "DescribedProtocol for Varied<V>"), declared);
+    }
+}
