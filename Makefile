@@ -76,6 +76,7 @@ help:
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
 	@echo "make test-kubernetes [ENGINE=raft|paxos] [STEPS=names]   fetch Kubernetes' control plane, and run it on each engine"
+	@echo "make test-variation   test, draw and compare a variation of Raft in a crate outside the repository"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
 	@echo "make lint      format, clippy, rustdoc, licences of dependencies, links and words of the documentation"
@@ -155,6 +156,10 @@ test-kubernetes: deps
 	$(if $(filter migration etcd,$(or $(STEPS),migration) $(ENGINE)),scripts/get-etcd)
 	$(BUILD) --bin kv-service
 	testing/kubernetes/run.py --engine $(ENGINE) $(STEPS)
+
+.PHONY: test-variation
+test-variation: deps
+	scripts/test-variation
 
 deb: deps
 	@$(CARGO) deb --version >/dev/null 2>&1 || { echo "cargo-deb is not installed; run: cargo install cargo-deb" >&2; exit 1; }

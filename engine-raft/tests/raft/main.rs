@@ -12,5 +12,9 @@ mod rules;
 mod shared_rules;
 mod snapshots;
 mod transfer;
+// This example is outside the workspace, so nothing else in `make test` compiles it and runs its tests.
+#[allow(unreachable_pub)]
+#[path = "../../../examples/variation/src/lib.rs"]
+mod variation;
 
 testkit::engine_conformance!(engine_raft::Raft, testkit::engine::Capabilities::ALL);
