@@ -5,6 +5,7 @@
 //! base64 ([`Data`]), because they are arbitrary bytes.
 
 mod auth;
+mod ballot_word;
 mod certificate;
 mod engine;
 mod members;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Change, Item, SessionId};
 
 pub use auth::{AuthChangeReply, AuthReply, AuthRequest, UserReply, UsersReply};
+pub use ballot_word::BallotWord;
 pub use certificate::DaysLeft;
 pub use engine::{EngineReply, MemberReadiness, SwitchReply, SwitchRequest, not_ready};
 pub use members::{FounderReply, MemberAddedReply, MemberReply, MemberRequest, MembersReply, check_address};

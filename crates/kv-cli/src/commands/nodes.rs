@@ -7,7 +7,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use hyper::Method;
 use kv_client::protocol::DaysLeft;
-use kv_client::protocol::{QuorumReply, RoleReply, StatusReply};
+use kv_client::protocol::{BallotWord, QuorumReply, RoleReply, StatusReply};
 use kv_client::{HttpClient, HttpError};
 use serde_json::{Value, json};
 
@@ -37,7 +37,6 @@ impl Answer<'_> {
 }
 
 pub(crate) async fn status(context: &CommandContext) -> Result<(), CliError> {
-    let head = "endpoint\tnode\trole\tleader\tballot\tcommitted\tapplied\tlast\tsnapshot\tcertificate";
     let answers = ask_all(context).await?;
     // A partitioned node may have missed a switch.
     let statuses = answers.iter().filter_map(|answer| answer.status.as_ref().ok());
@@ -56,15 +55,13 @@ pub(crate) async fn status(context: &CommandContext) -> Result<(), CliError> {
             output::line(&paint(BAD, format!("node {}: {warning}", status.node_id)))?;
         }
     }
-    show(context, head, answers, |node, _| {
+    let head = status_head(answers.iter().filter_map(|answer| Some(answer.status.as_ref().ok()?.engine.as_str())));
+    show(context, &head, answers, |node, _| {
         [
             node.node_id.to_string(),
             if is_member(node) { paint_role(node.role) } else { paint(BAD, "removed") },
             node.leader_id.map_or_else(|| "-".to_owned(), |leader| leader.to_string()),
-            match node.era {
-                0 => format!("{}.{}", node.ballot.round, node.ballot.node),
-                era => format!("e{era}:{}.{}", node.ballot.round, node.ballot.node),
-            },
+            BallotWord::of(&node.engine).label_in(node.era, node.ballot),
             node.commit_index.to_string(),
             node.applied_index.to_string(),
             node.last_index.to_string(),
@@ -73,6 +70,14 @@ pub(crate) async fn status(context: &CommandContext) -> Result<(), CliError> {
         ]
         .join("\t")
     })
+}
+
+/// Returns the head of the status table for nodes that run these engines. The engines differ during a switch.
+fn status_head<'a>(engines: impl Iterator<Item = &'a str>) -> String {
+    let mut words: Vec<String> = engines.map(|engine| BallotWord::of(engine).to_string()).collect();
+    words.sort();
+    words.dedup();
+    format!("endpoint\tnode\trole\tleader\t{}\tcommitted\tapplied\tlast\tsnapshot\tcertificate", words.join("/"))
 }
 
 fn days_left(status: &StatusReply) -> Option<DaysLeft> {
@@ -208,4 +213,17 @@ fn paint_role(role: RoleReply) -> String {
         RoleReply::Follower | RoleReply::Learner => PLAIN,
     };
     paint(style, role_name(role))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_table_uses_the_words_of_the_running_engines() {
+        let cases = [(["raft"; 2], "term"), (["paxos"; 2], "ballot"), (["raft", "paxos"], "ballot/term")];
+        for (engines, word) in cases {
+            assert_eq!(status_head(engines.into_iter()).split('\t').nth(4), Some(word));
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Describes the difference between two readings, for the web page.
 
 use consensus_api::Role;
+use kv_api::protocol::BallotWord;
 
 use super::Reading;
 
@@ -18,7 +19,8 @@ pub(super) fn between(before: &Reading, now: &Reading) -> Vec<String> {
         events.push("This node started an election".to_owned());
     }
     if let Some(leader) = new.leader.filter(|_| (old.leader, old.ballot.round) != (new.leader, new.ballot.round)) {
-        events.push(format!("Node {leader} leads in round {}", new.ballot.round_in_era()));
+        let word = BallotWord::of(now.status.engine_name.as_str());
+        events.push(format!("Node {leader} leads in {word} {}", word.label(new.ballot)));
     }
     if before.status.snapshot_index != now.status.snapshot_index {
         events.push(format!("A snapshot covers the log up to {}", now.status.snapshot_index.0));

@@ -2,6 +2,7 @@
 
 use axum::extract::{Request, State};
 use consensus_api::{NodeId, Role};
+use kv_api::protocol::BallotWord;
 use kv_core::metrics::{Reading, Recent};
 use serde::Serialize;
 
@@ -14,6 +15,8 @@ struct Overview {
     engine: String,
     leader_id: Option<u64>,
     round: u64,
+    ballot_word: BallotWord,
+    ballot: String,
     uptime_ms: u128,
     keys: u64,
     sessions: u64,
@@ -50,11 +53,14 @@ pub(super) async fn overview(State(context): SharedContext, request: Request) ->
     Query::parse(request.uri(), &[])?;
     let (service, now) = (&context.service, context.service.metrics().read());
     let (engine, metrics) = (&now.status.engine, service.metrics());
+    let ballot_word = BallotWord::of(now.status.engine_name.as_str());
     read_response(&Overview {
         node_id: now.status.node.0,
         engine: now.status.engine_name.to_string(),
         leader_id: engine.leader.map(|node| node.0),
         round: engine.ballot.round_in_era(),
+        ballot_word,
+        ballot: ballot_word.label(engine.ballot),
         keys: now.keys,
         sessions: now.sessions,
         watches: now.watches,

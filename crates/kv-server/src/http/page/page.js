@@ -60,7 +60,7 @@ function drawHeader({ node_id, engine, leader_id, members, warnings }) {
 
 function drawFacts(data) {
   const facts = [
-    [data.engine === "raft" ? "Term" : "Round", whole(data.round)],
+    [data.ballot_word === "term" ? "Term" : "Ballot", data.ballot],
     ["Reachable", `${data.members.filter((member) => member.connected).length} of ${data.members.length}`],
     ["Uptime", timeSpan(data.uptime_ms / 1000)],
     ["Keys", short(data.keys)],
@@ -129,13 +129,14 @@ function strip(ranges, after, end, { width, y, height }) {
   return shapes;
 }
 
-function drawLog({ log, engine }) {
+function drawLog({ log, ballot_word }) {
+  const hasTerms = ballot_word === "term";
   const width = byId("log").clientWidth;
   const stages = [
     ["snapshot", "snapshot", log.snapshot_index],
     ["applied", "applied", log.applied_index],
-    ["chosen", engine === "raft" ? "committed" : "chosen", log.commit_index],
-    ["accepted", engine === "raft" ? "appended" : "accepted", log.last_index],
+    ["chosen", hasTerms ? "committed" : "chosen", log.commit_index],
+    ["accepted", hasTerms ? "appended" : "accepted", log.last_index],
   ];
   const ranges = [...stages.map(([tone, , last]) => [tone, 1, last]).reverse(), ...log.holes.map((hole) => ["hole", ...hole])];
   const end = Math.max(1, log.last_index, log.commit_index);
@@ -148,7 +149,7 @@ function drawLog({ log, engine }) {
     label(0, 107, "start", whole(after + 1)),
     label(width, 107, "end", whole(end)),
   ]);
-  const holes = engine === "paxos" || log.missing_entries ? [["hole", "slots in holes", log.missing_entries]] : [];
+  const holes = !hasTerms || log.missing_entries ? [["hole", "slots in holes", log.missing_entries]] : [];
   update(byId("log-legend"), [...stages, ...holes].map(([tone, name, number]) => legendItem(tone, name, whole(number))));
 }
 

@@ -92,6 +92,24 @@ async fn lag_holes_and_a_full_disk_are_in_metrics_and_overview() {
 }
 
 #[tokio::test]
+async fn the_overview_and_its_events_use_the_word_of_the_running_engine() {
+    let node = Node::new();
+    node.add_to_history();
+    let cases = [("raft", 5, "term", "5"), ("paxos", (1 << 32) + 2, "ballot", "e1:2.1")];
+    for (engine, round, word, label) in cases {
+        node.change_status(|status| {
+            status.engine_name = consensus_api::EngineName::new(engine);
+            status.engine.ballot.round = round;
+        });
+        node.add_to_history();
+        let overview = node.get("/v1/overview").await.ok().json();
+        assert_eq!(json!([overview["ballot_word"], overview["ballot"]]), json!([word, label]));
+        let event = overview["history"]["events"].as_array().unwrap().last().unwrap();
+        assert_eq!(event["text"], format!("Node 1 leads in {word} {label}"));
+    }
+}
+
+#[tokio::test]
 async fn the_history_keeps_only_the_newest_samples_and_events() {
     let node = Node::new();
     for index in 1..=310 {
