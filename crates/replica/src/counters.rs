@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use crate::histogram::Histogram;
 use crate::holes::{Holes, StoredIndexes};
+use crate::log_summary::{PeerLogs, ReportedLog};
 use crate::watchdog::ITERATIONS;
 
 /// A replica's counters since it started, and its current queue lengths.
@@ -35,6 +36,8 @@ pub struct ReplicaCounts {
     pub holes: Holes,
     /// How many committed entries each peer had yet to apply when its last hashes arrived. Followers know this too.
     pub reported_lags: BTreeMap<NodeId, u64>,
+    /// The summary of this node's log, and the last summary of each peer that has sent one since this node started.
+    pub logs: BTreeMap<NodeId, ReportedLog>,
 }
 
 /// The live counters behind [`ReplicaCounts`]. None of the locks is held during I/O.
@@ -49,6 +52,7 @@ pub(crate) struct Counters {
     pub(crate) pending_messages: AtomicU64,
     pub(crate) stored: Mutex<StoredIndexes>,
     pub(crate) reported_lags: Mutex<BTreeMap<NodeId, u64>>,
+    pub(crate) peer_logs: PeerLogs,
 }
 
 impl Counters {

@@ -34,6 +34,7 @@ use crate::core::{ActionHandler, Core};
 use crate::counters::Counters;
 use crate::early_reply::{EarlyReplyMessage, WantedReplies};
 use crate::error::FatalError;
+use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
 use crate::pending::{Answer, Pending};
 use crate::receiver::{PeerContent, PeerMessage};
@@ -80,7 +81,7 @@ pub(crate) struct Driver<E: Engine> {
     pub(crate) backlog: Backlog,
     pub(crate) snapshots: SnapshotHandle,
     pub(crate) hashes: RecentHashes,
-    /// When the hashes were last sent.
+    /// When the hashes and the summary of the log were last sent.
     pub(crate) hashes_sent_at: MonoTime,
     pub(crate) comparisons: Comparisons,
     pub(crate) judged_at: MonoTime,
@@ -247,7 +248,7 @@ impl<E: Engine> Driver<E> {
         self.snapshots.send_replies();
         if now.since(self.hashes_sent_at) >= SEND_INTERVAL {
             self.hashes_sent_at = now;
-            self.send_hashes();
+            self.send_reports();
         }
         if now.since(self.judged_at) >= JUDGE_INTERVAL {
             self.judged_at = now;
@@ -256,16 +257,25 @@ impl<E: Engine> Driver<E> {
         Ok(())
     }
 
-    /// Sends the recent hashes to all members.
-    fn send_hashes(&self) {
-        let EngineStatus { membership, .. } = self.core.engine().status();
-        match codec::encode(&ReplicaMessage::AppliedHashes(self.hashes.to_vec())) {
+    /// Sends the recent hashes and the summary of the log to all members.
+    fn send_reports(&self) {
+        let EngineStatus { membership, commit_index, .. } = self.core.engine().status();
+        self.broadcast(&membership, &ReplicaMessage::AppliedHashes(self.hashes.to_vec()));
+        let stored = self.shared.counters.stored.try_lock();
+        let summary = stored.map(|stored| LogSummary::of(&stored, commit_index, E::name_in));
+        if let Some(summary) = summary {
+            self.broadcast(&membership, &ReplicaMessage::LogSummary(summary));
+        }
+    }
+
+    fn broadcast(&self, membership: &Membership, message: &ReplicaMessage) {
+        match codec::encode(message) {
             Ok(payload) => {
                 for peer in membership.peers_of(self.node) {
                     self.transport.send(peer, Lane::Bulk, payload.clone());
                 }
             }
-            Err(error) => tracing::error!(%error, "hashes not encoded"),
+            Err(error) => tracing::error!(%error, "message not encoded"),
         }
     }
 
@@ -313,6 +323,10 @@ impl<E: Engine> Driver<E> {
                 }
             }
             PeerContent::EarlyReply(message) => self.on_early_reply(from, message),
+            PeerContent::LogSummary(summary) => {
+                let membership = self.shared.status.borrow().engine.membership.clone();
+                self.shared.counters.peer_logs.add(from, summary, &membership, clock::now());
+            }
             PeerContent::SnapshotWanted { at_least } => {
                 let is_member = self.shared.status.borrow().engine.membership.members.contains_key(&from);
                 // A node that lags would take one useless snapshot for each request.

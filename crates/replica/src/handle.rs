@@ -23,10 +23,12 @@ use consensus_api::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
+use crate::clock;
 use crate::counters::ReplicaCounts;
 use crate::digest_worker::DigestReply;
 use crate::driver::{Request, SharedStatus, StatusSnapshot};
 use crate::error::FatalError;
+use crate::log_summary::{LogSummary, ReportedLog};
 use crate::pending::{Answer, Awaits, Pending};
 
 /// The pause before a rejected request is repeated, unless the leader changes first. The node that rejected it may
@@ -87,7 +89,12 @@ impl Replica {
 
     /// Returns the replica's current metrics, without waiting for the engine's task.
     pub fn counts(&self) -> ReplicaCounts {
+        let commit_index = self.shared.status.borrow().engine.commit_index;
+        let summary = LogSummary::of(&self.shared.counters.stored.lock(), commit_index, self.engine_name);
+        let mut logs = self.shared.counters.peer_logs.read(clock::now());
+        logs.insert(self.node, ReportedLog { summary, age: Duration::ZERO });
         ReplicaCounts {
+            logs,
             slow_iterations: self.shared.watchdog.slow_iterations(),
             pending_requests: self.pending.count() as u64,
             ..self.shared.counters.read()

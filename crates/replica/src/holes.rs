@@ -3,7 +3,7 @@
 //! A running node also replaces entries that a later leader has overruled. Such entries are not counted here, because
 //! the node never applies them: they only hold its commit index back.
 
-use consensus_api::ballot_index::BallotIndex;
+use consensus_api::ballot_index::{BallotIndex, BallotRange};
 use consensus_api::{LogIndex, Write};
 
 /// The maximum number of ranges that [`Holes`] lists.
@@ -42,6 +42,16 @@ impl StoredIndexes {
     pub(crate) fn trim(&mut self, base: LogIndex) {
         self.base = self.base.max(base);
         self.ballots.trim(base);
+    }
+
+    /// Returns the last trimmed index.
+    pub(crate) fn base(&self) -> LogIndex {
+        self.base
+    }
+
+    /// Returns the ranges of entries after the base, in order.
+    pub(crate) fn ranges(&self) -> impl DoubleEndedIterator<Item = BallotRange> + '_ {
+        self.ballots.iter_from(self.base.next())
     }
 
     pub(crate) fn holes(&self) -> Holes {

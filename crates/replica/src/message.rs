@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 use consensus_api::LogIndex;
 
 use crate::consistency_check::AppliedHash;
+use crate::log_summary::LogSummary;
 use crate::transfer::TransferMessage;
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -14,4 +15,6 @@ pub(crate) enum ReplicaMessage {
     AppliedHashes(Vec<AppliedHash>),
     /// The sender's tables are damaged, and it needs a snapshot that covers this index; see [`crate::repair`].
     SnapshotWanted { at_least: LogIndex },
+    /// The ballots of the sender's newest entries; see [`crate::log_summary`].
+    LogSummary(LogSummary),
 }

@@ -11,6 +11,7 @@ use tokio::sync::mpsc::Sender;
 use crate::clock;
 use crate::consistency_check::AppliedHash;
 use crate::early_reply::EarlyReplyMessage;
+use crate::log_summary::LogSummary;
 use crate::message::ReplicaMessage;
 use crate::transfer_task::TransferTask;
 use crate::watchdog::{Iteration, Watchdog};
@@ -25,6 +26,7 @@ pub(crate) enum PeerContent<M> {
     Engine(M),
     AppliedHashes(Vec<AppliedHash>),
     EarlyReply(EarlyReplyMessage),
+    LogSummary(LogSummary),
     SnapshotWanted { at_least: LogIndex },
 }
 
@@ -67,6 +69,7 @@ fn decode<M: bincode::Decode<()>>(
     }
     match codec::decode(&incoming.payload)? {
         ReplicaMessage::AppliedHashes(hashes) => Ok(Some(PeerContent::AppliedHashes(hashes))),
+        ReplicaMessage::LogSummary(summary) => Ok(Some(PeerContent::LogSummary(summary))),
         ReplicaMessage::SnapshotWanted { at_least } => Ok(Some(PeerContent::SnapshotWanted { at_least })),
         ReplicaMessage::Transfer(message) => {
             // Drop the message if the queue is full: transfers resend lost messages, and the engine's messages must not

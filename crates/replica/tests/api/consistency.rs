@@ -1,6 +1,7 @@
 //! Tests of the comparison between replicas.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::store::REPLACE_NODE;
@@ -37,4 +38,25 @@ async fn a_replica_that_has_applied_other_entries_than_the_leader_stops_also_aft
         assert!(leader.read_barrier(ReadMode::Index, TEST_TIMEOUT).await.is_ok(), "the leader goes on");
         leader.shutdown().await;
     }
+}
+
+#[tokio::test]
+async fn a_replica_whose_disk_hangs_still_reports_its_durable_entries() {
+    let (one, two) = PairedTransport::pair();
+    let log = Arc::new(MemoryLog::default());
+    let (observer, stalled) = (start(1, &Arc::default(), one), start(2, &log, two));
+    stalled.propose(Bytes::from("durable"), TEST_TIMEOUT).await.unwrap();
+    log.writes.hold();
+    stalled.propose(Bytes::from("waiting"), Duration::from_millis(30)).await.unwrap_err();
+    let own = stalled.counts().logs[&NodeId(2)].summary.clone();
+    let ranges: Vec<_> = own.ranges.iter().map(|range| (range.first.0, range.last.0, range.engine.as_str())).collect();
+    assert_eq!((own.commit_index, ranges), (LogIndex(1), vec![(1, 1, "solo")]));
+    let reported = tokio::time::timeout(TEST_TIMEOUT, async {
+        while observer.counts().logs.get(&NodeId(2)).is_none_or(|reported| reported.summary != own) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    });
+    let outcome = reported.await;
+    log.writes.release();
+    outcome.unwrap();
 }
