@@ -30,6 +30,7 @@ pub use format::Format;
 pub use history::Recent;
 pub use limits::Limit;
 pub use reading::{CountsSource, Metrics, Reading};
+pub use replica::{ReportedLog, SummaryRange};
 pub use requests::{Interface, Operation, Outcome, Series, Timer};
 
 /// The statistics of the store, the transport and the replica, together with the node's space usage.

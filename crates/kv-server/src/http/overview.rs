@@ -3,7 +3,7 @@
 use axum::extract::{Request, State};
 use consensus_api::{NodeId, Role};
 use kv_api::protocol::BallotWord;
-use kv_core::metrics::{Reading, Recent};
+use kv_core::metrics::{Reading, Recent, ReportedLog, SummaryRange};
 use serde::Serialize;
 
 use super::context::{ApiResult, SharedContext, read_response};
@@ -36,6 +36,25 @@ struct MemberOverview {
     connected: bool,
     round_trip_us: Option<u128>,
     lag_entries: Option<u64>,
+    log: Option<MemberLog>,
+}
+
+/// The newest part of a member's durable log, as the member last reported it.
+#[derive(Serialize)]
+struct MemberLog {
+    age_ms: u128,
+    trimmed_index: u64,
+    listed_from: u64,
+    commit_index: u64,
+    ranges: Vec<RangeOverview>,
+}
+
+#[derive(Serialize)]
+struct RangeOverview {
+    first: u64,
+    last: u64,
+    ballot_word: BallotWord,
+    ballot: String,
 }
 
 #[derive(Serialize)]
@@ -105,7 +124,24 @@ fn member(now: &Reading, id: NodeId, http: Option<String>) -> MemberOverview {
         connected,
         round_trip_us,
         lag_entries,
+        log: now.counts.replica.logs.get(&id).map(member_log),
     }
+}
+
+fn member_log(ReportedLog { summary, age }: &ReportedLog) -> MemberLog {
+    MemberLog {
+        age_ms: age.as_millis(),
+        trimmed_index: summary.base_index.0,
+        listed_from: summary.listed_from.0,
+        commit_index: summary.commit_index.0,
+        ranges: summary.ranges.iter().map(range_overview).collect(),
+    }
+}
+
+/// Entries from before a switch keep the word of the engine that wrote them.
+fn range_overview(range: &SummaryRange) -> RangeOverview {
+    let ballot_word = BallotWord::of(range.engine.as_str());
+    RangeOverview { first: range.first.0, last: range.last.0, ballot_word, ballot: ballot_word.label(range.ballot) }
 }
 
 fn log(now: &Reading) -> LogOverview {

@@ -13,7 +13,8 @@ use super::query::Query;
 pub(super) async fn page(request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let nonce = format!("{:032x}", rand::random::<u128>());
-    let (style, script) = (include_str!("page/page.css"), include_str!("page/page.js"));
+    let style = include_str!("page/page.css");
+    let script = concat!(include_str!("page/page.js"), include_str!("page/member_logs.js"));
     let html = format!(include_str!("page/page.html"), nonce = nonce, style = style, script = script);
     let policy = format!(
         "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; \

@@ -210,7 +210,7 @@ let shown;
 function draw(data) {
   shown = data;
   main.hidden = false;
-  [drawFacts, drawCluster, drawLog, drawCharts, drawEvents].forEach((part) => part(data));
+  [drawFacts, drawCluster, drawMemberLogs, drawLog, drawCharts, drawEvents].forEach((part) => part(data));
 }
 
 async function load() {

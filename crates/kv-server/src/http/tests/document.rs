@@ -305,6 +305,7 @@ async fn real_answers_fit_their_schemas() {
     node.add_to_history();
     node.add_to_history();
     check("Overview", node.get("/v1/overview").await.ok());
+    check("Overview", monitoring::node_with_a_reported_log().get("/v1/overview").await.ok());
     check("AuthChangeReply", node.post("/v1/auth", r#"{"action":"add_user","user":"ada"}"#).await.ok());
     check("AuthReply", node.get("/v1/auth").await.ok());
     check("UsersReply", node.get("/v1/users").await.ok());

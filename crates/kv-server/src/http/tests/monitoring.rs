@@ -1,7 +1,8 @@
 //! The metrics, the web page and its data.
 
+use consensus_api::{Ballot, EngineName};
 use kv_core::metrics::Counts;
-use replica::Holes;
+use replica::{Holes, LogSummary, ReportedLog, SummaryRange};
 use serde_json::json;
 
 use super::*;
@@ -91,14 +92,43 @@ async fn lag_holes_and_a_full_disk_are_in_metrics_and_overview() {
     assert!(overview["warnings"][0].as_str().unwrap().contains("disk is full"));
 }
 
+/// Returns node 1 of two. It knows only the log of node 2, which has a switch of the engine and a hole.
+pub(super) fn node_with_a_reported_log() -> Node {
+    let member = |id: u64| (NodeId(id), Member { address: format!("h:{id}"), store: StoreId(id.into()), priority: 0 });
+    let range = |first: u64, last: u64, round: u64, engine: &str| SummaryRange {
+        first: LogIndex(first),
+        last: LogIndex(last),
+        ballot: Ballot::new(round, NodeId(2)),
+        engine: EngineName::new(engine),
+    };
+    let ranges = vec![range(5, 7, 3, "raft"), range(10, 11, (1 << 32) + 1, "paxos")];
+    let summary = LogSummary { base_index: LogIndex(4), listed_from: LogIndex(5), commit_index: LogIndex(7), ranges };
+    let mut counts = Counts::default();
+    counts.replica.logs.insert(NodeId(2), ReportedLog { summary, age: Duration::from_secs(9) });
+    let log = FakeLog::new(Membership::of_voters([1, 2].map(member)));
+    Node::over(log, |parts| parts.counts = Box::new(move || counts.clone()))
+}
+
+#[tokio::test]
+async fn the_overview_has_the_last_log_of_an_unreachable_member_in_the_words_of_its_engines() {
+    let overview = node_with_a_reported_log().get("/v1/overview").await.ok().json();
+    let ranges = json!([
+        {"first": 5, "last": 7, "ballot_word": "term", "ballot": "3"},
+        {"first": 10, "last": 11, "ballot_word": "ballot", "ballot": "e1:1.2"},
+    ]);
+    let log = json!({"age_ms": 9000, "trimmed_index": 4, "listed_from": 5, "commit_index": 7, "ranges": ranges});
+    let members = &overview["members"];
+    assert_eq!(json!([members[0]["log"], members[1]["connected"], members[1]["log"]]), json!([null, false, log]));
+}
+
 #[tokio::test]
 async fn the_overview_and_its_events_use_the_word_of_the_running_engine() {
     let node = Node::new();
     node.add_to_history();
-    let cases = [("raft", 5, "term", "5"), ("paxos", (1 << 32) + 2, "ballot", "e1:2.1")];
+    let cases = [("raft", 5, "term", "5"), ("paxos", (1_u64 << 32) + 2, "ballot", "e1:2.1")];
     for (engine, round, word, label) in cases {
         node.change_status(|status| {
-            status.engine_name = consensus_api::EngineName::new(engine);
+            status.engine_name = EngineName::new(engine);
             status.engine.ballot.round = round;
         });
         node.add_to_history();
