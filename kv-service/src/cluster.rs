@@ -2,50 +2,53 @@
 //!
 //! A node stops when its standard input closes (see [`kv_cli::stop`]). On Ctrl-C this process closes every node's
 //! input, and the kernel does so if this process is killed. Each child has its own process group, so that Ctrl-C
-//! reaches only this process. A node that exits is not restarted, so that the user can watch how the others react.
+//! reaches only this process. A node that exits is restarted only on request (see [`control`]), so that the user can
+//! watch how the others react.
 //!
 //! With `--relay` the nodes connect through a relay in this process; see [`relay`].
 
+mod control;
+mod node_flags;
 mod nodes;
+mod ports;
+mod processes;
 mod relay;
 mod welcome;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
 use anstyle::AnsiColor;
 use clap::Args;
 use kv_cli::commands::output::paint;
 use kv_cli::stop::Stop;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
-use crate::engine_options;
 use crate::engines;
 use crate::error::ServiceError;
 use crate::store::{self, StoreKind};
-use nodes::{Node, Nodes};
+use control::{Action, Outcome, Request};
+use node_flags::NodeFlags;
+use nodes::Nodes;
+use processes::{Output, OutputSender, Process};
 
 /// How long a node may take to stop before it is killed.
 const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The HTTP port of a node is this much higher than its QUIC port.
 const HTTP_OFFSET: u16 = 1000;
-/// The maximum length of a line of a node's output. A longer line is printed in pieces.
-const LINE_BYTES_MAX: u64 = 64 << 10;
+const BASE_PORT_DEFAULT: u16 = 7000;
 /// The maximum number of lines queued for a slow terminal. When the queue is full, the nodes' output pipes fill up.
 const LINES_WAITING_MAX: usize = 1024;
 
 #[derive(Args, Clone, Debug)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct ClusterArgs {
+    #[command(subcommand)]
+    action: Option<Action>,
     /// The consensus engine: raft or paxos
-    #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE")]
-    engine: String,
-    /// Set an option of the engine at every node; repeat the flag for each. 'engine options' lists them
-    #[arg(long = "engine-option", env = "QUORATE_ENGINE_OPTIONS", value_name = "NAME=VALUE", value_delimiter = ',')]
-    engine_options: Vec<String>,
+    #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE", required = true)]
+    engine: Option<String>,
     /// The number of nodes of a new cluster; one whose data is found starts its current members
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
@@ -56,14 +59,13 @@ pub(crate) struct ClusterArgs {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Node i of a new cluster listens for QUIC on this port plus i, and for HTTP 1000 higher
-    #[arg(long, value_name = "PORT", default_value_t = 7000, value_parser = clap::value_parser!(u16).range(1..=64_000))]
+    #[arg(
+        long,
+        value_name = "PORT",
+        default_value_t = BASE_PORT_DEFAULT,
+        value_parser = clap::value_parser!(u16).range(1..=64_000)
+    )]
     base_port: u16,
-    /// The log level of every node
-    #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
-    log_level: String,
-    /// Do not wait for the disk
-    #[arg(long)]
-    no_sync: bool,
     /// Do not serve etcd's API. Otherwise a node serves it 60 above its HTTP port, or the node with QUIC port 7001 on 2379
     #[arg(long)]
     no_etcd: bool,
@@ -73,13 +75,20 @@ pub(crate) struct ClusterArgs {
     /// The seed of the relay's losses and delays
     #[arg(long, value_name = "NUMBER", default_value_t = 1, requires = "relay")]
     relay_seed: u64,
+    #[command(flatten)]
+    node_flags: NodeFlags,
 }
 
 impl ClusterArgs {
+    /// Returns the value of `--engine`, which is missing only with an [`Action`].
+    fn engine(&self) -> &str {
+        self.engine.as_deref().unwrap_or_default()
+    }
+
     /// Returns the directory of all nodes' data, or `None` if the data is in memory. A data directory belongs to one
     /// engine and one cluster, so by default each combination of engine and size has its own directory.
     fn directory(&self) -> Option<PathBuf> {
-        let default = || Path::new("quorate-cluster").join(format!("{}-{}", self.engine, self.nodes));
+        let default = || Path::new("quorate-cluster").join(format!("{}-{}", self.engine(), self.nodes));
         let directory = self.dir.clone().unwrap_or_else(default);
         // Make the path absolute, so that the printed commands work in any directory.
         (!self.is_volatile()).then(|| std::path::absolute(&directory).unwrap_or(directory))
@@ -90,125 +99,140 @@ impl ClusterArgs {
     }
 }
 
-/// A line of a node's output, or the node's exit status after its last line.
-enum Line {
-    Text(Vec<u8>),
-    Ended(String),
+/// A local cluster whose nodes have been started.
+struct Cluster {
+    arguments: ClusterArgs,
+    program: PathBuf,
+    /// The base port of the nodes, which is not `--base-port` if the cluster's data has other ports.
+    base_port: u16,
+    /// The latest process of each node.
+    processes: Vec<Process>,
+    output: OutputSender,
+    is_stopping: bool,
 }
 
-/// Runs the cluster until Ctrl-C, or until every node has exited.
+/// Runs the cluster until Ctrl-C, or until every node has exited by itself. With an [`Action`], sends that action to
+/// the running cluster instead.
 pub(crate) async fn run(arguments: ClusterArgs) -> Result<(), ServiceError> {
-    engine_options::parse(engines::parse(&arguments.engine)?, &arguments.engine_options)?;
+    if let Some(action) = &arguments.action {
+        return control::run(action).await;
+    }
+    engines::parse(arguments.engine())?;
     if arguments.is_volatile() && arguments.dir.is_some() {
         return Err(ServiceError::Usage(format!("data in memory has no --dir; leave it out, or use {}", store::DISK)));
     }
     let program = std::env::current_exe().map_err(ServiceError::io("cannot find this program's own file"))?;
     let nodes = Nodes::find(&arguments);
-    if nodes.nodes.is_empty() {
+    let Some(first) = nodes.nodes.first() else {
         return Err(ServiceError::Failed(format!("no node can be started; {}", nodes.missing.join("; "))));
-    }
+    };
+    node_flags::check(first.arguments(&arguments))?;
+    ports::check(&arguments, &nodes)?;
+    let stop = Stop::listen_in_terminal()?;
+    let base_port = nodes.base_port(&arguments);
+    let (request_sender, requests) = mpsc::channel(1);
+    let _server = control::Server::start(base_port, nodes.nodes.clone(), request_sender).await?;
     // The relay is dropped, and so stopped, after the nodes.
     let _relay = relay::start(&arguments, &nodes.nodes).await?;
-    let (lines, mut output) = mpsc::channel(LINES_WAITING_MAX);
-    let (kill, killed) = watch::channel(false);
-    let (mut inputs, mut pids) = (Vec::new(), Vec::new());
+    let (output, lines) = mpsc::channel(LINES_WAITING_MAX);
+    let mut processes = Vec::new();
     for node in &nodes.nodes {
-        let mut child = spawn(&program, &arguments, node)?;
-        inputs.extend(child.stdin.take());
-        pids.push(child.id().unwrap_or_default());
-        tokio::spawn(supervise(node.id, child, lines.clone(), killed.clone()));
+        processes.push(Process::start(&program, &arguments, node.clone(), output.clone())?);
     }
-    drop((lines, killed));
+    let pids: Vec<u32> = processes.iter().map(|process| process.pid).collect();
     print(welcome::text(&arguments, &nodes, &pids).as_bytes());
+    let cluster = Cluster { arguments, program, base_port, processes, output, is_stopping: false };
+    cluster.supervise(lines, requests, stop).await
+}
 
-    let mut stop = Stop::listen_in_terminal()?;
-    let mut deadline = Box::pin(tokio::time::sleep(Duration::MAX));
-    let mut stopping = false;
-    loop {
-        tokio::select! {
-            line = output.recv() => match line {
-                Some((id, Line::Text(text))) => print(&[prefix(id).as_bytes(), &text, b"\n"].concat()),
-                Some((id, Line::Ended(status))) => {
-                    print(format!("{}ended, {status}\n", prefix(id)).as_bytes());
-                    if let Some(node) = nodes.nodes.iter().find(|node| node.id == id && !stopping) {
-                        print(welcome::restart(&arguments, node).as_bytes());
+impl Cluster {
+    async fn supervise(
+        mut self,
+        mut lines: mpsc::Receiver<(u16, Output)>,
+        mut requests: mpsc::Receiver<Request>,
+        mut stop: Stop,
+    ) -> Result<(), ServiceError> {
+        let mut deadline = Box::pin(tokio::time::sleep(Duration::MAX));
+        let mut is_killing = false;
+        while !self.is_finished() {
+            tokio::select! {
+                Some((id, output)) = lines.recv() => self.show(id, output).await,
+                Some(request) = requests.recv() => {
+                    // The server reports a dropped request as "the cluster is stopping".
+                    if !self.is_stopping {
+                        let outcome = self.execute(&request.action, request.id).await;
+                        let _ = request.outcome.send(outcome);
                     }
                 }
-                None if stopping => return Ok(()),
-                None => return Err(ServiceError::Failed("every node has ended; the last lines of each say why".into())),
-            },
-            _ = stop.requested() => {
-                deadline.set(tokio::time::sleep(if stopping { Duration::ZERO } else { STOP_GRACE }));
-                if !stopping {
-                    stopping = true;
-                    inputs.clear();
-                    print(b"stopping every node; Ctrl-C again kills them\n");
+                _ = stop.requested() => {
+                    deadline.set(tokio::time::sleep(if self.is_stopping { Duration::ZERO } else { STOP_GRACE }));
+                    if !self.is_stopping {
+                        self.is_stopping = true;
+                        self.processes.iter_mut().for_each(Process::stop);
+                        print(b"stopping every node; Ctrl-C again kills them\n");
+                    }
+                }
+                () = &mut deadline, if !is_killing => {
+                    is_killing = true;
+                    print(b"killing the nodes that have not stopped\n");
+                    self.processes.iter_mut().for_each(Process::start_kill);
                 }
             }
-            () = &mut deadline, if !*kill.borrow() => {
-                print(b"killing the nodes that have not stopped\n");
-                kill.send_replace(true);
+        }
+        match self.is_stopping {
+            true => Ok(()),
+            false => Err(ServiceError::Failed("every node has ended; the last lines of each say why".into())),
+        }
+    }
+
+    /// Returns whether every node has ended. After `cluster kill` the cluster stays, because a restart may follow.
+    fn is_finished(&self) -> bool {
+        self.processes.iter().all(|process| process.has_ended && (self.is_stopping || !process.is_killed))
+    }
+
+    async fn show(&mut self, id: u16, output: Output) {
+        let pid = match output {
+            Output::Line(text) => return print(&[prefix(id).as_bytes(), &text, b"\n"].concat()),
+            Output::Closed { pid } => pid,
+        };
+        // The node may have been restarted before the last output of its previous process arrived.
+        let is_closed = |process: &&mut Process| process.node.id == id && process.pid == pid;
+        let Some(process) = self.processes.iter_mut().find(is_closed) else { return };
+        let status = process.reap().await;
+        print(format!("{}ended, {status}\n", prefix(id)).as_bytes());
+        if !self.is_stopping {
+            print(welcome::restart(self.base_port, &process.node).as_bytes());
+        }
+    }
+
+    async fn execute(&mut self, action: &Action, id: u16) -> Outcome {
+        let ids: Vec<String> = self.processes.iter().map(|process| process.node.id.to_string()).collect();
+        let Some(process) = self.processes.iter_mut().find(|process| process.node.id == id) else {
+            return Err(format!("the local cluster has not started a node {id}; choose one of {}", ids.join(", ")));
+        };
+        let failed = |error: std::io::Error| format!("cannot signal node {id}: {error}; fix the cause and retry");
+        let (is_alive, is_paused) = (process.is_alive(), process.is_paused());
+        let done = match action {
+            Action::Restart(_) if !is_alive => {
+                if process.node.data_dir.is_none() {
+                    return Err(welcome::cannot_return(id));
+                }
+                let started = Process::start(&self.program, &self.arguments, process.node.clone(), self.output.clone());
+                *process = started.map_err(|error| error.to_string())?;
+                "restarted"
             }
-        }
-    }
-}
-
-fn spawn(program: &Path, arguments: &ClusterArgs, node: &Node) -> Result<Child, ServiceError> {
-    let mut command = Command::new(program);
-    // These variables describe a single node, so the nodes must not inherit them.
-    for variable in [
-        "QUORATE_CONFIG",
-        "QUORATE_STORE",
-        "QUORATE_DATA_DIR",
-        "QUORATE_PEERS",
-        "QUORATE_JOIN",
-        "QUORATE_LEARNER",
-        "QUORATE_ETCD",
-        "QUORATE_ADVERTISE",
-        "QUORATE_ADVERTISE_HTTP",
-        "QUORATE_ADVERTISE_ETCD",
-    ] {
-        command.env_remove(variable);
-    }
-    command
-        .args(node.arguments(arguments))
-        .arg(format!("--log-level={}", arguments.log_level))
-        .arg("--exit-with-parent");
-    command.process_group(0).kill_on_drop(true);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.spawn().map_err(ServiceError::io(format!("cannot start node {}", node.id)))
-}
-
-/// Forwards the output of a node, and its exit status at the end.
-async fn supervise(node: u16, mut child: Child, lines: mpsc::Sender<(u16, Line)>, mut killed: watch::Receiver<bool>) {
-    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-    let end = async {
-        tokio::select! {
-            status = child.wait() => return status,
-            _ = killed.wait_for(|killed| *killed) => {}
-        }
-        child.kill().await?;
-        child.wait().await
-    };
-    let (status, (), ()) = tokio::join!(end, forward_lines(node, stdout, &lines), forward_lines(node, stderr, &lines));
-    let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-    // The receiver lives as long as the cluster.
-    let _ = lines.send((node, Line::Ended(status))).await;
-}
-
-async fn forward_lines(node: u16, output: Option<impl AsyncRead + Unpin>, lines: &mpsc::Sender<(u16, Line)>) {
-    let Some(output) = output else { return };
-    let mut output = BufReader::new(output);
-    loop {
-        let mut text = Vec::new();
-        match (&mut output).take(LINE_BYTES_MAX).read_until(b'\n', &mut text).await {
-            Ok(count) if count > 0 => {}
-            _ => return,
-        }
-        text.pop_if(|last| *last == b'\n');
-        if lines.send((node, Line::Text(text))).await.is_err() {
-            return;
-        }
+            _ if !is_alive => return Err(format!("node {id} is not running; choose another node")),
+            Action::Restart(_) | Action::Pause(_) if is_paused => {
+                return Err(format!("node {id} is paused; use 'cluster resume' or 'cluster kill' first"));
+            }
+            Action::Restart(_) => return Err(format!("node {id} is already running; use 'cluster kill' first")),
+            Action::Resume(_) if !is_paused => return Err(format!("node {id} is not paused; choose another node")),
+            Action::Kill(_) => process.kill().await.map(|()| "killed").map_err(failed)?,
+            Action::Pause(_) => process.set_paused(true).map(|()| "paused").map_err(failed)?,
+            Action::Resume(_) => process.set_paused(false).map(|()| "resumed").map_err(failed)?,
+        };
+        print(format!("{}{done} on request\n", prefix(id)).as_bytes());
+        Ok(format!("node {id} is {done}"))
     }
 }
 
@@ -266,6 +290,36 @@ mod tests {
         let options = ["reconfiguration-window=8", "inflight-messages-max=2"];
         let cluster = cluster(&format!("--engine-option {} --engine-option {}", options[0], options[1]));
         assert!((1..=3).all(|node| config(&cluster, node).engine_options == options));
+    }
+
+    #[test]
+    fn a_node_gets_the_same_settings_as_if_it_had_the_flags_itself() {
+        let flags = "--reads lease --write-quorum 3 --election-timeout-ms 900 --no-sync --log-format json";
+        let plain = cluster("--no-etcd");
+        let mut own = Nodes::find(&plain).nodes[1].arguments(&plain);
+        own.extend(flags.split(' ').map(str::to_owned));
+        let passed_on = config(&cluster(&format!("--no-etcd {flags}")), 2);
+        assert_eq!(passed_on, node_flags::check(own).unwrap());
+        assert_eq!((passed_on.timing.election_timeout.as_millis(), passed_on.sync), (900, false));
+    }
+
+    #[test]
+    fn a_port_in_use_is_reported_with_the_flag_that_avoids_it() {
+        let (base, _reservation) = local_cluster::base_port().unwrap();
+        let cluster = cluster(&format!("--store memory --relay --no-etcd --base-port {base}"));
+        let _quic = std::net::UdpSocket::bind(("127.0.0.1", base + 2)).unwrap();
+        let _relay = std::net::UdpSocket::bind(("127.0.0.1", base + 112)).unwrap();
+        let _http = std::net::TcpListener::bind(("127.0.0.1", base + 1003)).unwrap();
+        let error = ports::check(&cluster, &Nodes::find(&cluster)).unwrap_err().to_string();
+        let ports = format!(": UDP {}, UDP {}, TCP {};", base + 2, base + 112, base + 1003);
+        assert!(error.contains(&ports) && error.contains("--base-port"), "{error}");
+    }
+
+    #[test]
+    fn only_the_start_of_a_cluster_needs_an_engine() {
+        let parses = |line: &str| Cli::try_parse_from(format!("kv-service cluster {line}").split(' ')).is_ok();
+        assert_eq!(["kill 1", "pause leader", "restart 2 --base-port 9000"].map(parses), [true; 3]);
+        assert_eq!(["--nodes 3", "kill", "resume first"].map(parses), [false; 3]);
     }
 
     #[test]

@@ -74,7 +74,7 @@ impl Node {
     /// Returns the command line that starts this node by itself.
     pub(super) fn arguments(&self, cluster: &ClusterArgs) -> Vec<String> {
         let mut arguments = vec![
-            format!("--engine={}", cluster.engine),
+            format!("--engine={}", cluster.engine()),
             format!("--id={}", self.id),
             format!("--listen={}", self.listen()),
             format!("--http={}", self.http()),
@@ -85,13 +85,17 @@ impl Node {
         ];
         arguments.extend(self.etcd().map(|address| format!("--etcd={address}")));
         arguments.extend(self.peers.iter().map(|(peer, address)| format!("--peer={peer}={address}")));
-        arguments.extend(cluster.engine_options.iter().map(|option| format!("--engine-option={option}")));
-        arguments.extend(cluster.no_sync.then(|| "--no-sync".to_owned()));
+        arguments.extend(cluster.node_flags.0.iter().cloned());
         arguments
     }
 }
 
 impl Nodes {
+    /// Returns the base port of the nodes. A cluster with data keeps its ports, whatever `--base-port` says.
+    pub(super) fn base_port(&self, arguments: &ClusterArgs) -> u16 {
+        self.nodes.first().map_or(arguments.base_port, |node| node.port.saturating_sub(node.id))
+    }
+
     pub(super) fn find(arguments: &ClusterArgs) -> Nodes {
         match arguments.directory() {
             Some(directory) => existing(arguments, &directory).unwrap_or_else(|| new(arguments, Some(&directory))),

@@ -18,7 +18,7 @@ use crate::error::ServiceError;
 /// The distance from the base port to the relay's ports, which are below the HTTP ports.
 const OFFSET: u16 = 100;
 
-fn control(arguments: &ClusterArgs) -> SocketAddr {
+pub(super) fn control(arguments: &ClusterArgs) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, arguments.base_port + OFFSET).into()
 }
 

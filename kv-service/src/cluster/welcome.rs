@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use kv_cli::commands::context::DEFAULT_ENDPOINTS;
 
 use super::nodes::{Node, Nodes, data_dir};
-use super::{ClusterArgs, relay};
+use super::{BASE_PORT_DEFAULT, ClusterArgs, relay};
 
 /// Returns the welcome text. `pids` has the process ids, in the order of the nodes.
 pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> String {
     let program = program();
     let engine = match nodes.switched {
         Some((era, engine)) => format!("{engine} (era {}, after 'engine switch')", era.0),
-        None => arguments.engine.clone(),
+        None => arguments.engine().to_owned(),
     };
     let place = match arguments.directory() {
         None => "data in memory: it is gone when the cluster stops".to_owned(),
@@ -48,12 +48,8 @@ The command line and curl use the HTTP ports, the Rust client uses the QUIC port
     if let Some(address) = nodes.nodes.iter().find_map(Node::etcd) {
         text += &format!("\nClients of etcd use the etcd ports:\n\n  etcdctl --endpoints={address} get greeting\n");
     }
-    if let (Some(node), Some(pid)) = (nodes.nodes.last(), pids.last()) {
-        let _ = write!(text, "\nStop node {} (kill -9: crash it)", node.id);
-        text += &match &node.data_dir {
-            Some(_) => format!(", and start it again:\n\n  kill {pid}\n  {}\n", command(arguments, node)),
-            None => format!("; without its data it cannot return:\n\n  kill {pid}\n"),
-        };
+    if let Some(node) = nodes.nodes.last() {
+        text += &faults(nodes.base_port(arguments), node);
     }
     text += &format!("\nAdd a node:\n\n  {}\n", join(arguments, nodes, first));
     if arguments.relay {
@@ -62,12 +58,35 @@ The command line and curl use the HTTP ports, the Rust client uses the QUIC port
     text + "\nCtrl-C stops every node that was started here.\n\n"
 }
 
+/// Returns the commands that pause, resume, kill and restart a node.
+fn faults(base_port: u16, node: &Node) -> String {
+    let (verbs, note) = match node.data_dir {
+        Some(_) => (vec!["pause", "resume", "kill", "restart"], ""),
+        None => (vec!["pause", "resume", "kill"], "; a killed node loses its data and cannot return"),
+    };
+    let lines: Vec<String> = verbs.iter().map(|verb| control_command(base_port, verb, node.id)).collect();
+    format!("\nPause or kill a node, by its id or as 'leader'{note}:\n\n  {}\n", lines.join("\n  "))
+}
+
+fn control_command(base_port: u16, verb: &str, id: u16) -> String {
+    let flag = if base_port == BASE_PORT_DEFAULT { String::new() } else { format!(" --base-port={base_port}") };
+    format!("{} cluster {verb} {id}{flag}", program())
+}
+
 /// Returns a line that tells the user how to restart a node that has exited.
-pub(super) fn restart(arguments: &ClusterArgs, node: &Node) -> String {
+pub(super) fn restart(base_port: u16, node: &Node) -> String {
     match node.data_dir {
-        Some(_) => format!("to start node {} again: {}\n", node.id, command(arguments, node)),
-        None => format!("node {} had its data in memory and cannot return; remove it with 'members remove'\n", node.id),
+        Some(_) => format!("to start node {} again: {}\n", node.id, control_command(base_port, "restart", node.id)),
+        None => cannot_return(node.id) + "\n",
     }
+}
+
+/// Explains why a node whose data was in memory is not restarted, and what to do instead.
+pub(super) fn cannot_return(id: u16) -> String {
+    format!(
+        "node {id} had its data in memory and has forgotten its votes, so it cannot return; start the whole cluster \
+         again, or run 'members remove {id}' and the command that the cluster has printed under 'Add a node'"
+    )
 }
 
 fn command(arguments: &ClusterArgs, node: &Node) -> String {
@@ -78,7 +97,7 @@ fn command(arguments: &ClusterArgs, node: &Node) -> String {
 /// Returns the command that starts a node with the next free id and joins it to the cluster.
 fn join(arguments: &ClusterArgs, nodes: &Nodes, contact: &str) -> String {
     let id = nodes.last_id + 1;
-    let port = nodes.nodes.first().map_or(arguments.base_port, |node| node.port - node.id) + id;
+    let port = nodes.base_port(arguments) + id;
     let data_dir = arguments.directory().map(|directory| data_dir(&directory, id));
     let node = Node::new(arguments, id, port, data_dir, Vec::new());
     format!("{} --join={contact}", command(arguments, &node))

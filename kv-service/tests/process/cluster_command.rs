@@ -32,12 +32,14 @@ impl ClusterCommand {
         self.directory.path().join(format!("output-{}", self.starts))
     }
 
-    /// Starts the cluster, waits until it serves, and returns its first output.
+    /// Starts the cluster, waits until it serves, and returns its first output. Without `--store` it has a directory.
     async fn start(&mut self, flags: &[&str]) -> String {
         self.starts += 1;
         let mut command = program(self.directory.path());
-        command.args(["cluster", "--engine", "raft", "--base-port", &self.base.to_string(), "--dir"]);
-        command.arg(self.directory.path().join("data")).args(flags);
+        command.args(["cluster", "--engine", "raft", "--base-port", &self.base.to_string()]).args(flags);
+        if !flags.contains(&"--store") {
+            command.arg("--dir").arg(self.directory.path().join("data"));
+        }
         // The nodes must not inherit a setting that is meant for one node.
         command.env("QUORATE_ADVERTISE", "127.0.0.1:1");
         let output = File::create(self.output()).unwrap();
@@ -57,6 +59,11 @@ impl ClusterCommand {
         let endpoints: Vec<String> = (1..=5).map(|id| format!("127.0.0.1:{}", self.base + 1000 + id)).collect();
         let mut command = program(self.directory.path());
         run(command.args(line.split(' ')).env("QUORATE_ENDPOINTS", endpoints.join(",")))
+    }
+
+    /// Runs `kv-service cluster` with these words for this cluster.
+    fn control(&self, words: &str) -> Ended {
+        self.kv(&format!("cluster {words} --base-port {}", self.base))
     }
 
     /// Runs a printed command in a shell, in the background.
@@ -110,12 +117,11 @@ async fn printed_commands_work_and_a_restart_has_the_current_members() {
     assert!(greeting.contains(&format!("etcdctl --endpoints={} ", etcd.address())), "{greeting}");
     assert_eq!(wait_for("node 1 serves etcd's API", async || etcd.get("a").await.ok()).await.unwrap().value, "1");
 
-    let kill = line_after(&greeting, "Stop node 3", "  kill ");
+    let kill = line_after(&greeting, "Pause or kill", " cluster kill 3");
     assert!(Command::new("sh").args(["-c", kill]).status().unwrap().success());
-    let text = cluster.printed("to start node 3 again: ").await;
-    let restart = line_after(&greeting, "Stop node 3", "--id=3").to_owned();
-    assert!(text.contains(&format!("to start node 3 again: {restart}")), "{text}");
-    cluster.run_in_shell(&restart);
+    let restart = line_after(&greeting, "Pause or kill", " cluster restart 3");
+    cluster.printed(&format!("to start node 3 again: {restart}")).await;
+    assert!(Command::new("sh").args(["-c", restart]).status().unwrap().success());
     let node_3 = format!("ping --endpoints 127.0.0.1:{}", cluster.base + 1003);
     wait_for("node 3 returns", async || (cluster.kv(&node_3).status == Some(0)).then_some(())).await;
 
@@ -153,5 +159,42 @@ async fn printed_commands_work_and_a_restart_has_the_current_members() {
     let directory = cluster.directory.path().join("data");
     let inspected = run(program(cluster.directory.path()).arg("inspect").arg(&directory));
     inspected.fails(2, &["inspect one of them", "data/node-1"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_outlives_its_killed_nodes_and_ctrl_c_stops_a_restarted_and_paused_node() {
+    let mut cluster = ClusterCommand::new();
+    cluster.control("kill 1").fails(1, &["no local cluster", "--base-port"]);
+    cluster.start(&["--nodes", "1", "--reads", "log"]).await;
+    cluster.control("--engine raft --store memory").fails(1, &["not available", "--base-port"]);
+    cluster.control("kill 2").fails(1, &["node 2", "one of 1"]);
+    cluster.control("restart 1").fails(1, &["already running"]);
+    cluster.control("resume 1").fails(1, &["not paused"]);
+
+    assert_eq!(cluster.control("kill leader").ok().trim(), "node 1 is killed");
+    cluster.printed("to start node 1 again").await;
+    cluster.control("pause 1").fails(1, &["not running"]);
+    cluster.control("restart 1").ok();
+    assert_eq!(cluster.kv("get a").ok(), "1");
+
+    cluster.control("pause 1").ok();
+    assert_eq!(cluster.kv("get a --timeout-ms 100").status, Some(1));
+    cluster.control("resume 1").ok();
+    assert_eq!(cluster.kv("get a").ok(), "1");
+
+    cluster.control("pause 1").ok();
+    cluster.stop().await;
+    let text = cluster.printed("ended, exit status: 0").await;
+    assert!(!text.contains("killing the nodes"), "{text}");
+    cluster.control("kill 1").fails(1, &["no local cluster"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_its_data_in_memory_is_not_restarted() {
+    let mut cluster = ClusterCommand::new();
+    cluster.start(&["--nodes", "1", "--store", "memory"]).await;
+    cluster.control("kill 1").ok();
+    cluster.control("restart 1").fails(1, &["forgotten its votes", "members remove 1"]);
     cluster.stop().await;
 }
