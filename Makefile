@@ -1,9 +1,12 @@
-# What a person types; `make help` lists it. Everything is built in the release profile, so that RocksDB is compiled once and what is
-# tested is what ships.
+# What a person types; `make help` lists it. Everything but the demo and the diagram is built in the release profile, so that RocksDB
+# is compiled once and what is tested is what ships.
 
 ENGINE ?= raft
 NODES ?= 3
 CARGO ?= cargo
+
+# The simulator script that `make diagram` draws.
+SCRIPT ?= docs/tour/election
 
 # How many seeds `make sim` runs with each engine. It then runs a fifth as many seeds of the profile `service`.
 SEEDS ?= 5000
@@ -43,6 +46,10 @@ OLD_FORMAT ?= 7bf7955b 015652d4 96937799 c990115
 # (there are none) this is the set of `make test`, which then compiles nothing again.
 BUILD = $(CARGO) build --release --workspace --examples
 
+# Without RocksDB and jemalloc. Both packages are selected for either program, so that their common dependencies get the same
+# features and are compiled once.
+BUILD_DEMO = $(CARGO) build --profile demo --no-default-features --package kv-service --package simulator
+
 # cargo-nextest where it is installed.
 NEXTEST = $(shell $(CARGO) nextest --version 2>/dev/null)
 TEST = $(if $(NEXTEST),$(CARGO) nextest run --release,$(CARGO) test --release --lib --bins --tests)
@@ -64,10 +71,12 @@ THREADS = $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 PURE = consensus-api engine-core engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine \
 	kv-core testkit linearizability simulator
 
-.PHONY: help cluster test test-long check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
+.PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
 
 help:
-	@echo "make cluster [ENGINE=raft|paxos] [NODES=3]   build and run a local cluster in the foreground"
+	@echo "make demo [ENGINE=raft|paxos] [NODES=3]   a local cluster with its data in memory; a short build without RocksDB"
+	@echo "make diagram [SCRIPT=docs/tour/election]   draw the messages of every engine in target/diagram.html"
+	@echo "make cluster [ENGINE=raft|paxos] [NODES=3]   build and run a local cluster with its data on disk"
 	@echo "make check     test the engines, the simulator, the state machine and the service core; needs no RocksDB"
 	@echo "make test      test every feature with both engines"
 	@echo "make test-long   the long tests: many seeds, model checking, faults at every step, a sample of the mutants"
@@ -100,6 +109,15 @@ deps:
 
 build: deps
 	$(BUILD) --bins
+
+demo:
+	$(BUILD_DEMO) --bin kv-service
+	target/demo/kv-service cluster --engine $(ENGINE) --nodes $(NODES) --store memory
+
+diagram:
+	$(BUILD_DEMO) --bin simulator
+	target/demo/simulator script $(SCRIPT) --page target/diagram.html
+	@echo "Open file://$(CURDIR)/target/diagram.html in a browser."
 
 cluster: deps
 	$(BUILD) --bin kv-service --bin greeting
