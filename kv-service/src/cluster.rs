@@ -304,6 +304,12 @@ mod tests {
     }
 
     #[test]
+    fn each_node_gets_a_seed_of_its_own() {
+        let cluster = cluster("--seed 10");
+        assert_eq!([1, 2, 3].map(|node| config(&cluster, node).seed), [11, 12, 13].map(Some));
+    }
+
+    #[test]
     fn a_port_in_use_is_reported_with_the_flag_that_avoids_it() {
         let (base, _reservation) = local_cluster::base_port().unwrap();
         let cluster = cluster(&format!("--store memory --relay --no-etcd --base-port {base}"));

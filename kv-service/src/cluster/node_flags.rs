@@ -31,7 +31,19 @@ const NOT_PASSED_ON: [&str; 14] = [
 
 /// The node flags from the command line and the environment, each as `--name=value`.
 #[derive(Clone, Debug)]
-pub(super) struct NodeFlags(pub(super) Vec<String>);
+pub(super) struct NodeFlags(Vec<String>);
+
+impl NodeFlags {
+    /// Returns the flags of one node. Its id is added to `--seed`, because nodes with the same seed would draw the same
+    /// election timeouts and split the vote.
+    pub(super) fn of_node(&self, id: u16) -> Vec<String> {
+        let adapt = |word: &String| match word.strip_prefix("--seed=").and_then(|seed| seed.parse::<u64>().ok()) {
+            Some(seed) => format!("--seed={}", seed.wrapping_add(u64::from(id))),
+            None => word.clone(),
+        };
+        self.0.iter().map(adapt).collect()
+    }
+}
 
 fn node_parser() -> Command {
     Settings::augment_args(Command::new("node").no_binary_name(true))

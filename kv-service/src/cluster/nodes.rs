@@ -85,7 +85,7 @@ impl Node {
         ];
         arguments.extend(self.etcd().map(|address| format!("--etcd={address}")));
         arguments.extend(self.peers.iter().map(|(peer, address)| format!("--peer={peer}={address}")));
-        arguments.extend(cluster.node_flags.0.iter().cloned());
+        arguments.extend(cluster.node_flags.of_node(self.id));
         arguments
     }
 }
