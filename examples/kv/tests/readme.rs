@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// How long the nodes may take to stop after `make` has ended.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A running `make cluster`. Dropping it stops its processes.
+/// A running `make demo` or `make cluster`. Dropping it stops its processes.
 struct Cluster {
     make: Child,
     /// The README's commands use fixed ports, so the tests take turns through this locked file.
@@ -48,20 +48,26 @@ fn console_blocks(text: &str) -> Vec<Vec<&str>> {
     blocks.map(|block| block.lines().filter_map(|line| line.strip_prefix("$ ")).collect()).collect()
 }
 
-/// A folder in which `make` and `target/release/kv-service` work as in the repository.
+/// A folder in which `make` and the programs in `target` work as in the repository. The programs of this build also
+/// stand in for those of the profile `demo`.
 fn checkout() -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
-    for name in ["Makefile", "scripts"] {
+    for name in ["Makefile", "scripts", "docs"] {
         symlink(root().join(name), directory.path().join(name)).unwrap();
     }
-    std::fs::create_dir_all(directory.path().join("target/release")).unwrap();
-    let program = Path::new(env!("CARGO_BIN_EXE_greeting")).with_file_name("kv-service");
-    assert!(program.exists(), "{} is missing; run `make build` first", program.display());
-    symlink(program, directory.path().join("target/release/kv-service")).unwrap();
+    for (profile, names) in [("demo", ["kv-service", "simulator"]), ("release", ["kv-service", "greeting"])] {
+        let folder = directory.path().join("target").join(profile);
+        std::fs::create_dir_all(&folder).unwrap();
+        for name in names {
+            let program = Path::new(env!("CARGO_BIN_EXE_greeting")).with_file_name(name);
+            assert!(program.exists(), "{} is missing; run `make build` first", program.display());
+            symlink(program, folder.join(name)).unwrap();
+        }
+    }
     directory
 }
 
-/// Runs `make cluster …` until the cluster says how to use it.
+/// Runs `make demo` or `make cluster …` until the cluster says how to use it.
 fn start_cluster(command: &str, directory: &Path) -> Cluster {
     let turn = File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("readme-ports")).unwrap();
     turn.lock().unwrap();
@@ -84,6 +90,8 @@ fn start_cluster(command: &str, directory: &Path) -> Cluster {
 fn run(commands: &[&str], directory: &Path) -> String {
     let mut shell = Command::new("bash")
         .args(["-e", "-O", "expand_aliases"])
+        .env("CARGO", "true")
+        .env_remove("MAKEFLAGS")
         .current_dir(directory)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -99,23 +107,31 @@ fn run(commands: &[&str], directory: &Path) -> String {
 fn the_readmes_commands_work_in_order() {
     let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
     let blocks = console_blocks(&readme);
-    let [start, use_it, quickstart, _etcdctl, compare, switch] = &blocks[..] else {
+    let [demo, use_demo, start, use_it, greeting, _etcdctl, compare, switch] = &blocks[..] else {
         panic!("test the new commands, too: {blocks:?}")
     };
-
     let directory = checkout();
+
+    let cluster = start_cluster(demo[0], directory.path());
+    let printed = run(use_demo, directory.path());
+    assert!(printed.contains(" is killed") && printed.contains("hello again"), "{printed}");
+    let diagram = std::fs::read_to_string(directory.path().join("target/diagram.html")).unwrap();
+    assert!(diagram.contains("raft") && diagram.contains("paxos"));
+    drop(cluster);
+
     let _cluster = start_cluster(start[0], directory.path());
     let printed = run(use_it, directory.path());
-    assert!(printed.trim_end().ends_with("hello again"), "{printed}");
+    assert!(printed.contains("node 1 is restarted\n"), "{printed}");
+    assert!(run(greeting, directory.path()).contains("hello, world"));
 
-    let greeting = Command::new(env!("CARGO_BIN_EXE_greeting")).output().unwrap();
-    assert!(greeting.status.success(), "{}", String::from_utf8_lossy(&greeting.stderr));
-    assert!(String::from_utf8_lossy(&greeting.stdout).contains("hello, world"));
+    // A person types slowly enough for the restarted node to catch up, so the test waits for that.
+    let (alias, wait) = (use_it[0], "for _ in {1..100}; do kv engine switch paxos --dry-run && break; sleep 0.1; done");
+    run(&[alias, wait, switch[0]], directory.path());
+    assert!(run(&[alias, "kv status"], directory.path()).contains("paxos cluster"));
 
-    // Tests of their own run these three.
-    assert_eq!(*quickstart, ["cargo run --release -p examples --bin quickstart"]);
+    // Tests of their own run these two.
     assert_eq!(*compare, ["make compare"]);
-    assert_eq!(*switch, ["make switch"]);
+    assert_eq!(switch[1..], ["make switch"]);
 }
 
 mod needs_etcdctl {
@@ -125,11 +141,13 @@ mod needs_etcdctl {
     #[ignore = "make test runs it if it can"]
     fn the_readmes_etcdctl_command_reads_what_the_earlier_commands_wrote() {
         let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
-        let [start, use_it, _, etcdctl, ..] = &console_blocks(&readme)[..] else { panic!("the README lacks commands") };
+        let blocks = console_blocks(&readme);
+        let [_, _, start, use_it, greeting, etcdctl, ..] = &blocks[..] else { panic!("the README lacks commands") };
         let directory = checkout();
         let _cluster = start_cluster(start[0], directory.path());
         run(use_it, directory.path());
-        assert_eq!(run(etcdctl, directory.path()), "greeting\nhello again\n");
+        run(greeting, directory.path());
+        assert_eq!(run(etcdctl, directory.path()), "greeting\nhello, world\n");
     }
 }
 
