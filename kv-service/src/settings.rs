@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
 use clap::{ArgMatches, Args, FromArgMatches};
-use serde::Deserialize;
+use kv_cli::commands::flags::whole_millis;
+use serde::{Deserialize, Deserializer};
 
 use crate::error::ServiceError;
 use crate::telemetry::LogFormat;
@@ -115,8 +116,9 @@ pub(crate) struct Settings {
         value_parser = BoolishValueParser::new()
     )]
     pub(crate) no_sync: Option<bool>,
-    /// For experiments: delay each write to the log, in milliseconds [default: 0]
-    #[arg(long, env = "QUORATE_LOG_DELAY_MS", value_name = "MS")]
+    /// For experiments: delay each write to the log, in milliseconds or with a unit [default: 0]
+    #[arg(long, env = "QUORATE_LOG_DELAY_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[serde(deserialize_with = "millis_in_file")]
     pub(crate) log_delay_ms: Option<u64>,
     /// Streams for replication to each peer, 1 to 16. With more than one, a lost packet does not delay messages on the
     /// other streams, which helps Multi-Paxos [default: 1]
@@ -128,14 +130,17 @@ pub(crate) struct Settings {
     /// The log format [default: pretty]
     #[arg(long, env = "QUORATE_LOG_FORMAT", value_name = "FORMAT", value_enum)]
     pub(crate) log_format: Option<LogFormat>,
-    /// Time without a message from the leader before an election, in milliseconds [default: 500]
-    #[arg(long, env = "QUORATE_ELECTION_TIMEOUT_MS", value_name = "MS")]
+    /// Time without a message from the leader before an election, in milliseconds or with a unit [default: 500]
+    #[arg(long, env = "QUORATE_ELECTION_TIMEOUT_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[serde(deserialize_with = "millis_in_file")]
     pub(crate) election_timeout_ms: Option<u64>,
-    /// The leader's heartbeat interval, in milliseconds [default: 50]
-    #[arg(long, env = "QUORATE_HEARTBEAT_INTERVAL_MS", value_name = "MS")]
+    /// The leader's heartbeat interval, in milliseconds or with a unit [default: 50]
+    #[arg(long, env = "QUORATE_HEARTBEAT_INTERVAL_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[serde(deserialize_with = "millis_in_file")]
     pub(crate) heartbeat_interval_ms: Option<u64>,
-    /// The timeout of a client's request, in milliseconds [default: 5000]
-    #[arg(long, env = "QUORATE_REQUEST_TIMEOUT_MS", value_name = "MS")]
+    /// The timeout of a client's request, in milliseconds or with a unit [default: 5000]
+    #[arg(long, env = "QUORATE_REQUEST_TIMEOUT_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[serde(deserialize_with = "millis_in_file")]
     pub(crate) request_timeout_ms: Option<u64>,
     /// The longest key, in bytes [default: 4096]
     #[arg(long, env = "QUORATE_KEY_BYTES_MAX", value_name = "BYTES")]
@@ -156,9 +161,10 @@ pub(crate) struct Settings {
     /// --store memory; from 64 to 2048]
     #[arg(long, env = "QUORATE_HISTORY_MB", value_name = "MIB")]
     pub(crate) history_mb: Option<u64>,
-    /// How long changes stay in the history beyond its newest 64 MiB, in milliseconds [default: 300000 with etcd's API
-    /// or --history-mb, otherwise 0]
-    #[arg(long, env = "QUORATE_HISTORY_AGE_MS", value_name = "MS")]
+    /// How long changes stay in the history beyond its newest 64 MiB, in milliseconds or with a unit [default: 300000
+    /// with etcd's API or --history-mb, otherwise 0]
+    #[arg(long, env = "QUORATE_HISTORY_AGE_MS", value_name = "TIME", value_parser = whole_millis)]
+    #[serde(deserialize_with = "millis_in_file")]
     pub(crate) history_age_ms: Option<u64>,
     /// The most connections from one IP address, for HTTP and for Rust clients each [default: half of all]
     #[arg(long, env = "QUORATE_CONNECTIONS_PER_ADDRESS", value_name = "NUMBER")]
@@ -212,6 +218,15 @@ impl Settings {
     }
 }
 
+/// Reads a duration of the configuration file: a number of milliseconds, or a string with a unit.
+fn millis_in_file<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let text = match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    };
+    whole_millis(&text).map(Some).map_err(serde::de::Error::custom)
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -233,10 +248,18 @@ mod tests {
     }
 
     #[test]
+    fn a_duration_in_the_file_is_a_number_or_has_a_unit() {
+        let settings: Settings = toml::from_str("election_timeout_ms = \"2s\"\nlog_delay_ms = 7").unwrap();
+        let found = [settings.election_timeout_ms, settings.log_delay_ms, settings.history_age_ms];
+        assert_eq!(found, [Some(2000), Some(7), None]);
+    }
+
+    #[test]
     fn an_invalid_file_is_rejected_with_the_line_number() {
         for (text, expected) in [
             ("engine = \"raft\"\nid = \"one\"\n", ":2: "),
             ("engine = \"raft\"\n\nelection_timeout = 500\n", ":3: unknown field `election_timeout`"),
+            ("id = 1\nlog_delay_ms = \"soon\"\n", ":2: write a time"),
             ("log_format = \"xml\"\n", ":1: unknown variant `xml`, expected `pretty` or `json`"),
         ] {
             let mut file = tempfile::NamedTempFile::new().unwrap();

@@ -16,6 +16,7 @@ use std::time::{Duration, SystemTime};
 use kv_cli::stop::{Stop, hang_ups};
 use tokio::signal::unix::Signal;
 use tokio::time::{Instant, sleep, sleep_until};
+use udp_fault_proxy::duration;
 
 use super::backup_retention::Retention;
 use crate::error::ServiceError;
@@ -32,7 +33,7 @@ const PARTIAL: &str = ".partial";
 
 /// Parses the value of `--every`.
 pub(super) fn interval(text: &str) -> Result<Duration, &'static str> {
-    let parsed = humantime::parse_duration(text).ok().filter(|every| (INTERVAL_MIN..=INTERVAL_MAX).contains(every));
+    let parsed = duration::parse(text, None).filter(|every| (INTERVAL_MIN..=INTERVAL_MAX).contains(every));
     parsed.ok_or("write a time between 100ms and 365d with its unit, such as 30m or 6h")
 }
 

@@ -17,8 +17,8 @@ pub enum RelayError {
         /// The rejected text.
         found: String,
     },
-    /// A text is not a number of milliseconds with at most three decimals.
-    #[error("'{found}' is not a time; write milliseconds with at most three decimals, for example 0.25 or 20")]
+    /// A text is not a duration of whole microseconds.
+    #[error("'{found}' is not a time; write milliseconds with at most three decimals or a unit, for example 0.25 or 1s")]
     MalformedTime {
         /// The rejected text.
         found: String,

@@ -12,10 +12,12 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
+use crate::duration;
 use crate::error::RelayError;
 use crate::names::serialize_as_text;
 
@@ -43,9 +45,11 @@ fn show_fixed_point(number: u64, decimals: usize) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Parses milliseconds with at most three decimals; returns microseconds.
+/// Parses a duration, by default in milliseconds, and returns it in whole microseconds.
 fn parse_ms(text: &str) -> Result<u64, RelayError> {
-    fixed_point(text, 3).ok_or_else(|| RelayError::MalformedTime { found: text.to_owned() })
+    duration::parse(text, Some(Duration::from_millis(1)))
+        .and_then(|time| duration::count(time, Duration::from_micros(1)))
+        .ok_or_else(|| RelayError::MalformedTime { found: text.to_owned() })
 }
 
 fn in_ms(micros: u64) -> String {
@@ -134,11 +138,11 @@ impl Default for Faults {
 #[group(required = true, multiple = true)]
 #[serde(deny_unknown_fields, default)]
 pub struct Change {
-    /// The delay of every packet, in milliseconds, for example 20 or 0.25
-    #[arg(long = "delay-ms", value_name = "MS", value_parser = parse_ms)]
+    /// The delay of every packet, in milliseconds or with a unit, for example 0.25 or 1s
+    #[arg(long = "delay-ms", value_name = "TIME", value_parser = parse_ms)]
     pub delay_us: Option<u64>,
-    /// The mean of an additional exponential delay, which also reorders packets, in milliseconds
-    #[arg(long = "jitter-ms", value_name = "MS", value_parser = parse_ms)]
+    /// The mean of an additional exponential delay, which also reorders packets, in milliseconds or with a unit
+    #[arg(long = "jitter-ms", value_name = "TIME", value_parser = parse_ms)]
     pub jitter_us: Option<u64>,
     /// The share of packets that is lost
     #[arg(long, value_name = "PERCENT")]
@@ -256,7 +260,8 @@ mod tests {
             assert_eq!(in_ms(micros), text);
         }
         assert_eq!(parse_ms("20.000").unwrap(), 20_000);
-        for wrong in ["", ".", ".5", "5.", "0.0001", "-1", "+1", "1ms", "1,5", "1.+5", "18446744073709551615"] {
+        assert_eq!(["1ms", "250us", "2s"].map(|text| parse_ms(text).unwrap()), [1_000, 250, 2_000_000]);
+        for wrong in ["", ".", "0.0001", "100ns", "-1", "1x", "1,5", "1.+5", "18446744073709551615"] {
             let error = parse_ms(wrong).unwrap_err().to_string();
             assert!(error.contains("for example 0.25"), "{error}");
         }

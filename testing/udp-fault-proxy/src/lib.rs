@@ -38,6 +38,7 @@
 pub mod cli;
 pub mod control;
 mod delay_queue;
+pub mod duration;
 mod error;
 mod faults;
 mod forwarder;

@@ -1,6 +1,5 @@
 //! The flags of `kv-service bench`.
 
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use super::keys::Distribution;
 use super::pacing::{Arrivals, Measured};
 use super::workload::{Mix, Sizes, Ycsb};
 use crate::commands::context::Connection;
-use crate::commands::flags::{Freshness, millis};
+use crate::commands::flags::{DAY, Freshness, MILLISECOND, SECOND, millis, seconds, time};
 use crate::error::CliError;
 
 /// The maximum rate, in operations per second.
@@ -95,14 +94,14 @@ pub struct BenchArgs {
     /// How fresh a read must be
     #[arg(long, value_enum, default_value_t)]
     consistency: Freshness,
-    /// Seconds of ramp-up to the full load: the rate rises, or clients start one after another
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = seconds(0.0..=3600.0))]
+    /// The ramp-up to the full load, in seconds or with a unit: the rate rises, or clients start one after another
+    #[arg(long, value_name = "TIME", default_value = "0", value_parser = seconds(0..=3600))]
     pub(super) ramp_up: Duration,
-    /// Seconds at full load before the measurement begins
-    #[arg(long, value_name = "SECONDS", default_value = "2", value_parser = seconds(0.0..=3600.0))]
+    /// The time at full load before the measurement begins, in seconds or with a unit
+    #[arg(long, value_name = "TIME", default_value = "2", value_parser = seconds(0..=3600))]
     pub(super) warmup: Duration,
-    /// The duration of the measurement, in seconds [default: 10]
-    #[arg(long, value_name = "SECONDS", value_parser = seconds(0.001..=86_400.0))]
+    /// The duration of the measurement, in seconds or with a unit [default: 10]
+    #[arg(long, value_name = "TIME", value_parser = time(SECOND, MILLISECOND..=DAY))]
     duration: Option<Duration>,
     /// Measure this many operations instead of a fixed duration
     #[arg(long, value_name = "OPERATIONS", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000_000))]
@@ -125,8 +124,8 @@ pub struct BenchArgs {
     /// Check every response against the acknowledged puts; no other program may write the keys
     #[arg(long)]
     pub(super) check: bool,
-    /// With --json: also report the operations and their latency in intervals of this many milliseconds
-    #[arg(long = "timeline-ms", value_name = "MS", value_parser = millis(1..=3_600_000))]
+    /// With --json: also report the operations and their latency at this interval, in milliseconds or with a unit
+    #[arg(long = "timeline-ms", value_name = "TIME", value_parser = millis(1..=3_600_000))]
     pub(super) timeline: Option<Duration>,
     /// With --json: also report the whole histogram of each kind of operation
     #[arg(long)]
@@ -228,14 +227,6 @@ impl BenchArgs {
     }
 }
 
-/// Returns a parser of seconds, which may have a fraction.
-fn seconds(range: RangeInclusive<f64>) -> impl Fn(&str) -> Result<Duration, String> + Clone + Send + Sync + 'static {
-    move |text| {
-        let seconds = text.parse().ok().filter(|seconds| range.contains(seconds)).map(Duration::from_secs_f64);
-        seconds.ok_or_else(|| format!("'{text}' is not a time; give {} to {} seconds", range.start(), range.end()))
-    }
-}
-
 fn rate(text: &str) -> Result<f64, String> {
     let rate = text.parse().ok().filter(|rate: &f64| *rate > 0.0 && *rate <= RATE_MAX);
     rate.ok_or_else(|| format!("'{text}' is not a rate; give operations per second, above 0, up to {RATE_MAX}"))
@@ -276,6 +267,14 @@ mod tests {
             let arguments = parse(line).unwrap();
             assert_eq!((arguments.in_flight(), arguments.connections()), (in_flight, connections), "{line}");
         }
+    }
+
+    #[test]
+    fn durations_take_units_and_plain_numbers() {
+        let arguments = parse("--duration 2m --warmup 0.5 --ramp-up 250ms --timeline-ms 1s --timeout-ms 300").unwrap();
+        assert_eq!((arguments.duration, arguments.timeline), (Some(120 * SECOND), Some(SECOND)));
+        let times = [arguments.warmup, arguments.ramp_up, arguments.connection.timeout];
+        assert_eq!(times, [500, 250, 300].map(Duration::from_millis));
     }
 
     #[test]

@@ -32,8 +32,8 @@ pub enum CertCommand {
     Ca {
         #[command(flatten)]
         certificate: Certificate,
-        /// How many days it is valid
-        #[arg(long, value_name = "DAYS", default_value_t = CA_VALID_DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+        /// How long it is valid, in days or with a unit
+        #[arg(long, value_name = "TIME", default_value_t = CA_VALID_DAYS, value_parser = super::flags::days)]
         days: u32,
     },
     /// Make a node's certificate: ca.pem, node.pem and node.key, for --tls-dir
@@ -109,8 +109,8 @@ pub struct Signature {
 
 #[derive(Args, Clone, Debug)]
 pub struct Validity {
-    /// How many days it is valid
-    #[arg(long, value_name = "DAYS", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    /// How long it is valid, in days or with a unit
+    #[arg(long, value_name = "TIME", default_value_t = 825, value_parser = super::flags::days)]
     days: u32,
 }
 

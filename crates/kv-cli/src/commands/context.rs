@@ -47,8 +47,8 @@ pub struct Connection {
     #[arg(long, global = true)]
     pub json: bool,
     // The default is longer than a node's own timeout, so that the node's more precise error arrives first.
-    /// How long to wait for a response, in milliseconds
-    #[arg(id = "timeout_ms", long = "timeout-ms", global = true, value_name = "MS", default_value = "10000", value_parser = millis(1..=3_600_000))]
+    /// How long to wait for a response, in milliseconds or with a unit
+    #[arg(id = "timeout_ms", long = "timeout-ms", global = true, value_name = "TIME", default_value = "10000", value_parser = millis(1..=3_600_000))]
     pub timeout: Duration,
 }
 

@@ -6,6 +6,13 @@ use std::time::Duration;
 use clap::ValueEnum;
 use clap::builder::TypedValueParser;
 use kv_client::protocol::Consistency;
+use udp_fault_proxy::duration;
+
+pub(crate) const MILLISECOND: Duration = Duration::from_millis(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const DAY: Duration = Duration::from_secs(86_400);
+/// The maximum validity of a certificate, in days.
+const DAYS_MAX: u32 = 36_500;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Freshness {
@@ -28,12 +35,51 @@ impl From<Freshness> for Consistency {
     }
 }
 
-pub(crate) fn seconds(range: RangeInclusive<i64>) -> impl TypedValueParser<Value = Duration> {
-    clap::value_parser!(u32).range(range).map(|seconds| Duration::from_secs(seconds.into()))
+/// Returns a parser of a duration within `range`. A number without a unit is a multiple of `default_unit`.
+pub(crate) fn time(default_unit: Duration, range: RangeInclusive<Duration>) -> impl TypedValueParser<Value = Duration> {
+    move |text: &str| -> Result<Duration, String> {
+        duration::parse(text, Some(default_unit)).filter(|time| range.contains(time)).ok_or_else(|| {
+            let (min, max) = (range.start().as_secs_f64(), range.end().as_secs_f64());
+            format!("write a time between {min} and {max} seconds, with a unit such as ms, s, m or h")
+        })
+    }
 }
 
-/// Returns a parser for a flag whose value is a whole number of milliseconds within `range`. The range must fit in a
-/// `u32`.
-pub fn millis(range: RangeInclusive<i64>) -> impl TypedValueParser<Value = Duration> {
-    clap::value_parser!(u32).range(range).map(|millis| Duration::from_millis(millis.into()))
+/// Returns a parser of a duration whose default unit and `range` are in seconds.
+pub(crate) fn seconds(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = Duration> {
+    time(SECOND, Duration::from_secs(*range.start())..=Duration::from_secs(*range.end()))
+}
+
+/// Returns a parser of a duration whose default unit and `range` are in milliseconds.
+pub fn millis(range: RangeInclusive<u64>) -> impl TypedValueParser<Value = Duration> {
+    time(MILLISECOND, Duration::from_millis(*range.start())..=Duration::from_millis(*range.end()))
+}
+
+/// Parses a duration, by default in milliseconds, and returns its number of milliseconds.
+///
+/// # Errors
+/// A message that says what to write, if the text is not a duration of whole milliseconds.
+pub fn whole_millis(text: &str) -> Result<u64, String> {
+    whole(text, MILLISECOND).ok_or_else(|| "write a time in whole milliseconds, such as 500, 500ms or 2s".to_owned())
+}
+
+/// Parses the validity of a certificate, and returns its number of days.
+pub(crate) fn days(text: &str) -> Result<u32, String> {
+    let days = whole(text, DAY).and_then(|days| u32::try_from(days).ok()).filter(|days| (1..=DAYS_MAX).contains(days));
+    days.ok_or_else(|| format!("write a time of 1 to {DAYS_MAX} whole days, such as 90, 90d or 12w"))
+}
+
+fn whole(text: &str, unit: Duration) -> Option<u64> {
+    duration::count(duration::parse(text, Some(unit))?, unit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whole_milliseconds_and_days_take_units() {
+        assert_eq!(["500", "2s", "0.5"].map(|text| whole_millis(text).ok()), [Some(500), Some(2000), None]);
+        assert_eq!(["90", "2w", "1h", "0"].map(|text| days(text).ok()), [Some(90), Some(14), None, None]);
+    }
 }

@@ -82,8 +82,8 @@ pub struct PutArgs {
     /// Remove the key when the session ends; on the command line without --session, stay until Ctrl-C and remove it then
     #[arg(long)]
     ephemeral: bool,
-    /// How long an ephemeral key outlives this process if it is killed, in seconds; 60 by default
-    #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=86_400), requires = "ephemeral", conflicts_with = "session")]
+    /// How long an ephemeral key outlives this process if it is killed, in seconds or with a unit; 60 by default
+    #[arg(long, value_name = "TIME", value_parser = seconds(1..=86_400), requires = "ephemeral", conflicts_with = "session")]
     ttl: Option<Duration>,
 }
 

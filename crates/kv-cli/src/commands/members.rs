@@ -32,8 +32,8 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 pub struct MembersArgs {
     #[command(subcommand)]
     change: Option<MemberChange>,
-    /// How long the whole change may take, in seconds
-    #[arg(long, global = true, value_name = "SECONDS", default_value = "600", value_parser = seconds(1..=86_400))]
+    /// How long the whole change may take, in seconds or with a unit
+    #[arg(long, global = true, value_name = "TIME", default_value = "600", value_parser = seconds(1..=86_400))]
     timeout: Duration,
 }
 

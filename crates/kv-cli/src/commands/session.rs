@@ -39,8 +39,8 @@ pub enum SessionCommand {
         /// Renew the session once, and exit
         #[arg(long)]
         once: bool,
-        /// The new time to live, in seconds; by default it stays as it is
-        #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=86_400))]
+        /// The new time to live, in seconds or with a unit; by default it stays as it is
+        #[arg(long, value_name = "TIME", value_parser = seconds(1..=86_400))]
         ttl: Option<Duration>,
         #[command(flatten)]
         connection: Connection,
@@ -68,8 +68,8 @@ pub enum SessionCommand {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Lifetime {
-    /// The time to live: a session that is not renewed expires after this many seconds
-    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds(1..=86_400))]
+    /// The time after which a session expires unless it is renewed, in seconds or with a unit
+    #[arg(long, value_name = "TIME", default_value = "60", value_parser = seconds(1..=86_400))]
     pub(crate) ttl: Duration,
 }
 
@@ -101,7 +101,7 @@ async fn execute(command: SessionCommand, context: &CommandContext) -> Result<()
         SessionCommand::Keep { session, once, ttl, .. } => {
             let session = context.client.resume_session(session, ttl, context.timeout()).await?;
             if once {
-                return context.print(&object(&session), || format!("renewed for {} s", session.ttl().as_secs()));
+                return context.print(&object(&session), || format!("renewed for {} s", session.ttl().as_secs_f64()));
             }
             hold(&session, "keeping the session alive until Ctrl-C").await
         }
