@@ -113,6 +113,7 @@ pub(crate) enum Command {
     /// Print a completion script for a shell: source <(kv-service completions bash)
     Completions {
         /// The shell
+        #[arg(ignore_case = true)]
         shell: clap_complete::Shell,
     },
     /// Print the manual page of the program or of a command: kv-service man put | man -l -

@@ -278,7 +278,7 @@ fn write_quorum(given: Option<u64>, engine: Option<EngineName>) -> Result<WriteQ
 }
 
 fn read_mode(word: &str, engine: Option<EngineName>) -> Result<ReadMode, ServiceError> {
-    let mode = match word {
+    let mode = match word.to_ascii_lowercase().as_str() {
         "index" => ReadMode::Index,
         "lease" => ReadMode::Lease,
         "log" => ReadMode::Log,

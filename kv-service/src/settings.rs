@@ -128,7 +128,7 @@ pub(crate) struct Settings {
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
     /// The log format [default: pretty]
-    #[arg(long, env = "QUORATE_LOG_FORMAT", value_name = "FORMAT", value_enum)]
+    #[arg(long, env = "QUORATE_LOG_FORMAT", value_name = "FORMAT", value_enum, ignore_case = true)]
     pub(crate) log_format: Option<LogFormat>,
     /// Time without a message from the leader before an election, in milliseconds or with a unit [default: 500]
     #[arg(long, env = "QUORATE_ELECTION_TIMEOUT_MS", value_name = "TIME", value_parser = whole_millis)]

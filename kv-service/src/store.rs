@@ -35,7 +35,7 @@ impl StoreKind {
     /// # Errors
     /// [`ServiceError::Usage`], also if this build has no disk store.
     pub(crate) fn parse(word: &str) -> Result<StoreKind, ServiceError> {
-        match word {
+        match word.to_ascii_lowercase().as_str() {
             "memory" => Ok(StoreKind::Memory),
             #[cfg(feature = "rocksdb")]
             "disk" => Ok(StoreKind::Disk),

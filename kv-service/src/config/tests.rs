@@ -99,6 +99,7 @@ fn each_engine_has_its_read_modes() {
         ("raft", "log", ReadMode::Log),
         ("raft", "quorum", ReadMode::Quorum),
         ("paxos", "quorum", ReadMode::Quorum),
+        ("raft", "Lease", ReadMode::Lease),
     ] {
         let config = check(&format!("--engine {engine} --reads {word}")).unwrap();
         assert_eq!((config.reads, config.timing.lease.is_some()), (mode, mode == ReadMode::Lease));

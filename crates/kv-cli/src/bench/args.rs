@@ -36,7 +36,7 @@ pub struct BenchArgs {
     #[command(flatten)]
     pub(super) connection: Connection,
     /// The protocol of the load
-    #[arg(long, value_enum, default_value = "quic")]
+    #[arg(long, value_enum, ignore_case = true, default_value = "quic")]
     pub(super) protocol: Protocol,
     /// Closed loop: the number of clients; each starts its next operation when one has ended
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -48,7 +48,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "PER_SECOND", allow_hyphen_values = true, value_parser = rate)]
     pub(super) rate: Option<f64>,
     /// Open loop: the distribution of the intended starts
-    #[arg(long, value_enum, requires = "rate", default_value = "even")]
+    #[arg(long, value_enum, ignore_case = true, requires = "rate", default_value = "even")]
     pub(super) arrivals: Arrivals,
     /// Open loop: the maximum number of operations in flight; others start late, and the delay counts as latency [default: 1024]
     #[arg(long, value_name = "OPERATIONS", requires = "rate", value_parser = clap::value_parser!(u32).range(1..=i64::from(IN_FLIGHT_MAX)))]
@@ -89,10 +89,10 @@ pub struct BenchArgs {
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
     reads: Option<u8>,
     /// Use the operations and key distribution of a YCSB workload
-    #[arg(long, value_enum, conflicts_with = "reads")]
+    #[arg(long, value_enum, ignore_case = true, conflicts_with = "reads")]
     workload: Option<Ycsb>,
     /// How fresh a read must be
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t)]
     consistency: Freshness,
     /// The ramp-up to the full load, in seconds or with a unit: the rate rises, or clients start one after another
     #[arg(long, value_name = "TIME", default_value = "0", value_parser = seconds(0..=3600))]
@@ -275,6 +275,13 @@ mod tests {
         assert_eq!((arguments.duration, arguments.timeline), (Some(120 * SECOND), Some(SECOND)));
         let times = [arguments.warmup, arguments.ramp_up, arguments.connection.timeout];
         assert_eq!(times, [500, 250, 300].map(Duration::from_millis));
+    }
+
+    #[test]
+    fn named_values_ignore_case() {
+        let arguments = parse("--workload A --protocol HTTP --distribution Latest --consistency Stale").unwrap();
+        assert_eq!((arguments.workload, arguments.protocol), (Some(Ycsb::A), Protocol::Http));
+        assert_eq!((arguments.distribution(), arguments.consistency()), (Distribution::Latest, Consistency::Stale));
     }
 
     #[test]

@@ -41,7 +41,8 @@ impl FromStr for Distribution {
 
     fn from_str(text: &str) -> Result<Distribution, String> {
         let percent = |text: &str| text.parse().ok().filter(|percent| (1..=99).contains(percent));
-        let found = match text.split(':').collect::<Vec<_>>()[..] {
+        let lowercase = text.to_ascii_lowercase();
+        let found = match lowercase.split(':').collect::<Vec<_>>()[..] {
             ["uniform"] => Some(Distribution::Uniform),
             ["zipfian"] => Some(Distribution::YCSB),
             ["zipfian", theta] => {

@@ -116,7 +116,8 @@ impl FromStr for Sizes {
 
     fn from_str(text: &str) -> Result<Sizes, String> {
         let number = |text: &str| text.parse().ok().filter(|bytes| *bytes <= VALUE_BYTES_MAX);
-        let (zipfian, range) = text.strip_prefix("zipfian:").map_or((false, text), |range| (true, range));
+        let lowercase = text.to_ascii_lowercase();
+        let (zipfian, range) = lowercase.strip_prefix("zipfian:").map_or((false, text), |range| (true, range));
         let sizes = match range.split_once("..") {
             None if zipfian => None,
             None => number(range).map(|bytes| (bytes, bytes)),

@@ -7,6 +7,7 @@ use kv_client::protocol::not_ready;
 use kv_client::protocol::{EngineReply, ErrorCode, MemberReadiness, SwitchReply, SwitchRequest};
 
 use super::context::CommandContext;
+use super::flags::lowercase;
 use super::options;
 use super::output::{BAD, GOOD, paint, table};
 use crate::error::CliError;
@@ -22,6 +23,7 @@ enum EngineCommand {
     /// Switch the running cluster to another engine
     Switch {
         /// The engine: raft or paxos
+        #[arg(value_parser = lowercase)]
         engine: String,
         /// Only show whether every member is ready; fail if one is not
         #[arg(long)]
@@ -33,6 +35,7 @@ enum EngineCommand {
     /// List the options that --engine-option can set; needs no running cluster
     Options {
         /// List only the options that a node with this engine accepts
+        #[arg(value_parser = lowercase)]
         engine: Option<String>,
     },
 }

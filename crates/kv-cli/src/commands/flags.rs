@@ -1,5 +1,6 @@
 //! Flags and value parsers that several commands share.
 
+use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -67,6 +68,14 @@ pub fn whole_millis(text: &str) -> Result<u64, String> {
 pub(crate) fn days(text: &str) -> Result<u32, String> {
     let days = whole(text, DAY).and_then(|days| u32::try_from(days).ok()).filter(|days| (1..=DAYS_MAX).contains(days));
     days.ok_or_else(|| format!("write a time of 1 to {DAYS_MAX} whole days, such as 90, 90d or 12w"))
+}
+
+/// Converts a name to lower case, for values such as engines and roles that the parser cannot list.
+///
+/// # Errors
+/// None. A value parser must return a `Result`.
+pub fn lowercase(text: &str) -> Result<String, Infallible> {
+    Ok(text.to_ascii_lowercase())
 }
 
 fn whole(text: &str, unit: Duration) -> Option<u64> {

@@ -92,7 +92,7 @@ pub struct GetArgs {
     /// The key
     key: OsString,
     /// How fresh the value must be
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t)]
     consistency: Freshness,
     /// Print the value in hexadecimal
     #[arg(long)]
@@ -140,7 +140,7 @@ pub struct ScanArgs {
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     limit: u32,
     /// How fresh the list must be
-    #[arg(long, value_enum, default_value_t)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t)]
     consistency: Freshness,
     /// Print keys and values in hexadecimal
     #[arg(long)]

@@ -66,6 +66,7 @@ struct RoleArgs {
     /// The user
     name: String,
     /// read, write or admin, or several with commas
+    #[arg(value_parser = super::flags::lowercase)]
     roles: String,
     /// The prefix of the keys; '' for all keys, and with admin for the cluster
     prefix: OsString,
