@@ -4,6 +4,33 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue};
 
+/// Words that users of etcdctl and similar programs try, and the command that they probably want.
+const EQUIVALENTS: &[(&[&str], &str)] = &[
+    (&["switch"], "engine switch"),
+    (&["engines", "options"], "engine options"),
+    (&["member", "nodes", "members list"], "members"),
+    (&["endpoint", "health", "leader", "info"], "status"),
+    (&["move-leader"], "transfer"),
+    (&["list", "keys", "range"], "scan"),
+    (&["remove"], "del"),
+    (&["lease"], "session"),
+    (&["elect"], "lock"),
+    (&["check", "benchmark"], "bench"),
+    (&["make-mirror"], "export"),
+    (&["backup"], "snapshot save"),
+    (&["restore"], "snapshot restore"),
+    (&["user delete"], "user remove"),
+    (&["user get"], "user list"),
+    (&["shell"], "repl"),
+    (&["start", "run", "serve", "server"], "node"),
+    (&["kill"], "cluster kill"),
+    (&["pause"], "cluster pause"),
+    (&["resume"], "cluster resume"),
+    (&["restart"], "cluster restart"),
+];
+/// The commands of etcdctl that have no equivalent in this program.
+const ETCDCTL_ONLY: &[&str] = &["alarm", "compaction", "defrag", "role"];
+
 /// Formats an error of `parser` as one line: the mistake, what may have been meant, and the help to read. `words` is
 /// what the user typed.
 pub fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsString]) -> String {
@@ -15,13 +42,21 @@ pub fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsString])
         .filter(|part| !part.is_empty())
         .collect();
     let (mut command, mut path) = (parser, String::new());
-    for found in words {
+    let unknown = match error.get(ContextKind::InvalidSubcommand) {
+        Some(ContextValue::String(word)) => Some(word.as_str()),
+        _ => None,
+    };
+    for found in words.iter().take_while(|word| unknown.is_none() || word.to_str() != unknown) {
         if let Some(found) = found.to_str().and_then(|word| command.find_subcommand(word)) {
             path += &format!(" {}", found.get_name());
             command = found;
         }
     }
-    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
+    if let Some(tip) = unknown.and_then(|word| equivalent(format!("{path} {word}").trim_start(), parser)) {
+        // Drop the parser's suggestion, which only compares spellings.
+        parts.truncate(1);
+        parts.push(tip);
+    } else if let Some(word) = unknown
         && error.get(ContextKind::SuggestedSubcommand).is_none()
     {
         let names: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
@@ -38,6 +73,16 @@ pub fn one_line(error: &clap::Error, parser: &clap::Command, words: &[OsString])
     });
     let line = parts.join("; ");
     line.strip_prefix("error: ").unwrap_or(&line).to_owned()
+}
+
+/// Returns a tip if `typed` is another program's name for a command that `parser` has, or a command of etcdctl only.
+fn equivalent(typed: &str, parser: &clap::Command) -> Option<String> {
+    if ETCDCTL_ONLY.contains(&typed) {
+        return Some(format!("tip: run 'etcdctl {typed}' against the port of etcd's API"));
+    }
+    let (_, command) = EQUIVALENTS.iter().find(|(names, _)| names.contains(&typed))?;
+    command.split(' ').try_fold(parser, |parent, name| parent.find_subcommand(name))?;
+    Some(format!("tip: use '{command}'"))
 }
 
 /// Returns the name that a misspelt word probably means. The parser's own suggestion misses swapped letters in short

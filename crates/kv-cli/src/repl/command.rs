@@ -103,6 +103,7 @@ mod tests {
     fn the_error_of_a_wrong_line_is_one_line_with_a_hint() {
         for (line, expected) in [
             ("gte a", "'get'"),
+            ("switch paxos", "'switch'; tip: use 'engine switch'; see 'help'"),
             ("put a b --if-absnt", "--if-absent"),
             ("members rmeove 2", "'remove'"),
             ("put a", "VALUE"),
