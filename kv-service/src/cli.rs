@@ -1,7 +1,7 @@
 //! The command line.
 //!
 //! ```text
-//!   kv-service --engine …                      a node                 → node
+//!   kv-service [node] --engine …               a node                 → node
 //!   kv-service cluster                         a local cluster        → cluster
 //!   kv-service put | get | append | … members  commands for a cluster → kv-cli
 //!   kv-service repl | bench | lock | session
@@ -15,7 +15,11 @@
 //!
 //! Exit status: 0 done, 1 failed, 2 wrong usage. An error is one line on standard error.
 
+mod help;
+mod spellings;
+
 use std::ffi::OsString;
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -52,7 +56,7 @@ use crate::node;
 use crate::settings::Settings;
 use crate::telemetry;
 
-/// A replicated key-value store with interchangeable consensus engines, Raft and Multi-Paxos.
+/// A replicated key-value store with interchangeable consensus engines.
 ///
 /// Without a command, runs one node: kv-service --engine raft
 #[derive(Debug, Parser)]
@@ -154,12 +158,19 @@ pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
         "" => env!("CARGO_PKG_VERSION"),
         commit => format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak(),
     };
-    let outcome = match parser().version(version).try_get_matches_from(&arguments) {
+    let program = parser().version(version);
+    let words = spellings::normalize(&program, &arguments);
+    let outcome = match program.try_get_matches_from(&words) {
+        Ok(matches) if words.len() <= 1 && !configures_a_node(&matches) => {
+            // There is no other place to report that standard error is closed.
+            let _ = std::io::stderr().write_all(help::short_usage().as_bytes());
+            Ok(ExitCode::from(2))
+        }
         Ok(matches) => execute(&matches),
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
             output::line(&error.render().ansi().to_string()).map(|()| ExitCode::SUCCESS).map_err(Into::into)
         }
-        Err(error) => Err(ServiceError::Usage(one_line(&error, &parser(), &arguments))),
+        Err(error) => Err(ServiceError::Usage(one_line(&error, &parser(), &words))),
     };
     outcome.unwrap_or_else(|error| {
         let error = crate::restart::if_requested(error, &arguments);
@@ -168,16 +179,27 @@ pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
     })
 }
 
+/// Returns whether a flag or a variable gives a setting without which no node can start.
+fn configures_a_node(matches: &ArgMatches) -> bool {
+    ["engine", "join", "config"].into_iter().any(|id| matches.contains_id(id))
+}
+
 /// Builds the parser. Unlike at the prompt, where the connection is fixed, each command also has the flags of a
 /// [`Connection`].
 fn parser() -> clap::Command {
-    Cli::command().mut_subcommands(|command| match ClientCommand::has_subcommand(command.get_name()) {
+    let program = Cli::command().mut_subcommands(|command| match ClientCommand::has_subcommand(command.get_name()) {
         true => Connection::augment_args(command),
         false => command,
-    })
+    });
+    let node = clap::Command::new(spellings::NODE)
+        .about("Run one node; the word 'node' is optional before its flags")
+        .args(program.get_arguments().cloned());
+    help::list_engines(program.subcommand(node)).override_help(help::overview())
 }
 
 fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
+    // The command `node` has the same flags as the program without a command.
+    let matches = matches.subcommand_matches(spellings::NODE).unwrap_or(matches);
     let wrong = |error: clap::Error| ServiceError::Usage(error.to_string());
     let Cli { command, settings, config, init, exit_with_parent } = Cli::from_arg_matches(matches).map_err(wrong)?;
     #[cfg(feature = "rocksdb")]

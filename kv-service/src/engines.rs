@@ -50,8 +50,8 @@ pub fn has_flexible_quorums(name: EngineName) -> bool {
     find(name).is_some_and(|engine| engine.has_flexible_quorums())
 }
 
-/// Returns the names of all engines, for error texts.
-fn known() -> String {
+/// Returns the names of all engines, for error texts and the help.
+pub(crate) fn known() -> String {
     all().map(|engine| engine.name().to_string()).collect::<Vec<_>>().join(", ")
 }
 

@@ -24,7 +24,7 @@ use crate::telemetry::LogFormat;
 #[serde(deny_unknown_fields, default)]
 #[command(next_help_heading = "Node")]
 pub(crate) struct Settings {
-    /// The consensus engine: raft or paxos. Not needed with --join. 'engine switch' changes it in a running cluster
+    /// The consensus engine. Not needed with --join. 'engine switch' changes it in a running cluster
     #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE")]
     pub(crate) engine: Option<String>,
     /// Set an option of the engine; repeat the flag for each. 'engine options' lists them

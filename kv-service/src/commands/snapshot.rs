@@ -78,7 +78,7 @@ pub(crate) struct RestoreArgs {
     /// The data directory; it must not exist yet
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// The consensus engine of the new cluster: raft or paxos
+    /// The consensus engine of the new cluster
     #[arg(long, value_name = "ENGINE")]
     engine: String,
     /// The node whose directory it becomes

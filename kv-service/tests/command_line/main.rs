@@ -45,12 +45,28 @@ fn flags_win_over_the_environment_and_the_environment_over_the_file() {
         ("--engine flag --config node.toml", Some("variable"), "'flag'"),
         ("--config node.toml", Some("variable"), "'variable'"),
         ("--config node.toml", None, "'file'"),
-        ("", None, "no engine is chosen"),
+        ("", Some("variable"), "'variable'"),
+        ("node --config node.toml", None, "'file'"),
+        ("--id 1", None, "no engine is chosen"),
     ] {
         let mut command = kv_service(dir.path(), flags);
         let error = fails(command.envs(variable.map(|engine| ("QUORATE_ENGINE", engine))), 2);
         assert!(error.contains(expected), "{flags}: {error}");
     }
+}
+
+#[test]
+fn without_arguments_and_settings_the_program_prints_a_short_usage() {
+    let output = kv_service(&std::env::temp_dir(), "").output().unwrap();
+    let usage = String::from_utf8(output.stderr).unwrap();
+    assert_eq!((output.status.code(), output.stdout.len()), (Some(2), 0));
+    assert!(usage.starts_with("Usage: ") && usage.lines().count() <= 10, "{usage}");
+}
+
+#[test]
+fn endpoints_before_the_command_are_used() {
+    let error = fails(&mut kv_service(&std::env::temp_dir(), "--endpoints 127.0.0.1:1 --timeout 200ms get k"), 1);
+    assert!(error.contains("127.0.0.1:1:"), "{error}");
 }
 
 #[test]
@@ -145,6 +161,7 @@ fn completions_and_manual_pages_name_every_command() {
         assert!(text(&format!("completions {shell}")).contains("transfer"), "{shell}");
     }
     assert!(text("man").contains(".TH") && text("man").contains("transfer"));
+    assert!(text("man node").contains("heartbeat") && text("completions bash").contains("--heartbeat-interval-ms"));
     assert!(text("man members add").contains("kv\\-service\\-members\\-add") && text("man put").contains("ephemeral"));
     assert!(fails(&mut kv_service(&std::env::temp_dir(), "man putt"), 2).contains("'putt'"));
     let dir = TempDir::new().unwrap();
@@ -156,7 +173,7 @@ fn completions_and_manual_pages_name_every_command() {
 
 #[test]
 fn help_is_a_result_and_not_an_error() {
-    for help in ["--help", "put --help", "cert ca --help", "--version"] {
+    for help in ["--help", "put --help", "cert ca --help", "--version", "help", "help node", "version"] {
         let (text, notes) = succeeds(&mut kv_service(&std::env::temp_dir(), help));
         assert!(!text.is_empty() && !text.contains('\x1b') && notes.is_empty(), "{text}");
     }

@@ -22,7 +22,7 @@ pub struct EngineArgs {
 enum EngineCommand {
     /// Switch the running cluster to another engine
     Switch {
-        /// The engine: raft or paxos
+        /// The engine to switch to
         #[arg(value_parser = lowercase)]
         engine: String,
         /// Only show whether every member is ready; fail if one is not
