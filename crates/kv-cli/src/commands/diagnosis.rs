@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   no endpoint can be reached ──▶ probe each with QUIC   ──▶ the endpoint is a node's QUIC port
+//!   404, but not from a node   ──▶ GET /version at each   ──▶ the endpoint serves etcd's API, or something else
 //!   no leader, no response     ──▶ GET /v1/status at each ─┬▶ the node is not a member: it was removed
 //!                                                          └▶ fewer voters than a quorum respond
 //! ```
@@ -10,9 +11,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use hyper::Method;
 use kv_client::HttpError;
 use kv_client::protocol::missing_quorum;
 use kv_client::protocol::{ErrorCode, StatusReply};
+use serde_json::Value;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -26,12 +29,11 @@ const QUIC_TIMEOUT: Duration = Duration::from_millis(300);
 /// Returns an error that names the cause of a failed request, or the original error if no cause is found.
 pub(crate) async fn explain(error: HttpError, connection: &Connection) -> CliError {
     let cause = match &error {
-        HttpError::Unreachable { .. } => wrong_port(&connection.endpoints).await,
         HttpError::Timeout { .. } | HttpError::Unknown { .. } => cause_in_cluster(connection).await,
         HttpError::Api { code: ErrorCode::NoLeader | ErrorCode::NoQuorum | ErrorCode::UnknownOutcome, .. } => {
             cause_in_cluster(connection).await
         }
-        _ => None,
+        _ => wrong_port(&error, &connection.endpoints, connection).await,
     };
     match cause {
         None => error.into(),
@@ -42,7 +44,37 @@ pub(crate) async fn explain(error: HttpError, connection: &Connection) -> CliErr
     }
 }
 
-async fn wrong_port(endpoints: &[String]) -> Option<String> {
+/// Returns a message if `error` arose because one of `endpoints` is not the HTTP port of a node.
+pub(crate) async fn wrong_port(error: &HttpError, endpoints: &[String], connection: &Connection) -> Option<String> {
+    match error {
+        HttpError::Unreachable { .. } => quic_port(endpoints).await,
+        _ if is_from_other_server(error) => other_server(endpoints, connection).await,
+        _ => None,
+    }
+}
+
+/// Returns whether a server did not know the path, and did not report that in a node's error format.
+fn is_from_other_server(error: &HttpError) -> bool {
+    matches!(error, HttpError::Api { status: 404, code: ErrorCode::Other, .. })
+}
+
+async fn other_server(endpoints: &[String], connection: &Connection) -> Option<String> {
+    for endpoint in endpoints {
+        let client = connection.client_of(&[endpoint]).ok()?;
+        if !client.status_once(STATUS_TIMEOUT).await.is_err_and(|error| is_from_other_server(&error)) {
+            continue;
+        }
+        let version: Result<Value, HttpError> = client.call(Method::GET, "/version", None::<&()>, STATUS_TIMEOUT).await;
+        let found = match version {
+            Ok(version) if version.get("etcdserver").is_some() => "serves etcd's API, which is for etcdctl",
+            _ => "is an HTTP server, but not a node",
+        };
+        return Some(format!("{endpoint} {found}; give --endpoints the HTTP port of a node, by default 8000 + id"));
+    }
+    None
+}
+
+async fn quic_port(endpoints: &[String]) -> Option<String> {
     for endpoint in endpoints {
         let address =
             endpoint.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');

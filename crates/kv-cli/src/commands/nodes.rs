@@ -12,7 +12,7 @@ use kv_client::{HttpClient, HttpError};
 use serde_json::{Value, json};
 
 use super::context::{CommandContext, DEFAULT_ENDPOINTS};
-use super::diagnosis::is_member;
+use super::diagnosis::{is_member, wrong_port};
 use super::one_cluster;
 use super::options;
 use super::output::{self, BAD, GOOD, PLAIN, paint, table};
@@ -28,11 +28,24 @@ struct Answer<'a> {
     endpoint: &'a str,
     status: Result<StatusReply, HttpError>,
     round_trip: Duration,
+    /// The explanation of the error, if the endpoint is not the HTTP port of a node.
+    wrong_port: Option<String>,
 }
 
 impl Answer<'_> {
     fn is_from(&self, node: u64) -> bool {
         self.status.as_ref().is_ok_and(|status| status.node_id == node)
+    }
+
+    /// Describes the error of this endpoint alone. The client's own message would speak of all endpoints.
+    fn failure(&self, error: &HttpError) -> String {
+        match (&self.wrong_port, error) {
+            (Some(explanation), _) => explanation.clone(),
+            (None, HttpError::Unreachable { tried }) => {
+                format!("unreachable: {}", tried.split_once(": ").map_or(tried.as_str(), |(_, reason)| reason))
+            }
+            (None, other) => other.to_string(),
+        }
     }
 }
 
@@ -118,7 +131,10 @@ pub(crate) async fn prepare(arguments: NodeArgs, context: &CommandContext) -> Re
         Some(node) => {
             let answers = ask_all(context).await?;
             let answer = answers.iter().find(|answer| answer.is_from(node)).ok_or_else(|| {
-                CliError::Failed(format!("node {node} is not among the endpoints; add its HTTP address to --endpoints"))
+                CliError::Failed(format!(
+                    "node {node} is not among the endpoints that respond; start it, or add its HTTP address to \
+                     --endpoints"
+                ))
             })?;
             context.connection.client_of(&[answer.endpoint])?
         }
@@ -143,12 +159,19 @@ async fn ask_all(context: &CommandContext) -> Result<Vec<Answer<'_>>, CliError> 
         if status.is_ok() {
             status = client.status(context.timeout()).await;
         }
-        Answer { endpoint, status, round_trip: asked.elapsed() }
+        Answer { endpoint, status, round_trip: asked.elapsed(), wrong_port: None }
     };
     let endpoints = &context.connection.endpoints;
     let clients =
         endpoints.iter().map(|endpoint| context.connection.client_of(&[endpoint])).collect::<Result<Vec<_>, _>>()?;
-    Ok(join_all(endpoints.iter().zip(clients).map(|(endpoint, client)| ask(endpoint.as_str(), client))).await)
+    let asked = endpoints.iter().zip(clients).map(|(endpoint, client)| ask(endpoint.as_str(), client));
+    let mut answers = join_all(asked).await;
+    for answer in &mut answers {
+        if let Err(error) = &answer.status {
+            answer.wrong_port = wrong_port(error, &[answer.endpoint.to_owned()], &context.connection).await;
+        }
+    }
+    Ok(answers)
 }
 
 /// Prints a row for each node, and the endpoints that did not respond. Fails if no endpoint responded, or if the
@@ -173,10 +196,11 @@ fn show(
         output::line(&json!({ "nodes": nodes }).to_string())?;
     } else if has_answer {
         let (mut rows, mut failed) = (vec![head.to_owned()], String::new());
-        for Answer { endpoint, status, round_trip } in &answers {
+        for answer in &answers {
+            let Answer { endpoint, status, round_trip, .. } = answer;
             match status {
                 Ok(status) => rows.push(format!("{endpoint}\t{}", row(status, *round_trip))),
-                Err(error) => failed += &format!("{endpoint}  {}\n", paint(BAD, error)),
+                Err(error) => failed += &format!("{endpoint}  {}\n", paint(BAD, answer.failure(error))),
             }
         }
         output::line(&(table(rows) + &failed))?;
@@ -193,7 +217,7 @@ fn object(answer: &Answer<'_>) -> Value {
     let round_trip_us = u64::try_from(answer.round_trip.as_micros()).unwrap_or(u64::MAX);
     match &answer.status {
         Ok(status) => json!({ "endpoint": endpoint, "status": status, "round_trip_us": round_trip_us }),
-        Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
+        Err(error) => json!({ "endpoint": endpoint, "error": answer.failure(error) }),
     }
 }
 
