@@ -2,8 +2,10 @@
 //!
 //! The help of each command, the manual pages and the completions come from the parser instead.
 
+use std::convert::Infallible;
+
 use clap::{Arg, Command};
-use kv_cli::commands::flags::lowercase;
+use kv_cli::commands::flags::engine_name;
 
 use crate::engines;
 
@@ -107,7 +109,12 @@ fn with_engines(argument: Arg) -> Arg {
         return argument;
     }
     let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
-    argument.help(format!("{help} [possible values: {}]", engines::known())).value_parser(lowercase)
+    argument.help(format!("{help} [possible values: {}]", engines::known())).value_parser(parse_engine)
+}
+
+/// Corrects the case of an engine's name. The command that uses the name reports an unknown engine.
+fn parse_engine(text: &str) -> Result<String, Infallible> {
+    Ok(engine_name(text, &engines::catalog()))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use kv_client::protocol::not_ready;
 use kv_client::protocol::{EngineReply, ErrorCode, MemberReadiness, SwitchReply, SwitchRequest};
 
 use super::context::CommandContext;
-use super::flags::lowercase;
+use super::flags::engine_name;
 use super::options;
 use super::output::{BAD, GOOD, paint, table};
 use crate::error::CliError;
@@ -23,7 +23,6 @@ enum EngineCommand {
     /// Switch the running cluster to another engine
     Switch {
         /// The engine to switch to
-        #[arg(value_parser = lowercase)]
         engine: String,
         /// Only show whether every member is ready; fail if one is not
         #[arg(long)]
@@ -35,7 +34,6 @@ enum EngineCommand {
     /// List the options that --engine-option can set; needs no running cluster
     Options {
         /// List only the options that a node with this engine accepts
-        #[arg(value_parser = lowercase)]
         engine: Option<String>,
     },
 }
@@ -54,9 +52,11 @@ pub(crate) async fn run(
 ) -> Result<(), CliError> {
     match arguments.command {
         None => show(context).await,
-        Some(EngineCommand::Options { engine }) => options::list(engine.as_deref(), engines, context),
+        Some(EngineCommand::Options { engine }) => {
+            options::list(engine.map(|name| engine_name(&name, engines)).as_deref(), engines, context)
+        }
         Some(EngineCommand::Switch { engine, dry_run, force }) => {
-            switch(&SwitchRequest { engine, dry_run, force }, context).await
+            switch(&SwitchRequest { engine: engine_name(&engine, engines), dry_run, force }, context).await
         }
     }
 }

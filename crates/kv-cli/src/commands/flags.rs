@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use clap::builder::TypedValueParser;
+use kv_api::EngineCatalog;
 use kv_client::protocol::Consistency;
 use udp_fault_proxy::duration;
 
@@ -70,11 +71,17 @@ pub(crate) fn days(text: &str) -> Result<u32, String> {
     days.ok_or_else(|| format!("write a time of 1 to {DAYS_MAX} whole days, such as 90, 90d or 12w"))
 }
 
-/// Converts a name to lower case, for values such as engines and roles that the parser cannot list.
-///
-/// # Errors
-/// None. A value parser must return a `Result`.
-pub fn lowercase(text: &str) -> Result<String, Infallible> {
+/// Returns the name of the only engine that `text` matches if case is ignored. Otherwise returns `text` unchanged.
+pub fn engine_name(text: &str, engines: &EngineCatalog) -> String {
+    let mut matches = engines.names().filter(|name| name.as_str().eq_ignore_ascii_case(text));
+    match (matches.next(), matches.next()) {
+        (Some(name), None) => name.to_string(),
+        _ => text.to_owned(),
+    }
+}
+
+/// Converts a value to lower case.
+pub(crate) fn lowercase(text: &str) -> Result<String, Infallible> {
     Ok(text.to_ascii_lowercase())
 }
 
