@@ -50,8 +50,18 @@ fn expand(program: &Command, words: &[OsString]) -> Vec<OsString> {
         Some(Some("help")) => [rest[1..].to_vec(), one("--help")].concat(),
         Some(Some("version")) => one("--version"),
         None if is_for_node(program, flags) => [one(NODE), flags.to_vec()].concat(),
+        // Put a misspelt command first, so that the parser reports the command and not the flags before it.
+        Some(Some(word)) if program.find_subcommand(word).is_none() && is_for_command(program, flags) => {
+            [rest, flags].concat()
+        }
         _ => words.to_vec(),
     }
+}
+
+/// Returns whether the first flag belongs to a command, and no flag belongs to a node.
+fn is_for_command(program: &Command, flags: &[OsString]) -> bool {
+    let first = flags.first().and_then(|word| word.to_str()).and_then(long_flag);
+    first.is_some_and(|(name, _)| takes_value(program, name).is_some()) && !is_for_node(program, flags)
 }
 
 fn is_for_node(program: &Command, flags: &[OsString]) -> bool {
@@ -130,6 +140,7 @@ mod tests {
         assert_rewrites(&[
             ("--endpoints h:1 get k", "get --endpoints h:1 k"),
             ("--json --user status members remove 4", "members remove --json --user status 4"),
+            ("--endpoints h:1 stauts", "stauts --endpoints h:1"),
             ("--endpoints=h:1 status", "status --endpoints=h:1"),
             ("--tls-dir d session --json list", "session list --tls-dir d --json"),
             ("--token t lock l -- get --timeout 5s", "lock --token t l -- get --timeout 5s"),
