@@ -18,7 +18,7 @@ pub enum RelayError {
         found: String,
     },
     /// A text is not a duration of whole microseconds.
-    #[error("'{found}' is not a time; write milliseconds with at most three decimals or a unit, for example 0.25 or 1s")]
+    #[error("'{found}' is not a time; write milliseconds with up to three decimals or a unit, for example 0.25 or 1s")]
     MalformedTime {
         /// The rejected text.
         found: String,
