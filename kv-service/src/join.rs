@@ -101,6 +101,13 @@ async fn call<R: DeserializeOwned>(
                     Ok(reply) => return Ok(((*endpoint).clone(), reply)),
                     Err(error) => error,
                 };
+            if matches!(error, HttpError::Api { status: 404, code: ErrorCode::Other, .. }) {
+                let reason = format!(
+                    "{endpoint} is not the HTTP port of a node (404), and may serve etcd's API; give --join the HTTP \
+                     port of a member, by default 8000 + id"
+                );
+                return Err(ServiceError::Joining { reason });
+            }
             if is_final(&error) {
                 return Err(refused(endpoint, &error.to_string()));
             }
