@@ -46,7 +46,7 @@ const LINES_WAITING_MAX: usize = 1024;
 pub(crate) struct ClusterArgs {
     #[command(subcommand)]
     action: Option<Action>,
-    /// The consensus engine: raft or paxos
+    /// The consensus engine
     #[arg(long, env = "QUORATE_ENGINE", value_name = "ENGINE", required = true)]
     engine: Option<String>,
     /// The number of nodes of a new cluster; one whose data is found starts its current members
