@@ -71,6 +71,12 @@ impl Violation {
     }
 }
 
+/// Describes a caught panic as the violation `assertion`.
+pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+    format!("assertion: {}", text.unwrap_or("a panic without a message"))
+}
+
 macro_rules! violated {
     ($property:literal, $($details:tt)+) => {
         Err(Violation::Property { property: $property, details: format!($($details)+) })

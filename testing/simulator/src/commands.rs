@@ -3,6 +3,7 @@
 pub mod check;
 pub mod first_failure;
 pub mod model;
+pub mod script;
 pub mod seeds;
 mod totals;
 
@@ -12,6 +13,8 @@ use clap::{Subcommand, ValueEnum};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
+    /// Run a script with every engine, and print its transcript or draw its message diagrams
+    Script(script::Args),
     /// Check whether a recorded history is linearizable
     Check(check::Args),
     /// Explore every order of events of a small cluster
@@ -29,6 +32,7 @@ enum Engine {
 
 pub fn run(command: Command) -> ExitCode {
     match command {
+        Command::Script(args) => script::run(args),
         Command::Check(args) => check::run(args),
         Command::Model(args) => model::run(args),
         Command::FirstFailure(args) => first_failure::run(args),

@@ -247,6 +247,11 @@ impl Disk {
         self.state().contents.entries.get(&index).cloned()
     }
 
+    /// Returns the index of the last entry on disk, or zero if the disk holds no entry.
+    pub(crate) fn durable_last_index(&self) -> LogIndex {
+        self.state().contents.entries.keys().next_back().copied().unwrap_or_default()
+    }
+
     /// Returns all entries on disk, in order.
     pub fn durable_entries(&self) -> Vec<SharedEntry> {
         self.state().contents.entries.values().cloned().collect()

@@ -10,9 +10,11 @@
 //!
 //! ```text
 //!   commands                    the command line
+//!   diagram                     pages with message diagrams
 //!   schedule, script, model     random runs, golden scripts, model checking
 //!   clients                     the workload and the operator
 //!   world                       the nodes in virtual time, and the injection of faults
+//!   recording                   a window of a run, as plain data
 //!   transcript, trace           the events of a run
 //!   checks, faults              the invariants; profiles and fault plans
 //!   protocol, network, disk     the engines' messages; the simulated devices
@@ -47,11 +49,13 @@ macro_rules! display_by_name {
 pub mod checks;
 pub mod clients;
 pub mod commands;
+pub mod diagram;
 pub mod disk;
 pub mod faults;
 pub mod model;
 mod network;
 pub mod protocol;
+mod recording;
 pub mod schedule;
 pub mod script;
 pub mod trace;

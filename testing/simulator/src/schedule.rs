@@ -11,6 +11,7 @@
 mod availability;
 mod knobs;
 mod outcome;
+mod recorded;
 mod run;
 
 use std::fmt;
@@ -18,6 +19,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use consensus_api::EngineName;
 
+use crate::checks::panic_text;
 use crate::faults::Profile;
 use crate::faults::plan::FaultPlan;
 use crate::protocol::Protocol;
@@ -25,6 +27,7 @@ use crate::transcript;
 
 pub use knobs::Knobs;
 pub use outcome::{AvailabilityCounts, Failure, Operations, Report};
+pub(crate) use recorded::record_case;
 
 use run::{Run, RunError};
 
@@ -132,11 +135,7 @@ fn run_with_trace<P: Protocol>(case: &Case, events_max: usize) -> (Result<Report
             return (Ok(report), transcript::timed_lines::<P>(&run.world.trace().take()));
         }
         Ok(Err(error)) => error.to_string(),
-        Err(panic) => match (panic.downcast_ref::<&str>(), panic.downcast_ref::<String>()) {
-            (Some(text), _) => format!("assertion: {text}"),
-            (_, Some(text)) => format!("assertion: {text}"),
-            _ => "assertion: a panic without a message".into(),
-        },
+        Err(panic) => panic_text(&*panic),
     };
     let events = transcript::timed_lines::<P>(&run.world.trace().take());
     (Err(failure(what, events, run.clients.history().to_vec())), Vec::new())

@@ -1,4 +1,4 @@
-//! Golden scripts: text files with commands, which both engines run, and the resulting transcripts.
+//! Scripts: text files with commands, which every engine runs, and the resulting transcripts.
 //!
 //! ```text
 //!   # The claim of this script.
@@ -14,29 +14,34 @@
 //!     …
 //! ```
 //!
-//! Time passes, messages arrive and disks write only when a command says so. Output that is the same for both engines
-//! is shown once. All invariants are checked: a violation fails the script.
+//! Time passes, messages arrive and disks write only when a command says so. Output that is the same for all engines
+//! is shown once. All invariants are checked: a violation fails the script. `docs/scripts.md` describes the language.
 
 mod command;
+mod file;
 mod summary;
 
 use std::error::Error;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::codec::CodecError;
-use consensus_api::{Data, LogIndex, LogStore, NodeId};
+use consensus_api::{Data, EngineName, Era, LogIndex, LogStore, NodeId};
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use goldenscript::{Context, Runner};
 use kv_machine::{Command as KvCommand, Expect};
 
-use crate::checks::Violation;
+use crate::checks::{Violation, panic_text};
 use crate::protocol::Protocol;
+use crate::recording::Recording;
 use crate::transcript;
 use crate::world::{Survivors, World, WorldConfig};
 
-pub use command::Command;
+pub use command::{Command, Until};
+pub use file::ScriptFileError;
+pub(crate) use file::{ScriptFile, Step};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ScriptError {
@@ -46,26 +51,121 @@ pub enum ScriptError {
     NoSuchNode(u64),
     #[error("there is no leader; choose a node with node=1")]
     NoLeader,
-    #[error("no such message is in flight")]
+    #[error("no such message is in flight; `simulator script` without --page prints the messages that were sent")]
     NoSuchMessage,
     #[error("unknown read mode \"{0}\"; use index, lease, log or quorum")]
     NoSuchMode(String),
+    #[error("{name} is {value}; use a value from {min} to {max}")]
+    OutOfRange { name: &'static str, value: u64, min: u64, max: u64 },
+    #[error("the cluster cannot switch to \"{name}\"; it has {available}")]
+    NoSuchEngine { name: String, available: String },
+    /// The engine has failed an assertion.
+    #[error("{0}")]
+    Panic(String),
+    #[error("{engine}: {error}")]
+    OfEngine { engine: EngineName, error: Box<ScriptError> },
     #[error(transparent)]
     Encoding(#[from] CodecError),
 }
 
+impl ScriptError {
+    /// Returns whether the engine is at fault, and not the script.
+    pub(crate) fn is_failure(&self) -> bool {
+        match self {
+            ScriptError::Violation(_) | ScriptError::Panic(_) => true,
+            ScriptError::OfEngine { error, .. } => error.is_failure(),
+            _ => false,
+        }
+    }
+}
+
+/// The world of one engine, as a script drives it.
+pub(crate) trait ScriptedWorld {
+    fn engine(&self) -> EngineName;
+
+    /// Runs a command, and returns its transcript.
+    fn perform(&mut self, command: &Command) -> Result<Vec<String>, ScriptError>;
+
+    /// Records the next events as those of this step. The first call starts a recording of up to `events_max` events.
+    fn record_step(&mut self, step: usize, events_max: u64);
+
+    fn finish_recording(&mut self) -> Recording;
+}
+
+/// Creates the default world of some engine.
+pub(crate) type NewWorld = fn() -> Result<Box<dyn ScriptedWorld>, Violation>;
+
+pub(crate) fn new_world<P: Protocol>() -> Result<Box<dyn ScriptedWorld>, Violation> {
+    Ok(Box::new(start::<P>(WorldConfig::default())?))
+}
+
+fn start<P: Protocol>(config: WorldConfig) -> Result<World<P>, Violation> {
+    let mut world = World::new(config)?;
+    world.checks.skip(P::SKIPPED_CHECKS);
+    Ok(world)
+}
+
+impl<P: Protocol> ScriptedWorld for World<P> {
+    fn engine(&self) -> EngineName {
+        P::label()
+    }
+
+    fn perform(&mut self, command: &Command) -> Result<Vec<String>, ScriptError> {
+        command.check_ranges()?;
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            if let Some(config) = command.new_cluster() {
+                *self = start(config)?;
+                return Ok(Vec::new());
+            }
+            let outcome = perform(self, command);
+            // A check may fail before the event that it rejects is recorded.
+            self.record_states();
+            outcome
+        }));
+        outcome.unwrap_or_else(|panic| Err(ScriptError::Panic(panic_text(&*panic))))
+    }
+
+    fn record_step(&mut self, step: usize, events_max: u64) {
+        if self.recorder.is_none() {
+            self.start_recording(0..events_max);
+        }
+        if let Some(recorder) = &mut self.recorder {
+            recorder.step = step;
+        }
+    }
+
+    fn finish_recording(&mut self) -> Recording {
+        self.recorder.take().map(|recorder| recorder.finish()).unwrap_or_default()
+    }
+}
+
+/// Runs each command with several engines, and combines their transcripts.
 pub struct Script {
-    raft: World<Raft>,
-    paxos: World<MultiPaxos>,
+    worlds: Vec<Box<dyn ScriptedWorld>>,
 }
 
 impl Script {
+    /// Creates the runner of the golden scripts, with Raft and Multi-Paxos.
     pub fn new() -> Result<Script, Violation> {
-        Script::with(&WorldConfig::default())
+        Script::of([new_world::<Raft> as NewWorld, new_world::<MultiPaxos>])
     }
 
-    fn with(config: &WorldConfig) -> Result<Script, Violation> {
-        Ok(Script { raft: World::new(config.clone())?, paxos: World::new(config.clone())? })
+    pub(crate) fn of(engines: impl IntoIterator<Item = NewWorld>) -> Result<Script, Violation> {
+        Ok(Script { worlds: engines.into_iter().map(|new_world| new_world()).collect::<Result<_, _>>()? })
+    }
+
+    pub(crate) fn perform(&mut self, command: &Command) -> Result<String, ScriptError> {
+        let mut outputs = Vec::new();
+        for world in &mut self.worlds {
+            let engine = world.engine();
+            let lines =
+                world.perform(command).map_err(|error| ScriptError::OfEngine { engine, error: error.into() })?;
+            outputs.push((engine, lines));
+        }
+        if command.needs_messages() && outputs.iter().all(|(_, lines)| lines.is_empty()) {
+            return Err(ScriptError::NoSuchMessage);
+        }
+        Ok(if command.is_table() { combine_tables(&outputs) } else { combine_transcripts(&outputs) })
     }
 }
 
@@ -73,16 +173,7 @@ impl Runner for Script {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
-        if let Some(config) = command.new_cluster() {
-            *self = Script::with(&config)?;
-            return Ok(String::new());
-        }
-        let raft = perform(&mut self.raft, command)?;
-        let paxos = perform(&mut self.paxos, command)?;
-        if command.needs_messages() && raft.is_empty() && paxos.is_empty() {
-            return Err(ScriptError::NoSuchMessage.into());
-        }
-        Ok(if command.is_table() { combine_tables(&raft, &paxos) } else { combine_transcripts(&raft, &paxos) })
+        Ok(self.perform(command)?)
     }
 }
 
@@ -107,11 +198,12 @@ fn act<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<(), Scrip
     match command {
         Command::Tick(nodes) => nodes.iter().try_for_each(|node| world.tick(NodeId(*node)))?,
         Command::Elapse(ms) => world.elapse(Duration::from_millis(*ms))?,
-        Command::Run { ms, .. } => world.run_until(world.now() + Duration::from_millis(*ms))?,
+        Command::Run { ms, until, .. } => run(world, Duration::from_millis(*ms), *until)?,
         Command::Campaign(nodes) => nodes.iter().try_for_each(|node| world.campaign(NodeId(*node)))?,
-        Command::Propose { node, keys, count } => {
+        Command::Propose { node, keys, count, bytes } => {
             let many = (1..=count.unwrap_or(0)).map(|number| format!("k{number}"));
-            let batch: Result<Vec<Bytes>, CodecError> = keys.iter().cloned().chain(many).map(put).collect();
+            let keys = keys.iter().cloned().chain(many);
+            let batch: Result<Vec<Bytes>, CodecError> = keys.map(|key| put(key, *bytes)).collect();
             world.propose_together(NodeId(*node), batch?)?;
         }
         Command::Read { node, .. } => {
@@ -128,6 +220,10 @@ fn act<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<(), Scrip
         Command::Transfer { to, node } => {
             let node = target_node(world, *node)?;
             world.transfer_leadership(node, to.map(NodeId))?;
+        }
+        Command::Switch { to, node } => {
+            let node = target_node(world, *node)?;
+            world.switch_engine(node, find_engine(to, [Era(0), Era(1)].map(P::name_in))?)?;
         }
         Command::Deliver { .. } => {
             world.deliver_matching(&command.packet_filter())?;
@@ -162,9 +258,30 @@ fn target_node<P: Protocol>(world: &World<P>, named: Option<u64>) -> Result<Node
     named.map(NodeId).or(world.leader()).ok_or(ScriptError::NoLeader)
 }
 
-fn put(key: String) -> Result<Bytes, CodecError> {
+fn run<P: Protocol>(world: &mut World<P>, span: Duration, until: Option<Until>) -> Result<(), Violation> {
+    let before = world.counts();
+    let last_committed = world.last_committed();
+    world.run_until_done(world.now() + span, &|world| match until {
+        None => false,
+        Some(Until::Leader) => world.trace.counts().elections > before.elections,
+        Some(Until::Commit) => world.last_committed() > last_committed,
+        Some(Until::Ok) => world.trace.counts().acknowledged > before.acknowledged,
+        Some(Until::Idle) => world.is_idle(),
+    })
+}
+
+fn find_engine(name: &str, [even, odd]: [EngineName; 2]) -> Result<EngineName, ScriptError> {
+    [even, odd].into_iter().find(|engine| engine.as_str() == name).ok_or_else(|| {
+        let available = if even == odd { format!("only {even}") } else { format!("{even} and {odd}") };
+        ScriptError::NoSuchEngine { name: name.to_owned(), available }
+    })
+}
+
+/// Encodes a put whose value has this size, or else equals the key.
+fn put(key: String, value_bytes: Option<usize>) -> Result<Bytes, CodecError> {
     let key = Data::from(key.into_bytes());
-    KvCommand::Put { value: key.clone(), key, expect: Expect::Any }.encode()
+    let value = value_bytes.map_or_else(|| key.clone(), |bytes| Data::from(vec![b'.'; bytes]));
+    KvCommand::Put { value, key, expect: Expect::Any }.encode()
 }
 
 fn statuses<P: Protocol>(world: &World<P>) -> Vec<String> {
@@ -204,20 +321,32 @@ fn section(heading: &str, lines: &[String]) -> String {
     lines.iter().fold(format!("{heading}:\n"), |text, line| text + "  " + line + "\n")
 }
 
-/// Combines two transcripts. Equal transcripts are shown once, and different transcripts one after the other.
-fn combine_transcripts(raft: &[String], paxos: &[String]) -> String {
-    match (raft == paxos, raft.is_empty()) {
-        (true, true) => String::new(),
-        (true, false) => section("both", raft),
-        (false, _) => section("raft", raft) + &section("paxos", paxos),
+/// Returns the heading of output that all engines share.
+fn common_heading(outputs: &[(EngineName, Vec<String>)]) -> &str {
+    match outputs {
+        [(engine, _)] => engine.as_str(),
+        [_, _] => "both",
+        _ => "all",
     }
 }
 
-/// Merges two tables with a line for each node. Equal lines are shown once.
-fn combine_tables(raft: &[String], paxos: &[String]) -> String {
-    let pairs = raft.iter().zip(paxos).map(|(raft, paxos)| match raft == paxos {
-        true => format!("both:  {raft}\n"),
-        false => format!("raft:  {raft}\npaxos: {paxos}\n"),
-    });
-    pairs.collect()
+/// Combines the engines' transcripts. Equal transcripts are shown once, and different transcripts one after the other.
+fn combine_transcripts(outputs: &[(EngineName, Vec<String>)]) -> String {
+    let Some((_, first)) = outputs.first() else { return String::new() };
+    match (outputs.iter().all(|(_, lines)| lines == first), first.is_empty()) {
+        (true, true) => String::new(),
+        (true, false) => section(common_heading(outputs), first),
+        (false, _) => outputs.iter().map(|(engine, lines)| section(engine.as_str(), lines)).collect(),
+    }
+}
+
+/// Merges the engines' tables, which have a line for each node. Equal lines are shown once.
+fn combine_tables(outputs: &[(EngineName, Vec<String>)]) -> String {
+    let Some((_, first)) = outputs.first() else { return String::new() };
+    let row = |heading: &str, line: &str| format!("{:6} {line}\n", format!("{heading}:"));
+    let rows = |(node, line): (usize, &String)| match outputs.iter().all(|(_, lines)| lines[node] == *line) {
+        true => row(common_heading(outputs), line),
+        false => outputs.iter().map(|(engine, lines)| row(engine.as_str(), &lines[node])).collect(),
+    };
+    first.iter().enumerate().map(rows).collect()
 }

@@ -167,19 +167,20 @@ fn cause<P: Protocol>(event: &Event<P::Message>) -> Option<String> {
     })
 }
 
+pub(crate) fn drop_reason(why: DropReason) -> &'static str {
+    match why {
+        DropReason::InTransit => "lost",
+        DropReason::NodeDown => "node down",
+        DropReason::ByScript => "dropped",
+        DropReason::LinkFull => "link full",
+        DropReason::NotConnected => "not connected",
+    }
+}
+
 fn effect<P: Protocol>(event: &Event<P::Message>) -> String {
     match event {
         Event::Sent(sent) => packet::<P>(sent),
-        Event::Dropped(lost, why) => {
-            let why = match why {
-                DropReason::InTransit => "lost",
-                DropReason::NodeDown => "node down",
-                DropReason::ByScript => "dropped",
-                DropReason::LinkFull => "link full",
-                DropReason::NotConnected => "not connected",
-            };
-            format!("{} ({why})", strike_through(&packet::<P>(lost)))
-        }
+        Event::Dropped(lost, why) => format!("{} ({})", strike_through(&packet::<P>(lost)), drop_reason(*why)),
         Event::Wrote(node, it) => format!("{node} {}", write(it)),
         Event::Role(node, RoleChange { role, leader, ballot }) => {
             format!("{node} {}, at {ballot}", role_text(*role, *leader))
@@ -213,6 +214,11 @@ fn effect<P: Protocol>(event: &Event<P::Message>) -> String {
         Event::TransferDropped(from, to, words, _) => strike_through(&format!("{from} → {to} {words}")),
         other => cause::<P>(other).unwrap_or_default(),
     }
+}
+
+/// Returns whether the event is a cause, and its line without indentation.
+pub(crate) fn line<P: Protocol>(event: &Event<P::Message>) -> (bool, String) {
+    cause::<P>(event).map_or_else(|| (false, effect::<P>(event)), |line| (true, line))
 }
 
 /// Returns one line for each event, omitting ticks and applied entries that have no effect.

@@ -24,6 +24,7 @@ mod fault_injector;
 mod faults;
 pub(crate) mod health;
 mod node;
+mod recorder;
 mod snapshots;
 mod store;
 mod watches;
@@ -56,6 +57,7 @@ use crate::faults::atlas::FaultAtlas;
 use crate::network::Network;
 pub use crate::network::{LinkFaults, Shape, SpanUs};
 use crate::protocol::Protocol;
+use crate::recording::Recorder;
 use crate::trace::{Counts, Event, Trace};
 
 #[derive(Clone, Debug)]
@@ -170,6 +172,7 @@ pub struct World<P: Protocol> {
     pub(crate) queue: EventQueue<P::Message>,
     pub(crate) checks: Checks,
     pub(crate) trace: Trace<P::Message>,
+    pub(crate) recorder: Option<Box<Recorder>>,
     pub(crate) atlas: FaultAtlas,
     pub(crate) faults: ActiveFaults,
     pub(crate) pending_reads: BTreeMap<RequestId, PendingRead>,
@@ -204,6 +207,7 @@ impl<P: Protocol> World<P> {
             queue: EventQueue::new(),
             checks: Checks::new(P::EPOCHS, config.founders(), config.options.number(&RECONFIGURATION_WINDOW)),
             trace: Trace::new(config.trace_max),
+            recorder: None,
             atlas: FaultAtlas::new(config.founders(), config.write_quorum),
             requested_memberships: Vec::new(),
             memberships_traced: 0,
@@ -338,6 +342,7 @@ impl<P: Protocol> World<P> {
     }
 
     pub(crate) fn record(&mut self, event: Event<P::Message>) {
+        self.record_event(&event);
         self.trace.record(self.now, event);
     }
 }
@@ -359,6 +364,22 @@ impl<P: Protocol> World<P> {
             }
         }
         Ok(())
+    }
+
+    /// Like [`World::run_until`], but stops as soon as `is_done` holds.
+    pub(crate) fn run_until_done(&mut self, until: MonoTime, is_done: &dyn Fn(&Self) -> bool) -> Result<(), Violation> {
+        while !is_done(self) {
+            if !self.run_next(until, Scope::Everything)? {
+                self.now = self.now.max(until);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether no message is in flight and no node has work left, apart from its timers.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.queue.first(Scope::Everything).is_none()
     }
 
     /// Advances time for the nodes' timers only. Packets stay in flight.

@@ -1,4 +1,4 @@
-//! `simulator --engine both --seeds 1..10000`: runs seeds on all cores, or prints the events of one.
+//! `simulator --engine both --seeds 1..10000`: runs seeds on all cores, or prints or draws the events of one.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -14,10 +14,13 @@ use engine_raft::Raft;
 use indicatif::{ProgressBar, ProgressStyle};
 use linearizability::{Limits, Model, page, write_history};
 
+use super::script::write_page;
 use super::totals::Totals;
+use crate::diagram::{Page, PageError};
 use crate::faults::Profile;
-use crate::protocol::Switching;
+use crate::protocol::{Protocol, Switching};
 use crate::schedule::{Case, Failure, Report, replay, run_case};
+use crate::script::{NewWorld, new_world};
 
 /// The maximum number of failures that are printed in full. Further failures are only counted.
 const FAILURES_PRINTED_MAX: u64 = 5;
@@ -45,6 +48,9 @@ pub struct Args {
     /// Print every event of the run; requires --seed
     #[arg(long, requires = "seed")]
     trace: bool,
+    /// Write a message diagram of the events before the first violation to this HTML file; requires --seed
+    #[arg(long, value_name = "FILE.html", requires = "seed", conflicts_with = "trace")]
+    page: Option<PathBuf>,
     /// The folder for each failed run's trace, history and HTML page
     #[arg(long, value_name = "FOLDER", default_value = "simulator-failures")]
     failures: PathBuf,
@@ -54,7 +60,7 @@ pub struct Args {
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Engine {
+pub(super) enum Engine {
     Raft,
     Paxos,
     /// Multi-Paxos and Raft in turn, switched at random
@@ -79,12 +85,14 @@ impl Args {
         let profile = self.profile.unwrap_or(drawn.profile);
         Case { seed, profile, nodes: self.nodes, unguarded: self.unguarded }
     }
+}
 
-    fn engines(&self) -> Vec<EngineRuns> {
-        let raft = EngineRuns { run: run_case::<Raft>, replay: replay::<Raft> };
-        let paxos = EngineRuns { run: run_case::<MultiPaxos>, replay: replay::<MultiPaxos> };
-        let switch = EngineRuns { run: run_case::<Switching>, replay: replay::<Switching> };
-        match self.engine {
+impl Engine {
+    pub(super) fn runs(self) -> Vec<EngineRuns> {
+        let raft = EngineRuns::of::<Raft>();
+        let paxos = EngineRuns::of::<MultiPaxos>();
+        let switch = EngineRuns::of::<Switching>();
+        match self {
             Engine::Raft => vec![raft],
             Engine::Paxos => vec![paxos],
             Engine::Switch => vec![switch],
@@ -97,14 +105,25 @@ impl Args {
 type Outcome = Result<Report, Box<Failure>>;
 
 #[derive(Clone, Copy)]
-struct EngineRuns {
+pub(super) struct EngineRuns {
     run: fn(&Case) -> Outcome,
     replay: fn(&Case) -> (Outcome, Vec<String>),
+    pub(super) draw: fn(Page) -> Result<Page, PageError>,
+    pub(super) new_world: NewWorld,
+}
+
+impl EngineRuns {
+    fn of<P: Protocol>() -> EngineRuns {
+        EngineRuns { run: run_case::<P>, replay: replay::<P>, draw: Page::engine::<P>, new_world: new_world::<P> }
+    }
 }
 
 pub fn run(args: Args) -> ExitCode {
     // The failure of a run contains the panic's message.
     std::panic::set_hook(Box::new(|_| {}));
+    if let Some((seed, path)) = args.seed.zip(args.page.as_ref()) {
+        return write_page(Page::of_case(args.case(seed)), &args.engine.runs(), path);
+    }
     if args.trace { trace(&args) } else { run_all(&args) }
 }
 
@@ -112,7 +131,7 @@ fn trace(args: &Args) -> ExitCode {
     let case = args.case(args.seed.unwrap_or_default());
     let mut code = ExitCode::SUCCESS;
     let mut out = io::stdout().lock();
-    for engine in args.engines() {
+    for engine in args.engine.runs() {
         let (outcome, events) = (engine.replay)(&case);
         // Ignores a closed pipe: the other engine must still run.
         let _ = events.iter().try_for_each(|event| writeln!(out, "{event}"));
@@ -129,7 +148,7 @@ fn trace(args: &Args) -> ExitCode {
 
 fn run_all(args: &Args) -> ExitCode {
     let range = args.seed.map_or_else(|| args.seeds.clone(), |seed| seed..seed.saturating_add(1));
-    let engines = args.engines();
+    let engines = args.engine.runs();
     let bar = ProgressBar::new((range.end - range.start) * engines.len() as u64);
     if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} runs, {per_sec}, {eta} left  {msg}") {
         bar.set_style(style);

@@ -1,9 +1,42 @@
 //! The commands of a script.
 
+use std::str::FromStr;
+use std::time::Duration;
+
 use consensus_api::{LeaseTiming, NodeId, ReadMode, Timing};
 
 use super::ScriptError;
-use crate::world::{PacketFilter, WorldConfig};
+use crate::world::{PacketFilter, SpanUs, WorldConfig};
+
+/// The maximum of every duration in a script: one hour.
+const DURATION_MS_MAX: u64 = 3_600_000;
+
+/// The event that ends a `run` early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// A node wins an election.
+    Leader,
+    /// An entry is committed that no node had committed.
+    Commit,
+    /// A request is acknowledged.
+    Ok,
+    /// No message is in flight, and no node has work left.
+    Idle,
+}
+
+impl FromStr for Until {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Until, &'static str> {
+        match text {
+            "leader" => Ok(Until::Leader),
+            "commit" => Ok(Until::Commit),
+            "ok" => Ok(Until::Ok),
+            "idle" => Ok(Until::Idle),
+            _ => Err("use leader, commit, ok or idle"),
+        }
+    }
+}
 
 #[derive(Clone, Debug, goldenscript::Command)]
 pub enum Command {
@@ -34,6 +67,21 @@ pub enum Command {
         window_bytes: Option<usize>,
         #[arg(key)]
         message_bytes: Option<usize>,
+        /// The time that a message takes. Default: 0.
+        #[arg(key)]
+        link_ms: Option<u64>,
+        /// The rate of each link. Default: unlimited.
+        #[arg(key)]
+        link_bytes_per_ms: Option<u64>,
+        /// The time that a sync takes. Default: 0.
+        #[arg(key)]
+        sync_ms: Option<u64>,
+        /// The CPU time for each entry that a node writes. Default: 0.
+        #[arg(key)]
+        entry_cpu_us: Option<u64>,
+        /// The seed of the election timeouts. Default: 1.
+        #[arg(key)]
+        seed: Option<u64>,
     },
     /// Ticks these nodes: `tick 1 2`.
     Tick(Vec<u64>),
@@ -45,6 +93,9 @@ pub enum Command {
         /// Shows the full transcript instead of a summary.
         #[arg(key)]
         full: Option<bool>,
+        /// Stops earlier, at this event.
+        #[arg(key)]
+        until: Option<Until>,
     },
     /// Starts elections at these nodes: `campaign 1`.
     Campaign(Vec<u64>),
@@ -55,6 +106,9 @@ pub enum Command {
         keys: Vec<String>,
         #[arg(key)]
         count: Option<u64>,
+        /// The size of each value. Default: the value equals the key.
+        #[arg(key)]
+        bytes: Option<usize>,
     },
     /// Requests a read at a node: `read 2` or `read 2 mode=lease`.
     Read {
@@ -79,6 +133,13 @@ pub enum Command {
     Transfer {
         /// Default: the most advanced voter.
         to: Option<u64>,
+        /// The node that receives the request. Default: the leader.
+        #[arg(key)]
+        node: Option<u64>,
+    },
+    /// Requests an engine switch: `switch raft`.
+    Switch {
+        to: String,
         /// The node that receives the request. Default: the leader.
         #[arg(key)]
         node: Option<u64>,
@@ -172,6 +233,11 @@ impl Command {
             lease_ppm,
             window_bytes,
             message_bytes,
+            link_ms,
+            link_bytes_per_ms,
+            sync_ms,
+            entry_cpu_us,
+            seed,
         } = self
         else {
             return None;
@@ -190,10 +256,44 @@ impl Command {
         if let Some(is_on) = early_appends {
             config.options.set(&engine_raft::options::EARLY_APPENDS, consensus_api::OptionValue::Bool(*is_on));
         }
+        let exactly = |ms: &Option<u64>| SpanUs::new(ms.unwrap_or(0) * 1000, ms.unwrap_or(0) * 1000);
+        (config.links.delay, config.sync) = (exactly(link_ms), exactly(sync_ms));
+        config.links.bytes_per_second = link_bytes_per_ms.map(|bytes| bytes * 1000);
+        config.cpu.per_record = Duration::from_micros(entry_cpu_us.unwrap_or(0));
+        config.seed = seed.unwrap_or(config.seed);
         let limits = &mut config.limits;
         limits.cache_bytes_max = window_bytes.unwrap_or(limits.cache_bytes_max);
         limits.message_bytes_max = message_bytes.unwrap_or(limits.message_bytes_max);
         Some(config)
+    }
+
+    /// Checks the numbers that decide how much time and memory the command takes.
+    pub(super) fn check_ranges(&self) -> Result<(), ScriptError> {
+        let check = |name, value: Option<u64>, min, max| match value {
+            Some(value) if !(min..=max).contains(&value) => Err(ScriptError::OutOfRange { name, value, min, max }),
+            _ => Ok(()),
+        };
+        match self {
+            Command::Cluster {
+                nodes, spare_nodes, window, link_ms, link_bytes_per_ms, sync_ms, entry_cpu_us, ..
+            } => {
+                check("nodes", *nodes, 1, 9)?;
+                check("spare_nodes", *spare_nodes, 0, 9)?;
+                check("window", *window, 1, 1 << 20)?;
+                check("link_ms", *link_ms, 0, 1000)?;
+                check("link_bytes_per_ms", *link_bytes_per_ms, 1, 1 << 30)?;
+                check("entry_cpu_us", *entry_cpu_us, 0, 1_000_000)?;
+                check("sync_ms", *sync_ms, 0, DURATION_MS_MAX)
+            }
+            Command::Elapse(ms) | Command::Run { ms, .. } => check("the time in ms", Some(*ms), 0, DURATION_MS_MAX),
+            Command::Propose { count, bytes, .. } => {
+                check("count", *count, 0, 100_000)?;
+                // One command proposes at most 256 MiB.
+                let bytes_max = ((256 << 20) / count.unwrap_or(1).max(1)).min(1 << 20);
+                check("bytes", bytes.map(|bytes| bytes as u64), 0, bytes_max)
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn read_mode(&self) -> Result<ReadMode, ScriptError> {
@@ -231,6 +331,10 @@ impl Command {
             | Command::Pause(node)
             | Command::Resume(node)
             | Command::Isolate(node) => vec![*node],
+            Command::Members { voters, learner, node, .. } => {
+                voters.iter().chain(learner).chain(node).copied().collect()
+            }
+            Command::Transfer { node, .. } | Command::Switch { node, .. } => node.iter().copied().collect(),
             Command::Cut { between, from, to } => between.iter().chain(from).chain(to).copied().collect(),
             Command::Deliver { from, to, .. }
             | Command::Drop { from, to, .. }
@@ -240,7 +344,7 @@ impl Command {
     }
 
     /// Returns whether the command fails if neither engine has a matching packet in flight.
-    pub(super) fn needs_messages(&self) -> bool {
+    pub(crate) fn needs_messages(&self) -> bool {
         matches!(self, Command::Deliver { .. } | Command::Duplicate { .. })
     }
 

@@ -90,6 +90,7 @@ impl<P: Protocol> World<P> {
                 Err(Stop::Down) => break,
                 Err(Stop::Violation(violation)) => return Err(violation),
             }
+            self.record_states();
             self.check_snapshot_policy(id);
             self.check_status(id)?;
             if !self.report_fast_path(id) {
@@ -133,6 +134,7 @@ impl<P: Protocol> World<P> {
             }
         }
         let bytes = self.wire_bytes((from, to), || codec::encoded_bytes(&message));
+        self.record_send(|| codec::encoded_bytes(&message));
         let outcome = self.network.send((from, to, lane), bytes, self.step_ends_at(from), &mut self.random);
         let packet = Packet { from, to, lane, stores: self.connection_stores(from, to), message: Arc::new(message) };
         self.count_copies(&packet, matches!(outcome, SendOutcome::Arrives(..)));

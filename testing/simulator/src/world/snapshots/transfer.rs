@@ -85,6 +85,7 @@ impl<P: Protocol> World<P> {
         let message = self.maybe_corrupted(from, message);
         let lane = Lane::Bulk;
         let bytes = self.wire_bytes((from, to), || codec::encoded_bytes(&message));
+        self.record_send(|| codec::encoded_bytes(&message));
         let outcome = self.network.send((from, to, lane), bytes, self.now, &mut self.random);
         let words = describe(&message);
         let packet = Packet { from, to, lane, stores: self.connection_stores(from, to), message: Arc::new(message) };

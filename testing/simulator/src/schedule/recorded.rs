@@ -1,0 +1,45 @@
+//! Records the part of a random run that is worth a diagram.
+
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::run::Run;
+use super::{Case, EVENTS_MAX, Knobs};
+use crate::checks::panic_text;
+use crate::faults::plan::FaultPlan;
+use crate::protocol::Protocol;
+use crate::recording::{Recorder, Recording};
+
+/// The number of events in the window.
+const WINDOW_EVENTS: u64 = 600;
+
+/// Runs a case, and returns its failure if it has one. A failure ends the run, so the recording holds the last events
+/// before the failure. Without a failure, the recording holds the events around the last election.
+pub(crate) fn record_case<P: Protocol>(case: &Case) -> (Recording, Option<String>) {
+    // The first run only finds the window: recording every event would be slow.
+    let (whole, failure) = record_window::<P>(case, 0..0);
+    let start = match failure {
+        Some(_) => whole.events_seen.saturating_sub(WINDOW_EVENTS),
+        None => whole.last_election.saturating_sub(WINDOW_EVENTS / 2),
+    };
+    let (window, failure) = record_window::<P>(case, start..start + WINDOW_EVENTS);
+    (window.finish(), failure)
+}
+
+fn record_window<P: Protocol>(case: &Case, window: Range<u64>) -> (Recorder, Option<String>) {
+    let knobs = Knobs::draw(case).with_options(case.seed, &P::options());
+    let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
+    let mut run = match Run::<P>::new(case, &knobs, &plan, EVENTS_MAX) {
+        Ok(run) => run,
+        Err(violation) => return (Recorder::default(), Some(violation.to_string())),
+    };
+    run.world.start_recording(window);
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        let outcome = run.execute();
+        // A check may fail before the event that it rejects is recorded.
+        run.world.record_states();
+        outcome.err().map(|error| error.to_string())
+    }));
+    let failure = outcome.unwrap_or_else(|panic| Some(panic_text(&*panic)));
+    (run.world.recorder.take().map(|recorder| *recorder).unwrap_or_default(), failure)
+}

@@ -1,0 +1,58 @@
+//! Shows the world to a [`Recorder`]. An ordinary run has no recorder, and then each call here costs one comparison.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use consensus_api::codec::CodecError;
+
+use crate::protocol::Protocol;
+use crate::recording::{NodeState, Recorder};
+use crate::trace::Event;
+use crate::world::World;
+use crate::world::node::Node;
+
+impl<P: Protocol> World<P> {
+    /// Records the events with these numbers. The next event has the number 0.
+    pub(crate) fn start_recording(&mut self, window: Range<u64>) {
+        self.recorder = Some(Box::new(Recorder::new(window)));
+        self.record_states();
+    }
+
+    pub(super) fn record_event(&mut self, event: &Event<P::Message>) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.add_event::<P>(self.now, event);
+            self.record_states();
+        }
+    }
+
+    /// Announces that the next event sends a message of this size.
+    pub(super) fn record_send(&mut self, size: impl FnOnce() -> Result<usize, CodecError>) {
+        if let Some(recorder) = &mut self.recorder {
+            recorder.announce_send(size().unwrap_or(0));
+        }
+    }
+
+    pub(crate) fn record_states(&mut self) {
+        if self.recorder.as_ref().is_some_and(|recorder| recorder.wants_states()) {
+            self.add_states();
+        }
+    }
+
+    #[cold]
+    fn add_states(&mut self) {
+        let states = self.nodes.values().map(|node| self.state_of(node)).collect();
+        let last_committed = self.last_committed();
+        if let Some(recorder) = &mut self.recorder {
+            recorder.add_states(self.now, last_committed, states);
+        }
+    }
+
+    fn state_of(&self, node: &Node<P>) -> NodeState {
+        let no_writes = VecDeque::new();
+        let pending = node.process.as_ref().map_or(&no_writes, |process| &process.writes);
+        let mut state = NodeState::new(node.id, node.status().as_ref(), &node.disk, pending);
+        state.is_paused = node.process.as_ref().is_some_and(|process| process.paused);
+        state.cut_to = self.nodes.keys().filter(|to| self.network.is_cut(node.id, **to)).map(|to| to.0).collect();
+        state
+    }
+}
