@@ -4,7 +4,7 @@
 //! Each scenario also asserts that the dangerous situation occurred: the crash lost a write, the late vote arrived, the
 //! follower lagged behind.
 //!
-//! The crate's other tests are here too: golden scripts, random schedules, model checking and the
+//! The crate's other tests are here too: golden scripts, diagrams, random schedules, model checking and the
 //! command line.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
@@ -26,6 +26,7 @@ macro_rules! scenarios {
 mod change_time;
 mod command_line;
 mod compaction;
+mod diagram;
 mod disk_conformance;
 mod disks;
 mod durability;
