@@ -62,6 +62,7 @@ mod cluster_command;
 mod commands;
 mod connection_limits;
 mod crate_boundaries;
+mod diagram_page;
 mod engine_options;
 mod etcd;
 mod failover;
