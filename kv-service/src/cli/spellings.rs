@@ -26,9 +26,10 @@ pub(super) fn normalize(program: &Command, arguments: &[OsString]) -> Vec<OsStri
     let mut flags: Vec<OsString> = Vec::new();
     loop {
         let command = path.last().copied().unwrap_or(program);
-        // If a command has arguments of its own, the flags that follow it are already in the right place.
-        let has_arguments = !path.is_empty() && command.get_arguments().next().is_some();
-        let count = if has_arguments { 0 } else { leading_flags(program, rest) };
+        // If a command has arguments of its own, the flags that follow it are already in the right place, unless
+        // the command rejects them before a subcommand, as the program and `cluster` do.
+        let keeps_flags = command.get_arguments().next().is_some() && !command.is_args_conflicts_with_subcommands_set();
+        let count = if keeps_flags { 0 } else { leading_flags(program, rest) };
         let Some(next) = rest.get(count).and_then(|word| command.find_subcommand(word)) else { break };
         flags.extend_from_slice(&rest[..count]);
         rest = &rest[count + 1..];
@@ -145,6 +146,8 @@ mod tests {
             ("--tls-dir d session --json list", "session list --tls-dir d --json"),
             ("--token t lock l -- get --timeout 5s", "lock --token t l -- get --timeout 5s"),
             ("--no-sync --engine raft cluster", "cluster --no-sync --engine raft"),
+            ("cluster --base-port 9000 kill 1", "cluster kill --base-port 9000 1"),
+            ("cluster --relay --dir kill", "cluster --relay --dir kill"),
         ]);
     }
 
