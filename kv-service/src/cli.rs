@@ -158,8 +158,12 @@ pub fn run_with_commit(commit: &str, arguments: Vec<OsString>) -> ExitCode {
         "" => env!("CARGO_PKG_VERSION"),
         commit => format!("{} ({commit})", env!("CARGO_PKG_VERSION")).leak(),
     };
-    let program = parser().version(version);
+    let mut program = parser().version(version);
     let words = spellings::normalize(&program, &arguments);
+    if words.get(1).and_then(|word| word.to_str()) == Some(spellings::NODE) {
+        // Only `node` reads the variables. The program would reject a malformed variable even if a flag overrides it.
+        program = program.mut_args(|flag| flag.env(None::<&'static str>));
+    }
     let outcome = match program.try_get_matches_from(&words) {
         Ok(matches) if words.len() <= 1 && !configures_a_node(&matches) => {
             // There is no other place to report that standard error is closed.

@@ -57,6 +57,12 @@ fn flags_win_over_the_environment_and_the_environment_over_the_file() {
 }
 
 #[test]
+fn a_flag_overrides_a_malformed_variable() {
+    let error = fails(kv_service(&std::env::temp_dir(), "--id 1").env("QUORATE_ID", "one"), 2);
+    assert!(error.contains("no engine is chosen"), "{error}");
+}
+
+#[test]
 fn without_arguments_and_settings_the_program_prints_a_short_usage() {
     let output = kv_service(&std::env::temp_dir(), "").output().unwrap();
     let usage = String::from_utf8(output.stderr).unwrap();
