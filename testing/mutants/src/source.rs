@@ -26,8 +26,8 @@ fn mutant_is_active(name: &str) -> bool {
 }
 "#;
 
-/// The target that is added to the manifest of `kv-core`. Its unit tests then have a name of their own, by which cargo can
-/// select them from the whole workspace.
+/// The target that is added to the manifest of `kv-core`. Its unit tests then have a name of their own, by which cargo
+/// can select them from the whole workspace.
 const CORE_TESTS: &str = "\n[[test]]\nname = \"core_tests\"\npath = \"src/lib.rs\"\n";
 
 /// Copies the workspace's packages to `copy`, with all mutants.
@@ -73,7 +73,8 @@ fn manifest(root: &Path) -> Result<String> {
 
 fn files_below(folder: &Path, root: &Path) -> Result<BTreeSet<PathBuf>> {
     let mut files = BTreeSet::new();
-    for item in WalkDir::new(folder) {
+    // `examples/variation` is a workspace of its own, and may have gigabytes of build output.
+    for item in WalkDir::new(folder).into_iter().filter_entry(|item| item.file_name() != "target") {
         let item = item?;
         if item.file_type().is_file() {
             files.insert(item.path().strip_prefix(root)?.to_owned());
