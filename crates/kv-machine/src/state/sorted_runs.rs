@@ -69,8 +69,8 @@ impl SortedRuns {
         self.key_bytes = 0;
     }
 
-    /// Returns all entries in key order, in blocks. Entries with equal keys are in the same block, in the order of their
-    /// arrival.
+    /// Returns all entries in key order, in blocks. Entries with equal keys are in the same block, in the order of
+    /// their arrival.
     pub(super) fn merge(mut self) -> MergedRuns {
         self.finish_run();
         let next_keys = self.runs.iter().enumerate().filter_map(|(at, run)| Some(Reverse((run.key()?, at)))).collect();
