@@ -72,7 +72,10 @@ pub(super) fn check(arguments: Vec<String>) -> Result<NodeConfig, ServiceError> 
 
 impl Args for NodeFlags {
     fn augment_args(command: Command) -> Command {
-        command.args(passed_on())
+        let command = command.args(passed_on().into_iter().map(|flag| flag.hide_short_help(true)));
+        command
+            .after_help("Other flags of a node, such as --reads, are passed to every node; --help lists them.")
+            .after_long_help("")
     }
 
     fn augment_args_for_update(command: Command) -> Command {
