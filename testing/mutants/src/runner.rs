@@ -1,6 +1,6 @@
 //! Runs the simulator and its scenarios with one active mutant at a time, until one of them fails.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
@@ -25,6 +25,8 @@ pub(crate) struct Programs {
     scenarios: PathBuf,
     /// The unit tests of `kv-core`, if a search needs them.
     core_tests: Option<PathBuf>,
+    /// The scenarios that have passed without a mutant. Several mutants share a scenario.
+    passed: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -86,7 +88,7 @@ impl Programs {
         let mut built = build_tests(copy, target, tests)?;
         let (simulator, scenarios) =
             built.remove("simulator").zip(built.remove("scenarios")).ok_or("cargo has built no simulator")?;
-        Ok(Programs { simulator, scenarios, core_tests: built.remove("core_tests") })
+        Ok(Programs { simulator, scenarios, core_tests: built.remove("core_tests"), passed: Mutex::default() })
     }
 
     /// Runs until something fails. Returns `None` if nothing does: the mutant is not found.
@@ -160,8 +162,12 @@ impl Programs {
         if output.status.success() {
             return Ok(None);
         }
-        if !run(&mut scenarios, None)?.status.success() {
-            return Err(format!("{module}::{name} fails without any mutant; correct it first").into());
+        let key = format!("{module}::{name}");
+        if !self.passed.lock().is_ok_and(|passed| passed.contains(&key)) {
+            if !run(&mut scenarios, None)?.status.success() {
+                return Err(format!("{key} fails without any mutant; correct it first").into());
+            }
+            self.passed.lock().map_err(|_| "another search has panicked")?.insert(key);
         }
         Ok(Some(Found::Scenario(name.to_owned())))
     }
@@ -169,8 +175,15 @@ impl Programs {
 
 /// Builds the selected tests. Returns them and the programs that they use, by name.
 fn build_tests(copy: &Path, target: &Path, tests: &[&str]) -> Result<BTreeMap<String, PathBuf>> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo)
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // `cargo run` describes this package in the environment, and the build script of ring 0.17 depends on these variables.
+    // With them, ring and everything that uses it would be compiled again, here and then in the next ordinary build.
+    for (name, _) in std::env::vars_os() {
+        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+            cargo.env_remove(name);
+        }
+    }
+    let mut build = cargo
         // With fewer packages the dependencies would have other features than in `make test`, and be compiled again.
         .args(["test", "--release", "--no-run", "--workspace"])
         .args(tests.iter().map(|test| format!("--test={test}")))
