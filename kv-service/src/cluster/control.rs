@@ -220,7 +220,7 @@ async fn find_leader(nodes: &[Node]) -> Result<u16, String> {
         }
         sleep(RETRY_INTERVAL).await;
     }
-    Err("no node of the local cluster reports that it leads; write the id of a node instead of 'leader'".to_owned())
+    Err("no node reports that it leads, or authentication is enabled; write an id instead of 'leader'".to_owned())
 }
 
 fn newest_leader(statuses: &[Option<StatusReply>]) -> Option<u16> {
