@@ -37,6 +37,9 @@ pub fn run(args: Args) -> ExitCode {
     };
     let engines = args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Both }).runs();
     match &args.page {
+        Some(path) if path.canonicalize().is_ok_and(|page| args.file.canonicalize().is_ok_and(|file| file == page)) => {
+            report(&"the page would replace the script; give --page another name", ExitCode::from(UNUSABLE))
+        }
         Some(path) => write_page(Page::of_file(file), &engines, path),
         None => print_transcript(&file, &engines),
     }

@@ -168,6 +168,12 @@ fn an_error_in_a_script_names_its_line() {
 }
 
 #[test]
+fn a_page_does_not_replace_its_script() {
+    let (code, said, _) = simulator("heal\n", &["script", "script", "--page", "./script"]);
+    assert!(code == 2 && said.contains("would replace the script"), "{code}, {said}");
+}
+
+#[test]
 fn the_library_draws_the_same_run_as_the_command_line() {
     let page = Page::of_script(docs().join("tour/election")).unwrap();
     assert!(matches!(page.html(), Err(PageError::NoEngine)));
