@@ -15,7 +15,7 @@ use crate::schedule::{Case, check_clients_only, run_case};
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// The engine to run
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, ignore_case = true)]
     engine: Engine,
     /// The range of seeds to run; END is excluded
     #[arg(long, value_name = "FIRST..END", default_value = "1..1001", value_parser = seeds)]

@@ -13,7 +13,7 @@ use crate::model::{Checkable, Report, Scope, check};
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// The engine to check
-    #[arg(long, value_enum, default_value = "both")]
+    #[arg(long, value_enum, ignore_case = true, default_value = "both")]
     engine: Engine,
     #[command(flatten)]
     scope: Scope,

@@ -24,7 +24,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE.html")]
     page: Option<PathBuf>,
     /// The engine to run [default: both, or switch if the script has a `switch` command]
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, ignore_case = true)]
     engine: Option<Engine>,
 }
 

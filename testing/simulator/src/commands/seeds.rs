@@ -28,7 +28,7 @@ const FAILURES_PRINTED_MAX: u64 = 5;
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// The engine to run
-    #[arg(long, value_enum, default_value = "both")]
+    #[arg(long, value_enum, ignore_case = true, default_value = "both")]
     engine: Engine,
     /// The range of seeds to run; END is excluded
     #[arg(long, value_name = "FIRST..END", default_value = "1..1001", value_parser = seeds)]
@@ -37,7 +37,7 @@ pub struct Args {
     #[arg(long, value_name = "SEED", conflicts_with = "seeds")]
     seed: Option<u64>,
     /// The profile, which selects the faults and the workload [default: depends on the seed]
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, ignore_case = true)]
     profile: Option<Profile>,
     /// The initial number of nodes [default: depends on the seed]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
