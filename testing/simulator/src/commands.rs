@@ -7,6 +7,7 @@ pub mod script;
 pub mod seeds;
 mod totals;
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Subcommand, ValueEnum};
@@ -37,4 +38,13 @@ pub fn run(command: Command) -> ExitCode {
         Command::Model(args) => model::run(args),
         Command::FirstFailure(args) => first_failure::run(args),
     }
+}
+
+/// Refuses a `--page` that names the command's input file.
+fn check_page(page: Option<&Path>, input: &Path) -> Result<(), String> {
+    let page = page.and_then(|page| page.canonicalize().ok());
+    if page.is_some() && page == input.canonicalize().ok() {
+        return Err(format!("the page would replace {}; give --page another name", input.display()));
+    }
+    Ok(())
 }

@@ -47,6 +47,7 @@ pub fn run(args: Args) -> ExitCode {
 }
 
 fn check_file(args: &Args) -> Result<u8, String> {
+    super::check_page(args.page.as_deref(), &args.file)?;
     let history = read(&args.file, args.model)?;
     let limits = Limits { states_max: STATES_MAX, time_max: Some(Duration::from_secs(args.time_limit)) };
     let start = Instant::now();

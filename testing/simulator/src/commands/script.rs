@@ -31,15 +31,15 @@ pub struct Args {
 pub fn run(args: Args) -> ExitCode {
     // The failure of a command contains the panic's message.
     std::panic::set_hook(Box::new(|_| {}));
+    if let Err(error) = super::check_page(args.page.as_deref(), &args.file) {
+        return report(&error, ExitCode::from(UNUSABLE));
+    }
     let file = match ScriptFile::read(&args.file) {
         Ok(file) => file,
         Err(error) => return report(&error, ExitCode::from(UNUSABLE)),
     };
     let engines = args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Both }).runs();
     match &args.page {
-        Some(path) if path.canonicalize().is_ok_and(|page| args.file.canonicalize().is_ok_and(|file| file == page)) => {
-            report(&"the page would replace the script; give --page another name", ExitCode::from(UNUSABLE))
-        }
         Some(path) => write_page(Page::of_file(file), &engines, path),
         None => print_transcript(&file, &engines),
     }

@@ -88,6 +88,13 @@ fn a_check_that_reaches_its_time_limit_exits_with_code_3() {
 }
 
 #[test]
+fn a_page_does_not_replace_its_history() {
+    let (code, said, folder) = simulator(GOOD, &["check", "history.jsonl", "--page", "./history.jsonl"]);
+    assert!(code == 2 && said.contains("would replace history.jsonl"), "{code}, {said}");
+    assert_eq!(fs::read_to_string(folder.path().join("history.jsonl")).unwrap(), GOOD);
+}
+
+#[test]
 fn check_writes_the_page() {
     let (code, _, folder) = simulator(STALE, &["check", "history.jsonl", "--page", "page.html"]);
     let page = fs::read_to_string(folder.path().join("page.html")).unwrap();

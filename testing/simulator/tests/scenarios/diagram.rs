@@ -170,7 +170,7 @@ fn an_error_in_a_script_names_its_line() {
 #[test]
 fn a_page_does_not_replace_its_script() {
     let (code, said, _) = simulator("heal\n", &["script", "script", "--page", "./script"]);
-    assert!(code == 2 && said.contains("would replace the script"), "{code}, {said}");
+    assert!(code == 2 && said.contains("would replace script; give --page another name"), "{code}, {said}");
 }
 
 #[test]
