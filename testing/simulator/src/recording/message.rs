@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::protocol::Protocol;
 use crate::trace::{Event, Packet};
 
-/// The fields of a message are cut off after this many bytes. A message may hold megabytes.
+/// The fields of a message are truncated after this many bytes. A message may hold megabytes.
 const FIELDS_BYTES_MAX: usize = 1200;
 
 #[derive(Debug, Serialize)]
