@@ -158,12 +158,16 @@ fn check_limit(what: Quantity, found: usize, limit: usize) -> Result<(), Rejecti
     if found <= limit { Ok(()) } else { Err(Rejection::TooLarge { what, found: found as u64, limit: limit as u64 }) }
 }
 
-fn old_ranges_in(op: &mut Op) -> Vec<&mut Range> {
+fn ranges_in(op: &mut Op) -> Vec<&mut Range> {
     match op {
-        Op::Range(range) if range.revision > 0 => vec![range],
-        Op::Txn(txn) => txn.then.iter_mut().chain(&mut txn.otherwise).flat_map(old_ranges_in).collect(),
+        Op::Range(range) => vec![range],
+        Op::Txn(txn) => txn.then.iter_mut().chain(&mut txn.otherwise).flat_map(ranges_in).collect(),
         _ => Vec::new(),
     }
+}
+
+fn old_ranges_in(op: &mut Op) -> Vec<&mut Range> {
+    ranges_in(op).into_iter().filter(|range| range.revision > 0).collect()
 }
 
 fn fill_in(op: &Op, reply: &mut Reply, old: &OldRanges) {
@@ -216,7 +220,13 @@ impl proto::kv_server::Kv for KvService {
     async fn txn(&self, request: Request<proto::TxnRequest>) -> Result<Response<proto::TxnResponse>, Status> {
         let (client, request) = split(request);
         let is_serializable = requests::is_serializable(&request);
-        let txn = requests::txn(request)?;
+        let mut txn = requests::txn(request)?;
+        // etcd 3.5 compares a revision with that of the last compaction, which is -1 before the first one.
+        for range in ranges_in(&mut txn) {
+            if range.revision == -1 && self.store.service.read().compacted().is_none() {
+                range.revision = 0;
+            }
+        }
         let reply = if txn.may_write() {
             self.write_txn(&client, txn).await?
         } else {

@@ -42,6 +42,17 @@ async fn a_transaction_with_writes_reads_older_revisions() {
 }
 
 #[tokio::test]
+async fn revision_minus_one_is_the_current_one_until_the_first_compaction() {
+    let node = TestNode::new();
+    assert_eq!(run(&node, &[put("a"), get_at(-1)], &[]).await.unwrap(), ["a"]);
+    assert_eq!(run(&node, &[get_at(-1)], &[]).await.unwrap(), ["a"]);
+    assert_eq!(run(&node, &[get_at(-2)], &[]).await.unwrap_err().code(), Code::OutOfRange);
+    let compaction = proto::CompactRequest { revision: 2, physical: false };
+    KvService::new(node.store.clone()).compact(node.request(compaction)).await.unwrap();
+    assert_eq!(run(&node, &[get_at(-1)], &[]).await.unwrap_err().code(), Code::OutOfRange);
+}
+
+#[tokio::test]
 async fn a_revision_that_the_node_lacks_fails_only_its_branch() {
     let node = TestNode::new();
     node.log.machine.lock().limit_change_log(0);
