@@ -39,8 +39,8 @@ STEPS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
 PREVIOUS ?= 1f5f3a3d
-# The builds that `make test-old-format` runs: data formats 11 to 8, with protocol versions 10 to 7.
-OLD_FORMAT ?= 7bf7955b 015652d4 96937799 c990115
+# The builds that `make test-old-format` runs: data formats 12 to 8, with protocol versions 11 to 7.
+OLD_FORMAT ?= 6c5596d2 7bf7955b 015652d4 96937799 c990115
 
 # Cargo compiles a crate again for each set of features that a command asks of it. With the whole workspace and --examples selected
 # (there are none) this is the set of `make test`, which then compiles nothing again.
@@ -68,39 +68,39 @@ SELECT = $(if $(NEXTEST),--run-ignored all -E "all() $$(printf ' - test(%s)' $(2
 THREADS = $(shell echo $$((2 * $$(getconf _NPROCESSORS_ONLN))))
 
 # What `make check` tests: the protocols, the driver, the state machine, the service core and the simulator. None needs RocksDB.
-PURE = consensus-api engine-core engine-raft engine-multipaxos engine-fixed replica storage-memory transport-memory kv-api kv-machine \
-	kv-core testkit linearizability simulator
+PURE = consensus-api engine-core engine-raft engine-multipaxos engine-quepaxa engine-fixed replica storage-memory transport-memory \
+	kv-api kv-machine kv-core testkit linearizability simulator
 
 .PHONY: help demo diagram cluster test test-long check build lint advisories mutants bench compare compare-etcd sim soak soak-long overload schemathesis switch deps
 
 help:
-	@echo "make demo [ENGINE=raft|paxos] [NODES=3]   a local cluster with its data in memory; a short build without RocksDB"
+	@echo "make demo [ENGINE=raft|paxos|quepaxa] [NODES=3]   a local cluster with its data in memory; a short build without RocksDB"
 	@echo "make diagram [SCRIPT=docs/tour/election]   draw the messages of every engine in target/diagram.html"
-	@echo "make cluster [ENGINE=raft|paxos] [NODES=3]   build and run a local cluster with its data on disk"
+	@echo "make cluster [ENGINE=raft|paxos|quepaxa] [NODES=3]   build and run a local cluster with its data on disk"
 	@echo "make check     test the engines, the simulator, the state machine and the service core; needs no RocksDB"
-	@echo "make test      test every feature with both engines"
+	@echo "make test      test every feature with every engine"
 	@echo "make test-long   the long tests: many seeds, model checking, faults at every step, a sample of the mutants"
 	@echo "make test-upgrade [PREVIOUS=git-ref]   roll this build into a cluster of an earlier one, and back"
 	@echo "make test-old-format  check that data and peers of earlier formats are refused, and their backups restored"
 	@echo "make test-recovery   cut the power at every sync of 'kv-service recover'"
 	@echo "make test-etcd   install etcd and five of its clients; test them, 'etcdctl check perf' and random requests"
-	@echo "make test-kubernetes [ENGINE=raft|paxos] [STEPS=names]   fetch Kubernetes' control plane, and run it on each engine"
+	@echo "make test-kubernetes [ENGINE=raft|paxos|quepaxa] [STEPS=names]   fetch Kubernetes' control plane, and run it on each engine"
 	@echo "make test-variation   test, draw and compare a variation of Raft in a crate outside the repository"
 	@echo "make deb       a Debian package in target/debian; needs cargo-deb"
 	@echo "make mutants   known bugs in a copy of the source, each of which must be found"
 	@echo "make lint      format, clippy, rustdoc, licences of dependencies, links and words of the documentation"
 	@echo "make advisories   known vulnerabilities of dependencies; needs the network"
 	@echo "make build     release build of every program"
-	@echo "make sim [SEEDS=5000]   both engines, and switches between them, through random faults"
-	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos]   clusters of real nodes with random faults"
+	@echo "make sim [SEEDS=5000]   every engine, and switches between them, through random faults"
+	@echo "make soak [MINUTES=10] [SEED=N] [ENGINE=raft|paxos|quepaxa]   clusters of real nodes with random faults"
 	@echo "make fuzz [MINUTES=10] [TARGET=name]   coverage-guided fuzzing, for this long per target; needs cargo-fuzz"
-	@echo "make schemathesis [ENGINE=raft|paxos]   generated requests against the OpenAPI document"
+	@echo "make schemathesis [ENGINE=raft|paxos|quepaxa]   generated requests against the OpenAPI document"
 	@echo "make soak-long [MINUTES=30] [THROTTLE=1]   five nodes per engine with random faults; memory must stay flat"
 	@echo "make overload  latency beside 5,000 idle connections, slow clients, garbage and hostile users"
 	@echo "make switch    puts per second and latency while a cluster switches its engine, and back"
 	@echo "make bench [QUICK=1] [FILTER=regex] [BASELINE=raft]   criterion benches of every engine, with a table of ratios"
 	@echo "make compare [PLAN=FILE|all] [HOSTS=FILE] [AGAINST=URL-or-FILE] [FLAGS=--fresh]   the engines side by side, with a report"
-	@echo "make compare-etcd [HOSTS=FILE]   fetch etcd 3.5, and compare both engines with it"
+	@echo "make compare-etcd [HOSTS=FILE]   fetch etcd 3.5, and compare the engines with it"
 
 deps:
 	@scripts/install-deps
@@ -166,9 +166,9 @@ test-etcd: deps
 		$$(awk '/ is skipped; / { print "--skip", $$1 }' target/skipped-tests)
 	@sed -n '/^etcd::.* is skipped; /p' target/skipped-tests
 
-# testing/kubernetes/README.md. Both engines, unless one is chosen on the command line. The downloads come first, because the first
+# testing/kubernetes/README.md. All engines, unless one is chosen on the command line. The downloads come first, because the first
 # build takes minutes.
-test-kubernetes: ENGINE = both
+test-kubernetes: ENGINE = all
 test-kubernetes: deps
 	scripts/get-kubernetes
 	$(if $(filter migration etcd,$(or $(STEPS),migration) $(ENGINE)),scripts/get-etcd)
@@ -237,19 +237,19 @@ sim:
 	$(CARGO) run --release --package simulator -- --engine all --seeds 1..$$(( $(SEEDS) + 1 ))
 	$(CARGO) run --release --package simulator -- --engine all --profile service --seeds 1..$$(( ($(SEEDS) + 4) / 5 + 1 ))
 
-# testing/soak/README.md. Both engines, unless one is chosen on the command line.
-soak: ENGINE = both
+# testing/soak/README.md. All engines, unless one is chosen on the command line.
+soak: ENGINE = all
 soak: deps
 	$(BUILD) --bin kv-service --bin soak
 	target/release/soak --minutes $(MINUTES) --engine $(ENGINE) $(SEED:%=--seed %)
 
-soak-long: ENGINE = both
+soak-long: ENGINE = all
 soak-long: MINUTES = 30
 soak-long: deps
 	$(BUILD) --bin kv-service --bin soak
 	target/release/soak long --minutes $(MINUTES) --throttle $(THROTTLE) --engine $(ENGINE) $(SEED:%=--seed %)
 
-overload: ENGINE = both
+overload: ENGINE = all
 overload: deps
 	$(BUILD) --bin kv-service --bin soak
 	target/release/soak overload --engine $(ENGINE)

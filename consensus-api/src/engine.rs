@@ -29,6 +29,7 @@ use bincode::{Decode, Encode};
 use crate::entry::{Data, SharedEntry};
 use crate::error::EngineError;
 pub use crate::hard_state::{decode_ballot, encode_ballot};
+use crate::hedged::DuplicateFilter;
 use crate::ids::{Ballot, EngineName, Era, LogId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 use crate::limits::Limits;
 use crate::log_store::{RecoveredLog, Write};
@@ -72,6 +73,12 @@ pub trait Engine: Debug + Send + Sized + 'static {
         Self::options()
     }
 
+    /// Returns the names of the engines between which a cluster can switch, by [position](Era::position). The first
+    /// name is [`NAME`](Self::NAME).
+    fn engines() -> Vec<EngineName> {
+        vec![Self::NAME]
+    }
+
     /// Returns the name of the engine that runs in the given era.
     fn name_in(_era: Era) -> EngineName {
         Self::NAME
@@ -95,6 +102,12 @@ pub trait Engine: Debug + Send + Sized + 'static {
 
     /// Returns the engine's state, for monitoring and tests.
     fn status(&self) -> EngineStatus;
+
+    /// Returns whether this node keeps the commands that it accepts, and proposes them until they are decided. If not,
+    /// a command that was forwarded may be lost with its leader.
+    fn keeps_commands(&self) -> bool {
+        false
+    }
 }
 
 /// The settings of an engine.
@@ -148,6 +161,8 @@ pub struct Recovered {
     pub log_time: LogTime,
     /// The members as of `applied`.
     pub membership: AppliedMembership,
+    /// The hedged commands that have taken effect up to `applied`.
+    pub duplicates: DuplicateFilter,
     /// The log above `base`.
     pub log: RecoveredLog,
 }
@@ -160,6 +175,7 @@ impl Recovered {
             applied: LogId::default(),
             log_time: LogTime::default(),
             membership: AppliedMembership::initial(Arc::new(membership)),
+            duplicates: DuplicateFilter::default(),
             log: RecoveredLog::default(),
         }
     }
@@ -251,6 +267,8 @@ pub enum Input<M> {
         log_time: LogTime,
         /// The members as of `base`.
         membership: AppliedMembership,
+        /// The hedged commands that have taken effect up to `base`.
+        duplicates: DuplicateFilter,
     },
     /// The log store has removed the entries up to `base`, which are durable in the state machine's tables.
     Trimmed {
@@ -267,7 +285,8 @@ pub struct Effects<M> {
     pub write: Option<Write>,
     /// Messages to send, in order for each peer and lane.
     pub messages: Vec<Outgoing<M>>,
-    /// The next entries to apply, in order and without gaps.
+    /// The next entries to apply, in order and without gaps. A second copy of a [hedged](crate::hedged) command is
+    /// replaced by a no-op.
     pub committed: Vec<Record>,
     /// Reads whose index is known.
     pub reads_ready: Vec<ReadReady>,
@@ -444,6 +463,17 @@ pub enum Rejection {
     Unsupported {
         /// The unsupported feature, as a noun phrase such as "a membership change".
         what: String,
+    },
+    /// The cluster has a fixed write quorum, and the target of a switch lacks [`Engine::FLEXIBLE_QUORUMS`].
+    #[error(
+        "cannot switch to {engine}: it supports only majorities, but the cluster's write quorum is {write_quorum}; \
+         restore a backup into a new cluster with that engine"
+    )]
+    NeedsMajorities {
+        /// The engine that supports only majorities.
+        engine: EngineName,
+        /// The cluster's write quorum.
+        write_quorum: WriteQuorum,
     },
     /// The leader can commit, but no successor could be elected.
     #[error("only {answering} voters responded, and an election needs {needed}; start the others, then retry")]

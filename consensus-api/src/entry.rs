@@ -11,8 +11,9 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{BorrowDecode, Decode, Encode};
 use bytes::Bytes;
 
+use crate::hedged::Serial;
 use crate::ids::{Ballot, EngineName, LogIndex, RequestId};
-use crate::membership::Membership;
+use crate::membership::{Epoch, Membership};
 use crate::time::LogTime;
 
 /// One entry of the log. Entries are reference-counted, because the entry cache, a write to the log and several
@@ -71,7 +72,20 @@ pub enum Payload {
         engine: EngineName,
         /// The configuration at the time of the proposal.
         membership: Arc<Membership>,
+        /// The [position](crate::Era::position) of `engine` among the cluster's engines.
+        position: u8,
     },
+    /// A command that may be decided in several slots. Only its first copy takes effect ([`crate::hedged`]).
+    Hedged {
+        /// The client's request.
+        id: RequestId,
+        /// The command, which only the state machine interprets.
+        data: Data,
+        /// The number by which copies are recognised.
+        serial: Serial,
+    },
+    /// Names the leader of the following slots, in a protocol that agrees on its leader through the log.
+    Leader(Epoch),
 }
 
 impl Payload {
@@ -80,8 +94,30 @@ impl Payload {
     pub fn request_id(&self) -> Option<RequestId> {
         match self {
             Payload::Membership { membership, .. } if membership.is_joint() => None,
-            Payload::Command { id, .. } | Payload::Membership { id, .. } | Payload::StopSign { id, .. } => Some(*id),
-            Payload::Noop | Payload::Tick => None,
+            Payload::Command { id, .. }
+            | Payload::Hedged { id, .. }
+            | Payload::Membership { id, .. }
+            | Payload::StopSign { id, .. } => Some(*id),
+            Payload::Noop | Payload::Tick | Payload::Leader(_) => None,
+        }
+    }
+
+    /// Returns the size in bytes: exact for commands, approximate for memberships.
+    #[inline]
+    pub fn size_bytes(&self) -> usize {
+        match self {
+            Payload::Command { data, .. } | Payload::Hedged { data, .. } => data.0.len(),
+            Payload::Membership { membership, .. } | Payload::StopSign { membership, .. } => membership.size_bytes(),
+            Payload::Noop | Payload::Tick | Payload::Leader(_) => 0,
+        }
+    }
+
+    /// Returns the command for the state machine, whether or not it is hedged.
+    #[inline]
+    pub fn command(&self) -> Option<&Data> {
+        match self {
+            Payload::Command { data, .. } | Payload::Hedged { data, .. } => Some(data),
+            _ => None,
         }
     }
 }
@@ -96,14 +132,10 @@ impl Entry {
         Entry::FLAT_BYTES + self.payload_bytes()
     }
 
-    /// Returns the size of the payload: exact for commands, approximate for memberships.
+    /// Returns the [size of the payload](Payload::size_bytes).
     #[inline]
     pub fn payload_bytes(&self) -> usize {
-        match &self.payload {
-            Payload::Command { data, .. } => data.0.len(),
-            Payload::Membership { membership, .. } | Payload::StopSign { membership, .. } => membership.size_bytes(),
-            Payload::Noop | Payload::Tick => 0,
-        }
+        self.payload.size_bytes()
     }
 
     /// Returns the same value under another ballot, for a new Paxos leader to propose again.

@@ -23,8 +23,8 @@ pub enum EngineError {
         /// A description of the inconsistency.
         reason: String,
     },
-    /// The log has switched engines, so a single protocol would mistake the other protocol's entries for its own.
-    #[error("this log has switched its engine; start it with the `Switchable` pair of protocols that wrote it")]
+    /// The log has switched engines, so a single protocol would mistake another protocol's entries for its own.
+    #[error("this log has switched its engine; start it with the `Switchable` protocol that wrote it")]
     Switched,
     /// A fixed write quorum is configured, but the engine lacks
     /// [`Engine::FLEXIBLE_QUORUMS`](crate::Engine::FLEXIBLE_QUORUMS).

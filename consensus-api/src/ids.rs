@@ -35,32 +35,47 @@ number!(
     WriteId(u64), "w"
 );
 number!(
-    /// A part of the log that one engine writes, ended by a StopSign. A new cluster begins in era zero.
-    Era(u32), "e"
-);
-number!(
     /// Identifies a [`LogRead`](crate::LogRead).
     LogReadId(u64), "b"
 );
 
+/// A part of the log that one engine writes, ended by a StopSign. Eras are ordered by their number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct Era {
+    /// The number of switches before this era. It is below 2²⁴.
+    pub number: u32,
+    /// The position of this era's engine among the engines that the cluster can switch to. The engine with which the
+    /// cluster was bootstrapped has position zero.
+    pub position: u8,
+}
+
+impl fmt::Display for Era {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "e{}", self.number)
+    }
+}
+
 impl Era {
+    /// The era in which a new cluster begins.
+    pub const FIRST: Era = Era { number: 0, position: 0 };
+
     /// The number of low bits of a ballot's round that count within an era. At one election per second they last for
     /// 136 years.
     const ROUND_BITS: u32 = 32;
 
-    /// Returns the era that follows this era's StopSign.
-    pub fn next(self) -> Era {
-        Era(self.0 + 1)
-    }
-
-    /// Returns whether the cluster's first engine runs in this era.
-    pub fn is_even(self) -> bool {
-        self.0.is_multiple_of(2)
+    /// Returns the era that follows this era's StopSign, if that names the engine at `position`.
+    ///
+    /// # Panics
+    /// If this is the last of 2²⁴ eras.
+    pub fn next(self, position: u8) -> Era {
+        assert!(self.number + 1 < 1 << (u32::BITS - u8::BITS), "no era follows {self}");
+        Era { number: self.number + 1, position }
     }
 
     /// Returns a ballot that is lower than every ballot used in this era, and higher than every ballot of earlier eras.
     pub fn first_ballot(self) -> Ballot {
-        Ballot::new(u64::from(self.0) << Era::ROUND_BITS, NodeId::NONE)
+        let upper_half = u64::from(self.number) << u8::BITS | u64::from(self.position);
+        Ballot::new(upper_half << Era::ROUND_BITS, NodeId::NONE)
     }
 }
 
@@ -173,7 +188,8 @@ impl Ballot {
 
     /// Returns the era. It is the upper half of the round, so that ballots keep growing when the engine is switched.
     pub fn era(self) -> Era {
-        Era((self.round >> Era::ROUND_BITS) as u32)
+        let upper_half = (self.round >> Era::ROUND_BITS) as u32;
+        Era { number: upper_half >> u8::BITS, position: upper_half as u8 }
     }
 
     /// Returns the lower half of the round, which restarts in each era.
@@ -185,7 +201,7 @@ impl Ballot {
 impl fmt::Display for Ballot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.era() {
-            Era(0) => write!(f, "{}.{}", self.round, self.node),
+            Era::FIRST => write!(f, "{}.{}", self.round, self.node),
             era => write!(f, "{era}:{}.{}", self.round_in_era(), self.node),
         }
     }
@@ -220,4 +236,34 @@ impl fmt::Display for RequestId {
 /// Returns the first 128 bits of a hash, for use as an id.
 pub(crate) fn first_half(hash: &[u8; 32]) -> u128 {
     hash[..16].iter().fold(0, |number, byte| number << 8 | u128::from(*byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ballots_name_their_era_and_grow_with_it_whatever_its_engine() {
+        let mut era = Era::FIRST;
+        for position in [2, 0, u8::MAX, 1] {
+            let last = Ballot::new(era.first_ballot().round + u64::from(u32::MAX), NodeId(9));
+            let next = era.next(position);
+            assert_eq!((last.era(), next.first_ballot().era()), (era, next));
+            assert!(era < next && last < next.first_ballot());
+            era = next;
+        }
+        assert_eq!((era, Era::FIRST.first_ballot()), (Era { number: 4, position: 1 }, Ballot::ZERO));
+    }
+
+    #[test]
+    fn a_ballot_shows_only_the_number_of_its_era() {
+        let text = |era: Era| Ballot::new(era.first_ballot().round + 3, NodeId(1)).to_string();
+        assert_eq!([text(Era::FIRST), text(Era::FIRST.next(2))], ["3.1", "e1:3.1"]);
+    }
+
+    #[test]
+    #[should_panic(expected = "no era follows")]
+    fn the_last_era_has_no_successor() {
+        let _ = Era { number: (1 << 24) - 1, position: 0 }.next(1);
+    }
 }

@@ -6,8 +6,10 @@
 //!                    replica                 drives one engine
 //!          ┌────────────┼────────────┬──────────────┐
 //!       Engine        Store      Transport    StateMachine      traits of this crate
-//!       ╱     ╲       ╱    ╲          │              │
-//!    Raft  Paxos  RocksDB  memory   QUIC      key-value store
+//!          │            │            │              │
+//!        Raft        RocksDB        QUIC     key-value store
+//!     Multi-Paxos    memory
+//!       QuePaxa
 //! ```
 //!
 //! A service needs only [`ReplicatedLog`]:
@@ -28,8 +30,11 @@
 //! ```
 //!
 //! To write an engine, implement [`Protocol`]. The crate `engine-core` turns it into an [`Engine`], and provides the
-//! parts that protocols share. To write a storage backend, implement [`Store`]. The crate `testkit` has conformance
-//! tests for engines, stores and transports. Nothing in this crate does I/O.
+//! parts that protocols share. A protocol must decide one sequence of slots. Either only its leader proposes, or
+//! [any node does](Protocol::appends_at_any_node).
+//!
+//! To write a storage backend, implement [`Store`]. The crate `testkit` has conformance tests for engines, stores and
+//! transports. Nothing in this crate does I/O.
 
 #![warn(missing_docs)]
 
@@ -40,6 +45,7 @@ pub mod entries;
 pub mod entry;
 mod error;
 pub mod hard_state;
+pub mod hedged;
 pub mod identity;
 pub mod ids;
 pub mod limits;
@@ -70,11 +76,12 @@ pub use entries::Entries;
 pub use entry::{Data, Entry, Payload, SharedEntry};
 pub use error::EngineError;
 pub use hard_state::HardState;
+pub use hedged::{DuplicateFilter, Serial};
 pub use identity::{InitialCluster, StoreIdent, StoreOwner};
 pub use ids::{Ballot, ClusterId, EngineName, Era, LogId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use limits::Limits;
 pub use log_store::{LogStore, RecoveredLog, Write};
-pub use membership::{AppliedMembership, Member, Membership};
+pub use membership::{AppliedMembership, Epoch, Member, Membership};
 pub use options::{AgreedOptions, EngineOption, EngineOptions, OptionError, OptionKind, OptionValue};
 pub use protocol::{Protocol, ProtocolInput, ProtocolOutput, ReadState};
 pub use quorum::{Quorums, VoteResult, Votes};

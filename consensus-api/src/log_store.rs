@@ -2,7 +2,11 @@
 //!
 //! A store keeps entries by index and never compares ballots. Raft may replace an entry with an entry of a lower term
 //! (figure 8 of the paper), and Multi-Paxos fills slots in any order and leaves holes.
+//!
+//! Beside an entry, a store may keep a *slot state*: bytes that only the protocol interprets, such as a register of
+//! QuePaxa. Slot states are trimmed and removed with the entries at their indexes, and are read only by recovery.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -12,7 +16,7 @@ use crate::ballot_index::BallotIndex;
 use crate::entries::Entries;
 use crate::entry::{Entry, Payload, SharedEntry};
 use crate::ids::{LogId, LogIndex, WriteId};
-use crate::membership::Membership;
+use crate::membership::{Epoch, Membership};
 
 /// An atomic change: either all of it becomes durable, or none of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -21,20 +25,24 @@ pub struct Write {
     pub id: WriteId,
     /// The new encoded [`HardState`](crate::HardState), or `None` to keep the stored value.
     pub hard_state: Option<Bytes>,
-    /// If set, every entry at or above this index is removed before `entries` are written.
+    /// If set, every entry and slot state at or above this index is removed before the new ones are written.
     pub remove_from: Option<LogIndex>,
     /// The entries to store, in index order. Each replaces any existing entry at its index.
     pub entries: Entries,
+    /// The slot states to store, or with `None` to remove. The log holds an entry at each of these indexes after this
+    /// write. An entry that is written does not affect the slot state at its index.
+    pub slot_states: BTreeMap<LogIndex, Option<Bytes>>,
     /// The highest index known to be committed. It never causes a write by itself, and a store may lose it.
     pub commit: Option<LogIndex>,
 }
 
 impl Write {
-    /// Drops the entries up to `base`, which were trimmed while the write was in flight.
+    /// Drops the entries and slot states up to `base`, which were trimmed while the write was in flight.
     pub fn skip_through(&mut self, base: LogIndex) {
         if self.entries.first().is_some_and(|first| first.index <= base) {
             self.entries = self.entries.iter().filter(|entry| entry.index > base).cloned().collect();
         }
+        self.slot_states.retain(|index, _| *index > base);
     }
 }
 
@@ -51,18 +59,25 @@ pub struct RecoveredLog {
     pub tail: Vec<SharedEntry>,
     /// Every entry that changes the members, in order.
     pub memberships: Vec<(LogIndex, Arc<Membership>)>,
-    /// Every StopSign with the members that it names, in order.
-    pub stop_signs: Vec<(LogIndex, Arc<Membership>)>,
+    /// Every StopSign with the members and the engine position that it names, in order.
+    pub stop_signs: Vec<(LogIndex, (Arc<Membership>, u8))>,
+    /// Every entry that names a leader, in order.
+    pub leaders: Vec<(LogIndex, Epoch)>,
+    /// The slot states above `commit` and above the base.
+    pub slot_states: BTreeMap<LogIndex, Bytes>,
 }
 
 impl RecoveredLog {
-    /// Records the next entry of the log in `ballots`, `memberships` and `stop_signs`. Does not change `tail`.
+    /// Records the next entry of the log in `ballots`, `memberships`, `stop_signs` and `leaders`. Does not change `tail`.
     pub fn add(&mut self, entry: &Entry) {
         self.ballots.set(entry.index, entry.ballot);
         match &entry.payload {
             Payload::Membership { membership, .. } => self.memberships.push((entry.index, membership.clone())),
-            Payload::StopSign { membership, .. } => self.stop_signs.push((entry.index, membership.clone())),
-            Payload::Noop | Payload::Command { .. } | Payload::Tick => {}
+            Payload::StopSign { membership, position, .. } => {
+                self.stop_signs.push((entry.index, (membership.clone(), *position)));
+            }
+            Payload::Leader(epoch) => self.leaders.push((entry.index, *epoch)),
+            Payload::Noop | Payload::Command { .. } | Payload::Hedged { .. } | Payload::Tick => {}
         }
     }
 }
@@ -91,9 +106,9 @@ pub trait LogStore: Send + Sync + 'static {
     /// least one entry unless the range holds none.
     fn read(&self, range: RangeInclusive<LogIndex>, bytes_max: usize) -> Result<Vec<SharedEntry>, Self::Error>;
 
-    /// Removes all entries up to and including `base`. Does nothing if `base` is already trimmed.
+    /// Removes all entries and slot states up to and including `base`. Does nothing if `base` is already trimmed.
     fn trim(&self, base: LogId) -> Result<(), Self::Error>;
 
-    /// Removes all entries and continues after `base`, as after a snapshot. Keeps the hard state.
+    /// Removes all entries and slot states, and continues after `base`, as after a snapshot. Keeps the hard state.
     fn reset_to(&self, base: LogId) -> Result<(), Self::Error>;
 }

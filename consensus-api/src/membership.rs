@@ -8,7 +8,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
-use crate::ids::{Era, LogIndex, NodeId, StoreId};
+use crate::ids::{Ballot, Era, LogIndex, NodeId, StoreId};
 use crate::quorum::Quorums;
 use crate::write_quorum::WriteQuorum;
 
@@ -138,6 +138,16 @@ impl Membership {
 /// A state machine's reply to a membership change or a StopSign that is void.
 pub const VOID_REPLY: &[u8] = b"void";
 
+/// A part of the log with one leader and one configuration, in a protocol that agrees on its leader through the log.
+/// A [`Payload::Leader`](crate::Payload::Leader) or a membership change begins the next epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Epoch {
+    /// The number of the epoch, and its leader. The leader is [`NodeId::NONE`] if a membership change has removed it.
+    pub ballot: Ballot,
+    /// The leader's boot count. After a restart the node no longer leads, since it may have forgotten its proposals.
+    pub boot: u64,
+}
+
 /// The members in the state machine's tables, which are the same at every replica.
 ///
 /// ```text
@@ -161,6 +171,8 @@ pub struct AppliedMembership {
     pub era: Era,
     /// The index of the StopSign before the current era, or zero in the first era.
     pub era_base: LogIndex,
+    /// The epoch of the next entry, or `None` if no entry of this era has named a leader.
+    pub epoch: Option<Epoch>,
 }
 
 impl AppliedMembership {
@@ -171,8 +183,9 @@ impl AppliedMembership {
             since: LogIndex::ZERO,
             previous: None,
             voted: BTreeMap::new(),
-            era: Era(0),
+            era: Era::FIRST,
             era_base: LogIndex::ZERO,
+            epoch: None,
         };
         applied.remember_voters();
         applied
@@ -193,6 +206,10 @@ impl AppliedMembership {
         if members.version != self.latest.version + 1 {
             return false;
         }
+        if let Some(Epoch { ballot, .. }) = &mut self.epoch {
+            let leader = if members.is_voter(ballot.node) { ballot.node } else { NodeId::NONE };
+            *ballot = Ballot::new(ballot.round + 1, leader);
+        }
         self.previous = Some(std::mem::replace(&mut self.latest, members.clone()));
         self.since = index;
         self.remember_voters();
@@ -201,14 +218,14 @@ impl AppliedMembership {
 
     /// Applies the StopSign at `index`. Returns false if it is void because the members have changed since it was
     /// proposed: as with a void change, a Multi-Paxos leader may find it behind a change that is not in force yet.
-    pub fn end_era(&mut self, index: LogIndex, members: &Arc<Membership>) -> bool {
+    pub fn end_era(&mut self, index: LogIndex, members: &Arc<Membership>, position: u8) -> bool {
         if members.version != self.latest.version {
             return false;
         }
         // With the previous members, Multi-Paxos would let them decide for α slots after a change that Raft has
         // completed.
         (self.latest, self.previous) = (members.clone(), None);
-        (self.era, self.era_base) = (self.era.next(), index);
+        (self.era, self.era_base, self.epoch) = (self.era.next(position), index, None);
         true
     }
 
@@ -309,5 +326,21 @@ mod tests {
         assert_eq!(*applied.config_at(LogIndex(8), 4), founders);
         assert_eq!(*applied.config_at(LogIndex(9), 4), next);
         assert_eq!((applied.effective_from(4), applied.effective_from(0)), (LogIndex(9), LogIndex(5)));
+    }
+
+    #[test]
+    fn a_change_begins_the_next_epoch_and_a_stop_sign_ends_all_epochs() {
+        let epoch = |round, node| Some(Epoch { ballot: Ballot::new(round, node), boot: 3 });
+        let founded = AppliedMembership::initial(members(0, &[1]));
+        let mut applied = AppliedMembership { epoch: epoch(2, NodeId(1)), ..founded };
+        assert!(applied.apply(LogIndex(5), &members(1, &[1, 2])));
+        assert!(!applied.apply(LogIndex(6), &members(1, &[2])));
+        assert_eq!(applied.epoch, epoch(3, NodeId(1)));
+        assert!(applied.apply(LogIndex(7), &members(2, &[2])));
+        assert!(!applied.end_era(LogIndex(8), &members(1, &[1, 2]), 2));
+        assert_eq!(applied.epoch, epoch(4, NodeId::NONE), "the change has removed the leader");
+        assert!(applied.end_era(LogIndex(9), &members(2, &[2]), 2));
+        assert!(applied.apply(LogIndex(10), &members(3, &[2, 3])));
+        assert_eq!((applied.era, applied.epoch), (Era { number: 1, position: 2 }, None));
     }
 }

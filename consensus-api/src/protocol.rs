@@ -68,8 +68,9 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// it responds.
     fn step(&mut self, now: MonoTime, input: ProtocolInput<Self::Message>);
 
-    /// Appends an entry at the leader. It is written and sent with the next output. Entries that the protocol appends
-    /// by itself, such as a new leader's no-op, have log time zero.
+    /// Appends an entry at the leader, or a command [at any node](Self::appends_at_any_node). It is written and sent
+    /// with the next output. Entries that the protocol appends by itself, such as a new leader's no-op, have log time
+    /// zero.
     ///
     /// # Errors
     /// [`Rejection::NotLeader`], or [`Rejection::Busy`] if one of the [`Limits`](crate::Limits) is reached. The entry
@@ -130,7 +131,20 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     /// Makes a suspended leader lead again in the same ballot, because a write quorum is responding again.
     fn resume_leadership(&mut self) {}
 
-    /// Returns the name of the protocol that runs in the given era. Only `engine_core::Switchable` has several.
+    /// Returns whether [`append`](Self::append) takes commands at every node. The protocol then decides where a command
+    /// goes, and may propose it several times as a [`Payload::Hedged`]. [`leader`](Self::leader) only names the node
+    /// that coordinates: it appends ticks, checks membership changes and ends eras.
+    fn appends_at_any_node(&self) -> bool {
+        false
+    }
+
+    /// Returns the names of the protocols between which a cluster can switch, by [position](Era::position). The first
+    /// name is [`NAME`](Self::NAME). Only `engine_core::Switchable` has several.
+    fn engines() -> Vec<EngineName> {
+        vec![Self::NAME]
+    }
+
+    /// Returns the name of the protocol that runs in the given era.
     fn name_in(_era: Era) -> EngineName {
         Self::NAME
     }

@@ -7,8 +7,9 @@ use twox_hash::XxHash3_64;
 
 use crate::codec;
 use crate::entry::{Entry, Payload, SharedEntry};
+use crate::hedged::DuplicateFilter;
 use crate::ids::{LogId, LogIndex, RequestId};
-use crate::membership::{AppliedMembership, Membership, VOID_REPLY};
+use crate::membership::{AppliedMembership, Epoch, Membership, VOID_REPLY};
 use crate::record::Record;
 use crate::time::LogTime;
 
@@ -29,6 +30,8 @@ pub struct AppliedState {
     pub state_hash: u64,
     /// The members as of the last applied entry. `None` before the cluster is bootstrapped.
     pub membership: Option<AppliedMembership>,
+    /// The hedged commands that have taken effect.
+    pub duplicates: DuplicateFilter,
 }
 
 /// What a state machine does for an entry.
@@ -50,20 +53,29 @@ impl AppliedState {
         self.position = LogId { index: entry.index, ballot: entry.ballot };
         // Take the maximum, because in a Paxos log an entry may have an older time than the entry before it.
         self.log_time = self.log_time.max(entry.log_time);
-        self.hash = next_hash(self.hash, self.log_time, entry.index, &entry.payload);
-        match &entry.payload {
+        // An engine has replaced duplicates already, but a tool that replays a log has not.
+        let payload = if self.duplicates.admit(&entry.payload) { &entry.payload } else { &Payload::Noop };
+        self.hash = next_hash(self.hash, self.log_time, entry.index, payload);
+        let is_valid = match payload {
             // An empty command is a read.
-            Payload::Command { data, .. } if !data.is_empty() => EntryAction::Execute(data),
-            Payload::Membership { membership, .. } | Payload::StopSign { membership, .. } => {
-                let applied = self.membership.get_or_insert_with(|| AppliedMembership::initial(Default::default()));
-                let is_void = match entry.payload {
-                    Payload::StopSign { .. } => !applied.end_era(entry.index, membership),
-                    _ => !applied.apply(entry.index, membership),
-                };
-                EntryAction::Reply(Bytes::from_static(if is_void { VOID_REPLY } else { b"" }))
+            Payload::Command { data, .. } | Payload::Hedged { data, .. } if !data.is_empty() => {
+                return EntryAction::Execute(data);
             }
-            Payload::Command { .. } | Payload::Noop | Payload::Tick => EntryAction::Reply(Bytes::new()),
-        }
+            Payload::Membership { membership, .. } => self.members().apply(entry.index, membership),
+            Payload::StopSign { membership, position, .. } => {
+                self.members().end_era(entry.index, membership, *position)
+            }
+            Payload::Leader(epoch) => {
+                self.members().epoch = Some(*epoch);
+                true
+            }
+            Payload::Command { .. } | Payload::Hedged { .. } | Payload::Noop | Payload::Tick => true,
+        };
+        EntryAction::Reply(Bytes::from_static(if is_valid { b"" } else { VOID_REPLY }))
+    }
+
+    fn members(&mut self) -> &mut AppliedMembership {
+        self.membership.get_or_insert_with(|| AppliedMembership::initial(Default::default()))
     }
 
     /// Advances over no-ops, with the same result as [`advance`](Self::advance) for each of them.
@@ -87,9 +99,12 @@ fn next_hash(previous: u64, log_time: LogTime, index: LogIndex, payload: &Payloa
     let (kind, id, content) = match payload {
         Payload::Noop => (0, RequestId::default(), 0),
         Payload::Tick => (1, RequestId::default(), 0),
-        Payload::Command { id, data } => (2, *id, XxHash3_64::oneshot(data)),
+        Payload::Command { id, data } | Payload::Hedged { id, data, .. } => (2, *id, XxHash3_64::oneshot(data)),
         Payload::Membership { id, membership } => (3, *id, membership_hash(membership)),
         Payload::StopSign { id, membership, .. } => (4, *id, membership_hash(membership)),
+        Payload::Leader(Epoch { ballot, boot }) => {
+            (5, RequestId { origin: ballot.node, boot: *boot, sequence: ballot.round }, 0)
+        }
     };
     let RequestId { origin, boot, sequence } = id;
     let parts = [previous, index.0, log_time.millis, kind, origin.0, boot, sequence, content];
@@ -218,5 +233,29 @@ mod tests {
         };
         assert_eq!(state.advance(&change(3, 1)), EntryAction::Reply(Bytes::new()));
         assert_eq!(state.advance(&change(4, 1)), EntryAction::Reply(Bytes::from_static(VOID_REPLY)));
+    }
+
+    #[test]
+    fn a_second_copy_of_a_hedged_command_equals_a_no_op() {
+        let hedged = Payload::Hedged { id: RequestId::default(), data: Data::from("a"), serial: Default::default() };
+        let at = |index, payload: &Payload| Entry { payload: payload.clone(), ..entry(index, index, 1, "") };
+        let mut replayed = AppliedState::default();
+        assert_eq!(replayed.advance(&at(1, &hedged)), EntryAction::Execute(b"a"));
+        let mut emitted = replayed.clone();
+        assert_eq!(replayed.advance(&at(2, &hedged)), EntryAction::Reply(Bytes::new()));
+        assert_eq!(emitted.advance(&at(2, &Payload::Noop)), EntryAction::Reply(Bytes::new()));
+        assert_eq!(replayed, emitted);
+    }
+
+    #[test]
+    fn a_leader_entry_sets_the_epoch_and_is_part_of_the_hash() {
+        let epoch = |round, node, boot| Epoch { ballot: Ballot::new(round, NodeId(node)), boot };
+        let naming = |epoch| Entry { payload: Payload::Leader(epoch), ..entry(1, 1, 1, "") };
+        let mut state = AppliedState::default();
+        assert_eq!(state.advance(&naming(epoch(2, 1, 1))), EntryAction::Reply(Bytes::new()));
+        assert_eq!(state.members().epoch, Some(epoch(2, 1, 1)));
+        for other in [epoch(3, 1, 1), epoch(2, 2, 1), epoch(2, 1, 2)] {
+            assert_ne!(state.hash, hash_of(&[naming(other)]), "{other:?}");
+        }
     }
 }

@@ -3,7 +3,6 @@
 //! A separate program can [`add`] an engine without changing this crate; see `examples/kv-engines`.
 
 pub use builtin_engines::has_independent_slots;
-pub(crate) use builtin_engines::switches_to;
 use consensus_api::{Engine, EngineName, Era, ReadMode};
 use kv_api::{EngineCatalog, EngineInfo, UnknownEngine};
 use parking_lot::Mutex;
@@ -67,9 +66,10 @@ pub fn parse(name: &str) -> Result<EngineName, ServiceError> {
 pub fn catalog() -> EngineCatalog {
     let describe = |engine: EngineFactory| EngineInfo {
         name: engine.name(),
-        switches_to: switches_to(engine.name()),
+        switches_to: engine.engines().into_iter().skip(1).collect(),
+        has_flexible_quorums: engine.has_flexible_quorums(),
         options: engine.options(),
-        used_options: engine.options_in(Era(0)).iter().map(|option| option.name).collect(),
+        used_options: engine.options_in(Era::FIRST).iter().map(|option| option.name).collect(),
     };
     EngineCatalog(all().map(describe).collect())
 }

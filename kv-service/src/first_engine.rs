@@ -3,13 +3,13 @@
 //! | the node | learns the first engine from | `--engine` may name |
 //! | --- | --- | --- |
 //! | bootstraps a cluster | `--engine` | any engine |
-//! | restarts | its store | the first engine; either engine if the store has seen a switch |
-//! | joins | a member | nothing or the first engine; either engine if the cluster has switched |
+//! | restarts | its store | the first engine; any of its engines if the store has seen a switch |
+//! | joins | a member | nothing or the first engine; any of its engines if the cluster has switched |
 //!
-//! The flag never causes a switch. Before the first switch, naming the other engine is an error, so that no experiment
+//! The flag never causes a switch. Before the first switch, naming another engine is an error, so that no experiment
 //! measures the wrong engine.
 
-use consensus_api::{EngineName, Era};
+use consensus_api::EngineName;
 use kv_core::certificates::Certificates;
 use tokio::sync::watch;
 
@@ -33,14 +33,16 @@ pub(crate) async fn open_store<S: NodeStore>(
     let Some(join) = &config.join else {
         let named = config.engine.ok_or_else(engines::none_chosen)?;
         return S::open(config, named).or_else(|error| match S::stored_engine(config) {
-            Ok(Some(StoredEngine { first, era, .. })) if is_second(first, era, named) => S::open(config, first),
+            Ok(Some(StoredEngine { first, era, .. })) if may_have_run(first, era.number, named) => {
+                S::open(config, first)
+            }
             _ => Err(error),
         });
     };
     let Some(StoredEngine { first, era, is_member }) = S::stored_engine(config)? else {
         return S::open(config, ask_cluster(config, join, certificates, waiting_for).await?);
     };
-    if let Err(error) = check_flags(config, first, era) {
+    if let Err(error) = check_flags(config, first, era.number, engines::catalog().in_era(first, era).as_str()) {
         if is_member {
             return Err(error);
         }
@@ -60,9 +62,10 @@ fn check_closed_store<S: NodeStore>(config: &NodeConfig, certificates: &Certific
     Ok(bootstrap::builder(config, engines::factory(ident.owner.engine)?, certificates).check(&ident)?)
 }
 
-/// Returns whether a cluster that began with `first` and has reached `era` has ever switched to `named`.
-fn is_second(first: EngineName, era: Era, named: EngineName) -> bool {
-    era > Era(0) && engines::switches_to(first) == Some(named)
+/// Returns whether a cluster that began with `first` and has reached `era` may have switched to `named`. A store
+/// does not keep the engines of all earlier eras.
+fn may_have_run(first: EngineName, era: u32, named: EngineName) -> bool {
+    era > 0 && engines::catalog().switches_to(first).contains(&named)
 }
 
 async fn ask_cluster(
@@ -84,21 +87,20 @@ async fn ask_cluster(
             reason: format!("this program lacks its engine {name}; run the same build on every node"),
         }
     })?;
-    check_flags(config, first, Era(reply.era))?;
+    check_flags(config, first, reply.era, &reply.engine.escape_debug().to_string())?;
     Ok(first)
 }
 
-/// Checks `--engine`, `--engine-option` and `--reads` of a node with `--join`.
-fn check_flags(config: &NodeConfig, first: EngineName, era: Era) -> Result<(), ServiceError> {
-    if let Some(named) = config.engine.filter(|named| *named != first && !is_second(first, era, *named)) {
-        let present = engines::catalog().in_era(first, era);
+/// Checks `--engine`, `--engine-option` and `--reads` of a node with `--join`. The engine `current` runs in `era`.
+fn check_flags(config: &NodeConfig, first: EngineName, era: u32, current: &str) -> Result<(), ServiceError> {
+    if let Some(named) = config.engine.filter(|named| *named != first && !may_have_run(first, era, *named)) {
         let reason =
-            format!("it runs {present}, not {named}; start this node with --engine {present}, or without --engine");
+            format!("it runs {current}, not {named}; start this node with --engine {current}, or without --engine");
         return Err(ServiceError::Joining { reason });
     }
     engine_options::parse(first, &config.engine_options)?;
     // After a switch, `index` replaces a read mode that the engine lacks, so every mode is accepted.
-    if era == Era(0) {
+    if era == 0 {
         check_read_mode(config.reads, first)?;
     }
     Ok(())

@@ -135,7 +135,7 @@ async fn find_cluster<S: NodeStore>(
 
 fn log_start(service: &Service, ports: &Ports) {
     let (status, identity) = (service.status().replica(), service.settings().identity);
-    let (engine, era) = (status.engine_name, status.engine.ballot.era().0);
+    let (engine, era) = (status.engine_name, status.engine.ballot.era().number);
     tracing::info!(node = identity.node.0, %engine, era, cluster = %identity.cluster_id, http = %ports.http_address(), "serving");
 }
 

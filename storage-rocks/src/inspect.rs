@@ -1,5 +1,6 @@
 //! Reads the data directory of a stopped node without changing it. Damage is reported instead of being fatal.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::preflight::{self, ReadOnlyLog};
 use crate::record::IDENT_KEY;
 use crate::repair;
 use crate::settings::{DEFAULT, ENTRIES};
+use crate::slot_states;
 use crate::snapshots;
 
 /// The maximum length of [`Inspection::damage`].
@@ -45,6 +47,8 @@ pub struct Inspection {
     pub entries: u64,
     /// The ballots of the readable entries.
     pub ballots: BallotIndex,
+    /// The indexes above `commit` that have a slot state.
+    pub slot_states: BTreeSet<LogIndex>,
     /// The number of the last batch that recovery yields, or zero if there is none.
     pub last_batch: u64,
     /// The number of torn batches that the next start discards.
@@ -90,7 +94,7 @@ impl Inspection {
 
     /// Returns the latest era that the node has reached.
     pub fn era(&self) -> Era {
-        let promised = self.promised().map_or(Era(0), |ballot| ballot.era());
+        let promised = self.promised().map_or(Era::FIRST, |ballot| ballot.era());
         self.members.as_ref().map_or(promised, |members| members.era.max(promised))
     }
 
@@ -270,6 +274,8 @@ fn inspect_snapshots(inspection: &mut Inspection, root: &Path) {
 fn inspect_log(inspection: &mut Inspection, log: &LogReader<'_>) {
     inspection.base = inspection.record_error(log.base());
     inspection.hard_state = inspection.record_error(log.hard_state());
+    let states = inspection.record_error(slot_states::read(log.db, log.store, inspection.base.index));
+    inspection.slot_states = states.into_keys().filter(|index| *index > inspection.commit).collect();
     let mut recovery = Recovery::default();
     let scanned = log.scan(inspection.base.index.next()..=LogIndex(u64::MAX), |entry| {
         match entry {

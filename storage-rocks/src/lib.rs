@@ -71,6 +71,7 @@ mod reserve;
 mod restore;
 mod scrub;
 mod settings;
+mod slot_states;
 mod snapshots;
 mod space;
 mod store;

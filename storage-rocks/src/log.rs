@@ -1,4 +1,4 @@
-//! The log: entries by index, the hard state and the base (the last trimmed entry), in one RocksDB.
+//! The log: entries and slot states by index, the hard state and the base (the last trimmed entry), in one RocksDB.
 //!
 //! ```text
 //!   write ──▶ one batch: mark · removals · entries · hard state ──▶ write-ahead log ──▶ one sync ──▶ durable
@@ -34,6 +34,7 @@ use crate::preflight;
 use crate::record::{
     BASE_KEY, HARD_STATE_KEY, Locator, Stored, decode_record, decode_value, entry_key, key_after, key_index,
 };
+use crate::slot_states::{self, SlotStates};
 
 /// Up to this many entries are deleted one by one. A range tombstone would slow down every later read; single
 /// tombstones disappear with the next compaction.
@@ -49,6 +50,7 @@ pub struct RocksLog {
     /// An upper bound on the entries' indexes. It changes only while a batch is built, so one thread at a time writes
     /// it.
     highest: AtomicU64,
+    pub(crate) slot_states: SlotStates,
     delay_us: AtomicU64,
 }
 
@@ -58,11 +60,13 @@ impl RocksLog {
         let base = reader.base()?;
         let highest = reader.last_index()?.unwrap_or_default().max(base.index);
         reader.remove_unused_files(base.index)?;
+        let slot_states = SlotStates::open(&database.db)?;
         Ok(RocksLog {
             database,
             store,
             base: Mutex::new(base),
             highest: AtomicU64::new(highest.0),
+            slot_states,
             delay_us: AtomicU64::new(0),
         })
     }
@@ -256,6 +260,8 @@ impl LogStore for RocksLog {
         self.database.counter.opened_with(&recovered.ballots);
         recovered.commit = self.database.commit_index();
         recovered.hard_state = self.reader().hard_state()?;
+        let above = recovered.commit.max(self.base().index);
+        recovered.slot_states = slot_states::read(&self.database.db, self.store, above)?;
         Ok(recovered)
     }
 
@@ -269,6 +275,7 @@ impl LogStore for RocksLog {
         self.database.commit(bytes, commit, Durability::AsOpened, |batch| {
             let highest = self.put_entries(batch, writes)?;
             self.highest.store(highest.0, Ordering::Release);
+            self.slot_states.write(batch, self.store, writes)?;
             match writes.iter().rev().find_map(|write| write.hard_state.clone()) {
                 Some(hard_state) => batch.put(HARD_STATE_KEY, &(self.store, Data(hard_state))),
                 None => Ok(()),
@@ -308,6 +315,7 @@ impl LogStore for RocksLog {
         // Always sync: the files are deleted next, and a crash must not restore the old base without them.
         let mut number = 0;
         self.database.commit(0, None, Durability::Synced, |batch| {
+            self.slot_states.trim(batch, base.index);
             number = batch.number;
             batch.delete_entries(old.index.next(), base.index);
             self.highest.fetch_max(base.index.0, Ordering::AcqRel);
@@ -327,6 +335,7 @@ impl LogStore for RocksLog {
     fn reset_to(&self, base: LogId) -> Result<(), StorageError> {
         let mut number = 0;
         self.database.commit(0, None, Durability::Synced, |batch| {
+            self.slot_states.clear(batch);
             number = batch.number;
             batch.delete_entries(LogIndex::ZERO, self.highest());
             self.highest.store(base.index.0, Ordering::Release);

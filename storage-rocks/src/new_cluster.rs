@@ -29,8 +29,8 @@ impl RocksStore {
         })
     }
 
-    /// Removes the old cluster's snapshots, peers, entries and hard state, and makes `node` the store's owner. The
-    /// tables must be durable up to `applied`, where the new log begins.
+    /// Removes the old cluster's snapshots, peers, entries, slot states and hard state, and makes `node` the store's
+    /// owner. The tables must be durable up to `applied`, where the new log begins.
     ///
     /// # Errors
     /// Fails if a file cannot be removed or written, or if the write to the log fails.
@@ -50,6 +50,7 @@ impl RocksStore {
         ident.owner.node = node;
         let (log, base) = (self.log(), LogId { index: applied, ballot: Ballot::ZERO });
         log.database().commit(0, Some(applied), Durability::Synced, |batch| {
+            log.slot_states.clear(batch);
             batch.delete_entries(LogIndex::ZERO, log.highest());
             batch.delete(HARD_STATE_KEY);
             batch.put(BASE_KEY, &(ident.store, base))?;

@@ -5,6 +5,7 @@
 //!              "stamp"                  see identity
 //!              "base"                   (store, LogId)
 //!              "hard"                   (store, bytes)
+//!              "slot" index             (store, index, bytes)      a slot state
 //!   entries    last index               (store, Record)            numbers are big endian: keys sort by index
 //!                                       or 0xff, (store, Locator)  for a record of at least 1 KiB
 //! ```
@@ -15,8 +16,9 @@
 //! another node. So each record contains its store's id and its index, which are checked when it is read.
 
 use bincode::{Decode, Encode};
+use bytes::Bytes;
 use consensus_api::record::Record;
-use consensus_api::{LogIndex, StoreId, codec};
+use consensus_api::{Data, LogIndex, StoreId, codec};
 
 use crate::error::StorageError;
 
@@ -26,6 +28,7 @@ pub(crate) const BATCH_KEY: &[u8] = b"batch";
 pub(crate) const IDENT_KEY: &[u8] = b"stamp";
 pub(crate) const BASE_KEY: &[u8] = b"base";
 pub(crate) const HARD_STATE_KEY: &[u8] = b"hard";
+const SLOT_STATE_PREFIX: &[u8] = b"slot";
 /// A record of at least this size is stored only in the write-ahead log. A run of no-ops is always smaller.
 pub(crate) const LOCATED_BYTES_MIN: usize = 1 << 10;
 /// The first byte of a stored [`Locator`]. A record begins with the version of the codec instead.
@@ -87,6 +90,20 @@ pub(crate) fn key_after(index: LogIndex) -> Vec<u8> {
     [&entry_key(index)[..], &[0]].concat()
 }
 
+pub(crate) fn slot_state_key(index: LogIndex) -> Vec<u8> {
+    [SLOT_STATE_PREFIX, &entry_key(index)[..]].concat()
+}
+
+/// Decodes the slot state found under `key`, and checks that it belongs there.
+pub(crate) fn decode_slot_state(store: StoreId, key: &[u8], bytes: &[u8]) -> Result<Bytes, StorageError> {
+    let what = format!("the state of slot {} of the log", key_index(key));
+    let (index, state): (LogIndex, Data) = decode_value(store, &what, bytes)?;
+    if key != slot_state_key(index).as_slice() {
+        return Err(StorageError::MisplacedRecord { what, found: format!("the state of slot {index}") });
+    }
+    Ok(state.0)
+}
+
 /// Decodes a record, and checks that it belongs to `store`.
 pub(crate) fn decode_value<T: Decode<()>>(store: StoreId, what: &str, bytes: &[u8]) -> Result<T, StorageError> {
     let (owner, value): (StoreId, T) = decode(what, bytes)?;
@@ -97,7 +114,7 @@ pub(crate) fn decode_value<T: Decode<()>>(store: StoreId, what: &str, bytes: &[u
     Ok(value)
 }
 
-/// Returns the index that a key of the `entries` column family encodes.
+/// Returns the index in the key of an entry or of a slot state.
 pub(crate) fn key_index(key: &[u8]) -> LogIndex {
     key.last_chunk().map_or(LogIndex::ZERO, |index| LogIndex(u64::from_be_bytes(*index)))
 }
@@ -171,6 +188,19 @@ mod tests {
         for record in misplaced {
             assert!(matches!(decode_record(HERE, &key, &record), Err(StorageError::MisplacedRecord { .. })));
         }
+    }
+
+    #[test]
+    fn a_misplaced_or_damaged_slot_state_is_rejected() {
+        let mut bytes = Vec::new();
+        encode(String::new, &(HERE, (LogIndex(5), Data::from("state"))), &mut bytes).unwrap();
+        let read = |store, index, bytes: &[u8]| decode_slot_state(store, &slot_state_key(LogIndex(index)), bytes);
+        assert_eq!(read(HERE, 5, &bytes).unwrap(), "state");
+        for (store, index) in [(HERE, 6), (StoreId(8), 5)] {
+            assert!(matches!(read(store, index, &bytes), Err(StorageError::MisplacedRecord { .. })));
+        }
+        *bytes.last_mut().unwrap() ^= 1;
+        assert!(matches!(read(HERE, 5, &bytes), Err(StorageError::DamagedRecord { .. })));
     }
 
     #[test]

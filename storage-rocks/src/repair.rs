@@ -1,4 +1,4 @@
-//! Replaces damaged tables, and leaves the entries, the hard state and the identity as they are.
+//! Replaces damaged tables, and leaves the entries, the slot states, the hard state and the identity as they are.
 //!
 //! ```text
 //!   a read finds damage ──▶ tables/DAMAGED ──▶ next start ──▶ blank placeholder ──▶ a snapshot is installed

@@ -14,7 +14,7 @@ use crate::file_sizes::Background;
 /// The column family of the log's entries. It is separate from the marks because every batch overwrites the marks: all
 /// files would overlap, and each compaction would rewrite the whole log.
 pub(crate) const ENTRIES: &str = "entries";
-/// RocksDB's default column family. In the log it contains the marks.
+/// RocksDB's default column family. In the log it contains the marks and the slot states.
 pub(crate) const DEFAULT: &str = "default";
 
 /// The default memory budget of a store for write buffers and block caches, in bytes.

@@ -16,6 +16,7 @@ import processes
 from checks import Failure, expect_equal
 from cluster import Cluster
 from steps import NEED_QUORATE, START_THEIR_OWN_CLUSTER, STEPS
+from store import ENGINES
 
 TARGET = Path(__file__).resolve().parents[2] / "target"
 
@@ -24,7 +25,7 @@ def parse_options():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     add = parser.add_argument
     add("steps", nargs="*", default=list(STEPS), metavar="STEP", help="the steps to run")
-    add("--engine", choices=["both", "raft", "paxos", "etcd"], default="both", help="etcd checks the test itself")
+    add("--engine", choices=["all", *ENGINES, "etcd"], default="all", help="etcd checks the test itself")
     add("--kv-service", type=Path, default=TARGET / "release/kv-service", help="the program to test")
     add("--kubernetes", type=Path, default=TARGET / "kubernetes/bin", help="the directory with Kubernetes' programs")
     add("--etcd", type=Path, default=TARGET / "etcd/etcd", help="the program etcd")
@@ -45,7 +46,7 @@ def parse_options():
 
 def run_step(name, cluster, needs_start):
     """Returns whether the step has passed. The time that it prints includes the start of the cluster."""
-    print(f"{cluster.engine:<6}{name:<18}", end="", flush=True)
+    print(f"{cluster.engine:<8}{name:<18}", end="", flush=True)
     start = time.monotonic()
     try:
         if needs_start:
@@ -69,7 +70,7 @@ def run_engine(options, engine, directory):
     try:
         for name in (name for name in STEPS if name in options.steps):
             if engine == "etcd" and name in NEED_QUORATE:
-                print(f"{engine:<6}{name:<18}skipped, because it needs Quorate")
+                print(f"{engine:<8}{name:<18}skipped, because it needs Quorate")
                 continue
             is_shared = name not in START_THEIR_OWN_CLUSTER
             if cluster and not is_shared:
@@ -93,7 +94,7 @@ def main():
         signal.signal(number, lambda number, _: sys.exit(128 + number))
     options.directory.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="test-", dir=options.directory.resolve()))
-    engines = ["raft", "paxos"] if options.engine == "both" else [options.engine]
+    engines = ENGINES if options.engine == "all" else [options.engine]
     if failed := [step for engine in engines for step in run_engine(options, engine, directory)]:
         sys.exit(f"failed: {', '.join(failed)}; the logs are in {directory}")
     shutil.rmtree(directory)

@@ -1,4 +1,4 @@
-"""Three nodes that serve etcd's API with TLS: Quorate with either engine, or etcd itself."""
+"""Three nodes that serve etcd's API with TLS: Quorate with any engine, or etcd itself."""
 
 import base64
 import contextlib
@@ -7,6 +7,7 @@ import processes
 from checks import Failure, wait_for
 from json_client import JsonClient
 
+ENGINES = ("raft", "paxos", "quepaxa")
 NODES = (1, 2, 3)
 
 

@@ -7,9 +7,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use consensus_api::{
     Data, Engine, EngineConfig, EngineOptions, Input, Limits, LogIndex, Member, Membership, MonoTime, NodeId,
-    OptionValue, Payload, Recovered, Rejection, RequestId, Role, SharedEntry, StoreId, Timing, WriteQuorum, codec,
+    OptionValue, Recovered, Rejection, RequestId, Role, SharedEntry, StoreId, Timing, WriteQuorum, codec,
 };
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+use engine_quepaxa::options::HEDGING_DELAY_US;
 use replica::core::Core;
 
 use crate::replicas::{Failover, Replicas};
@@ -25,13 +26,17 @@ const OPEN_ENTRIES_MAX: u64 = 1 << 18;
 /// An open tail is proposed in parts of this length, because an engine may send only one message for each part while
 /// it gets no replies.
 const OPEN_ENTRIES_PER_PART: u64 = 1_000;
+/// The maximum number of ticks that a node gets to finish work that waits for one of its timers.
+const TICKS_MAX: usize = 8;
 
 /// Engines in one thread.
 pub(crate) struct Cluster<E: Engine> {
     nodes: Vec<Node<E>>,
     in_flight: VecDeque<(NodeId, NodeId, E::Message)>,
-    /// Time passes only in [`send_heartbeat`](Self::send_heartbeat).
+    /// Time passes only in [`tick_until`](Self::tick_until).
     now: MonoTime,
+    /// The node whose clients send the commands.
+    origin: NodeId,
     sequence: u64,
     /// Messages to this node are lost.
     isolated: Option<NodeId>,
@@ -65,6 +70,12 @@ pub(crate) fn config(node: NodeId) -> EngineConfig {
     }
 }
 
+/// Returns whether the engine hedges. Such an engine numbers each command at the command's origin, names its leader in
+/// the log, and has no hard state.
+pub(crate) fn hedges<E: Engine>() -> bool {
+    E::options().iter().any(|option| option.name == HEDGING_DELAY_US.name)
+}
+
 impl<E: Engine> Replicas for Cluster<E> {
     fn elected(voters: u64) -> Cluster<E> {
         Cluster::elected_with(voters, config)
@@ -78,9 +89,10 @@ impl<E: Engine> Replicas for Cluster<E> {
             assert!(self.rejected < count, "{} rejects every command as busy", E::NAME);
             count = std::mem::take(&mut self.rejected);
         }
-        if self.nodes.iter().any(|node| node.applied_bytes < self.node(FIRST).applied_bytes) {
-            self.send_heartbeat();
-        }
+        // Some engines tell the followers of a commit only with the next heartbeat.
+        self.tick_until(FIRST, |cluster| {
+            cluster.nodes.iter().all(|node| node.applied_bytes >= cluster.node(FIRST).applied_bytes)
+        });
     }
 
     fn applied_bytes(&self) -> Vec<u64> {
@@ -114,6 +126,7 @@ impl<E: Engine> Failover for Cluster<E> {
     fn elect(&mut self) {
         self.step(SECOND, Input::Campaign);
         self.settle_until(|cluster| cluster.leads(SECOND));
+        self.tick_until(SECOND, |cluster| cluster.leads(SECOND));
         assert!(self.leads(SECOND), "{} elects no new leader; list it with `without_elections`", E::NAME);
     }
 
@@ -137,11 +150,17 @@ impl<E: Engine> Cluster<E> {
         (codec::decode(&encoded).unwrap(), self.take_sent(SECOND, FIRST).remove(0))
     }
 
-    /// Advances the time to the leader's deadline, for an engine whose followers learn of a commit by a heartbeat.
-    fn send_heartbeat(&mut self) {
-        self.now = self.now.max(self.node(FIRST).core.engine().deadline());
-        self.step(FIRST, Input::Tick);
-        self.settle();
+    /// Advances the time from one of the node's deadlines to the next until the condition holds, at most [`TICKS_MAX`]
+    /// times. The other nodes get no ticks, so they neither campaign nor hedge.
+    fn tick_until(&mut self, node: NodeId, is_enough: impl Fn(&Self) -> bool) {
+        for _ in 0..TICKS_MAX {
+            if is_enough(self) {
+                return;
+            }
+            self.now = self.now.max(self.node(node).core.engine().deadline());
+            self.step(node, Input::Tick);
+            self.settle();
+        }
     }
 
     /// Runs one node until it is idle. Returns its messages to `to`, and drops all other messages.
@@ -160,12 +179,16 @@ impl<E: Engine> Cluster<E> {
             nodes: nodes.collect(),
             in_flight: VecDeque::new(),
             now: START,
+            // With clients at another node, all nodes learn of a commit at once. A hedging engine takes only the
+            // commands of its own clients.
+            origin: if hedges::<E>() { FIRST } else { SECOND },
             sequence: 0,
             isolated: None,
             rejected: 0,
         };
         cluster.step(FIRST, Input::Campaign);
         cluster.settle();
+        cluster.tick_until(FIRST, |cluster| cluster.leads(FIRST));
         assert!(cluster.leads(FIRST), "the first node of {} leads after its campaign", E::NAME);
         cluster
     }
@@ -196,8 +219,7 @@ impl<E: Engine> Cluster<E> {
     fn propose(&mut self, count: u64, data: &[u8]) {
         for _ in 0..count {
             self.sequence += 1;
-            // The request comes from a client of another node, so that all nodes learn of the commit at once.
-            let id = RequestId { origin: SECOND, boot: 1, sequence: self.sequence };
+            let id = RequestId { origin: self.origin, boot: 1, sequence: self.sequence };
             self.step(FIRST, Input::Propose { id, data: Data(Bytes::copy_from_slice(data)) });
         }
     }
@@ -235,8 +257,5 @@ impl<E: Engine> Cluster<E> {
 }
 
 fn command_bytes(entry: &SharedEntry) -> u64 {
-    match &entry.payload {
-        Payload::Command { data, .. } => data.0.len() as u64,
-        _ => 0,
-    }
+    entry.payload.command().map_or(0, |data| data.0.len() as u64)
 }

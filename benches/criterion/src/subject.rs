@@ -4,7 +4,7 @@ use std::any::Any;
 
 use consensus_api::{Engine, EngineConfig, MonoTime, Recovered};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, hedges};
 use crate::encodable::Encodable;
 use crate::replicas::{Failover, Replicas};
 
@@ -36,6 +36,8 @@ pub(crate) struct EngineFunctions {
     pub(crate) recover: fn(EngineConfig, Recovered) -> Box<dyn Any>,
     /// Calls [`Cluster::append_and_reply`] on a new cluster.
     pub(crate) append_and_reply: fn(u64, &[u8]) -> AppendAndReply,
+    /// Whether the engine [hedges](crate::cluster::hedges).
+    pub(crate) hedges: bool,
 }
 
 /// A leader's message with entries, and a follower's reply.
@@ -56,6 +58,7 @@ impl Subject {
                 let (append, reply) = Cluster::<E>::elected(3).append_and_reply(count, data);
                 [Box::new(append), Box::new(reply)]
             },
+            hedges: hedges::<E>(),
         };
         let subject = Subject::library::<Cluster<E>>(E::NAME.as_str()).with_elections::<Cluster<E>>();
         Subject { engine: Some(engine), ..subject }

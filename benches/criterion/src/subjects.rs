@@ -8,6 +8,7 @@ pub(crate) fn all() -> Vec<Subject> {
     vec![
         Subject::built_in::<engine_raft::Raft>(),
         Subject::built_in::<engine_multipaxos::MultiPaxos>(),
+        Subject::built_in::<engine_quepaxa::QuePaxa>(),
         Subject::engine::<engine_raft_rs::RaftRs>(),
         // It rejects commands while 2 MiB are undecided.
         Subject::engine::<engine_omnipaxos::OmniPaxos>().with_open_entries_max(1_000),

@@ -8,24 +8,22 @@
 use consensus_api::{Engine, EngineName};
 use engine_core::{ProtocolEngine, Switchable};
 use engine_multipaxos::MultiPaxosProtocol;
+use engine_quepaxa::QuePaxaProtocol;
 use engine_raft::RaftProtocol;
 use replica::EngineFactory;
 
-type RaftFirst = ProtocolEngine<Switchable<RaftProtocol, MultiPaxosProtocol>>;
-type PaxosFirst = ProtocolEngine<Switchable<MultiPaxosProtocol, RaftProtocol>>;
+// The order of the protocols is part of the data format: ballots and StopSigns name an engine by its position.
+type RaftFirst = ProtocolEngine<Switchable<RaftProtocol, MultiPaxosProtocol, QuePaxaProtocol>>;
+type PaxosFirst = ProtocolEngine<Switchable<MultiPaxosProtocol, QuePaxaProtocol, RaftProtocol>>;
+type QuePaxaFirst = ProtocolEngine<Switchable<QuePaxaProtocol, RaftProtocol, MultiPaxosProtocol>>;
 
-/// All built-in engines.
-pub static ALL: &[EngineFactory] = &[EngineFactory::of::<RaftFirst>(), EngineFactory::of::<PaxosFirst>()];
-
-/// Returns the engine that a running cluster can switch to from `name`, if any.
-pub fn switches_to(name: EngineName) -> Option<EngineName> {
-    let pair = [RaftFirst::NAME, PaxosFirst::NAME];
-    pair.iter().position(|engine| *engine == name).map(|place| pair[1 - place])
-}
+/// All built-in engines. A running cluster can switch between any two of them.
+pub static ALL: &[EngineFactory] =
+    &[EngineFactory::of::<RaftFirst>(), EngineFactory::of::<PaxosFirst>(), EngineFactory::of::<QuePaxaFirst>()];
 
 /// Returns whether the engine accepts each slot independently of the slots before it, so that its log can mix the
 /// values of several leaders. Engines that are not built in are assumed to keep a prefix of one leader's log, as Raft
 /// does.
 pub fn has_independent_slots(name: EngineName) -> bool {
-    name == PaxosFirst::NAME
+    [PaxosFirst::NAME, QuePaxaFirst::NAME].contains(&name)
 }

@@ -62,6 +62,11 @@ impl ApplyQueue {
         self.applied
     }
 
+    /// Returns the index of the last entry that was passed to the state machine.
+    pub fn emitted(&self) -> LogIndex {
+        self.emitted
+    }
+
     /// Returns whether the log ends with uncommitted entries.
     pub fn has_uncommitted(&self) -> bool {
         self.last > self.commit

@@ -2,7 +2,7 @@
 //!
 //! [`ProtocolEngine`] turns a [`Protocol`](consensus_api::Protocol) into an [`Engine`](consensus_api::Engine). It adds
 //! request [`forwarding`], the delivery of committed entries ([`apply_queue`]), the log time ([`log_ticker`]) and
-//! leader [`placement`]. [`Switchable`] combines two protocols, so that a running cluster can switch between them.
+//! leader [`placement`]. [`Switchable`] combines protocols, so that a running cluster can switch between them.
 //! A [`Variation`] changes a part of an existing protocol.
 //!
 //! A protocol uses the other modules as it needs them:

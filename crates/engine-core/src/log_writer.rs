@@ -8,7 +8,7 @@
 //! An entry is durable once its *latest* write is. In Raft, index 5 may be written under term 2 (w3), overwritten under
 //! term 3 (w4), and written again by term 2's successor. The completion of w3 says nothing about the later writes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use consensus_api::{Entries, LogIndex, Record, SharedEntry, Write, WriteId};
@@ -24,6 +24,7 @@ pub struct LogWriter {
     // The pending entries are `received` followed by `puts`. `received` shares the list of a message that came first.
     received: Option<Entries>,
     puts: VecDeque<Record>,
+    slot_states: BTreeMap<LogIndex, Option<Bytes>>,
     // The writes in flight that contain entries, each with the first index.
     in_flight: VecDeque<(WriteId, LogIndex)>,
 }
@@ -32,6 +33,11 @@ impl LogWriter {
     /// Adds the encoded hard state to the pending write, replacing any pending hard state.
     pub fn set_hard_state(&mut self, hard_state: Bytes) {
         self.hard_state = Some(hard_state);
+    }
+
+    /// Stores the slot state at `index`, or removes it.
+    pub fn set_slot_state(&mut self, index: LogIndex, state: Option<Bytes>) {
+        self.slot_states.insert(index, state);
     }
 
     /// Writes an entry, replacing any entry at its index.
@@ -72,11 +78,12 @@ impl LogWriter {
         }
     }
 
-    /// Removes every entry from `index` on, including pending ones.
+    /// Removes every entry and slot state from `index` on, including pending ones.
     pub fn remove_from(&mut self, index: LogIndex) {
         self.copy_received();
         let keep = split_before(&mut self.puts, index);
         self.puts.truncate(keep);
+        self.slot_states.split_off(&index);
         self.remove_from = Some(self.remove_from.map_or(index, |earlier| earlier.min(index)));
     }
 
@@ -93,7 +100,10 @@ impl LogWriter {
     /// Returns whether there are changes that [`take`](Self::take) has not returned yet.
     #[inline]
     pub fn is_pending(&self) -> bool {
-        self.first_pending().is_some() || self.hard_state.is_some() || self.remove_from.is_some()
+        self.first_pending().is_some()
+            || self.hard_state.is_some()
+            || self.remove_from.is_some()
+            || !self.slot_states.is_empty()
     }
 
     #[inline]
@@ -122,6 +132,7 @@ impl LogWriter {
                 .received
                 .take()
                 .unwrap_or_else(|| Entries::from_records(std::mem::take(&mut self.puts).into())),
+            slot_states: std::mem::take(&mut self.slot_states),
             commit: Some(commit),
         }
     }

@@ -89,6 +89,10 @@ impl<V: Variation> Protocol for Varied<V> {
         options::union(V::Base::options_in(era), V::options())
     }
 
+    fn engines() -> Vec<EngineName> {
+        std::iter::once(V::NAME).chain(V::Base::engines().into_iter().skip(1)).collect()
+    }
+
     fn name_in(era: Era) -> EngineName {
         let name = V::Base::name_in(era);
         if name == V::Base::NAME { V::NAME } else { name }
@@ -153,6 +157,10 @@ impl<V: Variation> Protocol for Varied<V> {
 
     fn resume_leadership(&mut self) {
         self.base.resume_leadership();
+    }
+
+    fn appends_at_any_node(&self) -> bool {
+        self.base.appends_at_any_node()
     }
 
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {

@@ -1,6 +1,6 @@
 //! Describes the consensus engines of a program, for the parts that must not name an engine.
 
-use consensus_api::{AgreedOptions, EngineName, EngineOption, EngineOptions, Era, OptionError};
+use consensus_api::{AgreedOptions, EngineName, EngineOption, EngineOptions, Era, OptionError, WriteQuorum};
 
 use crate::protocol::EngineOptionReply;
 
@@ -9,9 +9,11 @@ use crate::protocol::EngineOptionReply;
 pub struct EngineInfo {
     /// The name that `--engine` takes.
     pub name: EngineName,
-    /// The engine that a running cluster can switch to, if any.
-    pub switches_to: Option<EngineName>,
-    /// The options that a node with this engine accepts, including those of the engine that it can switch to.
+    /// The other engines of a cluster that was bootstrapped with this engine, from [position](Era::position) 1 on.
+    pub switches_to: Vec<EngineName>,
+    /// Whether the engine supports quorums other than majorities.
+    pub has_flexible_quorums: bool,
+    /// The options that a node with this engine accepts, including those of the engines that it can switch to.
     pub options: Vec<EngineOption>,
     /// The names of the options that have an effect while this engine runs.
     pub used_options: Vec<&'static str>,
@@ -48,14 +50,25 @@ impl EngineCatalog {
         })
     }
 
-    /// Returns the engine that a running cluster can switch to from `name`, if any.
-    pub fn switches_to(&self, name: EngineName) -> Option<EngineName> {
-        self.find(name)?.switches_to
+    /// Returns [`EngineInfo::switches_to`], or no engines for an unknown engine.
+    pub fn switches_to(&self, first: EngineName) -> &[EngineName] {
+        self.find(first).map_or(&[], |engine| &engine.switches_to)
+    }
+
+    /// Returns the engines of a cluster that was bootstrapped with `first`, including `first`, in the catalog's order.
+    pub fn engines_of(&self, first: EngineName) -> impl Iterator<Item = EngineName> {
+        self.names().filter(move |name| *name == first || self.switches_to(first).contains(name))
+    }
+
+    /// Returns whether the engine can run in a cluster with this write quorum.
+    pub fn supports_quorum(&self, name: EngineName, write_quorum: WriteQuorum) -> bool {
+        write_quorum == WriteQuorum::Majority || self.find(name).is_some_and(|engine| engine.has_flexible_quorums)
     }
 
     /// Returns the engine of an era, in a cluster that was bootstrapped with `first`.
     pub fn in_era(&self, first: EngineName, era: Era) -> EngineName {
-        self.switches_to(first).filter(|_| !era.is_even()).unwrap_or(first)
+        let other = usize::from(era.position).checked_sub(1).and_then(|place| self.switches_to(first).get(place));
+        other.copied().unwrap_or(first)
     }
 
     /// Returns [`EngineInfo::options`], or no options for an unknown engine.

@@ -11,8 +11,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::codec::CodecError;
 use consensus_api::{
-    AppliedMembership, ClusterId, EngineName, EngineOptions, InitialCluster, Membership, NodeId, ReadMode,
-    ReplicatedLog, StoreId,
+    AppliedMembership, ClusterId, EngineName, EngineOptions, InitialCluster, Membership, NodeId, ReadMode, Rejection,
+    ReplicatedLog, RequestError, StoreId,
 };
 use kv_api::protocol::{Consistency, ErrorCode, MembersReply};
 use kv_api::{EngineCatalog, KvLimits};
@@ -124,7 +124,14 @@ impl Backend {
             Consistency::Lease => ReadMode::Lease,
             Consistency::Stale => return Ok(()),
         };
-        self.log.read_barrier(mode, timeout).await.map(drop).map_err(|error| self.read_error(error))
+        let outcome = match self.log.read_barrier(mode, timeout).await {
+            // An engine without leases serves the read as a leader without a lease does.
+            Err(RequestError::Rejected(Rejection::Unsupported { .. })) if mode == ReadMode::Lease => {
+                self.log.read_barrier(ReadMode::Index, timeout).await
+            }
+            outcome => outcome,
+        };
+        outcome.map(drop).map_err(|error| self.read_error(error))
     }
 
     /// Proposes an entry that is encoded for one version of the users. Returns the state machine's reply, or `None` if
@@ -209,7 +216,17 @@ fn too_large(error: CodecError) -> Error {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::testing::FakeLog;
+    use crate::testing::{FakeLog, Outcome};
+
+    #[tokio::test]
+    async fn a_lease_read_becomes_an_index_read_if_the_engine_has_no_leases() {
+        let log = FakeLog::alone();
+        let backend = log.service().backend.clone();
+        let unsupported = Rejection::Unsupported { what: "the read mode 'lease'".into() };
+        log.outcomes.lock().push_back(Outcome::Error(unsupported.into()));
+        backend.barrier(Consistency::Lease, Duration::from_secs(1)).await.unwrap();
+        assert_eq!(*log.modes.lock(), [ReadMode::Lease, ReadMode::Index]);
+    }
 
     #[tokio::test]
     async fn a_write_that_cannot_be_encoded_was_not_applied() {

@@ -210,6 +210,6 @@ fn code_of(rejection: &Rejection) -> ErrorCode {
         Rejection::NoQuorum { .. } => ErrorCode::NoQuorum,
         Rejection::Busy => ErrorCode::TooBusy,
         Rejection::TooLarge { .. } => ErrorCode::TooLarge,
-        Rejection::Unsupported { .. } => ErrorCode::Unsupported,
+        Rejection::Unsupported { .. } | Rejection::NeedsMajorities { .. } => ErrorCode::Unsupported,
     }
 }

@@ -107,9 +107,10 @@ fn initial_status(membership: Arc<Membership>) -> ReplicaStatus {
 }
 
 fn settings() -> Settings {
-    let engine = |name, other| EngineInfo {
+    let engine = |name: &str, others: [&str; 2]| EngineInfo {
         name: EngineName::new(name),
-        switches_to: Some(EngineName::new(other)),
+        switches_to: others.map(EngineName::new).to_vec(),
+        has_flexible_quorums: name != "quepaxa",
         options: Vec::new(),
         used_options: Vec::new(),
     };
@@ -121,7 +122,11 @@ fn settings() -> Settings {
             store: StoreId(7),
         },
         initial: InitialCluster::new([founder()], None),
-        engines: EngineCatalog(vec![engine("raft", "paxos"), engine("paxos", "raft")]),
+        engines: EngineCatalog(vec![
+            engine("raft", ["paxos", "quepaxa"]),
+            engine("paxos", ["quepaxa", "raft"]),
+            engine("quepaxa", ["raft", "paxos"]),
+        ]),
         engine_options: Default::default(),
         limits: KvLimits::default(),
         quota_bytes: None,
@@ -355,7 +360,10 @@ impl ReplicatedLog for FakeLog {
         }
         let mut status = self.status.lock();
         status.engine_name = to;
-        status.engine.ballot.round += 1 << 32;
+        let position = ["raft", "paxos", "quepaxa"].into_iter().zip(0..).find(|(name, _)| *name == to.as_str());
+        let ballot = status.engine.ballot;
+        let era = ballot.era().next(position.map_or(0, |(_, position)| position));
+        status.engine.ballot.round = era.first_ballot().round + ballot.round_in_era();
         Ok(status.engine.ballot.era())
     }
 

@@ -1,4 +1,4 @@
-//! Replicates a state machine with Raft or Multi-Paxos, durably and over the network.
+//! Replicates a state machine with Raft, Multi-Paxos or QuePaxa, durably and over the network.
 //!
 //! Implement [`InMemoryStateMachine`], start a [`Node`] on each machine with a [`Builder`], and propose commands at any
 //! node. `docs/embedding.md` leads through a whole program.
@@ -25,7 +25,7 @@
 //!
 //! | feature | adds |
 //! | --- | --- |
-//! | `raft`, `multi-paxos` | an engine: [`RAFT`], [`MULTI_PAXOS`] |
+//! | `raft`, `multi-paxos`, `quepaxa` | an engine: [`RAFT`], [`MULTI_PAXOS`], [`QUEPAXA`] |
 //! | `quic` | the transport, and [`Builder`] |
 //! | `rocksdb` | the store on disk; together with `quic`, [`Builder::start`] and [`Builder::join`] |
 //! | `memory` | a store and a transport within one process, for tests |
@@ -49,6 +49,8 @@ pub use consensus_api::{Applied, NodeId, Rejection, ReplicatedLog, RequestError,
 pub use engine_core;
 #[cfg(feature = "multi-paxos")]
 pub use engine_multipaxos;
+#[cfg(feature = "quepaxa")]
+pub use engine_quepaxa;
 #[cfg(feature = "raft")]
 pub use engine_raft;
 pub use replica;
@@ -65,6 +67,8 @@ pub use transport_quic;
 pub use engine::EngineFactory;
 #[cfg(feature = "multi-paxos")]
 pub use engine::MULTI_PAXOS;
+#[cfg(feature = "quepaxa")]
+pub use engine::QUEPAXA;
 #[cfg(feature = "raft")]
 pub use engine::RAFT;
 pub use machine::{BoxError, InMemoryStateMachine};

@@ -127,6 +127,8 @@ pub(crate) struct StatusSnapshot {
     pub(crate) engine: EngineStatus,
     pub(crate) applied_index: LogIndex,
     pub(crate) snapshot_index: LogIndex,
+    /// The result of [`Engine::keeps_commands`].
+    pub(crate) keeps_commands: bool,
 }
 
 /// The engine's state, readable without its task.
@@ -144,7 +146,11 @@ impl SharedStatus {
     pub(crate) fn of<E: Engine>(core: &Core<E>, snapshot_index: LogIndex) -> SharedStatus {
         let engine = core.engine().status();
         let role = RoleChange { role: engine.role, leader: engine.leader, ballot: engine.ballot };
-        SharedStatus::new(StatusSnapshot { engine, applied_index: core.applied(), snapshot_index }, role)
+        let keeps_commands = core.engine().keeps_commands();
+        SharedStatus::new(
+            StatusSnapshot { engine, applied_index: core.applied(), snapshot_index, keeps_commands },
+            role,
+        )
     }
 
     pub(crate) fn new(status: StatusSnapshot, role: RoleChange) -> SharedStatus {
@@ -226,6 +232,7 @@ impl<E: Engine> Driver<E> {
                 engine: self.core.engine().status(),
                 applied_index: self.core.applied(),
                 snapshot_index: self.snapshots.policy.last(),
+                keeps_commands: self.core.engine().keeps_commands(),
             });
             if let Err(reason) = actions.dispatch(self) {
                 return Err(self.fatal_report().await.unwrap_or(reason));
@@ -449,7 +456,7 @@ impl<E: Engine> ActionHandler<E::Message> for Driver<E> {
         let before = *self.shared.role.borrow();
         let era = change.ballot.era();
         if era != before.ballot.era() {
-            tracing::info!(engine = %E::name_in(era), era = era.0, "engine switched");
+            tracing::info!(engine = %E::name_in(era), era = era.number, "engine switched");
         }
         let role = role_metrics::name(self.node, &before, &change);
         tracing::info!(role, leader = change.leader.map(|node| node.0), ballot = %change.ballot, "role");

@@ -12,6 +12,7 @@ pub struct EngineFactory {
     name: EngineName,
     reads: &'static [ReadMode],
     has_flexible_quorums: bool,
+    engines: fn() -> Vec<EngineName>,
     options: fn() -> Vec<EngineOption>,
     options_in: fn(Era) -> Vec<EngineOption>,
     start: fn(ReplicaConfig, Parts) -> Result<Replica, ReplicaError>,
@@ -24,6 +25,7 @@ impl EngineFactory {
             name: E::NAME,
             reads: E::READS,
             has_flexible_quorums: E::FLEXIBLE_QUORUMS,
+            engines: E::engines,
             options: E::options,
             options_in: E::options_in,
             start: crate::start::<E>,
@@ -43,6 +45,12 @@ impl EngineFactory {
     /// Returns whether the engine supports quorums other than majorities.
     pub fn has_flexible_quorums(&self) -> bool {
         self.has_flexible_quorums
+    }
+
+    /// Returns the names of the engines between which a cluster can switch, by [position](Era::position). The first
+    /// name is this engine's.
+    pub fn engines(&self) -> Vec<EngineName> {
+        (self.engines)()
     }
 
     /// Returns the options that the engine accepts.

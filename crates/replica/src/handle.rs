@@ -141,14 +141,33 @@ impl Replica {
         awaits: Awaits,
         request: impl Fn(RequestId) -> Request,
     ) -> Result<Option<Answer>, RequestError> {
+        self.request_with_retries(deadline, attempt_timeout, awaits, || false, request).await
+    }
+
+    /// Works like [`Replica::request_leader`], but a change of leader does not end an attempt if `is_kept` returns true
+    /// both before the attempt and after the change.
+    async fn request_with_retries(
+        &self,
+        deadline: Instant,
+        attempt_timeout: Duration,
+        awaits: Awaits,
+        is_kept: impl Fn() -> bool,
+        request: impl Fn(RequestId) -> Request,
+    ) -> Result<Option<Answer>, RequestError> {
         let mut role = self.shared.role.subscribe();
         let mut leader_deadline = None;
         loop {
             role.mark_unchanged();
             // Clone the receiver, so that the pause below still sees a change that `leader_replaced` has seen.
-            let leader_replaced = leader_replaced(role.clone());
+            let (changes, was_kept) = (role.clone(), is_kept());
+            let lost_with_leader = async {
+                leader_replaced(changes).await;
+                if was_kept && is_kept() {
+                    std::future::pending::<()>().await;
+                }
+            };
             let abandoned = async {
-                tokio::select! { () = leader_replaced => {}, () = tokio::time::sleep(attempt_timeout) => {} }
+                tokio::select! { () = lost_with_leader => {}, () = tokio::time::sleep(attempt_timeout) => {} }
             };
             match self.request_once(deadline, abandoned, awaits, &request).await? {
                 Some(Answer::Rejected(reason @ (Rejection::NoLeader | Rejection::NotLeader { .. }))) => {
@@ -169,10 +188,11 @@ impl Replica {
     async fn request_reply(
         &self,
         timeout: Duration,
+        is_kept: impl Fn() -> bool,
         request: impl Fn(RequestId) -> Request,
     ) -> Result<Applied, RequestError> {
         let since = Instant::now();
-        match self.request_leader(since + timeout, timeout, Awaits::Entry, request).await? {
+        match self.request_with_retries(since + timeout, timeout, Awaits::Entry, is_kept, request).await? {
             Some(Answer::Applied(applied)) => Ok(applied),
             other => Err(self.unexpected(other, since)),
         }
@@ -234,11 +254,13 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 #[async_trait]
 impl ReplicatedLog for Replica {
     async fn propose(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        self.request_reply(timeout, |id| Request::Propose { id, data: command.clone() }).await
+        let is_kept = || self.shared.status.borrow().keeps_commands;
+        self.request_reply(timeout, is_kept, |id| Request::Propose { id, data: command.clone() }).await
     }
 
     async fn propose_with_early_reply(&self, command: Bytes, timeout: Duration) -> Result<Applied, RequestError> {
-        self.request_reply(timeout, |id| Request::ProposeWithEarlyReply { id, data: command.clone() }).await
+        // Even if the engine keeps the command, only the old leader knows that this node wants its reply.
+        self.request_reply(timeout, || false, |id| Request::ProposeWithEarlyReply { id, data: command.clone() }).await
     }
 
     async fn read_barrier(&self, mode: ReadMode, timeout: Duration) -> Result<LogIndex, RequestError> {
@@ -270,7 +292,7 @@ impl ReplicatedLog for Replica {
     }
 
     fn status(&self) -> ReplicaStatus {
-        let StatusSnapshot { engine, applied_index, snapshot_index } = self.shared.read();
+        let StatusSnapshot { engine, applied_index, snapshot_index, .. } = self.shared.read();
         let engine_name = (self.engine_name)(engine.ballot.era());
         let (node, stalls) = (self.node, self.shared.watchdog.stalls());
         ReplicaStatus { engine_name, node, engine, applied_index, snapshot_index, stalls }
@@ -422,5 +444,19 @@ mod tests {
             harness.set_role(led_by(3));
         });
         assert!(matches!(write, Err(RequestError::Unknown { .. })), "{write:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_the_engine_keeps_outlasts_a_change_of_leader() {
+        let harness = Harness::new();
+        harness.replica.shared.status.send_modify(|status| status.keeps_commands = true);
+        let (write, ()) = tokio::join!(harness.replica.propose(Bytes::from("x"), TEST_TIMEOUT), async {
+            let Request::Propose { id, .. } = harness.next_request().await else { panic!("not a write") };
+            harness.set_role(led_by(3));
+            tokio::time::sleep(4 * NEW_LEADER_GRACE).await;
+            harness.applied(id, b"done");
+        });
+        assert_eq!(write.unwrap().reply, "done");
+        assert!(harness.has_no_request());
     }
 }

@@ -101,7 +101,7 @@ mod tests {
     fn summarise(base: u64, entries: impl IntoIterator<Item = (u64, u64)>) -> LogSummary {
         let mut ballots = BallotIndex::default();
         entries.into_iter().for_each(|(index, round)| ballots.set(LogIndex(index), Ballot::new(round, NodeId(1))));
-        let name_in = |era: Era| EngineName::new(if era.is_even() { "even" } else { "odd" });
+        let name_in = |era: Era| EngineName::new(if era.position == 0 { "first" } else { "second" });
         LogSummary::of(&StoredIndexes::new(LogIndex(base), ballots), LogIndex(base), name_in)
     }
 
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn a_summary_starts_after_the_base_and_names_the_engine_of_each_range() {
-        let switched = Era(1).first_ballot().round + 1;
+        let switched = Era::FIRST.next(1).first_ballot().round + 1;
         let summary = summarise(2, [(2, 1), (3, 1), (4, 1), (5, switched), (8, switched)]);
         let ranges: Vec<_> = summary.ranges.iter().map(|it| (it.first.0, it.last.0, it.engine.as_str())).collect();
-        assert_eq!(ranges, [(3, 4, "even"), (5, 5, "odd"), (8, 8, "odd")]);
+        assert_eq!(ranges, [(3, 4, "first"), (5, 5, "second"), (8, 8, "second")]);
         assert_eq!((summary.base_index, summary.listed_from), (LogIndex(2), LogIndex(3)));
     }
 

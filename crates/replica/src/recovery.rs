@@ -81,6 +81,7 @@ pub(crate) fn recover_with_indexes<E: Engine, L: LogStore + ?Sized, S: StateMach
             applied: applied.position,
             log_time: applied.log_time,
             membership: applied.membership.unwrap_or_else(|| AppliedMembership::initial(Arc::new(founders))),
+            duplicates: applied.duplicates,
             log: recovered,
         },
         now,

@@ -20,6 +20,7 @@ struct State {
     hard_state: Option<Bytes>,
     commit: LogIndex,
     entries: BTreeMap<LogIndex, SharedEntry>,
+    slot_states: BTreeMap<LogIndex, Bytes>,
 }
 
 impl MemoryLog {
@@ -36,8 +37,15 @@ impl State {
         }
         if let Some(from) = write.remove_from {
             self.entries.split_off(&from);
+            self.slot_states.split_off(&from);
         }
         self.entries.extend(write.entries.iter().map(|entry| (entry.index, entry.clone())));
+        for (index, state) in &write.slot_states {
+            match state {
+                Some(state) => self.slot_states.insert(*index, state.clone()),
+                None => self.slot_states.remove(index),
+            };
+        }
         self.commit = write.commit.unwrap_or(self.commit);
     }
 }
@@ -61,10 +69,12 @@ impl LogStore for MemoryLog {
 
     fn recover(&self, tail_bytes_max: usize) -> Result<RecoveredLog, Infallible> {
         let state = self.state.read();
+        let uncommitted = state.slot_states.range(state.commit.max(state.base.index).next()..);
         let mut log = RecoveredLog {
             hard_state: state.hard_state.clone(),
             commit: state.commit,
             tail: within(state.entries.values().rev(), tail_bytes_max),
+            slot_states: uncommitted.map(|(index, bytes)| (*index, bytes.clone())).collect(),
             ..RecoveredLog::default()
         };
         log.tail.reverse();
@@ -95,6 +105,7 @@ impl LogStore for MemoryLog {
         if base.index > state.base.index {
             state.base = base;
             state.entries = state.entries.split_off(&base.index.next());
+            state.slot_states = state.slot_states.split_off(&base.index.next());
             self.counter.trim(base.index);
         }
         Ok(())
@@ -104,6 +115,7 @@ impl LogStore for MemoryLog {
         let mut state = self.state.write();
         state.base = base;
         state.entries.clear();
+        state.slot_states.clear();
         self.counter.opened_with(&Default::default());
         Ok(())
     }

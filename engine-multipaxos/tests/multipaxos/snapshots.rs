@@ -41,6 +41,7 @@ fn snapshot(index: u64) -> Input<EngineMessage<Message>> {
         base,
         log_time: LogTime::default(),
         membership: AppliedMembership::initial(Arc::new(voters(&[1, 2, 3]))),
+        duplicates: Default::default(),
     }
 }
 
@@ -151,7 +152,12 @@ fn a_candidate_that_needs_a_snapshot_leads_once_it_has_caught_up() {
     assert_eq!((node.role(), node.last()), (Role::Candidate, 0), "compacted slots are not holes");
     let base = LogId { index: LogIndex(6), ballot: ballot(0, 9) };
     let membership = AppliedMembership::initial(Arc::new(voters(&[1, 2, 3])));
-    node.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership });
+    node.step(Input::SnapshotInstalled {
+        base,
+        log_time: LogTime::default(),
+        membership,
+        duplicates: Default::default(),
+    });
     assert_eq!(node.sent(), [(2, learn_request(7, 7))]);
     node.receive(2, learned(vec![entry(7, 0, 9)]));
     assert_eq!((node.role(), node.commit(), node.last()), (Role::Leader, 7, 9));

@@ -118,7 +118,7 @@ fn a_candidate_that_becomes_the_only_voter_leads_once_its_lease_grant_expires() 
     let mut node = Node::with_disk(1, Disk { hard_state: Some(hard_state), ..Disk::default() });
     let membership = initial_members(&[1]);
     let (base, log_time) = (log_id(5, 1, 2), LogTime::default());
-    node.step(Input::SnapshotInstalled { base, log_time, membership });
+    node.step(Input::SnapshotInstalled { base, log_time, membership, duplicates: Default::default() });
     node.sync();
     assert_eq!(node.role(), Role::Candidate, "it may have granted a lease before it restarted");
     for _ in 0..20 {

@@ -35,7 +35,12 @@ fn a_snapshot_keeps_the_entries_after_it_only_if_the_log_has_its_last_entry() {
         let base = log_id(3, 2, 9);
         let membership = initial_members(&[1, 2, 3]);
         node.disk.trim(base);
-        node.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership });
+        node.step(Input::SnapshotInstalled {
+            base,
+            log_time: LogTime::default(),
+            membership,
+            duplicates: Default::default(),
+        });
         assert_eq!((node.commit(), node.last()), (3, kept));
         let mut written = Disk { entries: node.disk.entries.clone(), ..Disk::default() };
         node.unsynced.iter().for_each(|write| written.apply(write));
@@ -74,7 +79,12 @@ fn recovery_removes_a_suffix_that_conflicts_with_an_installed_snapshot() {
 }
 
 fn snapshot(base: LogId) -> Input<EngineMessage<Message>> {
-    Input::SnapshotInstalled { base, log_time: LogTime::default(), membership: initial_members(&[1, 2, 3]) }
+    Input::SnapshotInstalled {
+        base,
+        log_time: LogTime::default(),
+        membership: initial_members(&[1, 2, 3]),
+        duplicates: Default::default(),
+    }
 }
 
 #[test]

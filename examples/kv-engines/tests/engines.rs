@@ -55,7 +55,7 @@ fn an_unknown_engine_is_rejected_with_a_list_that_includes_the_added_ones() {
     let output = Command::new(PROGRAM).args(["--engine", "other"]).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(2));
-    assert!(error.contains("raft, paxos, fixed, raft-rs, omni"), "{error}");
+    assert!(error.contains("raft, paxos, quepaxa, fixed, raft-rs, omni"), "{error}");
 }
 
 #[test]

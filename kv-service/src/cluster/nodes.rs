@@ -152,7 +152,7 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
 
     let mut stores: BTreeMap<NodeId, (PathBuf, StoreIdent)> = BTreeMap::new();
     let mut memberships: Vec<Membership> = Vec::new();
-    let mut era = Era(0);
+    let mut era = Era::FIRST;
     for entry in std::fs::read_dir(directory).ok()?.flatten() {
         let Ok(found) = inspect_members(&entry.path(), &schema::TABLES, read_applied) else { continue };
         era = era.max(found.era());
@@ -166,7 +166,7 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
     let has_cluster = |ident: &&StoreIdent| ident.cluster.is_some();
     let any = stores.values().map(|(_, ident)| ident).find(has_cluster)?;
     let founders = any.initial.founders.clone();
-    let switched = (era > Era(0)).then(|| (era, crate::engines::catalog().in_era(any.owner.engine, era)));
+    let switched = (era > Era::FIRST).then(|| (era, crate::engines::catalog().in_era(any.owner.engine, era)));
     let is_founder = |id: NodeId| founders.iter().any(|(founder, _)| *founder == id);
     memberships.push(Membership::of_voters(founders.clone()));
     let ids = memberships.iter().flat_map(|members| members.members.keys()).chain(stores.keys());

@@ -11,7 +11,7 @@ use super::{BASE_PORT_DEFAULT, ClusterArgs, relay};
 pub(super) fn text(arguments: &ClusterArgs, nodes: &Nodes, pids: &[u32]) -> String {
     let program = program();
     let engine = match nodes.switched {
-        Some((era, engine)) => format!("{engine} (era {}, after 'engine switch')", era.0),
+        Some((era, engine)) => format!("{engine} (era {}, after 'engine switch')", era.number),
         None => arguments.engine().to_owned(),
     };
     let place = match arguments.directory() {

@@ -88,6 +88,9 @@ fn text(found: &Inspection) -> String {
     for run in latest_runs(found) {
         lines.push(("  entries", format!("{} to {} under ballot {}", run.first, run.last, run.ballot)));
     }
+    if !found.slot_states.is_empty() {
+        lines.push(("slot states", format!("{} above the commit index", found.slot_states.len())));
+    }
     lines.push(("holes", LogTail::of(found).describe_holes()));
     lines.push(("batches", batches(found)));
     lines.push(("tables", if found.tables.is_empty() { "none".into() } else { found.tables.join(", ") }));
@@ -112,7 +115,7 @@ fn text(found: &Inspection) -> String {
 fn identity(ident: &StoreIdent, era: Era, lines: &mut Vec<(&'static str, String)>) {
     lines.push(("node", ident.owner.node.to_string()));
     lines.push(("engine", engines::catalog().in_era(ident.owner.engine, era).to_string()));
-    lines.push(("era", format!("{}, bootstrapped with {}", era.0, ident.owner.engine)));
+    lines.push(("era", format!("{}, bootstrapped with {}", era.number, ident.owner.engine)));
     lines.push(("cluster", ident.cluster.map_or_else(|| "none yet".into(), |cluster| cluster.to_string())));
     lines.push(("store", ident.store.to_string()));
     lines.push(("starts", ident.boots.to_string()));
@@ -137,6 +140,7 @@ fn applied_members(told: &AppliedMembership, lines: &mut Vec<(&'static str, Stri
     };
     lines.extend(told.latest.members.iter().map(member));
     lines.extend(told.previous.iter().map(|previous| ("  before", of(previous))));
+    lines.extend(told.epoch.map(|epoch| ("epoch", format!("ballot {}", epoch.ballot))));
 }
 
 /// Returns the version, the voters and the learners.
@@ -154,6 +158,7 @@ fn of(members: &Membership) -> String {
 
 fn hard_state(found: &Inspection) -> String {
     match (&found.hard_state, found.promised()) {
+        (None, _) if found.entries > 0 => "none: the engine has not needed one".into(),
         (None, _) => "none: the node has not voted yet".into(),
         (Some(_), Ok(ballot)) => format!("ballot {ballot}"),
         (Some(bytes), Err(error)) => format!("{} ({error})", hex(bytes)),
@@ -199,7 +204,7 @@ fn object(found: &Inspection) -> Value {
         json!({
             "node": ident.owner.node.0,
             "engine": engines::catalog().in_era(ident.owner.engine, found.era()).to_string(),
-            "era": found.era().0,
+            "era": found.era().number,
             "first_engine": ident.owner.engine.to_string(),
             "cluster": ident.cluster.map(|cluster| cluster.to_string()),
             "store": ident.store.to_string(),
@@ -220,16 +225,18 @@ fn object(found: &Inspection) -> Value {
             "members": members.members.iter().map(place).collect::<Vec<_>>(),
         })
     };
+    let ballot =
+        |ballot: Ballot| json!({"era": ballot.era().number, "round": ballot.round_in_era(), "node": ballot.node.0});
     let members = found.members.as_ref().map(|told| {
         json!({
             "latest": membership(&told.latest),
             "since": told.since.0,
+            "epoch": told.epoch.map(|epoch| ballot(epoch.ballot)),
             "previous": told.previous.as_deref().map(membership),
         })
     });
     let named =
         |(index, members): &(LogIndex, Arc<Membership>)| json!({"index": index.0, "members": membership(members)});
-    let ballot = |ballot: Ballot| json!({"era": ballot.era().0, "round": ballot.round_in_era(), "node": ballot.node.0});
     let run = |run: &BallotRange| json!({"first": run.first.0, "last": run.last.0, "ballot": ballot(run.ballot)});
     let snapshot = |snapshot: &InspectedSnapshot| {
         json!({
@@ -248,6 +255,7 @@ fn object(found: &Inspection) -> Value {
         "base": {"index": found.base.index.0, "ballot": ballot(found.base.ballot)},
         "commit_index": found.commit.0,
         "entries": found.entries,
+        "slot_states": found.slot_states.len(),
         "latest_runs": latest_runs(found).iter().map(run).collect::<Vec<_>>(),
         "holes": {
             "complete_through": tail.complete_through.0,

@@ -15,14 +15,18 @@
 //! depend on a value that 2.2 has replaced. A value of a lower ballot may also be chosen, and the node cannot tell,
 //! because the stored commit index lags. So such a value counts as a hole, but is not discarded. Up to the commit
 //! index, ballots do not matter.
+//!
+//! A QuePaxa log has the same holes, with two differences. An entry with a slot state has had competing proposals, so
+//! it is possibly replaced whatever its ballot. And a ballot without a node is not lower than the leader's ballot of
+//! the same round: without a slot state, it marks a decided value.
 
-use consensus_api::{Era, LogIndex};
+use consensus_api::{Era, LogIndex, NodeId};
 
 use crate::engines;
 use crate::store::disk::Inspection;
 
-/// A summary of the entries above the applied index. It excludes void entries, which an installed snapshot or a
-/// committed StopSign has made obsolete.
+/// A summary of the entries above the applied index. It excludes void entries, which an installed snapshot, a
+/// committed StopSign or the end of their epoch has made obsolete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogTail {
     /// The index of the last entry, or the applied index if there are no entries.
@@ -50,8 +54,11 @@ impl LogTail {
             return tail;
         }
         // Entries of an earlier era than the tables' era follow a committed StopSign, so they are void too.
-        let tables_era = found.members.as_ref().map_or(Era(0), |members| members.era);
+        let tables_era = found.members.as_ref().map_or(Era::FIRST, |members| members.era);
         let ranges = found.ballots.iter_from(found.applied.next()).take_while(|range| range.ballot.era() >= tables_era);
+        // The same holds for entries of an earlier epoch, but valid entries may follow them.
+        let epoch = found.members.as_ref().and_then(|members| members.epoch);
+        let ranges = ranges.filter(|range| epoch.is_none_or(|epoch| range.ballot.round >= epoch.ballot.round));
         let ballots = found.ballot_ranges().map(|range| range.ballot).chain(found.installed.map(|it| it.ballot));
         let highest = ballots.fold(found.base.ballot, Ord::max);
         for range in ranges {
@@ -60,11 +67,16 @@ impl LogTail {
             // A node enters an era only when all its entries of earlier eras are committed.
             let era = range.ballot.era();
             let is_superseded = range.ballot < highest && era == found.era() && has_independent_slots(era);
+            let is_leaderless = range.ballot.node == NodeId::NONE && range.ballot.round == highest.round;
+            let is_superseded = is_superseded && !is_leaderless;
             let sure_through =
                 if is_superseded { found.commit.clamp(range.first.previous(), range.last) } else { range.last };
+            let contested = found.slot_states.range(range.first..).take_while(|index| **index <= sure_through);
+            let contested: Vec<LogIndex> = contested.copied().filter(|_| era == found.era()).collect();
             if tail.holes() == 0 {
-                tail.complete_through = sure_through;
+                tail.complete_through = contested.first().map_or(sure_through, |index| index.previous());
             }
+            tail.possibly_replaced += contested.len() as u64;
             tail.possibly_replaced += range.last.0 - sure_through.0;
             tail.last = range.last;
         }
@@ -75,13 +87,14 @@ impl LogTail {
         self.missing + self.possibly_replaced
     }
 
-    /// Describes the holes, for example "3 holes from index 5 on: 1 missing, 2 possibly replaced by another leader".
+    /// Describes the holes, for example "3 holes from index 5 on: 1 missing, 2 possibly replaced by another value".
     pub(super) fn describe_holes(&self) -> String {
         let LogTail { complete_through, missing, possibly_replaced, .. } = self;
         match self.holes() {
             0 => "0 holes".to_owned(),
             holes => format!(
-                "{holes} holes from index {} on: {missing} missing, {possibly_replaced} possibly replaced by another leader",
+                "{holes} hole{} from index {} on: {missing} missing, {possibly_replaced} possibly replaced by another value",
+                if holes == 1 { "" } else { "s" },
                 complete_through.next()
             ),
         }
@@ -92,7 +105,7 @@ impl LogTail {
 mod tests {
     use std::sync::Arc;
 
-    use consensus_api::{AppliedMembership, Ballot, HardState, LogId, NodeId};
+    use consensus_api::{AppliedMembership, Ballot, Epoch, HardState, LogId};
 
     use super::*;
 
@@ -101,7 +114,8 @@ mod tests {
 
     /// Returns a ballot of node 1. The tens digit of `number` is the era, and the ones digit is the round.
     fn ballot(number: u32) -> Ballot {
-        Ballot::new(Era(number / 10).first_ballot().round + u64::from(number % 10), NodeId(1))
+        let era = Era { number: number / 10, position: u8::from(number >= 10) };
+        Ballot::new(era.first_ballot().round + u64::from(number % 10), NodeId(1))
     }
 
     /// Returns a log with these ballots from index 1 on, where 0 is a missing entry. The node has promised the highest
@@ -156,16 +170,41 @@ mod tests {
     #[test]
     fn after_a_switch_only_the_current_era_can_have_replaced_entries() {
         let switched = log(&[1, 2, 11, 12], 0);
-        assert_eq!(tail(&switched, |era| era.is_even()), [4, 4, 0, 0], "from Multi-Paxos to Raft");
-        assert_eq!(tail(&switched, |era| !era.is_even()), [2, 4, 0, 1], "from Raft to Multi-Paxos");
+        assert_eq!(tail(&switched, |era| era.position == 0), [4, 4, 0, 0], "from Multi-Paxos to Raft");
+        assert_eq!(tail(&switched, |era| era.position == 1), [2, 4, 0, 1], "from Raft to Multi-Paxos");
         assert_eq!(tail(&promise(log(&[1, 2], 0), 10), PAXOS), [2, 2, 0, 0], "before the new era's first entry");
     }
 
     #[test]
     fn entries_of_an_era_before_that_of_the_tables_are_void() {
-        let members = Some(AppliedMembership { era: Era(1), ..AppliedMembership::initial(Arc::default()) });
+        let members = Some(AppliedMembership { era: Era::FIRST.next(1), ..AppliedMembership::initial(Arc::default()) });
         for engine in [RAFT, PAXOS] {
             assert_eq!(tail(&Inspection { members: members.clone(), ..log(&[1, 1], 0) }, engine), [0; 4]);
         }
+    }
+
+    /// Returns a log without a hard state, with these rounds and nodes from index 1 on, and with these slot states.
+    fn log_of_epochs(ballots: &[(u64, u64)], slot_states: &[u64]) -> Inspection {
+        let slot_states = slot_states.iter().copied().map(LogIndex).collect();
+        let mut found = Inspection { slot_states, ..Inspection::default() };
+        for (index, (round, node)) in (1..).zip(ballots) {
+            found.ballots.set(LogIndex(index), Ballot::new(*round, NodeId(*node)));
+        }
+        found
+    }
+
+    #[test]
+    fn within_an_epoch_only_an_entry_with_a_slot_state_is_a_hole() {
+        let ballots = [(2, 1), (2, 0), (2, 0), (2, 1), (2, 1)];
+        assert_eq!(tail(&log_of_epochs(&ballots, &[]), PAXOS), [5, 5, 0, 0]);
+        assert_eq!(tail(&log_of_epochs(&ballots, &[3, 5]), PAXOS), [2, 5, 0, 2]);
+    }
+
+    #[test]
+    fn entries_of_an_epoch_before_that_of_the_tables_are_void() {
+        let epoch = Some(Epoch { ballot: Ballot::new(3, NodeId(1)), boot: 1 });
+        let members = Some(AppliedMembership { epoch, ..AppliedMembership::initial(Arc::default()) });
+        let found = Inspection { members, ..log_of_epochs(&[(3, 0), (2, 2), (3, 1), (2, 0)], &[2]) };
+        assert_eq!(tail(&found, PAXOS), [1, 3, 1, 0]);
     }
 }

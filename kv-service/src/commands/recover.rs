@@ -31,8 +31,8 @@ pub(crate) struct RecoverArgs {
     /// Do it: the other members are lost for good. Without this flag the command only shows what the node has
     #[arg(long)]
     confirm: bool,
-    /// Drop the entries from the first hole on: an entry that is missing, or that another leader may have replaced. Only a
-    /// Multi-Paxos log can have holes
+    /// Drop the entries from the first hole on: an entry that is missing, or that another leader may have replaced.
+    /// A Raft log has no holes
     #[arg(long)]
     stop_at_hole: bool,
 }

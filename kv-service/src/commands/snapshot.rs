@@ -3,7 +3,7 @@
 //! ```text
 //!   save     POST, GET ──▶ FILE.….partial ──synced, checked──▶ FILE      FILE exists only once it is complete
 //!   status   FILE ──▶ its index, keys and members
-//!   restore  FILE ──▶ the data directory of one node of a new cluster, under either engine
+//!   restore  FILE ──▶ the data directory of one node of a new cluster, under any engine
 //! ```
 
 use std::ffi::OsString;

@@ -99,10 +99,23 @@ fn each_engine_has_its_read_modes() {
         ("raft", "log", ReadMode::Log),
         ("raft", "quorum", ReadMode::Quorum),
         ("paxos", "quorum", ReadMode::Quorum),
+        ("quepaxa", "index", ReadMode::Index),
+        ("quepaxa", "quorum", ReadMode::Quorum),
         ("raft", "Lease", ReadMode::Lease),
     ] {
         let config = check(&format!("--engine {engine} --reads {word}")).unwrap();
         assert_eq!((config.reads, config.timing.lease.is_some()), (mode, mode == ReadMode::Lease));
+    }
+}
+
+#[test]
+fn quepaxa_has_no_leases_and_no_flexible_quorums() {
+    let error = check("--engine quepaxa --reads lease").unwrap_err();
+    assert!(error.contains("--reads lease is not supported by --engine quepaxa"), "{error}");
+    let error = check("--engine quepaxa --write-quorum 2").unwrap_err();
+    assert!(error.contains("engine quepaxa supports only majorities"), "{error}");
+    for engine in ["raft", "paxos"] {
+        assert!(check(&format!("--engine {engine} --write-quorum 1")).is_ok());
     }
 }
 
@@ -116,8 +129,8 @@ fn values_within_their_bounds_are_accepted() {
 
 #[test]
 fn an_error_names_the_wrong_value_and_the_remedy() {
-    assert!(check("").unwrap_err().contains("add --engine with one of: raft, paxos"));
-    assert!(check("--engine zab").unwrap_err().contains("'zab'; use --engine with one of: raft, paxos"));
+    assert!(check("").unwrap_err().contains("add --engine with one of: raft, paxos, quepaxa"));
+    assert!(check("--engine zab").unwrap_err().contains("'zab'; use --engine with one of: raft, paxos, quepaxa"));
     for (flags, expected) in [
         ("--id 0", "--id is 0; it must be at least 1"),
         ("--id 5000", "node 5000 has no default port"),

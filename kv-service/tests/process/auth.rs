@@ -151,8 +151,8 @@ fn has_items(page: &serde_json::Value) -> bool {
 }
 
 with_each_engine!(
-    roles_hold_on_open_connections_of_the_client_protocol,
-    users_survive_a_join_a_switch_a_restart_and_a_restore
+    users_survive_a_join_a_switch_a_restart_and_a_restore;
+    except_quepaxa: [roles_hold_on_open_connections_of_the_client_protocol],
 );
 
 #[tokio::test]

@@ -56,7 +56,9 @@ async fn wait_for_recovery(cluster: &Cluster) {
 async fn a_node_that_returns_far_behind_loses_the_election(engine: &'static str) {
     let (mut cluster, leader, follower) = start_with_lagging_node(engine, 100).await;
     cluster.kill(leader);
-    assert_eq!(cluster.leader().await, follower);
+    let next = cluster.leader().await;
+    // QuePaxa has no election that compares logs: a node catches up, and then claims the next slot.
+    assert!(next == follower || engine == "quepaxa", "node {next} leads");
     wait_for_recovery(&cluster).await;
 }
 
@@ -100,10 +102,12 @@ async fn a_membership_change_on_slow_disks_causes_no_election(engine: &'static s
 
     cluster.output_of(&format!("members demote {}", cluster.others(leader)[0]));
     client.put("k", "after").await.unwrap();
+    // In QuePaxa a membership change begins the next round, with the same leader.
+    let round = before.round + u64::from(engine == "quepaxa");
     for id in cluster.running() {
         // Not the whole ballot: a Raft node that lost the first election keeps its own vote for that term.
-        let status = cluster.wait_until_up(id).await;
-        assert_eq!((status.ballot.round, status.leader_id), (before.round, Some(leader)), "node {id}");
+        let status = cluster.wait_for_status(id, "a node knows the round", |status| status.ballot.round >= round).await;
+        assert_eq!((status.ballot.round, status.leader_id), (round, Some(leader)), "node {id}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Backups of a cluster, and new clusters that are restored from them with either engine.
+//! Backups of a cluster, and new clusters that are restored from them with any engine.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -32,7 +32,9 @@ fn an_error_names_the_wrong_setting() {
     fs::write(&file, "engine = \"raft\"\nelction_timeout_ms = 5\n").unwrap();
     let file = file.to_str().unwrap();
     for (flags, words) in [
-        (&["--engine", "pigeon"][..], &["pigeon", "raft", "paxos"][..]),
+        (&["--engine", "pigeon"][..], &["pigeon", "raft", "paxos", "quepaxa"][..]),
+        (&["--engine", "quepaxa", "--reads", "lease"], &["--reads lease is not supported", "use --reads index"]),
+        (&["--engine", "quepaxa", "--write-quorum", "1"], &["only majorities", "leave out --write-quorum"]),
         (&["--engine", "raft", "--peer", "2"], &["peer"]),
         (&["--engine", "raft", "--peer", "x=127.0.0.1:7002"], &["peer"]),
         (&["--engine", "raft", "--peer", "2="], &["peer"]),

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use kv_client::protocol::StatusReply;
 use kv_client::{Client, TlsFiles};
 use local_cluster::base_port;
 use serde_json::Value;
@@ -58,6 +59,11 @@ async fn without_a_majority_a_write_changes_nothing_and_soon_names_the_cause(eng
         cluster.kill(id);
     }
     cluster.wait_for_status(last, "it misses the leader", |status| status.leader_id.is_none()).await;
+    if engine == "quepaxa" {
+        // A node accepts writes without a leader as long as it hears from a majority.
+        let is_alone = |status: &StatusReply| status.members.iter().all(|it| it.id == last || it.http.is_none());
+        cluster.wait_for_status(last, "it misses the other follower", is_alone).await;
+    }
     let since = Instant::now();
     let error = run(&mut put).fails(1, &["1 of 3 voters answers, 2 are needed; start node "]);
     assert!(!error.contains("may still take effect"), "{error}");

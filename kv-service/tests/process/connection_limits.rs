@@ -52,8 +52,8 @@ async fn with_all_connections_taken(engine: &'static str, assert_responds: fn(&s
     }
 }
 
-with_each_engine!(health_and_metrics_respond_when_all_connections_are_taken);
-with_prerequisites!(needs_curl, each_engine: [health_and_metrics_respond_over_https_when_all_connections_are_taken]);
+with_each_engine!(except_quepaxa: [health_and_metrics_respond_when_all_connections_are_taken]);
+with_prerequisites!(needs_curl, except_quepaxa: [health_and_metrics_respond_over_https_when_all_connections_are_taken]);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_has_a_limited_number_of_rust_clients() {

@@ -13,6 +13,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ("testkit", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
     ("engine-raft", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
     ("engine-multipaxos", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
+    ("engine-quepaxa", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
     ("engine-fixed", &["consensus-api", "engine-core"], &["tokio", "rocksdb", "quinn", "rand"]),
     // raft-rs links `rand`. The conformance suite checks that the seed alone decides.
     ("engine-raft-rs", &["consensus-api", "engine-core", "simulator"], &["tokio", "rocksdb", "quinn", "simulator"]),
@@ -45,6 +46,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
             "engine-core",
             "engine-raft",
             "engine-multipaxos",
+            "engine-quepaxa",
             "replica",
             "storage-memory",
             "storage-rocks",
@@ -55,7 +57,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "builtin-engines",
-        &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "replica"],
+        &["consensus-api", "engine-core", "engine-raft", "engine-multipaxos", "engine-quepaxa", "replica"],
         &["rocksdb", "quinn"],
     ),
     // Shows that one dependency is enough.
@@ -118,6 +120,7 @@ const CRATES: &[(&str, &[&str], &[&str])] = &[
             "engine-core",
             "engine-raft",
             "engine-multipaxos",
+            "engine-quepaxa",
             "kv-machine",
             "linearizability",
             "replica",
@@ -221,7 +224,7 @@ fn assert_no_words(folders: &[&str], words: &[&str]) {
 
 #[test]
 fn shared_crates_name_no_protocol() {
-    let words = ["raft", "paxos", "Raft", "Paxos", "RAFT", "PAXOS"];
+    let words = ["raft", "paxos", "Raft", "Paxos", "RAFT", "PAXOS", "quepaxa", "QuePaxa", "QUEPAXA"];
     assert_no_words(&["crates/replica", "storage-rocks", "transport-quic"], &words);
 }
 
@@ -230,5 +233,5 @@ fn engines_use_no_clock_disk_socket_or_randomness() {
     let words =
         ["std::time::Instant", "SystemTime", "std::fs", "std::net", "std::thread", "HashMap", "HashSet", "tokio::"];
     assert_no_words(&["crates/engine-core", "engine-raft", "engine-multipaxos", "examples/engine-fixed"], &words);
-    assert_no_words(&["examples/engine-raft-rs", "examples/engine-omnipaxos"], &words);
+    assert_no_words(&["engine-quepaxa", "examples/engine-raft-rs", "examples/engine-omnipaxos"], &words);
 }

@@ -50,6 +50,8 @@ async fn an_option_reaches_the_engine(engine: &'static str) {
 
 async fn status_shows_each_nodes_options_and_which_are_in_use(engine: &'static str) {
     let mut cluster = Cluster::new(engine, 2, &[]);
+    // A flag would replace the options in the environment.
+    cluster.flags.clear();
     let file = cluster.directory.path().join("quorate.toml");
     std::fs::write(&file, format!("engine_options = [\"{WINDOW}=64\", \"{UNCOMMITTED}=100\"]")).unwrap();
     set_options(&mut cluster, 2, &[(UNCOMMITTED, 200)]);
@@ -67,7 +69,7 @@ async fn status_shows_each_nodes_options_and_which_are_in_use(engine: &'static s
             let unused = line(format!("set at node {id}, but not used by {running}:"));
             assert!(used.contains(&format!("{UNCOMMITTED}={entries}")), "{text}");
             let has_window = [used, unused].map(|line| line.contains(&format!("{WINDOW}=64")));
-            assert_eq!(has_window, [running == "paxos", running == "raft"], "{text}");
+            assert_eq!(has_window, [running == "paxos", running != "paxos"], "{text}");
         }
         if era == 0 {
             cluster.switch_to_era(1, &[1]).await;
@@ -145,8 +147,9 @@ async fn options_are_listed_and_checked_without_a_cluster(engine: &'static str) 
     let listed = kv(&format!("engine options {engine} --json")).json();
     let options = listed["options"].as_array().unwrap();
     let find = |name| options.iter().find(|option| option["name"] == name).unwrap();
+    assert_eq!(find("hedging-delay-us")["engines"], serde_json::json!(["quepaxa"]));
     assert_eq!(find(WINDOW)["engines"], serde_json::json!(["paxos"]));
-    assert_eq!(find(UNCOMMITTED)["engines"].as_array().unwrap().len(), 2);
+    assert_eq!(find(UNCOMMITTED)["engines"].as_array().unwrap().len(), 3);
 
     let names: Vec<&str> = options.iter().map(|option| option["name"].as_str().unwrap()).collect();
     let text = kv("engine options").ok();
@@ -159,10 +162,12 @@ async fn options_are_listed_and_checked_without_a_cluster(engine: &'static str) 
 }
 
 with_each_engine!(
-    an_option_reaches_the_engine,
-    founders_with_different_options_form_no_cluster,
-    neither_a_restart_nor_a_new_node_changes_an_option_that_must_agree,
     options_are_listed_and_checked_without_a_cluster,
-    recover_keeps_an_option_that_must_agree_and_a_restore_can_change_it,
-    status_shows_each_nodes_options_and_which_are_in_use,
+    status_shows_each_nodes_options_and_which_are_in_use;
+    except_quepaxa: [
+        an_option_reaches_the_engine,
+        founders_with_different_options_form_no_cluster,
+        neither_a_restart_nor_a_new_node_changes_an_option_that_must_agree,
+        recover_keeps_an_option_that_must_agree_and_a_restore_can_change_it,
+    ],
 );

@@ -83,7 +83,9 @@ async fn each_role_change_is_logged_with_its_time_in_microseconds(engine: &'stat
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let changes: Vec<Value> = lines.filter(|line| line["message"] == "role").collect();
     let roles: Vec<&str> = changes.iter().filter_map(|change| change["role"].as_str()).collect();
-    assert!(roles.ends_with(&["pre-candidate", "candidate", "leader"]), "{roles:?}");
+    // QuePaxa agrees on its leader through the log.
+    let expected: &[&str] = if engine == "quepaxa" { &["leader"] } else { &["pre-candidate", "candidate", "leader"] };
+    assert!(roles.ends_with(expected), "{roles:?}");
     for change in &changes {
         let (_, fraction) = change["timestamp"].as_str().unwrap().rsplit_once('.').unwrap();
         assert_eq!(fraction.len(), "123456Z".len(), "{change}");

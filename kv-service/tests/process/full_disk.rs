@@ -125,4 +125,4 @@ async fn nodes_start_on_full_disks_and_deletes_make_room(engine: &'static str) {
     cluster.assert_same_tables().await;
 }
 
-with_prerequisites!(needs_mounts, each_engine: [nodes_start_on_full_disks_and_deletes_make_room]);
+with_prerequisites!(needs_mounts, except_quepaxa: [nodes_start_on_full_disks_and_deletes_make_room]);

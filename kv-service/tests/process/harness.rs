@@ -27,6 +27,10 @@ pub const POLL: Duration = Duration::from_millis(5);
 /// Flags for tests that wait for elections.
 pub const QUICK_ELECTIONS: [&str; 4] = ["--election-timeout-ms", "200", "--heartbeat-interval-ms", "40"];
 
+/// QuePaxa replaces a leader that stalls for two heartbeat intervals, whatever the election timeout. On a busy machine
+/// that would break the tests that rely on their leader, so clusters get this flag unless they have [`QUICK_ELECTIONS`].
+pub const KEEP_SLOW_LEADER: &str = "--engine-option=replace-slow-leader=false";
+
 /// Polls until `probe` returns a value.
 pub async fn wait_for<T>(what: &str, probe: impl AsyncFnMut() -> Option<T>) -> T {
     poll_every(POLL, what, probe).await
@@ -88,6 +92,9 @@ impl Cluster {
         let directory = TempDir::new().unwrap();
         let mut processes = LocalCluster::new(PROGRAM.as_ref(), engine, count, directory.path()).unwrap();
         processes.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+        if engine == "quepaxa" && !flags.windows(QUICK_ELECTIONS.len()).any(|part| part == QUICK_ELECTIONS) {
+            processes.flags.push(KEEP_SLOW_LEADER.to_owned());
+        }
         // The nodes run as an operator would start them.
         processes.exit_with_parent = false;
         Cluster { processes, engine, directory }
@@ -95,8 +102,24 @@ impl Cluster {
 
     /// Starts every stopped node, and returns the leader.
     pub async fn start_all(&mut self) -> u64 {
+        let is_new = self.nodes.keys().all(|id| self.log_of(*id).is_empty());
         self.run_all();
-        self.ensure_leader().await
+        if is_new && self.engine == "quepaxa" {
+            self.transfer_to_first_node().await
+        } else {
+            self.ensure_leader().await
+        }
+    }
+
+    /// Makes the first node lead, as a campaign does with the other engines. A new QuePaxa cluster chooses a leader at
+    /// once, and a campaign would race with that choice.
+    async fn transfer_to_first_node(&self) -> u64 {
+        let first = self.running()[0];
+        for id in self.running() {
+            self.wait_for_status(id, "a node knows the first leader", |status| status.leader_id.is_some()).await;
+        }
+        wait_for("the first node leads", async || self.http_client(&[first]).transfer(Some(first)).await.ok()).await;
+        self.leader().await
     }
 
     /// Waits until the running nodes respond, makes the first one campaign if there is no leader, and returns the leader.

@@ -29,12 +29,17 @@ pub struct Shared {
 }
 
 impl HistoryClients {
-    /// Starts `count` QUIC clients of these nodes. Each client tries the nodes in another order.
+    /// Starts `count` QUIC clients of these nodes.
     pub async fn start(cluster: &Cluster, count: u64, nodes: &[u64]) -> HistoryClients {
+        HistoryClients::start_with(cluster, Api::Quic, count, nodes).await
+    }
+
+    /// Starts `count` clients of this API. Each client tries the nodes in another order.
+    pub async fn start_with(cluster: &Cluster, api: Api, count: u64, nodes: &[u64]) -> HistoryClients {
         let access = Access::new(cluster, nodes, REQUEST_TIMEOUT);
         let mut clients: Vec<Arc<dyn ApiClient>> = Vec::new();
         for number in 0..count {
-            clients.push(access.rotated(number).connect(Api::Quic).await.unwrap().into());
+            clients.push(access.rotated(number).connect(api).await.unwrap().into());
         }
         HistoryClients::spawn(count, |number, shared| run_client(number, clients[number as usize].clone(), shared))
     }

@@ -79,4 +79,8 @@ test_each_read_mode! {
     paxos_is_linearizable_under_faults_with_lease_reads: "paxos" by "lease",
     paxos_is_linearizable_under_faults_with_log_reads: "paxos" by "log",
     paxos_is_linearizable_under_faults_with_quorum_reads: "paxos" by "quorum",
+    // QuePaxa has no leases, and serves an index read as a quorum read.
+    quepaxa_is_linearizable_under_faults_with_index_reads: "quepaxa" by "index",
+    quepaxa_is_linearizable_under_faults_with_log_reads: "quepaxa" by "log",
+    quepaxa_is_linearizable_under_faults_with_quorum_reads: "quepaxa" by "quorum",
 }

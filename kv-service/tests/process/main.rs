@@ -3,10 +3,18 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, unreachable_pub)]
 
 /// Makes a test of each function for each engine.
+///
+/// The functions in `except_quepaxa` run only with Raft and Multi-Paxos. They need a feature that QuePaxa lacks, or their
+/// outcome does not depend on the engine, so that a third run would only take time.
 macro_rules! with_each_engine {
-    ($($test:ident),* $(,)?) => {
-        with_each_engine!(@engine raft "raft" $($test)*);
-        with_each_engine!(@engine paxos "paxos" $($test)*);
+    (except_quepaxa: [$($other:ident),+ $(,)?] $(,)?) => {
+        with_each_engine!(@engine raft "raft" $($other)+);
+        with_each_engine!(@engine paxos "paxos" $($other)+);
+    };
+    ($($test:ident),+ $(,)? $(; except_quepaxa: [$($other:ident),+ $(,)?] $(,)?)?) => {
+        with_each_engine!(@engine raft "raft" $($test)+ $($($other)+)?);
+        with_each_engine!(@engine paxos "paxos" $($test)+ $($($other)+)?);
+        with_each_engine!(@engine quepaxa "quepaxa" $($test)+);
     };
     (@engine $engine:ident $name:literal $($(#[$attribute:meta])* $test:ident)*) => {
         mod $engine {
@@ -24,13 +32,22 @@ macro_rules! with_each_engine {
 /// Makes ignored tests of functions that need more than the build. The module's name lists the prerequisites, as in
 /// `needs_etcdctl_and_python`, and `make test` runs the tests if `scripts/skipped-tests` finds them all.
 macro_rules! with_prerequisites {
-    ($module:ident $(, each_engine: [$($of_engine:ident),+ $(,)?])? $(, once: [$($once:ident),+ $(,)?])? $(,)?) => {
+    (@engine $engine:ident $name:literal $($test:ident)*) => {
+        with_each_engine!(@engine $engine $name $(#[ignore = "make test runs it if it can"] $test)*);
+    };
+    (
+        $module:ident
+        $(, each_engine: [$($of_engine:ident),+ $(,)?])?
+        $(, except_quepaxa: [$($other:ident),+ $(,)?])?
+        $(, once: [$($once:ident),+ $(,)?])?
+        $(,)?
+    ) => {
         mod $module {
-            $(
-                use super::{$($of_engine),+};
-                with_each_engine!(@engine raft "raft" $(#[ignore = "make test runs it if it can"] $of_engine)+);
-                with_each_engine!(@engine paxos "paxos" $(#[ignore = "make test runs it if it can"] $of_engine)+);
-            )?
+            $(use super::{$($of_engine),+};)?
+            $(use super::{$($other),+};)?
+            with_prerequisites!(@engine raft "raft" $($($of_engine)+)? $($($other)+)?);
+            with_prerequisites!(@engine paxos "paxos" $($($of_engine)+)? $($($other)+)?);
+            with_prerequisites!(@engine quepaxa "quepaxa" $($($of_engine)+)?);
             $($(
                 #[tokio::test(flavor = "multi_thread")]
                 #[ignore = "make test runs it if it can"]
@@ -101,6 +118,8 @@ mod clock_steps;
 mod damage;
 #[cfg(target_os = "linux")]
 mod full_disk;
+#[cfg(target_os = "linux")]
+mod hedging;
 #[cfg(target_os = "linux")]
 mod history_clients;
 #[cfg(target_os = "linux")]

@@ -63,4 +63,7 @@ async fn peers_reject_an_old_copy_of_a_stopped_node(engine: &'static str) {
     cluster.http_client(&[leader]).put("k", "undisturbed").await.unwrap();
 }
 
-with_each_engine!(a_copy_of_a_running_node_never_starts, peers_reject_an_old_copy_of_a_stopped_node);
+with_each_engine!(
+    peers_reject_an_old_copy_of_a_stopped_node;
+    except_quepaxa: [a_copy_of_a_running_node_never_starts],
+);

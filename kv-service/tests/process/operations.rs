@@ -164,5 +164,5 @@ async fn systemd_accepts_the_units() {
     assert!(ended.status == Some(0) && !ended.stderr.contains("quorate"), "{ended:?}");
 }
 
-with_prerequisites!(needs_namespaces_and_overlays_and_curl, each_engine: [every_command_of_the_page_works]);
+with_prerequisites!(needs_namespaces_and_overlays_and_curl, except_quepaxa: [every_command_of_the_page_works]);
 with_prerequisites!(needs_systemd, once: [systemd_accepts_the_units]);

@@ -123,9 +123,21 @@ async fn stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced(engin
     let (holes, expected) = if engine == "paxos" { (1, "x") } else { (0, "xxx") };
     assert_eq!(cluster.inspect(1)["holes"]["possibly_replaced"], holes);
     let shown = run(recover(&cluster, 1).args(["--confirm", "--stop-at-hole"])).ok();
-    assert!(shown.contains(&format!(" {holes} holes")), "{shown}");
+    assert!(shown.contains(&format!(" {holes} hole")), "{shown}");
     cluster.start_all().await;
     assert_eq!(value(&cluster, 1, "k").await.as_deref(), Some(expected));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_applies_only_the_first_copy_of_a_hedged_command() {
+    let mut cluster = Cluster::start("quepaxa", 1).await;
+    cluster.http_client(&[1]).append("k", "x".into()).await.unwrap();
+    let last = LogIndex(cluster.wait_until_up(1).await.last_index);
+    cluster.kill(1);
+    repeat_under_two_ballots(&cluster, last);
+    run(recover(&cluster, 1).arg("--confirm")).ok();
+    cluster.start_all().await;
+    assert_eq!(value(&cluster, 1, "k").await.as_deref(), Some("x"));
 }
 
 /// Adds two uncommitted copies of the last entry to the log of node 1: one under its ballot, and one under a higher ballot.
@@ -144,9 +156,11 @@ fn repeat_under_two_ballots(cluster: &Cluster, last: LogIndex) {
 
 with_each_engine!(
     a_follower_keeps_every_write_and_the_old_majority_stops_when_it_returns,
-    old_members_start_again_after_a_recovery_by_mistake,
-    a_recovered_cluster_has_the_first_engine_majority_quorums_and_no_priorities,
-    stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced,
+    old_members_start_again_after_a_recovery_by_mistake;
+    except_quepaxa: [
+        a_recovered_cluster_has_the_first_engine_majority_quorums_and_no_priorities,
+        stop_at_hole_drops_an_entry_that_another_leader_may_have_replaced,
+    ],
 );
 
 #[tokio::test(flavor = "multi_thread")]

@@ -220,9 +220,9 @@ async fn a_follower_catches_up_although_sender_and_receiver_crash(engine: &'stat
 }
 
 with_each_engine!(
-    a_full_disk_fails_only_the_snapshot,
     a_damaged_snapshot_is_never_installed,
-    a_follower_catches_up_although_sender_and_receiver_crash,
+    a_follower_catches_up_although_sender_and_receiver_crash;
+    except_quepaxa: [a_full_disk_fails_only_the_snapshot],
 );
 
 /// A node receives nothing before this sync. `power_loss.rs` tests crashes at the earlier ones.

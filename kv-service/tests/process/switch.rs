@@ -12,15 +12,29 @@ use crate::cli::{program, run};
 use crate::harness::{Cluster, QUICK_ELECTIONS, TIMEOUT, wait_for};
 use crate::raw_http::ask;
 
-fn engine_of_era(first: &str, era: u32) -> &'static str {
-    if (first == "raft") == era.is_multiple_of(2) { "raft" } else { "paxos" }
+const ENGINES: [&str; 3] = ["raft", "paxos", "quepaxa"];
+
+/// Returns the engines that a cluster can switch to from this engine.
+fn other_engines(engine: &str) -> Vec<&'static str> {
+    ENGINES.into_iter().filter(|other| *other != engine).collect()
+}
+
+/// Returns the engine of an era, in a test that alternates between two engines.
+fn engine_of_era(first: &'static str, era: u32) -> &'static str {
+    if era.is_multiple_of(2) { first } else { other_engines(first)[0] }
 }
 
 impl Cluster {
-    /// Forces the switch to this era through these nodes. Repeats the request during an election or another change.
+    /// Works like [`Cluster::switch_to`], and alternates between the first engine and one other engine.
     pub async fn switch_to_era(&self, era: u32, nodes: &[u64]) {
+        self.switch_to(engine_of_era(self.engine, era), era, nodes).await;
+    }
+
+    /// Forces the switch that begins this era through these nodes. Repeats the request during an election or another
+    /// change.
+    pub async fn switch_to(&self, engine: &str, era: u32, nodes: &[u64]) {
         let client = HttpClient::new(nodes.iter().map(|id| self.http(*id))).unwrap();
-        let request = SwitchRequest { engine: engine_of_era(self.engine, era).into(), force: true, dry_run: false };
+        let request = SwitchRequest { engine: engine.into(), force: true, dry_run: false };
         let passes = |code: ErrorCode| code.is_transient() || code == ErrorCode::ChangePending;
         let reply = wait_for("the engine is switched", async || {
             let outcome = client.switch_engine(&request, TIMEOUT / 4).await;
@@ -30,11 +44,16 @@ impl Cluster {
         assert_eq!((reply.engine, reply.era), (request.engine, era));
     }
 
-    /// Waits until every running node is in this era and knows a leader.
+    /// Waits for the result of [`Cluster::switch_to_era`] at every running node.
     pub async fn wait_for_era(&self, era: u32) {
+        self.wait_for_engine(engine_of_era(self.engine, era), era).await;
+    }
+
+    /// Waits until every running node is in this era and knows a leader, and asserts that it runs this engine.
+    pub async fn wait_for_engine(&self, engine: &str, era: u32) {
         for id in self.running() {
             let status = self.wait_for_status(id, "a node is in the era", |it| it.era == era && it.leader_id.is_some());
-            assert_eq!(status.await.engine, engine_of_era(self.engine, era));
+            assert_eq!(status.await.engine, engine);
         }
     }
 }
@@ -91,8 +110,9 @@ async fn the_command_checks_the_members_and_can_be_repeated(engine: &'static str
     let mut cluster = Cluster::start_with(engine, 3, &["--election-timeout-ms", "10000"]).await;
     let other = engine_of_era(engine, 1);
     let shown = cluster.output_of("engine");
-    assert_eq!(shown, format!("{engine}, era 0; bootstrapped with {engine}, can switch to {other}\n"));
-    run(&mut cluster.kv(&["engine", "switch", "pigeon"])).fails(2, &["'pigeon'", "raft, paxos"]);
+    let targets = other_engines(engine).join(" or ");
+    assert_eq!(shown, format!("{engine}, era 0; bootstrapped with {engine}, can switch to {targets}\n"));
+    run(&mut cluster.kv(&["engine", "switch", "pigeon"])).fails(2, &["'pigeon'", "raft, paxos, quepaxa"]);
     run(&mut cluster.kv(&["engine", "switch"])).fails(2, &["ENGINE"]);
     for id in 1..=3 {
         let dry = run(&mut cluster.kv_at(&[id], &["engine", "switch", other, "--dry-run"])).ok();
@@ -115,12 +135,12 @@ async fn the_command_checks_the_members_and_can_be_repeated(engine: &'static str
     assert_eq!(cluster.output_of(&format!("engine switch {other} --force")), format!("switched to {other}, era 3\n"));
 }
 
-async fn a_switched_node_restarts_under_either_name_and_its_backup_is_restored(engine: &'static str) {
+async fn a_switched_node_restarts_under_any_name_and_its_backup_is_restored(engine: &'static str) {
     let mut cluster = Cluster::start_with(engine, 1, &QUICK_ELECTIONS).await;
     let other = engine_of_era(engine, 1);
     cluster.switch_to_era(1, &[1]).await;
     cluster.http_client(&[1]).put("k", "v").await.unwrap();
-    for (name, reads) in [("raft", "index"), ("paxos", "quorum")] {
+    for (name, reads) in [("raft", "index"), ("paxos", "quorum"), ("quepaxa", "index")] {
         cluster.kill(1);
         let found = &cluster.inspect(1)["identity"];
         assert_eq!(json!([found["engine"], found["era"], found["first_engine"]]), json!([other, 1, engine]));
@@ -133,7 +153,7 @@ async fn a_switched_node_restarts_under_either_name_and_its_backup_is_restored(e
     let backup = cluster.directory.path().join("backup");
     run(cluster.kv(&["snapshot", "save"]).arg(&backup)).ok();
     run(program(cluster.directory.path()).args(["snapshot", "status"]).arg(&backup)).ok();
-    for name in [engine, other] {
+    for name in ENGINES {
         let restored = start_restored(&backup, name, 1).await;
         restored.wait_for_era(0).await;
         restored.switch_to_era(1, &[1]).await;
@@ -141,7 +161,7 @@ async fn a_switched_node_restarts_under_either_name_and_its_backup_is_restored(e
     }
 }
 
-async fn nodes_join_a_switched_cluster_under_either_name_or_none(engine: &'static str) {
+async fn nodes_join_a_switched_cluster_under_any_name_or_none(engine: &'static str) {
     let mut cluster = Cluster::start_with(engine, 1, &["--election-timeout-ms", "2000"]).await;
     cluster.http_client(&[1]).put("k", "v").await.unwrap();
     for (era, flags) in [(1, vec!["--engine", engine_of_era(engine, 1)]), (2, vec![]), (3, vec!["--engine", engine])] {
@@ -164,8 +184,8 @@ async fn nodes_join_a_switched_cluster_under_either_name_or_none(engine: &'stati
 with_each_engine!(
     connections_sessions_watches_and_revisions_continue,
     the_command_checks_the_members_and_can_be_repeated,
-    a_switched_node_restarts_under_either_name_and_its_backup_is_restored,
-    nodes_join_a_switched_cluster_under_either_name_or_none,
+    a_switched_node_restarts_under_any_name_and_its_backup_is_restored,
+    nodes_join_a_switched_cluster_under_any_name_or_none,
 );
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,4 +200,16 @@ async fn a_restart_with_join_rejects_wrong_flags_and_an_unreadable_store_without
     start(&["--engine", "paxos"]).fails(1, &["it runs raft, not paxos"]);
     std::fs::write(cluster.data_dir(2).join("log/CURRENT"), "damaged").unwrap();
     start(&[]).fails(1, &["log"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_with_a_fixed_write_quorum_switches_only_to_engines_that_support_it() {
+    let cluster = Cluster::start_with("raft", 3, &["--write-quorum", "1"]).await;
+    assert_eq!(cluster.output_of("engine"), "raft, era 0; bootstrapped with raft, can switch to paxos\n");
+    for era in 1..=2 {
+        let words = ["quepaxa", "only majorities", "write quorum is 1"];
+        run(&mut cluster.kv(&["engine", "switch", "quepaxa", "--force"])).fails(1, &words);
+        cluster.switch_to_era(era, &[1, 2, 3]).await;
+        cluster.wait_for_era(era).await;
+    }
 }

@@ -123,6 +123,43 @@ async fn a_node_that_was_away_for_several_eras_catches_up_and_votes(engine: &'st
     assert!(cluster.inspect(2)["installed_index"].is_u64(), "node 2 needed no snapshot");
 }
 
+/// The eras go through all six ordered pairs of engines.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_engine_switches_to_every_other_engine_under_writes() {
+    // QuePaxa has no leases, so it must serve these reads in another mode.
+    let mut cluster = Cluster::start_with("raft", 3, &[&QUICK_ELECTIONS[..], &["--reads", "lease"]].concat()).await;
+    let writers = Writers::start(&cluster);
+    for (era, engine) in (1..).zip(["paxos", "quepaxa", "raft", "quepaxa", "paxos", "raft"]) {
+        writers.progress(100).await;
+        if era == 3 {
+            // Node 3 stops in one era of QuePaxa, misses two switches, and returns in the next era of QuePaxa.
+            cluster.kill(3);
+        }
+        cluster.switch_to(engine, era, &cluster.running()).await;
+        writers.progress(100).await;
+        match era {
+            2 => {
+                cluster.kill_all();
+                cluster.run_all();
+            }
+            4 => {
+                // There is no quorum without the node that returns.
+                cluster.kill(1);
+                cluster.run(3);
+                cluster.wait_for_engine(engine, era).await;
+                writers.progress(100).await;
+                cluster.run(1);
+            }
+            _ => {}
+        }
+        cluster.wait_for_engine(engine, era).await;
+        let client = cluster.http_client(&cluster.running());
+        client.put_until_ok("era", &era.to_string()).await;
+        assert_eq!(client.get("era").await.unwrap(), Some(era.to_string()));
+    }
+    check(&cluster, &writers.finish().await).await;
+}
+
 with_each_engine!(
     the_history_of_twenty_switches_with_faults_is_linearizable,
     a_power_failure_during_a_switch_loses_nothing,

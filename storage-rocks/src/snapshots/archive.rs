@@ -6,7 +6,8 @@
 //!
 //! Nothing follows the last file. The manifest and every file have a checksum. The id of the snapshot's cluster, if it
 //! is known, precedes the manifest, within the same length and checksum. Version 4 always names a cluster, and version
-//! 3 never does. Their tables may be in an older format, which the state machine converts.
+//! 3 never does. Their tables may be in an older format, which the state machine converts. Version 6 differs
+//! from version 5 only in its tables, which builds of earlier data formats would report as damaged.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
@@ -19,7 +20,7 @@ use super::manifest;
 use crate::error::StorageError;
 
 const MAGIC: &[u8; 8] = b"quorate\0";
-const VERSION: u32 = 5;
+const VERSION: u32 = 6;
 const VERSION_MIN: u32 = 3;
 const CHUNK_BYTES: usize = 1 << 20;
 

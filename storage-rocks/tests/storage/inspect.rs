@@ -37,6 +37,7 @@ fn inspection_reads_a_stopped_node_and_changes_nothing() {
     let write = Write {
         hard_state: Some(encode_ballot(promised)),
         commit: Some(LogIndex(5)),
+        slot_states: [4, 8].map(|index| (LogIndex(index), Some("state".into()))).into(),
         ..put(1, [1, 2, 3, 4, 5, 8].map(|index| entry(index, 1 + index / 5, "x")))
     };
     log.write(&[write]).unwrap();
@@ -46,6 +47,7 @@ fn inspection_reads_a_stopped_node_and_changes_nothing() {
     let mut before = BTreeMap::new();
     contents(&disk.path(), &mut before);
     let found = inspect(&disk.path()).unwrap();
+    assert_eq!(Vec::from_iter(&found.slot_states), [&LogIndex(8)]);
     let mut after = BTreeMap::new();
     contents(&disk.path(), &mut after);
     assert!(before == after, "files were changed: {:?} {:?}", before.keys(), after.keys());

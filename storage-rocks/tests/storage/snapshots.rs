@@ -285,8 +285,11 @@ fn a_truncated_or_corrupt_file_is_rejected_with_the_reason() {
         error(&corrupted);
     }
     let mut newer = file.clone();
-    newer[8] = 6;
-    assert!(error(&newer).contains("version 6, but this build reads version 3 to 5"));
+    newer[8] = 7;
+    assert!(error(&newer).contains("version 7, but this build reads version 3 to 6"));
+    let mut older = file.clone();
+    older[8] = 5;
+    assert_eq!(check_export(&older[..]).unwrap().id, manifest.id);
     let mut longer = file.clone();
     longer.push(0);
     assert!(error(&longer).contains("follows"));

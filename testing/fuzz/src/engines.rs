@@ -8,13 +8,15 @@ use consensus_api::Engine;
 use consensus_api::random::SeededRandom;
 use engine_core::{ProtocolEngine, Switchable};
 use engine_multipaxos::{MultiPaxos, MultiPaxosProtocol};
+use engine_quepaxa::{QuePaxa, QuePaxaProtocol};
 use engine_raft::{Raft, RaftProtocol};
 use testkit::engine::schedules::follow_schedule;
 
 use crate::{Format, Target};
 
-/// A message between two nodes of the service, which wraps a message of either protocol.
-type ServiceMessage = <ProtocolEngine<Switchable<RaftProtocol, MultiPaxosProtocol>> as Engine>::Message;
+/// A message between two nodes of the service, which wraps a message of any protocol.
+type ServiceMessage =
+    <ProtocolEngine<Switchable<RaftProtocol, MultiPaxosProtocol, QuePaxaProtocol>> as Engine>::Message;
 
 const SCHEDULE_BYTES_MAX: usize = 4000;
 const CLUSTER_MEMORY_BYTES_MAX: usize = 64 << 20;
@@ -26,6 +28,7 @@ pub static ENGINE_MESSAGES: Target = Target {
         Format::of::<engine_raft::Message>(),
         Format::of::<engine_multipaxos::Message>(),
         Format::of::<ServiceMessage>(),
+        Format::of::<engine_quepaxa::Message>(),
     ],
 };
 
@@ -35,6 +38,7 @@ pub static ENGINE_SCHEDULES: Target = Target {
     formats: &[
         Format { run: run_schedule::<Raft>, seeds: schedules, memory_bytes_max: CLUSTER_MEMORY_BYTES_MAX },
         Format { run: run_schedule::<MultiPaxos>, seeds: schedules, memory_bytes_max: CLUSTER_MEMORY_BYTES_MAX },
+        Format { run: run_schedule::<QuePaxa>, seeds: schedules, memory_bytes_max: CLUSTER_MEMORY_BYTES_MAX },
     ],
 };
 

@@ -9,7 +9,7 @@ import threading
 from apiserver import UNCACHED
 from checks import Failure, expect_equal, expect_same_items, wait_for
 from manifests import name_of, version_of
-from store import NODES
+from store import ENGINES, NODES
 from watch import Watch, additions
 
 from .objects import RESOURCES
@@ -116,7 +116,8 @@ def writes_survive_a_frozen_leader(cluster):
 
 def writes_survive_a_switch_and_back(cluster):
     with checked_writes(cluster, "switch") as wait_for_progress:
-        for engine in "paxos" if cluster.engine == "raft" else "raft", cluster.engine:
+        other_engines = [engine for engine in ENGINES if engine != cluster.engine]
+        for engine in (step for other in other_engines for step in (other, cluster.engine)):
             cluster.store.administer("engine", "switch", engine)
             wait_for_progress(f"after the switch to {engine}")
             expect_equal(json.loads(cluster.store.administer("engine", "--json"))["engine"], engine, "the engine")

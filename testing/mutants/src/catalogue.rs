@@ -31,7 +31,11 @@ pub(crate) struct Mutant {
 pub(crate) enum Engine {
     Raft,
     Paxos,
-    /// Both engines in turn.
+    Quepaxa,
+    /// QuePaxa on nodes that are stepped by hand: the tests of `engine-quepaxa` must find the bug.
+    #[serde(rename = "quepaxa-rules")]
+    QuepaxaRules,
+    /// The engines in turn.
     Switch,
     /// No engine: the bug is in `kv-core`, whose own tests must find it.
     Core,
@@ -42,7 +46,9 @@ impl fmt::Display for Engine {
         f.write_str(match self {
             Engine::Raft => "Raft",
             Engine::Paxos => "Multi-Paxos",
-            Engine::Switch => "both in turn",
+            Engine::Quepaxa => "QuePaxa",
+            Engine::QuepaxaRules => "QuePaxa, stepped by hand",
+            Engine::Switch => "the engines in turn",
             Engine::Core => "the service core",
         })
     }
@@ -53,7 +59,8 @@ impl fmt::Display for Engine {
 pub(crate) enum FoundBy {
     /// Random schedules, from seed 1 on.
     Seeds,
-    /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger, or of `kv-core`.
+    /// A test of `testing/simulator/tests/scenarios`, for bugs that random schedules rarely trigger, or of `kv-core` or
+    /// `engine-quepaxa`.
     Scenario(String),
 }
 

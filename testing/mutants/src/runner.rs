@@ -25,6 +25,8 @@ pub(crate) struct Programs {
     scenarios: PathBuf,
     /// The unit tests of `kv-core`, if a search needs them.
     core_tests: Option<PathBuf>,
+    /// The tests of `engine-quepaxa`, if a search needs them.
+    quepaxa_tests: Option<PathBuf>,
     /// The scenarios that have passed without a mutant. Several mutants share a scenario.
     passed: Mutex<BTreeSet<String>>,
 }
@@ -83,12 +85,15 @@ pub(crate) fn searches(mutant: &Mutant) -> impl Iterator<Item = Search<'_>> {
 impl Programs {
     /// Compiles the copy. It shares the compiled dependencies in `target` with the workspace.
     pub(crate) fn build(copy: &Path, target: &Path, searches: &[Search<'_>]) -> Result<Programs> {
-        let needs_core = searches.iter().any(|search| search.engine == Engine::Core);
-        let tests: &[&str] = if needs_core { &["scenarios", "core_tests"] } else { &["scenarios"] };
-        let mut built = build_tests(copy, target, tests)?;
+        let needs = |engine| searches.iter().any(|search| search.engine == engine);
+        let mut tests = vec!["scenarios"];
+        tests.extend(needs(Engine::Core).then_some("core_tests"));
+        tests.extend(needs(Engine::QuepaxaRules).then_some("quepaxa"));
+        let mut built = build_tests(copy, target, &tests)?;
         let (simulator, scenarios) =
             built.remove("simulator").zip(built.remove("scenarios")).ok_or("cargo has built no simulator")?;
-        Ok(Programs { simulator, scenarios, core_tests: built.remove("core_tests"), passed: Mutex::default() })
+        let (core_tests, quepaxa_tests) = (built.remove("core_tests"), built.remove("quepaxa"));
+        Ok(Programs { simulator, scenarios, core_tests, quepaxa_tests, passed: Mutex::default() })
     }
 
     /// Runs until something fails. Returns `None` if nothing does: the mutant is not found.
@@ -122,9 +127,10 @@ impl Programs {
         let engine = match engine {
             Engine::Raft => "raft",
             Engine::Paxos => "paxos",
+            Engine::Quepaxa => "quepaxa",
             Engine::Switch => "switch",
-            Engine::Core => {
-                return Err("the simulator does not run kv-core; name one of its tests in `found_by`".into());
+            Engine::Core | Engine::QuepaxaRules => {
+                return Err(format!("the simulator has no seeds for {engine}; name a test in `found_by`").into());
             }
         };
         simulator.args(["first-failure", "--engine", engine]).arg(format!("--seeds={first}..{}", last + 1));
@@ -145,24 +151,28 @@ impl Programs {
 
     /// Runs a scenario, which must pass without the mutant.
     fn play(&self, mutant: &str, engine: Engine, name: &str) -> Result<Option<Found>> {
-        let (program, module) = match engine {
-            Engine::Raft => (&self.scenarios, "raft"),
-            Engine::Paxos => (&self.scenarios, "multi_paxos"),
-            Engine::Switch => (&self.scenarios, "switch"),
-            Engine::Core => (self.core_tests.as_ref().ok_or("cargo has not built the tests of kv-core")?, "tests"),
+        let (program, prefix) = match engine {
+            Engine::Raft => (&self.scenarios, "raft::"),
+            Engine::Paxos => (&self.scenarios, "multi_paxos::"),
+            Engine::Quepaxa => (&self.scenarios, ""),
+            Engine::QuepaxaRules => {
+                (self.quepaxa_tests.as_ref().ok_or("cargo has not built the tests of QuePaxa")?, "")
+            }
+            Engine::Switch => (&self.scenarios, "switch::"),
+            Engine::Core => (self.core_tests.as_ref().ok_or("cargo has not built the tests of kv-core")?, "tests::"),
         };
         let mut scenarios = Command::new(program);
-        scenarios.arg(format!("{module}::{name}"));
+        scenarios.arg(format!("{prefix}{name}"));
         let output = run(&mut scenarios, Some(mutant))?;
         let stdout = String::from_utf8_lossy(&output.stdout);
         if !stdout.contains("running 1 test\n") {
-            let what = format!("mutant {mutant}: no single scenario is named {module}::{name}; correct `found_by`");
+            let what = format!("mutant {mutant}: no single scenario is named {prefix}{name}; correct `found_by`");
             return Err(what.into());
         }
         if output.status.success() {
             return Ok(None);
         }
-        let key = format!("{module}::{name}");
+        let key = format!("{prefix}{name}");
         if !self.passed.lock().is_ok_and(|passed| passed.contains(&key)) {
             if !run(&mut scenarios, None)?.status.success() {
                 return Err(format!("{key} fails without any mutant; correct it first").into());

@@ -9,10 +9,12 @@ mod ballots;
 mod chosen;
 mod configurations;
 mod copies;
+mod decisions;
 mod digests;
 mod durability;
 mod durable_before_send;
 mod fast_path;
+mod hedged;
 mod installation;
 mod leadership;
 mod log_matching;
@@ -31,7 +33,7 @@ use consensus_api::{
 use kv_machine::mvcc;
 
 use crate::disk::Disk;
-use crate::protocol::{CarriedEntries, DurableClaims, Epochs};
+use crate::protocol::{CarriedEntries, DurableClaims, Families, Family};
 
 use accepted_slots::AcceptedSlots;
 use agreement::Agreement;
@@ -40,6 +42,7 @@ use ballots::Ballots;
 use chosen::Chosen;
 use configurations::Configurations;
 use copies::Copies;
+use decisions::Decisions;
 use digests::Digests;
 use durable_before_send::DurableBeforeSend;
 use installation::Installation;
@@ -132,13 +135,14 @@ pub(crate) struct Checks {
     skipped: &'static [&'static str],
     agreement: Agreement,
     chosen: Chosen,
+    pub(crate) decisions: Decisions,
     configurations: Configurations,
     apply_order: ApplyOrder,
     durable_before_send: DurableBeforeSend,
     leadership: Leadership,
     ballots: Ballots,
     log_matching: LogMatching,
-    epochs: Epochs,
+    families: Families,
     accepted_slots: AcceptedSlots,
     installation: Installation,
     pub(crate) requests: Requests,
@@ -159,21 +163,22 @@ pub(crate) type IdentifiedDisk<'a> = (Identity, &'a Disk);
 
 impl Checks {
     /// Creates the checks. `window` is the number of slots that Multi-Paxos may have open.
-    pub(crate) fn new(epochs: Epochs, founders: Membership, window: u64) -> Checks {
+    pub(crate) fn new(families: Families, founders: Membership, window: u64) -> Checks {
         Checks {
             muted: false,
             skipped: &[],
             agreement: Agreement::default(),
-            chosen: Chosen::new(epochs),
-            configurations: Configurations::new(epochs, founders, window),
+            chosen: Chosen::new(families),
+            decisions: Decisions::default(),
+            configurations: Configurations::new(families, founders, window),
             apply_order: ApplyOrder::default(),
-            durable_before_send: DurableBeforeSend::new(epochs),
-            leadership: Leadership::new(epochs),
-            ballots: Ballots::new(epochs),
-            log_matching: LogMatching::new(epochs),
-            epochs,
-            accepted_slots: AcceptedSlots::default(),
-            installation: Installation::new(epochs),
+            durable_before_send: DurableBeforeSend::new(families),
+            leadership: Leadership::new(families),
+            ballots: Ballots::new(families),
+            log_matching: LogMatching::new(families),
+            families,
+            accepted_slots: AcceptedSlots::new(families),
+            installation: Installation::new(families),
             requests: Requests::default(),
             reads: Reads::default(),
             sessions: Sessions::default(),
@@ -235,7 +240,7 @@ impl Checks {
     fn check_recovered_log(&mut self, (node, disk): NodeDisk<'_>, status: &EngineStatus) -> Result<(), Violation> {
         let base = disk.base();
         let entries = disk.durable_entries();
-        let before = entries.last().map_or(base.index, |entry| entry.index);
+        let before = self.last_valid_index(disk);
         // Terms never decrease along a log. If the first one is lower, the log had another entry at the base.
         let lower = entries.first().map(|first| first.ballot).filter(|first| first.round < base.ballot.round);
         let old_ballot = lower.or(self.log_matching.epoch_at(node, base.index));
@@ -244,7 +249,7 @@ impl Checks {
         // entries later (figure 8).
         let is_hidden = self.log_matching.waits_for_engine(node) && lower.is_none();
         let era = self.ballots.on_disk(node).era();
-        if !self.epochs.are_rounds(era) {
+        if !self.families.is_raft(era) {
             let entries: Vec<SharedEntry> = entries.into_iter().filter(|entry| entry.ballot.era() == era).collect();
             self.accepted_slots.trimmed(node, base.index);
             self.accepted_slots.started(node, &entries)?;
@@ -301,6 +306,9 @@ impl Checks {
         write: &Write,
         disks: &[IdentifiedDisk<'_>],
     ) -> Result<(), Violation> {
+        if self.families.contains(Family::QuePaxa) {
+            self.decisions.write_issued(node, write);
+        }
         let Some(term) = self.configurations.write_issued(node, write) else { return Ok(()) };
         let found = self.chosen.voters_changed(term, &mut self.configurations, disks);
         self.report(found)
@@ -329,9 +337,9 @@ impl Checks {
         self.chosen.written(owner, self.ballots.on_disk(node), write, (&mut self.configurations, disks))?;
         self.log_matching.written(node, write)?;
         if self.ballots.on_disk(node).era() > era {
-            self.accepted_slots.wiped(node);
-        } else if !self.epochs.are_rounds(era) {
-            self.accepted_slots.written(node, write)?;
+            self.accepted_slots.era_entered(node, self.ballots.on_disk(node).era(), write);
+        } else if !self.families.is_raft(era) {
+            self.accepted_slots.written(node, write, &self.configurations)?;
         }
         durability::written(write, self.agreement.committed(), (&self.configurations, disks))
     }
@@ -346,7 +354,7 @@ impl Checks {
     ) -> Result<(), Violation> {
         let mut found = self
             .durable_before_send
-            .sent(node_disk, claims)
+            .sent(node_disk, commit, claims, &self.configurations)
             .and_then(|()| self.accepted_slots.sent(node_disk.0, commit, claims));
         if let Some(carried) = carried {
             self.durable_before_send.record_leader_log(carried);
@@ -371,6 +379,7 @@ impl Checks {
         entry: &SharedEntry,
         disks: &[IdentifiedDisk<'_>],
     ) -> Result<(), Violation> {
+        let (emitted, entry) = (entry, &self.stored_entry(node_disk.0, entry)?);
         let is_new = self.agreement.committed_by(node_disk.0, entry)?;
         durability::applied(node_disk, entry)?;
         if is_new {
@@ -379,7 +388,7 @@ impl Checks {
             }
             self.chosen.committed(node_disk.0, entry)?;
             durability::on_a_quorum(entry, (&self.configurations, disks))?;
-            self.requests.committed(entry)?;
+            self.requests.committed(emitted)?;
         }
         Ok(())
     }
@@ -474,6 +483,7 @@ impl Checks {
     pub(crate) fn install_reported(&mut self, node: NodeId, next: WriteId, state: &AppliedState) {
         self.log_matching.install_reported(node, next);
         self.configurations.installed(node, state);
+        self.decisions.installed(node, state.position.index);
     }
 
     pub(crate) fn log_after_install(&mut self, node: NodeId, log: &LogAfterInstall) -> Result<(), Violation> {

@@ -28,6 +28,8 @@ pub enum Command {
 enum Engine {
     Raft,
     Paxos,
+    Quepaxa,
+    /// Raft and Multi-Paxos, in separate searches
     Both,
 }
 

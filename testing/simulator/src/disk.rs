@@ -57,7 +57,7 @@ struct State {
     contents: DurableState,
     /// The number of the last record. All records are synced.
     last: u64,
-    /// The entries of the last record. No later record marks them as synced.
+    /// The indexes of the entries and slot states of the last record. No later record marks them as synced.
     unconfirmed: Vec<LogIndex>,
     hard_state_unconfirmed: bool,
     faults: Vec<DiskFault>,
@@ -95,6 +95,7 @@ impl State {
             self.contents.write(write);
             self.hard_state_unconfirmed |= write.hard_state.is_some();
             self.unconfirmed.extend(write.entries.iter().map(|entry| entry.index));
+            self.unconfirmed.extend(write.slot_states.keys());
         }
     }
 
@@ -245,6 +246,11 @@ impl Disk {
     /// Returns the entry on disk, even if it is damaged.
     pub fn durable_entry(&self, index: LogIndex) -> Option<SharedEntry> {
         self.state().contents.entries.get(&index).cloned()
+    }
+
+    /// Returns whether the disk holds a slot state at this index.
+    pub fn has_slot_state(&self, index: LogIndex) -> bool {
+        self.state().contents.slot_states.contains_key(&index)
     }
 
     /// Returns the index of the last entry on disk, or zero if the disk holds no entry.

@@ -1,4 +1,4 @@
-//! Deterministic simulation of both consensus engines. One seed decides everything that happens.
+//! Deterministic simulation of the consensus engines. One seed decides everything that happens.
 //!
 //! ```text
 //!   script, schedule ──▶ world ──▶ nodes: engine, disk, state machine
@@ -65,7 +65,7 @@ pub mod world;
 pub use checks::Violation;
 pub use disk::Disk;
 pub use faults::Profile;
-pub use protocol::{Protocol, Switching};
+pub use protocol::{Family, Protocol, Switching};
 pub use schedule::{Case, Failure, Report, run_case};
 pub use script::Script;
 pub use world::{World, WorldConfig};

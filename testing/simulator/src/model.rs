@@ -18,9 +18,13 @@
 //! - **Each engine step runs once** for each local state and input, and is then looked up (`interner`): hundreds of
 //!   global states share a local one.
 //!
+//! QuePaxa starts after node 1 has become the leader, and its priorities are a fixed function of the node, the slot and
+//! the step. Followers receive commands too, and a forwarded command arrives at most once. A campaign makes a node
+//! propose itself as the leader by the slow path. [`check_slot`] searches one slot of QuePaxa with all priorities.
+//!
 //! Not covered: periodic heartbeats and retransmissions, heartbeat replies (and so reads at the leader and
-//! check-quorum), pre-votes, forwarded proposals, snapshots, trimming, and several inputs in one step. The random
-//! schedules cover these.
+//! check-quorum), pre-votes, forwarded proposals in Raft and Multi-Paxos, hedging, snapshots, trimming, and several
+//! inputs in one step. The random schedules cover these.
 
 mod changes;
 mod cluster;
@@ -28,6 +32,7 @@ mod history;
 mod interner;
 mod node;
 mod report;
+mod slot;
 
 use std::hash::Hash;
 
@@ -37,7 +42,8 @@ use crate::protocol::Protocol;
 
 pub use changes::Change;
 pub use history::Invariant;
-pub use report::{Finding, Report, check};
+pub use report::{Finding, Report, check, check_slot};
+pub use slot::SlotScope;
 
 /// An engine whose states can be copied, compared and hashed.
 pub trait Checkable: Protocol<Message: Eq + Hash + Sync> + Clone + Eq + Hash + Sync {}
@@ -56,7 +62,7 @@ pub struct Scope {
     /// The total number of elections that nodes 1 and 2 start
     #[arg(long, default_value_t = 2)]
     pub campaigns: u8,
-    /// The number of commands that leaders receive
+    /// The number of commands that leaders receive, or in QuePaxa nodes 1 and 2
     #[arg(long, default_value_t = 1)]
     pub commands: u8,
     /// Include one quorum read, at any node and at any time after an entry was applied
@@ -68,13 +74,16 @@ pub struct Scope {
     /// α of Multi-Paxos: the number of slots between a change of voters and its effect
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u64).range(1..=4096))]
     pub window: u64,
-    /// The number of power failures, at any node
+    /// The last step of QuePaxa in each slot; steps 4 to 7 are the first round
+    #[arg(long, default_value_t = 11, value_parser = clap::value_parser!(u8).range(4..=63))]
+    pub last_step: u8,
+    /// The number of power failures, at any node, or with --slot at any recorder
     #[arg(long, default_value_t = 1)]
     pub crashes: u8,
     /// The number of nodes whose slow disks can lose writes: first node 3 (its vote decides), then 1, then 2
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=3))]
     pub slow_disks: u8,
-    /// Include heartbeats and rejections of old messages
+    /// Include heartbeats, rejections of old messages, and QuePaxa's catch-up
     #[arg(long)]
     pub all_messages: bool,
     /// Switch all Boolean engine options off; Raft then has about a quarter of the states
@@ -95,6 +104,8 @@ pub struct Scope {
     /// Stop only at a violation of this invariant
     #[arg(skip)]
     pub seek: Option<Invariant>,
+    #[command(flatten)]
+    pub slot_scope: SlotScope,
 }
 
 impl Default for Scope {
@@ -107,6 +118,7 @@ impl Default for Scope {
             quorum_read: false,
             changes: Vec::new(),
             window: 4096,
+            last_step: 11,
             crashes: 1,
             slow_disks: 1,
             all_messages: false,
@@ -116,6 +128,7 @@ impl Default for Scope {
             threads: 2,
             bug: None,
             seek: None,
+            slot_scope: SlotScope::default(),
         }
     }
 }
@@ -131,4 +144,8 @@ pub enum Bug {
     DisjointQuorums,
     /// A read is served from the local state, without a quorum
     ReadsLocally,
+    /// With --slot: the leader uses the highest priority again after a restart
+    ReusesLeaderPriority,
+    /// With --slot: proposers 1 and 2 both use the highest priority
+    TwoLeaders,
 }

@@ -4,6 +4,7 @@
 pub(crate) mod describe;
 pub(crate) mod entry_data;
 mod paxos;
+mod quepaxa;
 mod raft;
 mod switchable;
 mod variation;
@@ -17,30 +18,46 @@ use engine_core::probe::Probe;
 use engine_core::{EngineMessage, ProtocolEngine};
 pub use switchable::Switching;
 
-/// Whether all ballots of a round are one epoch, in even and in odd eras. It selects Raft's invariants or those of Paxos.
+/// The protocol whose invariants an engine satisfies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Epochs {
-    even: bool,
-    odd: bool,
+pub enum Family {
+    /// All ballots of a round are one epoch, and a leader may remove the end of a log.
+    Raft,
+    /// Each ballot is an epoch, and a value is chosen once a quorum has accepted it under one ballot.
+    Paxos,
+    /// Entries of the log begin the epochs, and ballots do not show which value is chosen.
+    QuePaxa,
 }
 
-impl Epochs {
-    pub(crate) const fn always(round_is_epoch: bool) -> Epochs {
-        Epochs { even: round_is_epoch, odd: round_is_epoch }
+/// The family of each era, by the [position](Era::position) of the era's engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Families([Family; 3]);
+
+impl Families {
+    pub(crate) const fn always(family: Family) -> Families {
+        Families([family; 3])
     }
 
-    pub(crate) fn are_rounds(self, era: Era) -> bool {
-        if era.is_even() { self.even } else { self.odd }
+    pub(crate) fn of(self, era: Era) -> Family {
+        self.0[usize::from(era.position)]
     }
 
-    pub(crate) fn are_ever_rounds(self) -> bool {
-        self.even || self.odd
+    pub(crate) fn is_raft(self, era: Era) -> bool {
+        self.of(era) == Family::Raft
+    }
+
+    pub(crate) fn is_quepaxa(self, era: Era) -> bool {
+        self.of(era) == Family::QuePaxa
+    }
+
+    pub(crate) fn contains(self, family: Family) -> bool {
+        self.0.contains(&family)
     }
 
     /// Returns the ballot's epoch, which has at most one leader. An epoch is a single ballot, or in Raft all ballots of
     /// a round.
-    pub(crate) fn of(self, ballot: Ballot) -> Ballot {
-        if self.are_rounds(ballot.era()) { Ballot { round: ballot.round, ..Ballot::ZERO } } else { ballot }
+    pub(crate) fn epoch_of(self, ballot: Ballot) -> Ballot {
+        if self.is_raft(ballot.era()) { Ballot { round: ballot.round, ..Ballot::ZERO } } else { ballot }
     }
 }
 
@@ -51,6 +68,8 @@ pub struct DurableClaims {
     pub ballot: Option<Ballot>,
     pub entries: Vec<EntryClaim>,
     pub promised_slots: Option<PromisedSlots>,
+    /// The slots among `entries` whose register is stored as a slot state, in QuePaxa.
+    pub slot_states: Vec<LogIndex>,
 }
 
 impl DurableClaims {
@@ -110,11 +129,11 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
     /// message.
     const SKIPPED_CHECKS: &'static [&'static str] = &[];
 
-    /// Whether all ballots of a round are one epoch, as in Raft. In Paxos each ballot is an epoch.
-    const ROUND_IS_EPOCH: bool;
+    /// The invariants that apply to this engine, or to the first era if the engine can switch.
+    const FAMILY: Family;
 
-    /// The value of `ROUND_IS_EPOCH` for each era.
-    const EPOCHS: Epochs = Epochs::always(Self::ROUND_IS_EPOCH);
+    /// The family of each era.
+    const FAMILIES: Families = Families::always(Self::FAMILY);
 
     /// Returns a short description of the message. The first word is the message's name.
     fn describe(message: &Self::Message) -> String;
@@ -128,8 +147,13 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
     /// Returns the log entries in the message. They may not be durable anywhere yet.
     fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>>;
 
+    /// Returns the size in bytes of the largest value in the message.
+    fn largest_value_bytes(message: &Self::Message) -> usize {
+        largest_entry_bytes(Self::carried_entries(message))
+    }
+
     fn can_switch() -> bool {
-        Self::name_in(Era(1)) != Self::NAME
+        Self::engines().len() > 1
     }
 
     /// The engine's name in reports and after `--engine`.
@@ -145,23 +169,27 @@ pub trait Protocol: Engine<Message: Clone + Eq + Hash> {
 /// The same as [`Protocol`], for the messages of a protocol inside [`ProtocolEngine`].
 pub trait DescribedProtocol: consensus_api::Protocol<Message: Clone + Eq + Hash> {
     const SKIPPED_CHECKS: &'static [&'static str] = &[];
-    const ROUND_IS_EPOCH: bool;
+    const FAMILY: Family;
 
-    /// The value of `ROUND_IS_EPOCH` for each era.
-    const EPOCHS: Epochs = Epochs::always(Self::ROUND_IS_EPOCH);
+    /// The family of each era.
+    const FAMILIES: Families = Families::always(Self::FAMILY);
 
     fn describe(message: &Self::Message) -> String;
     fn claims(message: &Self::Message) -> DurableClaims;
     fn is_vote(message: &Self::Message) -> bool;
     fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>>;
+
+    fn largest_value_bytes(message: &Self::Message) -> usize {
+        largest_entry_bytes(Self::carried_entries(message))
+    }
 }
 
 impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
     const SKIPPED_CHECKS: &'static [&'static str] = P::SKIPPED_CHECKS;
 
-    const ROUND_IS_EPOCH: bool = P::ROUND_IS_EPOCH;
+    const FAMILY: Family = P::FAMILY;
 
-    const EPOCHS: Epochs = P::EPOCHS;
+    const FAMILIES: Families = P::FAMILIES;
 
     fn describe(message: &Self::Message) -> String {
         match message {
@@ -189,6 +217,17 @@ impl<P: DescribedProtocol> Protocol for ProtocolEngine<P> {
             EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => None,
         }
     }
+
+    fn largest_value_bytes(message: &Self::Message) -> usize {
+        match message {
+            EngineMessage::Protocol(message) => P::largest_value_bytes(message),
+            EngineMessage::Forwarded(_) | EngineMessage::Probe(_) => 0,
+        }
+    }
+}
+
+fn largest_entry_bytes(carried: Option<CarriedEntries<'_>>) -> usize {
+    carried.into_iter().flat_map(|carried| carried.entries).map(|entry| entry.payload_bytes()).max().unwrap_or(0)
 }
 
 fn position(position: LogId) -> String {

@@ -10,7 +10,7 @@ mod node_state;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use consensus_api::{LogIndex, MonoTime, Payload, Role, SharedEntry};
+use consensus_api::{LogIndex, MonoTime, Role, SharedEntry};
 use serde::Serialize;
 
 use self::event::{Kind, RecordedEvent};
@@ -147,7 +147,7 @@ impl Recorder {
             let after_us = at.micros - *start_us;
             let commit = || Commit { after_us, index: entry.index.0, value: describe::payload(&entry.payload) };
             totals.next_commit.get_or_insert_with(commit);
-            if matches!(entry.payload, Payload::Command { .. }) {
+            if entry.payload.command().is_some() {
                 totals.next_command_commit.get_or_insert_with(commit);
             }
         }

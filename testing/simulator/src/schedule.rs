@@ -87,7 +87,7 @@ pub fn run_case<P: Protocol>(case: &Case) -> Result<Report, Box<Failure>> {
 /// Runs a case without the invariants, and checks only that the clients' history is linearizable. Returns a
 /// counterexample.
 pub fn check_clients_only<P: Protocol>(case: &Case) -> Option<String> {
-    let knobs = Knobs::draw(case).with_options(case.seed, &P::options());
+    let knobs = Knobs::draw_for::<P>(case);
     let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
     let mut run = Run::<P>::new(case, &knobs, &plan, EVENTS_MAX).ok()?;
     run.world.checks.mute();
@@ -110,7 +110,7 @@ pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<St
 }
 
 fn run_with_trace<P: Protocol>(case: &Case, events_max: usize) -> (Result<Report, Box<Failure>>, Vec<String>) {
-    let knobs = Knobs::draw(case).with_options(case.seed, &P::options());
+    let knobs = Knobs::draw_for::<P>(case);
     let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
     let engine: EngineName = P::label();
     let failure = |what, events, history| {

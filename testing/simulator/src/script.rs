@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::codec::CodecError;
-use consensus_api::{Data, EngineName, Era, LogIndex, LogStore, NodeId};
+use consensus_api::{Data, EngineName, LogIndex, LogStore, NodeId};
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use goldenscript::{Context, Runner};
@@ -223,7 +223,7 @@ fn act<P: Protocol>(world: &mut World<P>, command: &Command) -> Result<(), Scrip
         }
         Command::Switch { to, node } => {
             let node = target_node(world, *node)?;
-            world.switch_engine(node, find_engine(to, [Era(0), Era(1)].map(P::name_in))?)?;
+            world.switch_engine(node, find_engine(to, &P::engines())?)?;
         }
         Command::Deliver { .. } => {
             world.deliver_matching(&command.packet_filter())?;
@@ -270,9 +270,13 @@ fn run<P: Protocol>(world: &mut World<P>, span: Duration, until: Option<Until>) 
     })
 }
 
-fn find_engine(name: &str, [even, odd]: [EngineName; 2]) -> Result<EngineName, ScriptError> {
-    [even, odd].into_iter().find(|engine| engine.as_str() == name).ok_or_else(|| {
-        let available = if even == odd { format!("only {even}") } else { format!("{even} and {odd}") };
+fn find_engine(name: &str, engines: &[EngineName]) -> Result<EngineName, ScriptError> {
+    engines.iter().copied().find(|engine| engine.as_str() == name).ok_or_else(|| {
+        let names: Vec<&str> = engines.iter().map(|engine| engine.as_str()).collect();
+        let available = match &names[..] {
+            [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+            _ => format!("only {}", names.concat()),
+        };
         ScriptError::NoSuchEngine { name: name.to_owned(), available }
     })
 }

@@ -240,6 +240,8 @@ counts! {
     user_changes: "changes of the users applied",
     entries_outdated: "entries skipped for outdated users",
     fast_path_entries: "entries applied on the fast path",
+    hedged_copies: "copies of hedged commands that were skipped",
+    hedges_won: "slots that did not decide a leader's value",
 }
 
 impl Counts {

@@ -31,6 +31,13 @@ fn write(write: &Write) -> String {
     if !write.entries.is_empty() {
         parts.push(entries(&write.entries));
     }
+    for (is_stored, what) in [(true, "registers"), (false, "remove registers")] {
+        let slots = write.slot_states.iter().filter(|(_, state)| state.is_some() == is_stored);
+        let slots: Vec<String> = slots.map(|(index, _)| index.to_string()).collect();
+        if !slots.is_empty() {
+            parts.push(format!("{what} {}", slots.join(", ")));
+        }
+    }
     format!("writes {}: {}", write.id, parts.join("; "))
 }
 

@@ -205,7 +205,7 @@ impl<P: Protocol> World<P> {
             nodes: nodes.collect(),
             network: Network::new(config.all_nodes(), config.links),
             queue: EventQueue::new(),
-            checks: Checks::new(P::EPOCHS, config.founders(), config.options.number(&RECONFIGURATION_WINDOW)),
+            checks: Checks::new(P::FAMILIES, config.founders(), config.options.number(&RECONFIGURATION_WINDOW)),
             trace: Trace::new(config.trace_max),
             recorder: None,
             atlas: FaultAtlas::new(config.founders(), config.write_quorum),
@@ -248,6 +248,10 @@ impl<P: Protocol> World<P> {
             return self.handle_failed_start(id, &error);
         }
         self.atlas.mark_up(id);
+        if let Some((node, applied)) = self.nodes.get(&id).zip(self.applied(id)) {
+            self.checks.log_recovered((id, &node.disk), applied);
+        }
+        self.check_decisions(id)?;
         let Some(node) = self.nodes.get(&id) else { return Ok(()) };
         if let Some((status, process)) = node.status().zip(node.process.as_ref()) {
             self.checks.started((id, &node.disk), &status, process.core.applied())?;
@@ -304,7 +308,10 @@ impl<P: Protocol> World<P> {
     }
 
     pub fn counts(&self) -> Counts {
-        self.trace.counts().clone()
+        let mut counts = self.trace.counts().clone();
+        counts.hedged_copies = self.checks.decisions.copies();
+        counts.hedges_won = self.checks.decisions.hedges_won();
+        counts
     }
 
     pub fn acknowledged_at(&self, id: RequestId) -> Option<LogIndex> {

@@ -17,9 +17,9 @@ use local_cluster::LocalCluster;
 use power_loss::{Clock, Disk, UnsyncedData, library_beside};
 use tokio::net::unix::pipe;
 
-use crate::BoxError;
 use crate::damage::damage_table_file;
 use crate::schedule::Profile;
+use crate::{BoxError, Engine};
 
 pub(crate) const PERMANENT: [u64; 2] = [1, 2];
 /// These flags make snapshots so frequent that new nodes and nodes that were down need a snapshot.
@@ -231,10 +231,13 @@ impl Cluster {
         if removed.is_none() { Ok(None) } else { self.discard(id).map(Some) }
     }
 
-    /// Switches to the other engine through this node, even if slow links or disks make members lag.
-    pub(crate) async fn switch_engine(&self, at: u64, limit: Duration) -> Result<Option<()>, BoxError> {
+    /// Switches the engine through this node, even if slow links or disks make members lag. `choice` selects one of the
+    /// other engines.
+    pub(crate) async fn switch_engine(&self, at: u64, choice: u64, limit: Duration) -> Result<Option<()>, BoxError> {
         let client = self.client(&[at])?;
-        let engine = client.engine(limit).await?.can_switch_to.ok_or("the engine cannot switch")?;
+        let current = client.engine(limit).await?.engine;
+        let others: Vec<&str> = Engine::All.names().iter().copied().filter(|name| *name != current).collect();
+        let engine = others[choice as usize % others.len()].to_owned();
         let request = SwitchRequest { engine, force: true, dry_run: false };
         Ok(within(limit, async || client.switch_engine(&request, limit).await.ok().map(drop)).await)
     }

@@ -149,7 +149,8 @@ async fn inject(cluster: &mut Cluster, step: &Step, target: u64, findings: &Find
             return Ok(all);
         }
         Fault::SwitchEngine => {
-            if cluster.switch_engine(target, RECOVERY_LIMIT).await?.is_none() {
+            // The low bits of the number have chosen the target.
+            if cluster.switch_engine(target, step.number >> 32, RECOVERY_LIMIT).await?.is_none() {
                 findings.add(format!("node {target}: {step}: not done within {RECOVERY_LIMIT:?}"));
             }
             return Ok(all);

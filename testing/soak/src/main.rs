@@ -7,7 +7,7 @@
 //!                        service?    errors? equal tables?              linearizable? gaps?   ──▶ findings, summary
 //! ```
 //!
-//! A cluster runs for up to two minutes. Then the next cluster starts, with the other engine or the next seed. `long`
+//! A cluster runs for up to two minutes. Then the next cluster starts, with the next engine or the next seed. `long`
 //! keeps one cluster per engine for the whole time, and `overload` measures how hostile clients affect other clients.
 
 mod clients;
@@ -54,7 +54,7 @@ struct Arguments {
     /// The seed of the first cluster; the same seed repeats the faults [default: a new one]
     #[arg(long, global = true)]
     seed: Option<u64>,
-    #[arg(long, global = true, value_enum, default_value_t = Engine::Both)]
+    #[arg(long, global = true, value_enum, default_value_t = Engine::All)]
     engine: Engine,
     /// Where the logs and histories of clusters with findings stay
     #[arg(long, global = true, default_value = "target/soak")]
@@ -80,7 +80,8 @@ enum Command {
 enum Engine {
     Raft,
     Paxos,
-    Both,
+    Quepaxa,
+    All,
 }
 
 impl Engine {
@@ -88,12 +89,13 @@ impl Engine {
         match self {
             Engine::Raft => &["raft"],
             Engine::Paxos => &["paxos"],
-            Engine::Both => &["raft", "paxos"],
+            Engine::Quepaxa => &["quepaxa"],
+            Engine::All => &["raft", "paxos", "quepaxa"],
         }
     }
 }
 
-/// Returns the clusters to run one after the other, all for the same time. Both engines get the same seeds.
+/// Returns the clusters to run one after the other, all for the same time. All engines get the same seeds.
 fn runs(minutes: f64, first_seed: u64, engine: Engine) -> Vec<Run> {
     let (seconds, engines) = (minutes * 60.0, engine.names());
     let seeds = (seconds / CLUSTER_SECONDS_MAX / engines.len() as f64).ceil().max(1.0);
@@ -166,10 +168,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_is_shared_by_clusters_of_both_engines_with_the_same_seeds() {
-        let runs = runs(10.0, 7, Engine::Both);
+    fn the_time_is_shared_by_clusters_of_all_engines_with_the_same_seeds() {
+        let runs = runs(10.0, 7, Engine::All);
         let seeds: Vec<(&str, u64)> = runs.iter().map(|run| (run.engine, run.seed)).collect();
-        assert_eq!(seeds, [("raft", 7), ("paxos", 7), ("raft", 8), ("paxos", 8), ("raft", 9), ("paxos", 9)]);
+        assert_eq!(seeds, [("raft", 7), ("paxos", 7), ("quepaxa", 7), ("raft", 8), ("paxos", 8), ("quepaxa", 8)]);
         assert!(runs.iter().all(|run| run.duration == Duration::from_secs(100)));
     }
 

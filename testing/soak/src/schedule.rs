@@ -32,7 +32,7 @@ pub(crate) enum Fault {
     RemoveMember,
     /// A new node takes the node's place.
     ReplaceMember,
-    /// The node is asked to switch the cluster to the other engine.
+    /// The node is asked to switch the cluster to another engine.
     SwitchEngine,
     /// Each sync of the node's disk takes up to a second longer.
     SlowDisk,

@@ -34,6 +34,12 @@ fn a_cluster_serves_while_a_node_with_a_damaged_table_file_returns() {
     assert!(summary.contains("damaged table 1"), "{summary}");
 }
 
+#[test]
+fn a_cluster_that_starts_with_quepaxa_switches_its_engine() {
+    let summary = run_briefly("quepaxa", "880");
+    assert!(summary.contains("switch engine"), "{summary}");
+}
+
 /// The tool fails if a request or a health check does.
 #[test]
 fn others_are_served_beside_idle_connections_slow_clients_and_garbage() {
@@ -44,7 +50,9 @@ fn others_are_served_beside_idle_connections_slow_clients_and_garbage() {
     let output = command.output().unwrap();
     let (table, log) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{log}{table}");
-    assert!(table.contains("raft: the overloaded") && table.contains("paxos: the overloaded"), "{table}");
-    assert_eq!(table.matches("in the flood, node").count(), 6, "{table}");
-    assert_eq!(table.matches("beside hostile users, node").count(), 6, "{table}");
+    for engine in ["raft", "paxos", "quepaxa"] {
+        assert!(table.contains(&format!("{engine}: the overloaded")), "{table}");
+    }
+    assert_eq!(table.matches("in the flood, node").count(), 9, "{table}");
+    assert_eq!(table.matches("beside hostile users, node").count(), 9, "{table}");
 }

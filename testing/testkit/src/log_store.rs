@@ -7,6 +7,7 @@
 pub mod crashes;
 pub mod model_test;
 pub mod noop_runs;
+pub mod slot_states;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,8 +16,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::ballot_index::BallotRange;
 use consensus_api::{
-    Ballot, Data, EngineName, Entry, LogId, LogIndex, LogStore, LogTime, Member, Membership, NodeId, Payload,
-    RecoveredLog, RequestId, SharedEntry, StoreId, Write, WriteId,
+    Ballot, Data, EngineName, Entry, Epoch, LogId, LogIndex, LogStore, LogTime, Member, Membership, NodeId, Payload,
+    RecoveredLog, RequestId, Serial, SharedEntry, StoreId, Write, WriteId,
 };
 
 /// A size limit above anything that a test writes.
@@ -70,7 +71,7 @@ pub trait LogStoreFactory {
 /// # Panics
 /// If the store fails a test.
 pub fn run_all<F: LogStoreFactory>(mut blank: impl FnMut() -> F) {
-    let tests: [fn(&mut F); 20] = [
+    let tests: [fn(&mut F); 24] = [
         a_blank_store_is_empty,
         content_survives_a_restart,
         the_last_hard_state_wins,
@@ -88,6 +89,10 @@ pub fn run_all<F: LogStoreFactory>(mut blank: impl FnMut() -> F) {
         write_ids_restart_with_the_node,
         noop_runs::each_no_op_of_a_run_is_read_by_itself,
         noop_runs::a_part_of_a_run_can_be_replaced_removed_or_trimmed,
+        slot_states::the_last_slot_state_wins,
+        slot_states::slot_states_are_removed_with_their_entries,
+        slot_states::recovery_omits_committed_slot_states,
+        slot_states::slot_states_are_atomic_with_their_entries,
         crashes::completed_writes_survive_a_crash,
         crashes::a_write_is_atomic,
         crashes::torn_writes_are_discarded,
@@ -156,13 +161,16 @@ pub fn content_survives_a_restart<F: LogStoreFactory>(factory: &mut F) {
     let id = RequestId { origin: NodeId(3), boot: 9, sequence: u64::MAX };
     let member = Member { address: "[::1]:7001".into(), store: StoreId(u128::MAX), priority: 0 };
     let membership = Arc::new(Membership::of_voters([(NodeId(1), member)]));
+    let serial = Serial { number: 5, pending_from: 3 };
     let entries = vec![
         with_payload(1, 1, Payload::Noop),
         with_payload(2, 1, Payload::Command { id, data: Data::from(vec![0; 70_000]) }),
         with_payload(3, 1, Payload::Command { id, data: Data::default() }),
         with_payload(4, 2, Payload::Membership { id, membership: membership.clone() }),
         with_payload(5, 2, Payload::Tick),
-        with_payload(6, 2, Payload::StopSign { id, engine: EngineName::new("next"), membership }),
+        with_payload(6, 2, Payload::StopSign { id, engine: EngineName::new("next"), membership, position: 2 }),
+        with_payload(7, 2, Payload::Hedged { id, data: Data::from(vec![1; 70_000]), serial }),
+        with_payload(8, 2, Payload::Leader(Epoch { ballot: Ballot::new(3, NodeId(1)), boot: 4 })),
     ];
     let store = factory.open().expect("opens");
     let hard_state = Some(Bytes::from_static(b"promised"));
@@ -261,8 +269,8 @@ pub fn a_read_is_limited_in_bytes_but_returns_at_least_one_entry<F: LogStoreFact
     assert_eq!(read(8, 2, UNLIMITED_BYTES), [0; 0], "the range is empty");
 }
 
-/// Checks that recovery returns the newest entries within its byte limit, and all membership and StopSign entries
-/// regardless of that limit.
+/// Checks that recovery returns the newest entries within its byte limit, and all entries that name members or a
+/// leader regardless of that limit.
 pub fn recovery_returns_recent_entries_and_all_memberships<F: LogStoreFactory>(factory: &mut F) {
     let id = RequestId { origin: NodeId(1), boot: 1, sequence: 1 };
     let members = |node| {
@@ -272,7 +280,13 @@ pub fn recovery_returns_recent_entries_and_all_memberships<F: LogStoreFactory>(f
     let store = factory.open().expect("opens");
     let mut entries: Vec<SharedEntry> = (1..=9).map(|index| entry(index, 1, "filler")).collect();
     entries[1] = with_payload(2, 1, Payload::Membership { id, membership: members(1) });
-    entries[4] = with_payload(5, 1, Payload::StopSign { id, engine: EngineName::new("next"), membership: members(2) });
+    entries[4] = with_payload(
+        5,
+        1,
+        Payload::StopSign { id, engine: EngineName::new("next"), membership: members(2), position: 1 },
+    );
+    let epoch = Epoch { ballot: Ballot::new(2, NodeId(1)), boot: 4 };
+    entries[2] = with_payload(3, 1, Payload::Leader(epoch));
     store.write(&[put(1, entries)]).expect("writes");
 
     let store = reopen(factory, store);
@@ -280,7 +294,8 @@ pub fn recovery_returns_recent_entries_and_all_memberships<F: LogStoreFactory>(f
     let log = store.recover(2 * each).expect("recovers");
     assert_eq!(indexes(&log.tail), [8, 9]);
     assert_eq!(log.memberships, [(LogIndex(2), members(1))]);
-    assert_eq!(log.stop_signs, [(LogIndex(5), members(2))]);
+    assert_eq!(log.stop_signs, [(LogIndex(5), (members(2), 1))]);
+    assert_eq!(log.leaders, [(LogIndex(3), epoch)]);
     assert_eq!(indexes(&store.recover(0).expect("recovers").tail), [9]);
 }
 

@@ -11,13 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::ballot_index::BallotIndex;
 use consensus_api::hard_state::encode_ballot;
 use consensus_api::{
-    AppliedMembership, Ballot, Data, Engine, EngineConfig, EngineStatus, Entry, Input, Limits, LogId, LogIndex,
-    LogRead, LogTime, Member, Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ReadReady, Recovered,
-    RecoveredLog, Rejected, Rejection, RequestId, Role, SendSnapshot, SharedEntry, StoreId, Timing, Write, WriteId,
-    WriteQuorum,
+    AppliedMembership, Ballot, Data, DuplicateFilter, Engine, EngineConfig, EngineStatus, Entry, Input, Limits, LogId,
+    LogIndex, LogRead, LogTime, Member, Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ReadReady,
+    Recovered, RecoveredLog, Rejected, Rejection, RequestId, Role, SendSnapshot, SharedEntry, StoreId, Timing, Write,
+    WriteId, WriteQuorum,
 };
 use engine_core::forwarding::Forwarded;
 use engine_core::protocol_engine::{EngineMessage, ProtocolEngine};
@@ -31,12 +30,16 @@ pub struct Disk {
     pub commit: LogIndex,
     /// The entries of the log, by index.
     pub entries: BTreeMap<LogIndex, SharedEntry>,
+    /// The slot states, by index.
+    pub slot_states: BTreeMap<LogIndex, Bytes>,
     /// The last trimmed entry.
     pub base: LogId,
     /// The index of the last applied entry in the durable tables.
     pub applied: LogIndex,
     /// The members in the tables as of the last trim or snapshot. `None` means the founders.
     pub members: Option<AppliedMembership>,
+    /// The hedged commands that have taken effect up to `base`.
+    pub duplicates: DuplicateFilter,
 }
 
 impl Disk {
@@ -51,54 +54,70 @@ impl Disk {
         self.hard_state = write.hard_state.clone().or(self.hard_state.take());
         if let Some(from) = write.remove_from {
             self.entries.split_off(&from);
+            self.slot_states.split_off(&from);
         }
         self.entries.extend(write.entries.iter().map(|entry| (entry.index, entry.clone())));
+        for (index, state) in &write.slot_states {
+            match state {
+                Some(state) => self.slot_states.insert(*index, state.clone()),
+                None => self.slot_states.remove(index),
+            };
+        }
         self.commit = self.commit.max(write.commit.unwrap_or_default());
     }
 
-    /// Removes the entries up to and including `base`.
+    /// Removes the entries and slot states up to and including `base`.
     pub fn trim(&mut self, base: LogId) {
+        self.duplicates = self.duplicates_at(base.index);
         self.entries = self.entries.split_off(&base.index.next());
+        self.slot_states = self.slot_states.split_off(&base.index.next());
         self.base = base;
     }
 
     /// Returns the recovered state for an engine that starts from this disk. Its tail has only the last three entries,
     /// so the engine must read older entries from the log.
     pub fn recovered(&self, founders: Membership) -> Recovered {
-        let mut ballots = BallotIndex::default();
-        self.entries.values().for_each(|entry| ballots.set(entry.index, entry.ballot));
+        let mut log = RecoveredLog {
+            hard_state: self.hard_state.clone(),
+            commit: self.commit,
+            tail: self.entries.values().rev().take(3).rev().cloned().collect(),
+            slot_states: self.slot_states.clone().split_off(&self.commit.max(self.base.index).next()),
+            ..RecoveredLog::default()
+        };
+        self.entries.values().for_each(|entry| log.add(entry));
         Recovered {
             base: self.base,
-            applied: LogId { index: self.applied, ballot: ballots.get(self.applied).unwrap_or(self.base.ballot) },
+            applied: LogId { index: self.applied, ballot: log.ballots.get(self.applied).unwrap_or(self.base.ballot) },
             log_time: LogTime::default(),
             membership: self.applied_members(Arc::new(founders)),
-            log: RecoveredLog {
-                hard_state: self.hard_state.clone(),
-                commit: self.commit,
-                ballots,
-                tail: self.entries.values().rev().take(3).rev().cloned().collect(),
-                memberships: self.configs().collect(),
-                ..RecoveredLog::default()
-            },
+            duplicates: self.duplicates_at(self.applied),
+            log,
         }
     }
 
-    fn configs(&self) -> impl Iterator<Item = (LogIndex, Arc<Membership>)> + '_ {
-        self.entries.values().filter_map(|entry| match &entry.payload {
-            Payload::Membership { membership, .. } => Some((entry.index, membership.clone())),
-            _ => None,
-        })
-    }
-
-    /// Returns the members in the tables, which include every membership entry up to `applied`.
+    /// Returns the members in the tables, which include every membership and leader entry up to `applied`.
     pub fn applied_members(&self, founders: Arc<Membership>) -> AppliedMembership {
         let mut members = self.members.clone().unwrap_or_else(|| AppliedMembership::initial(founders));
-        for (index, named) in self.configs().filter(|(index, _)| *index <= self.applied) {
-            if index > members.since {
-                members.apply(index, &named);
+        let since = members.since;
+        for (index, entry) in self.entries.range(..=self.applied).filter(|(index, _)| **index > since) {
+            match &entry.payload {
+                Payload::Membership { membership, .. } => {
+                    members.apply(*index, membership);
+                }
+                Payload::Leader(epoch) => members.epoch = Some(*epoch),
+                _ => {}
             }
         }
         members
+    }
+
+    /// Returns the hedged commands that have taken effect up to `index`, which must not be below the base.
+    pub fn duplicates_at(&self, index: LogIndex) -> DuplicateFilter {
+        let mut duplicates = self.duplicates.clone();
+        for (_, entry) in self.entries.range(..=index) {
+            duplicates.admit(&entry.payload);
+        }
+        duplicates
     }
 
     /// Returns the requested entries up to the request's byte limit. The first entry is returned even if it exceeds the
@@ -306,11 +325,17 @@ impl<P: Protocol> Node<P> {
 
     /// Installs a snapshot that covers everything up to `base`.
     pub fn install(&mut self, base: LogId, membership: AppliedMembership) {
+        self.install_with(base, membership, DuplicateFilter::default());
+    }
+
+    /// Works like [`install`](Self::install), for a snapshot in which hedged commands have taken effect.
+    pub fn install_with(&mut self, base: LogId, membership: AppliedMembership, duplicates: DuplicateFilter) {
         self.disk.trim(base);
+        self.disk.duplicates = duplicates.clone();
         self.disk.members = Some(membership.clone());
         (self.disk.applied, self.applied) = (base.index, base.index);
         self.committed.clear();
-        self.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership });
+        self.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership, duplicates });
     }
 
     /// Advances the clock by `millis` milliseconds without a tick.

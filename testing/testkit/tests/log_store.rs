@@ -26,9 +26,11 @@ enum Bug {
     MovesTheBaseBack,
     IgnoresRepeatedWriteIds,
     LosesCommitIndex,
+    KeepsRemovedSlotStates,
+    KeepsSlotStatesOnReset,
 }
 
-const BUGS: [Bug; 11] = [
+const BUGS: [Bug; 13] = [
     Bug::LosesHardStateOnReset,
     Bug::KeepsTheHigherBallot,
     Bug::RemovesAfterWriting,
@@ -40,6 +42,8 @@ const BUGS: [Bug; 11] = [
     Bug::MovesTheBaseBack,
     Bug::IgnoresRepeatedWriteIds,
     Bug::LosesCommitIndex,
+    Bug::KeepsRemovedSlotStates,
+    Bug::KeepsSlotStatesOnReset,
 ];
 
 #[derive(Clone, Debug, Default)]
@@ -48,6 +52,7 @@ struct Content {
     hard_state: Option<Bytes>,
     commit: LogIndex,
     entries: BTreeMap<LogIndex, SharedEntry>,
+    slot_states: BTreeMap<LogIndex, Bytes>,
     last_write: u64,
 }
 
@@ -71,6 +76,15 @@ impl Content {
         }
         if bug == Bug::RemovesAfterWriting {
             self.remove(write.remove_from);
+        }
+        if let Some(from) = write.remove_from.filter(|_| bug != Bug::KeepsRemovedSlotStates) {
+            self.slot_states.split_off(&from);
+        }
+        for (index, state) in &write.slot_states {
+            match state {
+                Some(state) => self.slot_states.insert(*index, state.clone()),
+                None => self.slot_states.remove(index),
+            };
         }
         if let Some(commit) = write.commit.filter(|_| bug != Bug::LosesCommitIndex) {
             self.commit = commit;
@@ -114,6 +128,7 @@ impl LogStore for Store {
         let content = self.content.lock().unwrap();
         let hard_state = content.hard_state.clone();
         let mut log = RecoveredLog { hard_state, commit: content.commit, ..RecoveredLog::default() };
+        log.slot_states = content.slot_states.clone().split_off(&content.commit.next());
         for entry in content.entries.values() {
             log.add(entry);
         }
@@ -157,6 +172,7 @@ impl LogStore for Store {
             self.change(|content| {
                 content.base = base;
                 content.entries = content.entries.split_off(&base.index.next());
+                content.slot_states = content.slot_states.split_off(&base.index.next());
             });
         }
         Ok(())
@@ -166,6 +182,9 @@ impl LogStore for Store {
         self.change(|content| {
             content.base = base;
             content.entries.clear();
+            if self.bug != Bug::KeepsSlotStatesOnReset {
+                content.slot_states.clear();
+            }
             if self.bug == Bug::LosesHardStateOnReset {
                 content.hard_state = None;
             }

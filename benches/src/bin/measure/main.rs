@@ -2,7 +2,7 @@
 //! and a switch of engines. `floors` measures the libraries alone.
 //!
 //! `cargo run --release -p benches --bin measure -- reads|growth|disk|restart|pause|transfer|switch`. Each prints its conditions and a
-//! table, and measures with and without, or both engines, in turn in the same run.
+//! table, and measures with and without, or all engines, in turn in the same run.
 
 mod floors;
 mod growth;
@@ -25,7 +25,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 struct Arguments {
     #[command(subcommand)]
     figure: Figure,
-    /// The engine: raft or paxos; `reads` measures both
+    /// The engine: raft, paxos or quepaxa; `reads` measures all three
     #[arg(long, global = true, default_value = "raft")]
     engine: String,
     /// The parent of the temporary data directories [default: the system's temporary directory]

@@ -1,6 +1,6 @@
 //! Reads in a closed loop without HTTP: throughput, latency and network traffic.
 //!
-//! Both engines run the whole time and take turns round by round, so that drift of the machine affects both.
+//! All engines run the whole time and take turns round by round, so that drift of the machine affects them alike.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,7 +32,7 @@ pub(crate) struct Reads {
     /// Numbers of concurrent clients, one row for each
     #[arg(long, value_delimiter = ',', default_value = "1,64,256")]
     clients: Vec<u64>,
-    /// The number of rounds; each measures both engines
+    /// The number of rounds; each measures every engine
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     /// The time of a measurement in milliseconds, after a warm-up of a fifth of it
@@ -56,10 +56,11 @@ type Round = [f64; 5];
 impl Reads {
     pub(crate) async fn run(self, directory: &Path) -> Result<(), BoxError> {
         let mut clusters = Vec::new();
-        for engine in ["raft", "paxos"] {
-            let timing = Timing { lease: Some(LeaseTiming::default()), ..Timing::default() };
-            let settings = Settings { timing, ..Settings::of(engine)? };
+        for engine in ["raft", "paxos", "quepaxa"] {
+            let mut settings = Settings::of(engine)?;
             let modes = kv_service::engines::reads(settings.engine);
+            let lease = modes.contains(&ReadMode::Lease).then(LeaseTiming::default);
+            settings.timing = Timing { lease, ..Timing::default() };
             let cluster = Replicas::bootstrap(settings, &directory.join(engine), self.nodes).await?;
             let puts = Puts { keys: KEYS, value_bytes: VALUE_BYTES, in_flight: 64 };
             puts.write(&cluster.leader_log().await?, KEYS).await?;

@@ -49,7 +49,7 @@ impl Switch {
         let (start, seconds) = (Instant::now() + WARM_UP, 3 * self.seconds + 2);
         let end = start + SECOND * seconds;
         let writers: JoinSet<_> = (0..self.in_flight).map(|number| write(client.clone(), number, end)).collect();
-        let engines = self.switch_twice(&cluster, start, seconds).await?;
+        let engines = self.switch_twice(&cluster, engine, start, seconds).await?;
         let mut puts = Vec::new();
         for written in writers.join_all().await {
             puts.extend(written?);
@@ -73,20 +73,21 @@ impl Switch {
     }
 
     /// Returns the engine of each second. A switch is requested early in its second, so that its effects show in that
-    /// row.
+    /// row. Raft switches to Multi-Paxos and back, and any other engine to Raft and back.
     async fn switch_twice(
         &self,
         cluster: &LocalCluster,
+        first: &str,
         start: Instant,
         seconds: u32,
     ) -> Result<Vec<String>, BoxError> {
         let operator = HttpClient::new([cluster.http(cluster.wait_for_leader().await?)])?;
-        let mut engines = Vec::new();
+        let (other, mut engines) = (if first == "raft" { "paxos" } else { "raft" }, Vec::new());
         for second in 0..seconds {
             sleep_until(start + SECOND * second + SECOND / 4).await;
             let present = operator.engine(TIMEOUT).await?;
             if second % (self.seconds + 1) == self.seconds {
-                let engine = present.can_switch_to.ok_or("this engine cannot switch; use raft or paxos")?;
+                let engine = if present.engine == first { other } else { first }.to_owned();
                 let reply =
                     operator.switch_engine(&SwitchRequest { engine, ..SwitchRequest::default() }, TIMEOUT).await?;
                 engines.push(format!("**{} → {}**", present.engine, reply.engine));

@@ -63,21 +63,20 @@ impl<P: Protocol> ProtocolEngine<P> {
     }
 
     fn switch_engine(&mut self, id: RequestId, to: EngineName) -> Result<(), Rejection> {
-        let era = self.ballot.era();
-        if to == P::name_in(era) {
+        if to == P::name_in(self.ballot.era()) {
             // Only a committed entry shows that this era has not ended.
             return self.append(Payload::Command { id, data: Data::default() });
         }
-        if to != P::name_in(era.next()) {
+        let Some((_, position)) = P::engines().into_iter().zip(0_u8..).find(|(name, _)| *name == to) else {
             return Err(Rejection::Unsupported { what: format!("a switch to {to}") });
-        }
-        // Each protocol changes membership in its own way, and cannot complete a change that the other has begun.
+        };
+        // Each protocol changes membership in its own way, and cannot complete a change that another has begun.
         let membership = self.protocol.changeable_members()?;
         if self.protocol.status().is_changing {
             return Err(Rejection::ChangePending);
         }
         self.check_election_quorum()?;
-        self.append(Payload::StopSign { id, engine: to, membership })
+        self.append(Payload::StopSign { id, engine: to, membership, position })
     }
 
     fn change_membership(&mut self, id: RequestId, target: &Membership) -> Result<(), Rejection> {

@@ -11,6 +11,7 @@
 
 mod admin;
 mod blocked_leader;
+mod hedged;
 mod probes;
 mod reads;
 mod requests;
@@ -24,6 +25,7 @@ use consensus_api::{
 
 use self::admin::Transfers;
 use self::blocked_leader::CommitWait;
+use self::hedged::HedgedCommands;
 use self::probes::QuorumProbe;
 use self::reads::ReadBatches;
 use crate::apply_queue::ApplyQueue;
@@ -56,6 +58,7 @@ pub struct ProtocolEngine<P: Protocol> {
     leader: Option<NodeId>,
     ballot: Ballot,
     forward_queue: ForwardQueue,
+    hedged: HedgedCommands,
     // The requests that this node has seen as the leader of a ballot. Kept after it has stepped down.
     seen: (Ballot, RequestDedup),
     // The value of `seen` from an earlier era. After a switch, this node may lead again before the requests of a
@@ -95,6 +98,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         options::union(P::options_in(era), shared_options())
     }
 
+    fn engines() -> Vec<EngineName> {
+        P::engines()
+    }
+
     fn name_in(era: Era) -> EngineName {
         P::name_in(era)
     }
@@ -102,12 +109,13 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let config = EngineConfig { limits: options::limits_with(config.limits, &config.options), ..config };
         let (applied, compacted, log) = (recovered.applied.index, recovered.base.index, &recovered.log);
-        if P::name_in(Era(1)) == P::NAME && (recovered.membership.era > Era(0) || !log.stop_signs.is_empty()) {
+        if P::engines().len() == 1 && (recovered.membership.era > Era::FIRST || !log.stop_signs.is_empty()) {
             return Err(EngineError::Switched);
         }
         let mut ticker = LogTicker::new(recovered.log_time, now);
         log.tail.iter().for_each(|entry| ticker.observe_entry(entry, now));
         let apply_queue = ApplyQueue::recovered(applied, log.ballots.last().unwrap_or_default(), &log.tail);
+        let hedged = HedgedCommands::after(recovered.duplicates.clone());
         let protocol = P::recover(config.clone(), recovered, now)?;
         let reported = RoleChange { role: protocol.role(), leader: protocol.leader(), ballot: protocol.ballot() };
         // A protocol without elections may lead from the start. Otherwise the stored ballot belongs to an earlier boot.
@@ -118,6 +126,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
             leader: reported.leader,
             ballot: reported.ballot,
             forward_queue: ForwardQueue::default(),
+            hedged,
             seen: (leads_in, RequestDedup::default()),
             seen_before_switch: None,
             reads: ReadBatches::default(),
@@ -171,7 +180,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
                 self.apply_queue.entries_read(id, entries, &mut self.effects.committed);
             }
             Input::EntriesRead { id, entries } => self.step_protocol(ProtocolInput::EntriesRead { id, entries }),
-            Input::SnapshotInstalled { base, log_time, membership } => {
+            Input::SnapshotInstalled { base, log_time, membership, duplicates } => {
                 if base.index <= self.compacted || base.index < self.apply_queue.applied() {
                     return;
                 }
@@ -180,6 +189,7 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
                 self.apply_queue.restart_after(base.index);
                 // These entries precede the snapshot.
                 self.effects.committed.clear();
+                self.hedged = HedgedCommands::after(duplicates);
                 self.step_protocol(ProtocolInput::SnapshotInstalled { base, membership });
             }
             Input::Trimmed { base } => {
@@ -195,6 +205,8 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
         self.apply_queue.commit_through(commit_index);
         log_read.extend(self.apply_queue.emit(&self.config.limits, &mut self.effects.committed));
         self.effects.committed.iter().for_each(|record| self.ticker.observe(record.first().log_time, self.now));
+        self.hedged.filter(&mut self.effects.committed);
+        self.reject_commands_of_earlier_eras();
         Effects {
             write,
             messages: std::mem::take(&mut self.effects.messages),
@@ -218,6 +230,10 @@ impl<P: Protocol> Engine for ProtocolEngine<P> {
 
     fn status(&self) -> EngineStatus {
         self.protocol.status()
+    }
+
+    fn keeps_commands(&self) -> bool {
+        self.protocol.appends_at_any_node()
     }
 }
 

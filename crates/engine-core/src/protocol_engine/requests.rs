@@ -1,7 +1,8 @@
 //! Routes proposals: appends them at the leader, forwards them at a follower, or rejects them.
 //!
 //! ```text
-//!   Propose ──▶ leader here?     ──▶ append, or reject with Busy
+//!   Propose ──▶ any node appends ──▶ append; the protocol routes it
+//!           ──▶ leader here?     ──▶ append, or reject with Busy
 //!           ──▶ leader elsewhere ──▶ Forwarded::Propose, once, with the leader's ballot
 //!           ──▶ no leader known  ──▶ reject with NoLeader
 //! ```
@@ -24,6 +25,7 @@ impl<P: Protocol> ProtocolEngine<P> {
     pub(super) fn on_propose(&mut self, id: RequestId, data: Data) {
         self.observe_time();
         let outcome = self.check_size(&data).and_then(|()| match self.leader {
+            _ if self.protocol.appends_at_any_node() => self.append_hedged(id, data),
             None => Err(Rejection::NoLeader),
             Some(leader) if leader == self.config.node => self.append(Payload::Command { id, data }),
             Some(_) => {

@@ -60,7 +60,7 @@ impl LaggingPeers {
     }
 }
 
-impl<A: Protocol, B: Protocol> Switchable<A, B> {
+impl<A: Protocol, B: Protocol, C: Protocol> Switchable<A, B, C> {
     /// Handles a message from a peer in a later era. Starts to fetch from it, or probes whether the last request was
     /// lost.
     pub(super) fn on_later_era(&mut self, from: NodeId) {
@@ -152,7 +152,7 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
     }
 
     /// Sends a message once this node's era is durable. All messages use one lane, so that a probe follows its page.
-    pub(super) fn send(&mut self, to: NodeId, message: MessageOf<A, B>) {
+    pub(super) fn send(&mut self, to: NodeId, message: MessageOf<A, B, C>) {
         self.output.messages.push(Outgoing { to, lane: Lane::Replication, after: self.running.era_write(), message });
     }
 }

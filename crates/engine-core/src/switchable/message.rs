@@ -3,34 +3,40 @@
 use bincode::{Decode, Encode};
 use consensus_api::{Entries, Era, LogIndex};
 
-/// A value that belongs to one of the two protocols.
+/// A value that belongs to one of the three protocols.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
-pub enum Either<A, B> {
-    /// The value for the protocol that runs in even eras.
-    Even(A),
-    /// The value for the protocol that runs in odd eras.
-    Odd(B),
+pub enum OneOf<A, B, C> {
+    /// The value for the protocol at [position](Era::position) 0.
+    First(A),
+    /// The value for the protocol at position 1.
+    Second(B),
+    /// The value for the protocol at position 2.
+    Third(C),
 }
 
-impl<A, B> Either<A, B> {
-    pub(super) fn even(self) -> Option<A> {
-        if let Either::Even(even) = self { Some(even) } else { None }
+impl<A, B, C> OneOf<A, B, C> {
+    pub(super) fn first(self) -> Option<A> {
+        if let OneOf::First(first) = self { Some(first) } else { None }
     }
 
-    pub(super) fn odd(self) -> Option<B> {
-        if let Either::Odd(odd) = self { Some(odd) } else { None }
+    pub(super) fn second(self) -> Option<B> {
+        if let OneOf::Second(second) = self { Some(second) } else { None }
+    }
+
+    pub(super) fn third(self) -> Option<C> {
+        if let OneOf::Third(third) = self { Some(third) } else { None }
     }
 }
 
 /// A message between two [`Switchable`](super::Switchable) nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
-pub enum EraMessage<A, B> {
+pub enum EraMessage<A, B, C> {
     /// A message of the protocol that runs in `era`.
     Protocol {
         /// The sender's era.
         era: Era,
         /// The message, which is delivered only in the same era.
-        message: Either<A, B>,
+        message: OneOf<A, B, C>,
     },
     /// Responds to a message from an earlier era.
     EraNotice {

@@ -1,8 +1,8 @@
-//! Two protocols that take turns on one log (Balakrishnan et al., "Virtual Consensus in Delos", OSDI 2020).
+//! Up to three protocols that take turns on one log (Balakrishnan et al., "Virtual Consensus in Delos", OSDI 2020).
 //!
 //! ```text
-//!   index   1 ……………… 40 │ 41 ……………… 97 │ 98 …
-//!           era 0: A  StopSign │ era 1: B  StopSign │ era 2: A
+//!   index   1 ……………………………… 40 │ 41 …………………………… 97 │ 98 …
+//!           era 0: A  StopSign C │ era 1: C  StopSign B │ era 2: B
 //! ```
 //!
 //! An era ends at its first committed [StopSign](consensus_api::Payload::StopSign) that is not void. Three rules
@@ -23,26 +23,27 @@ use consensus_api::hard_state::decode_ballot;
 use consensus_api::{
     AppliedMembership, Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, Era, LogId, LogIndex,
     LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered,
-    Rejection, Role, SharedEntry, Write, WriteId, options,
+    Rejection, Role, SharedEntry, Write, WriteId, WriteQuorum, options,
 };
 
 use self::catch_up::{CatchUp, LaggingPeers};
 use self::era_log::EraLog;
-pub use self::message::{Either, EraMessage, Wanted};
-use self::running::{Running, either};
+pub use self::message::{EraMessage, OneOf, Wanted};
+use self::running::{Running, dispatch};
 
-/// A protocol that runs `A` in even eras and `B` in odd eras.
-/// [`Input::SwitchEngine`](consensus_api::Input::SwitchEngine) ends an era.
+/// A protocol that starts as `A`, and can switch between any two of `A`, `B` and `C`. Leave out `C` to combine only two
+/// protocols. [`Input::SwitchEngine`](consensus_api::Input::SwitchEngine) ends an era, and names the next protocol.
 ///
-/// Both protocols must store a [`HardState`](consensus_api::HardState), continue from its round, and treat a StopSign
-/// like a command. A new leader must not serve lease reads before it has committed the entries of earlier leaders. All
-/// nodes must always run the same pair, with a store that takes snapshots: a node that lacks much of an earlier era
-/// needs a snapshot.
+/// Each protocol must continue from the round of the stored [`HardState`](consensus_api::HardState), store no other
+/// kind of hard state, and commit a StopSign like a command, unless its ballot changes first. A new leader must not
+/// serve lease reads before it has committed the entries of earlier leaders. All nodes must always run the same
+/// protocols in the same order, with a store that takes snapshots: a node that lacks much of an earlier era needs a
+/// snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Switchable<A: Protocol, B: Protocol> {
+pub struct Switchable<A: Protocol, B: Protocol, C: Protocol = B> {
     config: EngineConfig,
     now: MonoTime,
-    running: Running<A, B>,
+    running: Running<A, B, C>,
     log: EraLog,
     // The log store's last trimmed index. The protocol's log begins at the start of its era at the earliest.
     compacted: LogIndex,
@@ -51,39 +52,57 @@ pub struct Switchable<A: Protocol, B: Protocol> {
     sealed_in: Option<Ballot>,
     catch_up: Option<CatchUp>,
     // The last message from a later era, usually a vote request. Waiting for a retry would take a heartbeat interval.
-    deferred: Option<(NodeId, MessageOf<A, B>)>,
+    deferred: Option<(NodeId, MessageOf<A, B, C>)>,
     lagging_peers: LaggingPeers,
     // What this type adds to the protocol's output. Its write enters an era.
-    output: ProtocolOutput<EraMessage<A::Message, B::Message>>,
+    output: ProtocolOutput<EraMessage<A::Message, B::Message, C::Message>>,
 }
 
-type MessageOf<A, B> = EraMessage<<A as Protocol>::Message, <B as Protocol>::Message>;
+type MessageOf<A, B, C> = EraMessage<<A as Protocol>::Message, <B as Protocol>::Message, <C as Protocol>::Message>;
 
-impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
-    type Message = MessageOf<A, B>;
+/// Returns the value for the protocol at this [position](Era::position).
+fn at_position<T>(position: u8, [first, second, third]: [T; 3]) -> T {
+    match position {
+        0 => first,
+        1 => second,
+        _ => third,
+    }
+}
+
+#[deny(clippy::missing_trait_methods)]
+impl<A: Protocol, B: Protocol, C: Protocol> Protocol for Switchable<A, B, C> {
+    type Message = MessageOf<A, B, C>;
 
     const NAME: EngineName = A::NAME;
 
     const READS: &'static [ReadMode] = A::READS;
-    const FLEXIBLE_QUORUMS: bool = A::FLEXIBLE_QUORUMS && B::FLEXIBLE_QUORUMS;
+    /// A cluster with a fixed write quorum cannot switch to a protocol that supports only majorities.
+    const FLEXIBLE_QUORUMS: bool = A::FLEXIBLE_QUORUMS;
 
-    /// Returns the options of both protocols, since either may run after a switch.
+    /// Returns the options of all protocols, since each may run after a switch.
     fn options() -> Vec<EngineOption> {
-        options::union(A::options(), B::options())
+        options::union(options::union(A::options(), B::options()), C::options())
     }
 
     fn options_in(era: Era) -> Vec<EngineOption> {
-        if era.is_even() { A::options() } else { B::options() }
+        at_position(era.position, [A::options(), B::options(), C::options()])
+    }
+
+    fn engines() -> Vec<EngineName> {
+        let mut names = vec![A::NAME, B::NAME, C::NAME];
+        names.dedup();
+        names
     }
 
     fn name_in(era: Era) -> EngineName {
-        if era.is_even() { A::NAME } else { B::NAME }
+        at_position(era.position, [A::NAME, B::NAME, C::NAME])
     }
 
-    /// After a switch, clients may still ask for the other protocol's read modes. They get equally strong reads.
+    /// After a switch, clients may still ask for another protocol's read modes. They get equally strong reads.
     fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
-        let has_switched = self.era() > Era(0) || self.catch_up.is_some();
-        either!(&self.running, it => it.read_mode(mode)).or(has_switched.then_some(ReadMode::Index))
+        let has_switched = self.era() > Era::FIRST || self.catch_up.is_some();
+        let served_as = |mode: ReadMode| dispatch!(&self.running, it => it.read_mode(mode));
+        served_as(mode).or_else(|| served_as(ReadMode::Index).filter(|_| has_switched))
     }
 
     fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
@@ -122,8 +141,11 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
         if self.is_sealed() {
             return Err(Rejection::NotLeader { leader: None });
         }
+        if let Payload::StopSign { engine, position, .. } = payload {
+            self.check_quorums(engine, position)?;
+        }
         let seals = matches!(payload, Payload::StopSign { .. });
-        either!(&mut self.running, it => it.append(payload, log_time))?;
+        dispatch!(&mut self.running, it => it.append(payload, log_time))?;
         if seals {
             self.sealed_in = Some(self.ballot());
         }
@@ -153,58 +175,62 @@ impl<A: Protocol, B: Protocol> Protocol for Switchable<A, B> {
     }
 
     fn deadline(&self) -> MonoTime {
-        either!(&self.running, it => it.deadline())
+        dispatch!(&self.running, it => it.deadline())
     }
 
     fn role(&self) -> Role {
-        either!(&self.running, it => it.role())
+        dispatch!(&self.running, it => it.role())
     }
 
     fn leader(&self) -> Option<NodeId> {
-        either!(&self.running, it => it.leader())
+        dispatch!(&self.running, it => it.leader())
     }
 
     fn ballot(&self) -> Ballot {
-        either!(&self.running, it => it.ballot())
+        dispatch!(&self.running, it => it.ballot())
     }
 
     fn status(&self) -> EngineStatus {
-        EngineStatus { base_index: self.compacted, ..either!(&self.running, it => it.status()) }
+        EngineStatus { base_index: self.compacted, ..dispatch!(&self.running, it => it.status()) }
     }
 
     fn is_active(&self, peer: NodeId) -> bool {
-        either!(&self.running, it => it.is_active(peer))
+        dispatch!(&self.running, it => it.is_active(peer))
     }
 
     fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {
         if self.is_sealed() {
             return Err(Rejection::NotLeader { leader: None });
         }
-        either!(&self.running, it => it.changeable_members())
+        dispatch!(&self.running, it => it.changeable_members())
     }
 
     fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Rejection> {
-        either!(&mut self.running, it => it.transfer_leadership(to))
+        dispatch!(&mut self.running, it => it.transfer_leadership(to))
     }
 
     fn set_disk_stalled(&mut self, is_stalled: bool) {
-        either!(&mut self.running, it => it.set_disk_stalled(is_stalled));
+        dispatch!(&mut self.running, it => it.set_disk_stalled(is_stalled));
     }
 
     fn is_suspended_leader(&self) -> bool {
-        either!(&self.running, it => it.is_suspended_leader())
+        dispatch!(&self.running, it => it.is_suspended_leader())
     }
 
     fn resume_leadership(&mut self) {
-        either!(&mut self.running, it => it.resume_leadership());
+        dispatch!(&mut self.running, it => it.resume_leadership());
+    }
+
+    fn appends_at_any_node(&self) -> bool {
+        dispatch!(&self.running, it => it.appends_at_any_node())
     }
 
     fn is_removed_leader(&self) -> bool {
-        either!(&self.running, it => it.is_removed_leader())
+        dispatch!(&self.running, it => it.is_removed_leader())
     }
 }
 
-impl<A: Protocol, B: Protocol> Switchable<A, B> {
+impl<A: Protocol, B: Protocol, C: Protocol> Switchable<A, B, C> {
     fn era(&self) -> Era {
         self.log.members().era
     }
@@ -218,8 +244,18 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
         self.sealed_in.is_some_and(|ballot| ballot == self.ballot())
     }
 
+    /// Checks that the protocol at `position` supports the cluster's write quorum.
+    fn check_quorums(&self, engine: EngineName, position: u8) -> Result<(), Rejection> {
+        let write_quorum = self.config.write_quorum;
+        let is_flexible = at_position(position, [A::FLEXIBLE_QUORUMS, B::FLEXIBLE_QUORUMS, C::FLEXIBLE_QUORUMS]);
+        if is_flexible || write_quorum == WriteQuorum::Majority {
+            return Ok(());
+        }
+        Err(Rejection::NeedsMajorities { engine, write_quorum })
+    }
+
     /// Handles the inputs that concern other eras. Returns the input for the protocol, if there is any.
-    fn intercept(&mut self, input: ProtocolInput<MessageOf<A, B>>) -> Option<ProtocolInput<MessageOf<A, B>>> {
+    fn intercept(&mut self, input: ProtocolInput<MessageOf<A, B, C>>) -> Option<ProtocolInput<MessageOf<A, B, C>>> {
         match input {
             ProtocolInput::Message { from, message } => {
                 self.on_message(from, message).map(|message| ProtocolInput::Message { from, message })
@@ -248,7 +284,7 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
     }
 
     /// Returns the message if it is for the protocol.
-    fn on_message(&mut self, from: NodeId, message: MessageOf<A, B>) -> Option<MessageOf<A, B>> {
+    fn on_message(&mut self, from: NodeId, message: MessageOf<A, B, C>) -> Option<MessageOf<A, B, C>> {
         match message {
             EraMessage::Protocol { era, .. } if era == self.era() => return Some(message),
             EraMessage::Protocol { era, .. } | EraMessage::EraNotice { era } if era > self.era() => {
@@ -285,6 +321,7 @@ impl<A: Protocol, B: Protocol> Switchable<A, B> {
         let mut write = write.unwrap_or_else(|| self.running.empty_write());
         let end = fetched.first().map_or(base.next(), |entry| entry.index);
         write.entries = write.entries.iter().filter(|entry| entry.index < end).cloned().chain(fetched).collect();
+        write.slot_states.retain(|index, _| *index < end);
         self.enter_era(self.log.era_start(), Some(write));
         // Campaign at once, since the others would wait for an election timeout. A leader that had to fetch the
         // StopSign is out of date.

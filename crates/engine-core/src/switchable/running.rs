@@ -6,24 +6,25 @@ use consensus_api::{
     WriteId,
 };
 
-use super::{Either, EraMessage, MessageOf};
+use super::{EraMessage, MessageOf, OneOf};
 
 /// Evaluates an expression with whichever protocol runs.
-macro_rules! either {
-    (&mut $running:expr, $it:ident => $call:expr) => { either!(@ &mut $running.protocol, $it => $call) };
-    (&$running:expr, $it:ident => $call:expr) => { either!(@ &$running.protocol, $it => $call) };
+macro_rules! dispatch {
+    (&mut $running:expr, $it:ident => $call:expr) => { dispatch!(@ &mut $running.protocol, $it => $call) };
+    (&$running:expr, $it:ident => $call:expr) => { dispatch!(@ &$running.protocol, $it => $call) };
     (@ $protocol:expr, $it:ident => $call:expr) => {
         match $protocol {
-            Either::Even($it) => $call,
-            Either::Odd($it) => $call,
+            OneOf::First($it) => $call,
+            OneOf::Second($it) => $call,
+            OneOf::Third($it) => $call,
         }
     };
 }
-pub(super) use either;
+pub(super) use dispatch;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Running<A, B> {
-    pub(super) protocol: Either<A, B>,
+pub(super) struct Running<A, B, C> {
+    pub(super) protocol: OneOf<A, B, C>,
     era: Era,
     // The driver's last ids when this protocol started, and its last ids now.
     before: LastIds,
@@ -36,13 +37,14 @@ struct LastIds {
     read: u64,
 }
 
-impl<A: Protocol, B: Protocol> Running<A, B> {
+impl<A: Protocol, B: Protocol, C: Protocol> Running<A, B, C> {
     pub(super) fn recover(config: &EngineConfig, recovered: Recovered, now: MonoTime) -> Result<Self, EngineError> {
         let era = recovered.membership.era;
         let config = EngineConfig { seed: config.seed ^ era.first_ballot().round, ..config.clone() };
-        let protocol = match era.is_even() {
-            true => Either::Even(A::recover(config, recovered, now)?),
-            false => Either::Odd(B::recover(config, recovered, now)?),
+        let protocol = match era.position {
+            0 => OneOf::First(A::recover(config, recovered, now)?),
+            1 => OneOf::Second(B::recover(config, recovered, now)?),
+            _ => OneOf::Third(C::recover(config, recovered, now)?),
         };
         Ok(Running { protocol, era, before: LastIds::default(), last: LastIds::default() })
     }
@@ -67,7 +69,7 @@ impl<A: Protocol, B: Protocol> Running<A, B> {
     }
 
     /// Steps the protocol. An input that was meant for its predecessor becomes a tick.
-    pub(super) fn step(&mut self, now: MonoTime, input: ProtocolInput<MessageOf<A, B>>) {
+    pub(super) fn step(&mut self, now: MonoTime, input: ProtocolInput<MessageOf<A, B, C>>) {
         let input = match input {
             ProtocolInput::Persisted { write } if write.0 > self.before.write => {
                 ProtocolInput::Persisted { write: WriteId(write.0 - self.before.write) }
@@ -79,20 +81,22 @@ impl<A: Protocol, B: Protocol> Running<A, B> {
             input => input,
         };
         match &mut self.protocol {
-            Either::Even(protocol) => protocol.step(now, unwrap_input(input, Either::even)),
-            Either::Odd(protocol) => protocol.step(now, unwrap_input(input, Either::odd)),
+            OneOf::First(protocol) => protocol.step(now, unwrap_input(input, OneOf::first)),
+            OneOf::Second(protocol) => protocol.step(now, unwrap_input(input, OneOf::second)),
+            OneOf::Third(protocol) => protocol.step(now, unwrap_input(input, OneOf::third)),
         }
     }
 
     /// Takes the protocol's output. Every message waits at least for [`Running::era_write`].
-    pub(super) fn take_output(&mut self) -> ProtocolOutput<MessageOf<A, B>> {
+    pub(super) fn take_output(&mut self) -> ProtocolOutput<MessageOf<A, B, C>> {
         let era = self.era;
         let mut output = match &mut self.protocol {
-            Either::Even(protocol) => wrap_output(protocol.take_output(), era, Either::Even),
-            Either::Odd(protocol) => wrap_output(protocol.take_output(), era, Either::Odd),
+            OneOf::First(protocol) => wrap_output(protocol.take_output(), era, OneOf::First),
+            OneOf::Second(protocol) => wrap_output(protocol.take_output(), era, OneOf::Second),
+            OneOf::Third(protocol) => wrap_output(protocol.take_output(), era, OneOf::Third),
         };
         if let Some(write) = &mut output.write {
-            assert_eq!(either!(&self, it => it.ballot()).era(), era, "the era has no rounds left");
+            assert_eq!(dispatch!(&self, it => it.ballot()).era(), era, "the era has no rounds left");
             write.id.0 += self.before.write;
             self.last.write = write.id.0;
         }
@@ -107,9 +111,9 @@ impl<A: Protocol, B: Protocol> Running<A, B> {
     }
 }
 
-fn unwrap_input<A, B, M>(
-    input: ProtocolInput<EraMessage<A, B>>,
-    own: impl Fn(Either<A, B>) -> Option<M>,
+fn unwrap_input<A, B, C, M>(
+    input: ProtocolInput<EraMessage<A, B, C>>,
+    own: impl Fn(OneOf<A, B, C>) -> Option<M>,
 ) -> ProtocolInput<M> {
     match input {
         ProtocolInput::Message { from, message: EraMessage::Protocol { message, .. } } => {
@@ -126,11 +130,11 @@ fn unwrap_input<A, B, M>(
     }
 }
 
-fn wrap_output<A, B, M>(
+fn wrap_output<A, B, C, M>(
     output: ProtocolOutput<M>,
     era: Era,
-    side: impl Fn(M) -> Either<A, B>,
-) -> ProtocolOutput<EraMessage<A, B>> {
+    side: impl Fn(M) -> OneOf<A, B, C>,
+) -> ProtocolOutput<EraMessage<A, B, C>> {
     let ProtocolOutput { write, messages, commit_index, read_states, log_read, snapshots, connected_peers } = output;
     let wrap = |message| EraMessage::Protocol { era, message: side(message) };
     let messages = messages.into_iter().map(|outgoing| outgoing.map(wrap)).collect();

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use consensus_api::{Ballot, Era};
+use consensus_api::Ballot;
 use serde::Serialize;
 
 use super::status::BallotReply;
@@ -14,7 +14,7 @@ use super::status::BallotReply;
 pub enum BallotWord {
     /// The word of Raft. A term is a round without a node.
     Term,
-    /// The word of Paxos and of the `Engine` trait. A ballot is a round and a node.
+    /// The word of Paxos, of QuePaxa and of the `Engine` trait. A ballot is a round and a node.
     Ballot,
 }
 
@@ -28,12 +28,12 @@ impl BallotWord {
     /// Formats round 3 of node 1 as the term `3` or as the ballot `3.1`. After a switch of the engine, the label starts
     /// with the era, as in `e2:3.1`.
     pub fn label(self, ballot: Ballot) -> String {
-        self.label_in(ballot.era().0, BallotReply { round: ballot.round_in_era(), node: ballot.node.0 })
+        self.label_in(ballot.era().number, BallotReply { round: ballot.round_in_era(), node: ballot.node.0 })
     }
 
     /// Works like [`BallotWord::label`], for the era and the ballot of a status.
     pub fn label_in(self, era: u32, BallotReply { round, node }: BallotReply) -> String {
-        let prefix = if era == 0 { String::new() } else { format!("{}:", Era(era)) };
+        let prefix = if era == 0 { String::new() } else { format!("e{era}:") };
         match self {
             BallotWord::Term => format!("{prefix}{round}"),
             BallotWord::Ballot => format!("{prefix}{round}.{node}"),
@@ -52,19 +52,21 @@ impl fmt::Display for BallotWord {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::NodeId;
+    use consensus_api::{Era, NodeId};
 
     use super::*;
 
     #[test]
     fn an_engine_with_raft_in_its_name_has_terms_and_any_other_has_ballots() {
-        let words = ["raft", "raft-rs", "MyRaft", "paxos", "omni"].map(|name| BallotWord::of(name).to_string());
-        assert_eq!(words, ["term", "term", "term", "ballot", "ballot"]);
+        let words =
+            ["raft", "raft-rs", "MyRaft", "paxos", "quepaxa", "omni"].map(|name| BallotWord::of(name).to_string());
+        assert_eq!(words, ["term", "term", "term", "ballot", "ballot", "ballot"]);
     }
 
     #[test]
     fn a_term_has_no_node_and_a_later_era_is_named() {
-        let ballots = [Ballot::new(3, NodeId(1)), Ballot::new(Era(2).first_ballot().round + 3, NodeId(1))];
+        let ballots =
+            [Ballot::new(3, NodeId(1)), Ballot::new(Era::FIRST.next(1).next(2).first_ballot().round + 3, NodeId(1))];
         assert_eq!(ballots.map(|ballot| BallotWord::Term.label(ballot)), ["3", "e2:3"]);
         assert_eq!(ballots.map(|ballot| BallotWord::Ballot.label(ballot)), ["3.1", "e2:3.1"]);
     }

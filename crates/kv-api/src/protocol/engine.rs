@@ -11,8 +11,11 @@ pub struct EngineReply {
     pub era: u32,
     /// The engine that the cluster was bootstrapped with.
     pub first_engine: String,
-    /// The engine that the cluster can switch to, or null if it cannot switch.
+    /// The first of `switch_targets`, or null if the cluster cannot switch.
     pub can_switch_to: Option<String>,
+    /// All engines that the cluster can switch to. Nodes of builds with only two engines leave the list out.
+    #[serde(default)]
+    pub switch_targets: Vec<String>,
     /// The version of the protocol between nodes. It is zero if the node's protocol version is below 8.
     #[serde(default)]
     pub protocol_version: u8,
@@ -50,7 +53,7 @@ pub struct SwitchReply {
 pub struct MemberReadiness {
     /// The member's node id.
     pub id: u64,
-    /// Whether the leader is connected to the member. A connected member has both engines, because the handshake
+    /// Whether the leader is connected to the member. A connected member has all engines, because the handshake
     /// rejects builds without them.
     pub reachable: bool,
     /// Whether the member has stored an entry that was appended for this check. It is null if the leader could not be

@@ -8,7 +8,7 @@ use super::members::MemberReply;
 /// A ballot: a leader's epoch. Ballots are compared by round, then by node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BallotReply {
-    /// The term in Raft, or the ballot's round in Paxos. It restarts in each era.
+    /// The term in Raft, or the ballot's round in Paxos and QuePaxa. It restarts in each era.
     pub round: u64,
     /// In Raft, the node that this node voted for or follows; in Paxos, the ballot's owner. It is zero if there is no
     /// such node.
@@ -39,7 +39,7 @@ pub struct TransferReply {
 /// The response to `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusReply {
-    /// The name of the current engine, such as `raft` or `paxos`.
+    /// The name of the current engine, such as `raft`, `paxos` or `quepaxa`.
     pub engine: String,
     /// The number of times that the cluster has switched its engine.
     #[serde(default)]

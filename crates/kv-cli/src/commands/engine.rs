@@ -63,9 +63,10 @@ pub(crate) async fn run(
 
 async fn show(context: &CommandContext) -> Result<(), CliError> {
     let reply = context.client.engine(context.timeout()).await?;
-    let EngineReply { engine, era, first_engine, can_switch_to, .. } = &reply;
-    context.print(&reply, || match can_switch_to {
-        Some(other) => format!("{engine}, era {era}; bootstrapped with {first_engine}, can switch to {other}"),
+    let EngineReply { engine, era, first_engine, can_switch_to, switch_targets, .. } = &reply;
+    let targets = if switch_targets.is_empty() { can_switch_to.clone() } else { Some(switch_targets.join(" or ")) };
+    context.print(&reply, || match &targets {
+        Some(others) => format!("{engine}, era {era}; bootstrapped with {first_engine}, can switch to {others}"),
         None => format!("{engine}, era {era}; cannot switch"),
     })
 }

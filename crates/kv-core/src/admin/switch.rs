@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{EngineName, LogIndex, ReadMode};
+use consensus_api::{EngineName, LogIndex, ReadMode, Rejection};
 use kv_api::protocol::{ErrorCode, MemberReadiness, MemberReply, SwitchReply, SwitchRequest, not_ready};
 use tokio::time::Instant;
 
@@ -29,7 +29,8 @@ impl Admin {
     ///
     /// # Errors
     /// The code is [`ErrorCode::BadInput`] for an unknown engine, [`ErrorCode::Unsupported`] if either engine does not
-    /// support a switch, and [`ErrorCode::MemberNotReady`] if a member is unreachable or lags.
+    /// support a switch or the target does not support the cluster's write quorum, and [`ErrorCode::MemberNotReady`] if
+    /// a member is unreachable or lags.
     pub async fn switch_engine(
         &self,
         principal: &Principal,
@@ -62,22 +63,26 @@ impl Admin {
                 .await
                 .map_err(|error| backend.write_error(error))?;
         }
-        Ok(SwitchReply { engine: in_era(era).to_string(), era: era.0, switched, members })
+        Ok(SwitchReply { engine: in_era(era).to_string(), era: era.number, switched, members })
     }
 
     /// Returns the engine of this name, if the cluster can switch to it.
     fn switch_target(&self, name: &str) -> Result<EngineName, Error> {
         let (engines, first) = (&self.backend.settings.engines, self.backend.settings.identity.first_engine);
         let to = engines.parse(name).map_err(Error::bad_input)?;
-        match [first, to].into_iter().find(|engine| engines.switches_to(*engine).is_none()) {
-            None => Ok(to),
-            Some(engine) => Err(Error::refused(
-                ErrorCode::Unsupported,
-                format!(
-                    "engine {engine} does not support a switch; save a backup, and restore it with the other engine"
-                ),
-            )),
+        let others = engines.switches_to(first);
+        if others.is_empty() || (to != first && !others.contains(&to)) {
+            let engine = if others.is_empty() { first } else { to };
+            let message =
+                format!("engine {engine} does not support a switch; save a backup, and restore it with engine {to}");
+            return Err(Error::refused(ErrorCode::Unsupported, message));
         }
+        let write_quorum = self.backend.settings.initial.write_quorum;
+        if !engines.supports_quorum(to, write_quorum) {
+            let message = Rejection::NeedsMajorities { engine: to, write_quorum }.to_string();
+            return Err(Error::refused(ErrorCode::Unsupported, message));
+        }
+        Ok(to)
     }
 
     /// Waits until every member has the log up to `index`, or until the deadline. Returns each member's readiness.

@@ -37,7 +37,7 @@ impl Reading {
     fn encode_state(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let (status, engine, history) = (&self.status, &self.status.engine, self.history_usage);
         for (name, help, value) in [
-            ("quorate_era", "How often the engine was switched", u64::from(engine.ballot.era().0)),
+            ("quorate_era", "How often the engine was switched", u64::from(engine.ballot.era().number)),
             ("quorate_is_leader", "1 if this node leads", u64::from(engine.role == Role::Leader)),
             ("quorate_has_leader", "1 if this node knows a leader", u64::from(engine.leader.is_some())),
             ("quorate_ballot_round", "The term, or the round of the ballot", engine.ballot.round_in_era()),

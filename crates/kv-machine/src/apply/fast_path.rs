@@ -4,7 +4,7 @@
 //! Any other entry may take long, however small it is. An append or a transaction may read a value from the disk, an
 //! expiring session deletes its keys, and the reply to a duplicate may be megabytes long.
 
-use consensus_api::{LogTime, Payload, SharedEntry};
+use consensus_api::{LogTime, SharedEntry};
 use kv_api::{Batch, Command, Request, mvcc};
 
 use crate::auth::batch_in;
@@ -26,7 +26,7 @@ pub(crate) fn output_bytes_max(
 ) -> Option<usize> {
     let (mut entries_bytes, mut output_bytes) = (0, 0);
     for entry in entries {
-        let Payload::Command { data, .. } = &entry.payload else { return None };
+        let data = entry.payload.command()?;
         entries_bytes += entry.size_bytes();
         if entries_bytes > ENTRIES_BYTES_MAX || sessions.first_expired(now.max(entry.log_time)).is_some() {
             return None;

@@ -22,8 +22,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, DigestTask, EntryAction, LogIndex, Membership, Payload, Record,
-    SharedEntry, StateMachine, Table, TableBatch, TableRead, Tables, codec,
+    AppliedMembership, AppliedState, Ballot, DigestTask, DuplicateFilter, EntryAction, LogIndex, Membership, Payload,
+    Record, SharedEntry, StateMachine, Table, TableBatch, TableRead, Tables, codec,
 };
 use parking_lot::Mutex;
 
@@ -38,8 +38,8 @@ use crate::state::store::{Store, read_progress};
 use crate::state::{IndexProgress, MvccState, ReportProgress, compacted, flush};
 use crate::tables::import::ImportRecord;
 use crate::tables::schema::{
-    AUTH_KEY, CHANGES, HISTORY_KEY, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY, PROGRESS_KEY, Progress,
-    VALUES,
+    AUTH_KEY, CHANGES, DUPLICATES_KEY, HISTORY_KEY, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY,
+    PROGRESS_KEY, Progress, VALUES,
 };
 use crate::tables::{any_tables, digest, old_format, position, read};
 
@@ -78,6 +78,7 @@ pub struct KvMachine {
     unmerged: BTreeSet<Table>,
     /// The members in the tables.
     written_membership: Option<AppliedMembership>,
+    written_duplicates: DuplicateFilter,
     written_mvcc: Option<MvccState>,
     /// Whether the users differ from those in the tables.
     has_unwritten_auth: bool,
@@ -135,6 +136,7 @@ impl KvMachine {
             unmerged: BTreeSet::new(),
             sessions: Arc::new(Mutex::new(sessions)),
             written_membership: applied.membership.clone(),
+            written_duplicates: applied.duplicates.clone(),
             applied,
             unwritten_bytes: 0,
             unwritten_bytes_max: UNWRITTEN_BYTES_MAX,
@@ -277,11 +279,28 @@ impl KvMachine {
             self.written_membership = membership.clone();
         }
         drop(state);
+        self.write_duplicates(&mut batch)?;
         edit(&mut batch);
         self.store.tables.write(batch).map_err(KvError::tables)?;
         let evicted = self.store.write_long(|state| state.written(progress, self.recent_bytes_max));
         drop(evicted);
         self.unwritten_bytes = 0;
+        Ok(())
+    }
+
+    /// Adds the duplicate filter to the batch if it has changed. An empty filter has no record, so that the digest does
+    /// not depend on when the tables were written.
+    fn write_duplicates(&mut self, batch: &mut TableBatch) -> Result<(), KvError> {
+        let duplicates = &self.applied.duplicates;
+        if *duplicates == self.written_duplicates {
+            return Ok(());
+        }
+        if *duplicates == DuplicateFilter::default() {
+            batch.delete(META, DUPLICATES_KEY);
+        } else {
+            batch.put(META, DUPLICATES_KEY, codec::encode(duplicates)?);
+        }
+        self.written_duplicates = duplicates.clone();
         Ok(())
     }
 
@@ -316,6 +335,8 @@ impl KvMachine {
         while Executor::new(&store, &mut sessions.lock()).end_sessions(self.applied.log_time) {
             self.write()?;
         }
+        // The new cluster's nodes count their starts from one again, so the old filter would refuse their commands.
+        self.applied.duplicates = DuplicateFilter::default();
         self.applied.position.ballot = Ballot::ZERO;
         self.applied.membership = None;
         self.store.write().set_membership(None);
@@ -353,7 +374,7 @@ impl StateMachine for KvMachine {
                 break;
             }
             let action = self.applied.advance(entry);
-            if matches!(entry.payload, Payload::Membership { .. } | Payload::StopSign { .. }) {
+            if matches!(entry.payload, Payload::Membership { .. } | Payload::StopSign { .. } | Payload::Leader(_)) {
                 store.write().set_membership(self.applied.membership.clone());
             }
             let mut sessions = sessions.lock();
@@ -467,6 +488,7 @@ impl StateMachine for KvMachine {
         *self.sessions.lock() = session_store::load(&*self.store.tables, &self.store.read())?;
         self.import = ImportRecord::read(&*self.store.tables)?;
         self.written_membership = self.applied.membership.clone();
+        self.written_duplicates = self.applied.duplicates.clone();
         self.written_mvcc = self.store.read().mvcc.clone();
         self.merged_at_bytes = self.store.read().change_log.end_bytes();
         self.unwritten_bytes = 0;
@@ -494,12 +516,13 @@ pub fn applied_state(tables: &(impl TableRead + ?Sized)) -> Result<AppliedState,
     old_format::check_format(tables)?;
     let Progress { index, log_time, hash, items_hash, .. } = read_progress(tables)?;
     let position = position::read(tables)?;
-    let membership = read::meta(tables, MEMBERS_KEY)?;
+    let membership = old_format::read_members(tables)?;
+    let duplicates = read::meta(tables, DUPLICATES_KEY)?.unwrap_or_default();
     if position.index != index {
         let reason = format!("its index is {}, but the progress record has {index}", position.index);
         return Err(KvError::damaged("the applied position", reason));
     }
-    Ok(AppliedState { position, log_time, hash, state_hash: items_hash, membership })
+    Ok(AppliedState { position, log_time, hash, state_hash: items_hash, membership, duplicates })
 }
 
 /// Returns the number of keys in the tables.

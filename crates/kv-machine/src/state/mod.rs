@@ -47,10 +47,10 @@ use self::retention::HistoryUsage;
 use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::tables::block::Footprint;
-use crate::tables::old_format::read_auth;
+use crate::tables::old_format::{read_auth, read_members};
 use crate::tables::read;
 use crate::tables::record::{change_bytes, item_hash, length};
-use crate::tables::schema::{HISTORY_KEY, MEMBERS_KEY, MVCC_KEY, PREVIOUS_KEY, Progress};
+use crate::tables::schema::{HISTORY_KEY, MVCC_KEY, PREVIOUS_KEY, Progress};
 
 /// How far the key index has been built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,7 +179,7 @@ impl State {
             revision: progress.revision,
             auth: Arc::new(read_auth(tables)?),
             log_time: progress.log_time,
-            membership: read::meta(tables, MEMBERS_KEY)?,
+            membership: read_members(tables)?,
             mvcc: read::meta(tables, MVCC_KEY)?,
             items: Index::default(),
             deletions: Deletions::starting_at(start.number),

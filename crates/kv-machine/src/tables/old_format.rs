@@ -1,4 +1,4 @@
-//! The tables of the data formats 8 to 11, in old backups. They have one record for each change.
+//! The tables of the data formats 8 to 12, in old backups. Up to format 11, they have one record for each change.
 //!
 //! ```text
 //!   changes   number → change      the change log; records before its start may be left over
@@ -16,12 +16,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Buf;
-use consensus_api::TableRead;
+use consensus_api::{AppliedMembership, Era, LogIndex, Membership, NodeId, StoreId, TableRead};
 use kv_api::SessionId;
 
 use super::read;
 use super::record::{StoredChange, StoredItem, StoredValue};
-use super::schema::{AUTH_KEY, HISTORY_KEY, META, POSITION_KEY};
+use super::schema::{AUTH_KEY, HISTORY_KEY, MEMBERS_KEY, META, POSITION_KEY};
 use crate::auth::{AuthState, User};
 use crate::error::KvError;
 
@@ -52,6 +52,21 @@ pub(crate) fn read_auth(tables: &(impl TableRead + ?Sized)) -> Result<AuthState,
             _ => Err(error),
         },
     }
+}
+
+/// Reads the members in any format. Up to data format 12, the record has no epoch, and its era is only a number: two
+/// engines alternated.
+pub(crate) fn read_members(tables: &(impl TableRead + ?Sized)) -> Result<Option<AppliedMembership>, KvError> {
+    type WithoutEpoch = (Arc<Membership>, LogIndex, Option<Arc<Membership>>, BTreeMap<NodeId, StoreId>, u32, LogIndex);
+    let record = tables.get(META, MEMBERS_KEY).map_err(KvError::tables)?;
+    // The old format comes first: a current record is always too long for it, but some old records pass as current.
+    if let Ok(Some((latest, since, previous, voted, number, era_base))) =
+        read::decode::<WithoutEpoch>(MEMBERS_KEY, record.clone())
+    {
+        let era = Era { number, position: u8::from(!number.is_multiple_of(2)) };
+        return Ok(Some(AppliedMembership { latest, since, previous, voted, era, era_base, epoch: None }));
+    }
+    read::decode(MEMBERS_KEY, record)
 }
 
 /// Parses a change. Its value may be [`StoredValue::Long`] although the current format would store it inline.

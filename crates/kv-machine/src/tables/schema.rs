@@ -6,6 +6,7 @@
 //!   values    number of a change  →  its value, if that is long
 //!   meta      "progress"          →  see `Progress`
 //!             "members"           →  membership
+//!             "duplicates"        →  the hedged commands that have taken effect, if any
 //!             "auth"              →  users and roles, once there have been any
 //!             "mvcc"              →  last compaction and client URLs, from the first mvcc command on
 //!             "import"          →  the progress of the last import, if any (see `import`)
@@ -44,6 +45,8 @@ pub const REMAINING: Table = Table(6);
 pub const PROGRESS_KEY: &[u8] = b"progress";
 /// Holds a [`consensus_api::AppliedMembership`].
 pub const MEMBERS_KEY: &[u8] = b"members";
+/// Holds a [`consensus_api::DuplicateFilter`], unless the filter is empty.
+pub const DUPLICATES_KEY: &[u8] = b"duplicates";
 /// Holds an [`AuthState`](crate::AuthState).
 pub const AUTH_KEY: &[u8] = b"auth";
 /// Holds a [`consensus_api::LogId`].

@@ -120,6 +120,16 @@ fn any_change_of_ballot_restarts_the_time_to_live() {
     }
 }
 
+/// An engine that keeps its commands may decide the `Expire` of a deposed leader after that of its successor.
+#[test]
+fn a_late_expire_of_a_deposed_leader_ends_no_lease_early() {
+    let mut kv = two_leases();
+    assert_eq!(run_at(&mut kv, 11_000, [expire(6, 11_000)]), [-2, 1]);
+    assert_eq!(run_at(&mut kv, 12_000, [expire(5, 10_500)]), [-2, 1]);
+    assert_eq!(run_at(&mut kv, 20_000, [expire(6, 20_000)]), [-2, 1]);
+    assert_eq!(run_at(&mut kv, 20_001, [expire(6, 20_001)]), [-2]);
+}
+
 #[test]
 fn a_lease_expires_after_twice_its_time_to_live_while_the_leader_keeps_changing() {
     let mut kv = two_leases();

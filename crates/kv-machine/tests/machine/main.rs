@@ -9,6 +9,7 @@ mod changes;
 mod durability;
 mod ephemeral;
 mod fast_path;
+mod hedged;
 mod import;
 mod lease_access;
 mod leases;

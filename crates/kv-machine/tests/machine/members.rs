@@ -117,6 +117,7 @@ fn a_stop_sign_ends_the_era_if_it_names_the_current_members() {
         id: RequestId::default(),
         engine: consensus_api::EngineName::new("next"),
         membership: membership(version, nodes),
+        position: 2,
     };
     assert_eq!(kv.apply_next(stop_sign(1, &[1, 2])), VOID_REPLY);
     assert_eq!(kv.change_members(membership(1, &[1, 2])), b"".as_ref());
@@ -124,7 +125,7 @@ fn a_stop_sign_ends_the_era_if_it_names_the_current_members() {
     assert_eq!(kv.apply_next(stop_sign(1, &[1, 2])), b"".as_ref());
     let members = members_of(&kv.restart());
     assert_eq!((members.latest, members.previous), (membership(1, &[1, 2]), None));
-    assert_eq!((members.era.0, members.era_base), (1, LogIndex(4)));
+    assert_eq!((members.era.number, members.era.position, members.era_base), (1, 2, LogIndex(4)));
 }
 
 #[test]

@@ -17,6 +17,12 @@ fn position() -> LogId {
     LogId { index: LogIndex(20), ballot: Ballot::new(3, NodeId(1)) }
 }
 
+/// Returns the record of the members up to data format 12.
+fn old_members(era: u32, era_base: u64) -> bytes::Bytes {
+    let members = initial_members([1]);
+    codec::encode(&(members.latest, members.since, members.previous, members.voted, era, era_base)).unwrap()
+}
+
 /// Adds the record of a change whose number is its revision and which creates or deletes a key. Returns the hash of its
 /// item.
 fn put_old(batch: &mut TableBatch, table: consensus_api::Table, number: u64, key: &str, value: Option<&str>) -> u64 {
@@ -78,7 +84,7 @@ fn backup_of_format_10() -> MemoryTables {
     let mut batch = TableBatch::default();
     batch.put(schema::CHANGES, 1_u64.to_be_bytes().to_vec(), change);
     batch.put(schema::META, "progress", codec::encode(&progress).unwrap());
-    batch.put(schema::META, "members", codec::encode(&initial_members([1])).unwrap());
+    batch.put(schema::META, "members", old_members(0, 0));
     batch.put(schema::META, "mvcc", codec::encode(&mvcc).unwrap());
     batch.put(schema::META, "local/position", [&[102_u8][..], &position[..]].concat());
     batch.put(schema::META, "local/log-start", codec::encode(&(1_u64, 2_u64, 0_u64)).unwrap());
@@ -95,6 +101,27 @@ fn a_backup_of_format_10_can_be_restored() {
     let kv = TestKv::over(tables.checkpoint());
     assert_eq!((kv.item("k"), kv.machine.revision()), (Some(item("v", 1, 2, 2)), 2 + RESTORED_REVISIONS_SKIPPED));
     assert_eq!(kv.reader().compacted(), Some(2));
+}
+
+#[test]
+fn a_backup_of_format_12_can_be_restored_after_a_switch() {
+    // With the second index, the record is also a valid record of the current format.
+    for era_base in [1, 0x01_02fb] {
+        let (mut kv, mut batch) = (TestKv::new(), TableBatch::default());
+        kv.put("k", "v");
+        let position = LogId { index: LogIndex(1), ballot: Ballot::new((3 << 32) + 1, NodeId(1)) };
+        batch.put(schema::META, "local/position", codec::encode(&position).unwrap());
+        batch.put(schema::META, "members", old_members(3, era_base));
+        kv.tables.write(batch).unwrap();
+        let members = applied_state(&*kv.tables).unwrap().membership.unwrap();
+        assert_eq!((members.latest, members.era.number), (initial_members([1]).latest, 3));
+        assert_eq!(members.era_base, LogIndex(era_base));
+
+        strip_cluster_state(kv.tables.clone()).unwrap();
+        let applied = applied_state(&*kv.tables).unwrap();
+        assert_eq!((applied.position.ballot, applied.membership), (Ballot::ZERO, None));
+        assert_eq!(kv.restart().item("k"), Some(item("v", 1, 1, 1)));
+    }
 }
 
 #[test]

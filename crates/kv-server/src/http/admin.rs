@@ -20,7 +20,7 @@ pub(super) async fn status(State(context): SharedContext, request: Request) -> A
     let ReplicaStatus { engine_name, engine, applied_index, snapshot_index, .. } = context.service.status().replica();
     read_response(&StatusReply {
         engine: engine_name.to_string(),
-        era: engine.ballot.era().0,
+        era: engine.ballot.era().number,
         feature_level: transport_quic::FEATURE_LEVEL,
         node_id: identity.node.0,
         cluster_id: identity.cluster_id.to_string(),

@@ -15,11 +15,19 @@ const BODY_BYTES_MAX: usize = 4 << 10;
 pub(super) async fn engine(State(context): SharedContext, request: Request) -> ApiResult {
     Query::parse(request.uri(), &[])?;
     let status = context.service.status().replica();
+    let settings = context.service.settings();
+    let (engines, first) = (&settings.engines, settings.identity.first_engine);
+    let switch_targets: Vec<String> = engines
+        .engines_of(first)
+        .filter(|name| *name != status.engine_name && engines.supports_quorum(*name, settings.initial.write_quorum))
+        .map(|name| name.to_string())
+        .collect();
     read_response(&EngineReply {
         engine: status.engine_name.to_string(),
-        era: status.engine.ballot.era().0,
-        first_engine: context.service.settings().identity.first_engine.to_string(),
-        can_switch_to: context.service.settings().engines.switches_to(status.engine_name).map(|name| name.to_string()),
+        era: status.engine.ballot.era().number,
+        first_engine: first.to_string(),
+        can_switch_to: switch_targets.first().cloned(),
+        switch_targets,
         protocol_version: transport_quic::PROTOCOL_VERSION,
     })
 }

@@ -54,10 +54,10 @@ impl Installations {
     pub fn trimmed<M>(&mut self, base: LogId, present: impl FnOnce() -> Arc<Membership>) -> Input<M> {
         let is_next = self.waiting.front().is_some_and(|state| state.position == base);
         match is_next.then(|| self.waiting.pop_front()).flatten() {
-            Some(AppliedState { log_time, membership, .. }) => {
+            Some(AppliedState { log_time, membership, duplicates, .. }) => {
                 self.epoch += 1;
                 let membership = membership.unwrap_or_else(|| AppliedMembership::initial(present()));
-                Input::SnapshotInstalled { base, log_time, membership }
+                Input::SnapshotInstalled { base, log_time, membership, duplicates }
             }
             None => Input::Trimmed { base },
         }

@@ -115,7 +115,10 @@ fn an_installed_snapshot_serves_waiting_reads() {
     assert_eq!(core.take().reads, []);
     let base = LogId { index: LogIndex(8), ballot: Ballot::ZERO };
     let membership = AppliedMembership::initial(Arc::default());
-    core.step(MonoTime::default(), Input::SnapshotInstalled { base, log_time: LogTime::default(), membership });
+    core.step(
+        MonoTime::default(),
+        Input::SnapshotInstalled { base, log_time: LogTime::default(), membership, duplicates: Default::default() },
+    );
     assert_eq!((core.take().reads, core.applied()), (vec![read(5)], LogIndex(8)));
 }
 

@@ -153,7 +153,12 @@ fn a_snapshot_replaces_the_configuration_and_keeps_changes_accepted_after_it() {
     let mut membership = AppliedMembership::initial(members(&[1, 2, 3], &[]).into());
     membership.apply(LogIndex(6), &Membership { version: 1, ..members(&[2, 3], &[]) }.into());
     let base = LogId { index: LogIndex(11), ballot: ballot(1, 9) };
-    node.step(Input::SnapshotInstalled { base, log_time: LogTime::default(), membership });
+    node.step(Input::SnapshotInstalled {
+        base,
+        log_time: LogTime::default(),
+        membership,
+        duplicates: Default::default(),
+    });
     assert_eq!(version(&node), 1);
     node.receive(9, accept(ballot(1, 9), vec![entry(14, 1, 9), entry(15, 1, 9)], 15));
     assert_eq!(version(&node), 2);

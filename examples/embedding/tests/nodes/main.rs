@@ -1,4 +1,4 @@
-//! Tests of `quorate` with whole nodes. They compile both engines, so they are in this package, which is not optimised.
+//! Tests of `quorate` with whole nodes. They compile all engines, so they are in this package, which is not optimised.
 //!
 //! No test here may start a process: until its `exec`, the child would hold the directory locks of all other tests.
 
@@ -16,6 +16,11 @@ macro_rules! with_each_engine {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn paxos() {
                 crate::common::within_limit(super::$test(quorate::MULTI_PAXOS)).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn quepaxa() {
+                crate::common::within_limit(super::$test(quorate::QUEPAXA)).await;
             }
         }
     )*};

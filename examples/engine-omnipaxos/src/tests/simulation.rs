@@ -1,12 +1,12 @@
 //! Random schedules. Only this crate may implement the simulator's trait for its protocol.
 
-use simulator::protocol::{CarriedEntries, DescribedProtocol, DurableClaims};
+use simulator::protocol::{CarriedEntries, DescribedProtocol, DurableClaims, Family};
 use simulator::{Case, run_case};
 
 use crate::{Message, OmniPaxos, OmniPaxosProtocol};
 
 impl DescribedProtocol for OmniPaxosProtocol {
-    const ROUND_IS_EPOCH: bool = false;
+    const FAMILY: Family = Family::Paxos;
 
     /// Sequence Paxos accepts and replaces whole suffixes, not single slots, and resends a suffix after a reordering.
     const SKIPPED_CHECKS: &'static [&'static str] = &["accepted slots", "chosen", "installation", "copies"];

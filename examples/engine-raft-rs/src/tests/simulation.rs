@@ -1,7 +1,7 @@
 //! Random schedules. Only this crate may implement the simulator's trait for its protocol.
 
 use consensus_api::{Ballot, LogId, LogIndex, NodeId};
-use simulator::protocol::{CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim};
+use simulator::protocol::{CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family};
 use simulator::{Case, Profile, run_case, transcript};
 
 use crate::{Kind, Message, RaftRs, RaftRsProtocol};
@@ -11,7 +11,7 @@ fn term(round: u64) -> Ballot {
 }
 
 impl DescribedProtocol for RaftRsProtocol {
-    const ROUND_IS_EPOCH: bool = true;
+    const FAMILY: Family = Family::Raft;
 
     /// A configuration takes effect only when it is applied, and each heartbeat response repeats a probe's entries.
     const SKIPPED_CHECKS: &'static [&'static str] = &["membership", "chosen", "copies"];

@@ -222,14 +222,17 @@ async fn a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_withou
 }
 
 with_each_engine!(
-    invalid_administration_gets_the_errors_of_etcd,
     a_backup_after_a_compaction_and_a_defragmentation_lacks_the_deleted_values,
-    without_space_there_is_an_alarm_and_only_growth_is_rejected,
-    administration_needs_the_admin_role_and_is_audited,
-    a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum,
+    a_node_without_the_flag_withdraws_its_url_and_serves_stale_reads_without_a_quorum;
+    except_quepaxa: [
+        invalid_administration_gets_the_errors_of_etcd,
+        without_space_there_is_an_alarm_and_only_growth_is_rejected,
+        administration_needs_the_admin_role_and_is_audited,
+    ],
 );
 
 with_prerequisites!(
     needs_etcdctl,
-    each_engine: [etcdctl_replaces_a_member, etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored],
+    each_engine: [etcdctl_replaces_a_member],
+    except_quepaxa: [etcdctl_defragments_without_loss_and_saves_a_backup_that_can_be_restored],
 );

@@ -103,7 +103,7 @@ async fn etcd_client_for_rust_works_across_a_leader_failure(engine: &'static str
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes two minutes and judges latency: make test-etcd"]
 async fn etcdctl_check_perf_passes() {
-    for engine in ["raft", "paxos"] {
+    for engine in ["raft", "paxos", "quepaxa"] {
         let cluster = Cluster::start_with_etcd(engine, 3, &[]).await;
         let others = [2, 3].map(|id| format!("--endpoints={}", cluster.etcd(id).url()));
         let output = cluster.etcd(1).etcdctl(&[&others[0], &others[1], "check", "perf", "--load=s"]);

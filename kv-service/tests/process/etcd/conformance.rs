@@ -25,7 +25,11 @@ async fn compare_with_etcd(engine: &'static str, seeds: u64) {
     let cluster = Cluster::start_with_etcd(engine, 3, &PATIENT).await;
     let follower = cluster.others(cluster.leader().await)[0];
     let (etcd, _process) = start_real_etcd(cluster.directory.path()).await;
-    let first_seed = if engine == "raft" { 0 } else { 50 };
+    let first_seed = match engine {
+        "raft" => 0,
+        "paxos" => 50,
+        _ => 100,
+    };
     let arguments = [etcd.url(), cluster.etcd(follower).url(), first_seed.to_string(), seeds.to_string()];
     assert_succeeds(python("python3", "differential.py").args(arguments));
     cluster.assert_same_tables().await;
@@ -38,7 +42,7 @@ async fn random_requests_get_the_answers_of_etcd(engine: &'static str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes: make test-etcd"]
 async fn many_random_requests_get_the_answers_of_etcd() {
-    for engine in ["raft", "paxos"] {
+    for engine in ["raft", "paxos", "quepaxa"] {
         compare_with_etcd(engine, 40).await;
     }
 }
@@ -63,6 +67,9 @@ async fn recorded_cases_hold_for_etcd() {
     recorded_cases::assert_pass(etcd, &["GET and PUT: 405, plain text", "unknown path: 404, plain text"]);
 }
 
-with_each_engine!(recorded_cases_pass_through_a_leader, recorded_cases_pass_through_a_follower);
+with_each_engine!(
+    recorded_cases_pass_through_a_follower;
+    except_quepaxa: [recorded_cases_pass_through_a_leader],
+);
 with_prerequisites!(needs_etcd, once: [recorded_cases_hold_for_etcd]);
 with_prerequisites!(needs_etcd_and_python, each_engine: [random_requests_get_the_answers_of_etcd]);

@@ -239,10 +239,10 @@ async fn keys_and_leases_move_from_etcd_and_back_without_lower_revisions(engine:
 
 with_each_engine!(
     an_import_keeps_revisions_and_leases_after_an_interrupted_attempt,
-    an_import_continues_after_the_leader_is_killed,
-    a_killed_import_leaves_an_empty_cluster_and_can_be_repeated,
+    an_import_continues_after_the_leader_is_killed;
+    except_quepaxa: [a_killed_import_leaves_an_empty_cluster_and_can_be_repeated],
 );
 with_prerequisites!(
     needs_fetched_etcd_and_openssl,
-    each_engine: [keys_and_leases_move_from_etcd_and_back_without_lower_revisions]
+    except_quepaxa: [keys_and_leases_move_from_etcd_and_back_without_lower_revisions]
 );

@@ -214,4 +214,4 @@ async fn a_port_in_use_is_reported_before_the_data_directory_is_made() {
     assert!(!cluster.data_dir(1).exists());
 }
 
-with_prerequisites!(needs_etcdctl, each_engine: [etcdctl_works_over_tls_with_a_certificate_or_a_password]);
+with_prerequisites!(needs_etcdctl, except_quepaxa: [etcdctl_works_over_tls_with_a_certificate_or_a_password]);

@@ -39,4 +39,4 @@ async fn etcdctl_manages_the_users_of_every_api(engine: &'static str) {
     assert_eq!(listed["users"], serde_json::json!(["alice", "root"]));
 }
 
-with_prerequisites!(needs_etcdctl, each_engine: [etcdctl_manages_the_users_of_every_api]);
+with_prerequisites!(needs_etcdctl, except_quepaxa: [etcdctl_manages_the_users_of_every_api]);

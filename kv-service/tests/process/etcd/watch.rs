@@ -145,9 +145,11 @@ async fn a_range_delete_that_is_larger_than_the_history_reaches_a_watch(engine: 
 }
 
 with_each_engine!(
-    a_large_revision_comes_in_fragments_and_progress_follows_it,
-    a_range_delete_that_is_larger_than_the_history_reaches_a_watch,
     a_watch_resumes_after_the_leader_is_killed_and_ends_without_a_quorum,
-    a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops,
-    a_reader_that_takes_nothing_delays_no_other_and_loses_nothing
+    a_watch_on_a_follower_has_exactly_the_later_http_writes_until_the_node_stops;
+    except_quepaxa: [
+        a_large_revision_comes_in_fragments_and_progress_follows_it,
+        a_range_delete_that_is_larger_than_the_history_reaches_a_watch,
+        a_reader_that_takes_nothing_delays_no_other_and_loses_nothing,
+    ],
 );

@@ -1,27 +1,52 @@
 //! An acceptor keeps each accepted slot until it trims it or accepts another value under an equal or higher ballot.
 //! Recovery finds all of them, and a promise lists all of them (Paxos Made Simple §2.2, P1b and phase 1). In Raft a
 //! leader may remove entries; `log_matching` checks that.
+//!
+//! In QuePaxa only the round of a slot never decreases, and entries above the end of their epoch may be removed.
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Ballot, LogIndex, NodeId, SharedEntry, Write};
+use consensus_api::{Ballot, Era, LogIndex, NodeId, SharedEntry, Write};
 
-use super::{Violation, violated};
+use super::configurations::Configurations;
+use super::{Families, Violation, violated};
 use crate::protocol::{ClaimedBallot, DurableClaims};
 
 /// The accepted slots of each disk, above the trimmed part.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct AcceptedSlots {
+    families: Families,
     accepted: BTreeMap<NodeId, BTreeMap<LogIndex, Ballot>>,
 }
 
 impl AcceptedSlots {
-    pub(super) fn written(&mut self, node: NodeId, write: &Write) -> Result<(), Violation> {
+    pub(super) fn new(families: Families) -> AcceptedSlots {
+        AcceptedSlots { families, accepted: BTreeMap::new() }
+    }
+
+    /// Records the write with which a node enters an era. The slots of earlier eras no longer count.
+    pub(super) fn era_entered(&mut self, node: NodeId, era: Era, write: &Write) {
+        let entries = write.entries.iter().filter(|entry| entry.ballot.era() == era && !self.families.is_raft(era));
+        let slots = entries.map(|entry| (entry.index, entry.ballot)).collect();
+        self.accepted.insert(node, slots);
+    }
+
+    pub(super) fn written(
+        &mut self,
+        node: NodeId,
+        write: &Write,
+        configurations: &Configurations,
+    ) -> Result<(), Violation> {
+        let families = self.families;
+        let rank = |ballot: Ballot| match families.is_quepaxa(ballot.era()) {
+            true => Ballot::new(ballot.round, NodeId::NONE),
+            false => ballot,
+        };
         let slots = self.accepted.entry(node).or_default();
         let removed = write.remove_from.map(|from| slots.split_off(&from)).unwrap_or_default();
         for entry in &write.entries {
             let before = slots.insert(entry.index, entry.ballot).or(removed.get(&entry.index).copied());
-            if let Some(before) = before.filter(|before| *before > entry.ballot) {
+            if let Some(before) = before.filter(|before| rank(*before) > rank(entry.ballot)) {
                 let (index, ballot) = (entry.index, entry.ballot);
                 return violated!(
                     "accepted slots",
@@ -29,7 +54,10 @@ impl AcceptedSlots {
                 );
             }
         }
-        match removed.into_iter().find(|(index, _)| !slots.contains_key(index)) {
+        match removed
+            .into_iter()
+            .find(|(index, ballot)| !slots.contains_key(index) && !configurations.is_void(*index, *ballot))
+        {
             Some((index, ballot)) => {
                 violated!("accepted slots", "node {node} drops {index}, which it accepted under {ballot}")
             }

@@ -7,11 +7,11 @@ use std::fmt::Display;
 use consensus_api::engine::decode_ballot;
 use consensus_api::{Ballot, EngineStatus, LogIndex, NodeId, Write};
 
-use super::{Epochs, Violation, violated};
+use super::{Families, Violation, violated};
 
 #[derive(Debug)]
 pub(super) struct Ballots {
-    epochs: Epochs,
+    families: Families,
     alive: BTreeMap<NodeId, (Ballot, LogIndex)>,
     on_disk: BTreeMap<NodeId, Ballot>,
 }
@@ -21,8 +21,8 @@ fn went_back(node: NodeId, details: &str, from: impl Display, to: impl Display) 
 }
 
 impl Ballots {
-    pub(super) fn new(epochs: Epochs) -> Ballots {
-        Ballots { epochs, alive: BTreeMap::new(), on_disk: BTreeMap::new() }
+    pub(super) fn new(families: Families) -> Ballots {
+        Ballots { families, alive: BTreeMap::new(), on_disk: BTreeMap::new() }
     }
 
     pub(super) fn on_disk(&self, node: NodeId) -> Ballot {
@@ -59,7 +59,7 @@ impl Ballots {
         let Some(hard_state) = &write.hard_state else { return Ok(()) };
         let ballot = decode_ballot(Some(hard_state)).map_err(|error| Violation::engine(node, error))?;
         let old = self.on_disk.entry(node).or_default();
-        let second_vote = self.epochs.are_rounds(ballot.era())
+        let second_vote = self.families.is_raft(ballot.era())
             && ballot.round == old.round
             && old.node != NodeId::NONE
             && ballot.node != old.node;

@@ -6,6 +6,8 @@
 //! reaches a majority also chooses the log below it (§5.4.2), read here from the disk that completed the majority. A
 //! leader counts by the latest configuration in its log, which may be newer than the entry (thesis §4.1).
 //!
+//! In QuePaxa the ballots do not show what is chosen, so [`decisions`](super::decisions) reports it.
+//!
 //! Above the StopSign that ends an era, only values of later eras count.
 //!
 //! A voter is identified by its node and its disk: after a disk is replaced, what the old disk had accepted does not
@@ -16,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use consensus_api::{Ballot, LogIndex, LogStore, Membership, NodeId, SharedEntry, Write};
 
 use super::configurations::Configurations;
-use super::{Epochs, IdentifiedDisk, Identity, Violation, same_value, violated};
+use super::{Families, IdentifiedDisk, Identity, Violation, same_value, violated};
 
 #[derive(Debug)]
 pub(super) struct Chosen {
-    epochs: Epochs,
+    families: Families,
     accepted: BTreeMap<(LogIndex, Ballot), BTreeSet<Identity>>,
     chosen: BTreeMap<LogIndex, SharedEntry>,
     through: LogIndex,
@@ -29,9 +31,9 @@ pub(super) struct Chosen {
 }
 
 impl Chosen {
-    pub(super) fn new(epochs: Epochs) -> Chosen {
+    pub(super) fn new(families: Families) -> Chosen {
         let (accepted, chosen) = (BTreeMap::new(), BTreeMap::new());
-        Chosen { epochs, accepted, chosen, through: LogIndex::ZERO, last_term: 0 }
+        Chosen { families, accepted, chosen, through: LogIndex::ZERO, last_term: 0 }
     }
 
     /// Records a durable write. `promised` is the ballot on the disk that performed the write.
@@ -50,11 +52,11 @@ impl Chosen {
             if era > configurations.era_at(entry.index) {
                 return violated!("eras", "node {} accepts {entry:?} before the start of its era", owner.0);
             }
-            // The entry is void, or it is copied by a node that leaves its era.
-            if era < configurations.era_at(entry.index) || era < promised.era() {
+            // The entry is void, is copied by a node that leaves its era, or proves nothing.
+            if era < configurations.era_at(entry.index) || era < promised.era() || self.families.is_quepaxa(era) {
                 continue;
             }
-            if self.epochs.are_rounds(era) && entry.ballot.round != promised.round {
+            if self.families.is_raft(era) && entry.ballot.round != promised.round {
                 continue;
             }
             if !configurations.is_known(entry.index) {
@@ -113,7 +115,7 @@ impl Chosen {
         entry: &SharedEntry,
         disks: &[IdentifiedDisk<'_>],
     ) -> Result<(), Violation> {
-        if self.epochs.are_rounds(entry.ballot.era()) {
+        if self.families.is_raft(entry.ballot.era()) {
             self.choose_below(owner, entry, disks)?;
         }
         self.choose(entry)

@@ -4,6 +4,7 @@
 //!   Raft          the latest configuration in the leader's log, at once (thesis §4.1)
 //!   Multi-Paxos   slot s: the latest configuration chosen in slots up to s − α (Lamport, The Part-Time Parliament),
 //!                 or up to s − 1 if it has the voters and stores of the one before, and changes are immediate
+//!   QuePaxa       slot s: the latest configuration chosen in slots up to s − 1
 //! ```
 //!
 //! A change must name the version that follows the current version. Otherwise it is void at every node. A StopSign is
@@ -13,23 +14,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consensus_api::{
-    AppliedMembership, AppliedState, Ballot, EngineStatus, Entry, Era, LogIndex, Membership, NodeId, Payload, Role,
-    SharedEntry, Write, WriteQuorum,
+    AppliedMembership, AppliedState, Ballot, EngineStatus, Entry, Epoch, Era, LogIndex, Membership, NodeId, Payload,
+    Role, SharedEntry, Write, WriteQuorum,
 };
 
-use super::{Epochs, Identity, Violation, violated};
+use super::{Families, Identity, Violation, violated};
+use crate::protocol::Family;
 
 /// The index of a configuration entry, and its configuration.
 type IndexedConfig = (LogIndex, Arc<Membership>);
 
 #[derive(Debug)]
 pub(crate) struct Configurations {
-    epochs: Epochs,
+    families: Families,
     window: u64,
     /// The initial configuration, then each chosen configuration that is not void, in order.
     chosen: Vec<IndexedConfig>,
-    /// The index of each StopSign that was chosen and not void, in order.
-    stop_signs: Vec<LogIndex>,
+    /// The index of each StopSign that was chosen and not void, in order, and the era that follows it.
+    stop_signs: Vec<(LogIndex, Era)>,
+    /// QuePaxa: the epoch that follows each chosen entry that ends an epoch. An era begins without one.
+    epochs: BTreeMap<LogIndex, Option<Epoch>>,
     /// Every entry up to here is chosen.
     chosen_through: LogIndex,
     /// The configurations in each node's log, as of the last write that its engine issued.
@@ -65,13 +69,14 @@ fn latest_config(log: &BTreeMap<LogIndex, Arc<Membership>>, through: LogIndex) -
 }
 
 impl Configurations {
-    pub(super) fn new(epochs: Epochs, founders: Membership, window: u64) -> Configurations {
+    pub(super) fn new(families: Families, founders: Membership, window: u64) -> Configurations {
         let founders = Arc::new(founders);
         let mut configurations = Configurations {
-            epochs,
+            families,
             window,
             chosen: vec![(LogIndex::ZERO, founders.clone())],
             stop_signs: Vec::new(),
+            epochs: BTreeMap::new(),
             chosen_through: LogIndex::ZERO,
             logs: BTreeMap::new(),
             leader_logs: BTreeMap::new(),
@@ -93,17 +98,37 @@ impl Configurations {
 
     /// Returns the era of an index, according to the StopSigns chosen so far.
     pub(crate) fn era_at(&self, index: LogIndex) -> Era {
-        Era(self.stop_signs.partition_point(|stop_sign| *stop_sign < index) as u32)
+        let before = self.stop_signs.partition_point(|(stop_sign, _)| *stop_sign < index);
+        self.stop_signs[..before].last().map_or(Era::FIRST, |(_, era)| *era)
+    }
+
+    /// Returns the epoch of a slot, if an entry of the slot's era has named a leader.
+    fn epoch_at(&self, slot: LogIndex) -> Option<Epoch> {
+        self.epochs.range(..slot).next_back().and_then(|(_, epoch)| *epoch)
+    }
+
+    /// Returns the ballot of a slot's epoch in QuePaxa, according to the entries chosen so far.
+    pub(super) fn ballot_at(&self, slot: LogIndex) -> Ballot {
+        let first = || Ballot::new(self.era_at(slot).first_ballot().round + 1, NodeId::NONE);
+        self.epoch_at(slot).map_or_else(first, |epoch| epoch.ballot)
+    }
+
+    /// Returns whether an entry of QuePaxa lies above the end of its epoch.
+    pub(super) fn is_void(&self, index: LogIndex, ballot: Ballot) -> bool {
+        self.families.is_quepaxa(ballot.era()) && ballot.round < self.ballot_at(index).round
     }
 
     fn era_base(&self, era: Era) -> LogIndex {
-        self.stop_signs.iter().take(era.0 as usize).next_back().copied().unwrap_or_default()
+        self.stop_signs.iter().take(era.number as usize).next_back().map_or(LogIndex::ZERO, |(index, _)| *index)
     }
 
     /// Returns how many slots after its entry at `since` a configuration takes effect.
     fn delay(&self, since: LogIndex) -> u64 {
-        if since == LogIndex::ZERO || self.epochs.are_rounds(self.era_at(since)) {
+        if since == LogIndex::ZERO || self.families.is_raft(self.era_at(since)) {
             return 0;
+        }
+        if self.families.is_quepaxa(self.era_at(since)) {
+            return 1;
         }
         let change = self.chosen.windows(2).rev().find(|pair| pair[1].0 == since);
         let keeps_voters = change.is_some_and(|pair| voter_identities(&pair[0].1).eq(voter_identities(&pair[1].1)));
@@ -137,13 +162,13 @@ impl Configurations {
 
     /// Whether the configuration of a slot is known, so that the slot may hold a value.
     pub(super) fn is_known(&self, slot: LogIndex) -> bool {
-        self.epochs.are_rounds(self.era_at(slot)) || slot.0 <= self.chosen_through.0 + self.window
+        self.families.is_raft(self.era_at(slot)) || slot.0 <= self.chosen_through.0 + self.window
     }
 
     /// Returns the configurations under which an entry may have been counted. In Raft, these are the configuration in
     /// force at the entry and all later configurations of its leader.
     pub(super) fn counted_by(&self, index: LogIndex, ballot: Ballot) -> Vec<IndexedConfig> {
-        if !self.epochs.are_rounds(ballot.era()) {
+        if !self.families.is_raft(ballot.era()) {
             return vec![self.config_at(index)];
         }
         let Some(log) = self.leader_logs.get(&ballot.round) else { return vec![self.config_at(index)] };
@@ -171,7 +196,7 @@ impl Configurations {
 
     /// Records the configurations that are chosen up to `through`. Each must be a valid step from its predecessor. Raft
     /// allows adding or removing one voter, or joint consensus (thesis §4.3). Multi-Paxos allows any change once the
-    /// predecessor is in force. Stops at a StopSign that ends the era, and returns its index.
+    /// predecessor is in force, and so does QuePaxa. Stops at a StopSign that ends the era, and returns its index.
     pub(super) fn add_chosen(
         &mut self,
         through: LogIndex,
@@ -182,8 +207,14 @@ impl Configurations {
             let Some(entry) = at(self.chosen_through) else { continue };
             let (since, before) = self.latest_chosen().clone();
             let is_in_force = since.0 + self.delay(since) <= entry.index.0;
-            if matches!(&entry.payload, Payload::StopSign { membership, .. } if membership.version == before.version) {
-                self.stop_signs.push(entry.index);
+            if let Payload::Leader(epoch) = &entry.payload {
+                self.add_leader(entry.index, *epoch)?;
+            }
+            if let Payload::StopSign { membership, position, .. } = &entry.payload
+                && membership.version == before.version
+            {
+                self.stop_signs.push((entry.index, self.era_at(entry.index).next(*position)));
+                self.epochs.insert(entry.index, None);
                 if before.is_joint() || !is_in_force {
                     return violated!("eras", "an era ends at {}, during the change to {before:?}", entry.index);
                 }
@@ -195,13 +226,17 @@ impl Configurations {
             let moved = before.voters.symmetric_difference(&members.voters).count();
             // Only majority quorums are guaranteed to intersect after one voter is added.
             let moved_max = usize::from(self.write_quorum == WriteQuorum::Majority);
-            let is_one_step = match (self.epochs.are_rounds(entry.ballot.era()), before.is_joint()) {
-                (false, _) => is_in_force,
-                (true, true) => moved == 0 && !members.is_joint(),
-                (true, false) => moved <= moved_max || (members.is_joint() && members.outgoing == before.voters),
+            let is_one_step = match (self.families.of(entry.ballot.era()), before.is_joint()) {
+                (Family::Paxos, _) => is_in_force,
+                (Family::QuePaxa, _) => !members.is_joint(),
+                (Family::Raft, true) => moved == 0 && !members.is_joint(),
+                (Family::Raft, false) => {
+                    moved <= moved_max || (members.is_joint() && members.outgoing == before.voters)
+                }
             };
             self.chosen.push((entry.index, members.clone()));
             self.add_members(members);
+            self.continue_epoch(entry.index, members);
             if !is_one_step {
                 return violated!(
                     "membership",
@@ -213,6 +248,27 @@ impl Configurations {
         Ok(None)
     }
 
+    /// Records a chosen entry that names a leader. The leader must be a voter, and its round must be new.
+    fn add_leader(&mut self, index: LogIndex, epoch: Epoch) -> Result<(), Violation> {
+        let (before, ballot) = (self.ballot_at(index), epoch.ballot);
+        self.epochs.insert(index, Some(epoch));
+        if ballot.round <= before.round || ballot.era() != before.era() {
+            return violated!("leadership", "epoch {ballot}, chosen at {index}, does not follow {before}");
+        }
+        if ballot.node != NodeId::NONE && !self.latest_chosen().1.is_voter(ballot.node) {
+            return violated!("membership", "the leader of epoch {ballot}, chosen at {index}, is not a voter");
+        }
+        Ok(())
+    }
+
+    /// Begins the epoch that follows a membership change. It keeps the leader if that is still a voter.
+    fn continue_epoch(&mut self, index: LogIndex, members: &Membership) {
+        if let Some(Epoch { ballot, boot }) = self.epoch_at(index) {
+            let leader = Some(ballot.node).filter(|node| members.voters.contains(node)).unwrap_or(NodeId::NONE);
+            self.epochs.insert(index, Some(Epoch { ballot: Ballot::new(ballot.round + 1, leader), boot }));
+        }
+    }
+
     /// Records a write. Returns the term if the write changes the voters of that term's leader.
     pub(super) fn write_issued(&mut self, node: NodeId, write: &Write) -> Option<u64> {
         let log = self.logs.entry(node).or_default();
@@ -222,7 +278,7 @@ impl Configurations {
         let mut changed = None;
         for entry in &write.entries {
             let own_term = Some(entry.ballot.round)
-                .filter(|_| self.epochs.are_rounds(entry.ballot.era()) && entry.ballot.node == node);
+                .filter(|_| self.families.is_raft(entry.ballot.era()) && entry.ballot.node == node);
             if let Some(term) = own_term {
                 let before = latest_config(log, LogIndex(entry.index.0.saturating_sub(1)));
                 self.leader_logs.entry(term).or_insert_with(|| before.into_iter().collect());
@@ -274,14 +330,14 @@ impl Configurations {
     pub(super) fn stepped(&mut self, node: NodeId, status: &EngineStatus) -> Result<(), Violation> {
         let (commit, era) = (status.commit_index, status.ballot.era());
         if era != self.era_at(commit.next()) {
-            return violated!("eras", "node {node} is in era {} at commit index {commit}", era.0);
+            return violated!("eras", "node {node} is in era {} at commit index {commit}", era.number);
         }
         // Raft does not see the void changes of an earlier Multi-Paxos era.
         let base = self.era_base(era);
         if let Some(log) = self.logs.get_mut(&node) {
             log.retain(|index, _| *index > base || self.chosen.iter().any(|(since, _)| since == index));
         }
-        let expected = match self.epochs.are_rounds(era) {
+        let expected = match self.families.is_raft(era) {
             true => self.logs.get(&node).and_then(|log| log.values().next_back().cloned()),
             // A follower may not know yet that a configuration is chosen; it takes effect only `window` slots later.
             false => Some(self.config_at(commit.next()).1),
@@ -296,8 +352,12 @@ impl Configurations {
         if status.role != Role::Leader || self.last_led.insert(node, status.ballot) == Some(status.ballot) {
             return Ok(());
         }
+        if self.families.is_quepaxa(era) && status.ballot != self.ballot_at(commit.next()) {
+            let (found, chosen) = (status.ballot, self.ballot_at(commit.next()));
+            return violated!("leadership", "node {node} leads in {found}, but the epoch after {commit} is {chosen}");
+        }
         let may_lead =
-            if self.epochs.are_rounds(era) { self.may_campaign(node, commit) } else { self.votes_soon(node, commit) };
+            if self.families.is_raft(era) { self.may_campaign(node, commit) } else { self.votes_soon(node, commit) };
         if may_lead {
             return Ok(());
         }
@@ -320,7 +380,8 @@ impl Configurations {
     }
 
     pub(super) fn applied(&self, node: NodeId, index: LogIndex, is_void: bool) -> Result<(), Violation> {
-        let counts = self.chosen.iter().any(|(since, _)| *since == index) || self.stop_signs.contains(&index);
+        let ends_era = self.stop_signs.iter().any(|(stop_sign, _)| *stop_sign == index);
+        let counts = ends_era || self.chosen.iter().any(|(since, _)| *since == index);
         if counts != is_void {
             return Ok(());
         }
@@ -336,7 +397,8 @@ impl Configurations {
         let era_base = self.era_base(era);
         let previous = known.checked_sub(2).filter(|_| since > era_base).map(|place| self.chosen[place].1.clone());
         let voters = self.chosen[..known].iter().flat_map(|(_, members)| voter_identities(members));
-        AppliedMembership { latest, since, previous, voted: voters.collect(), era, era_base }
+        let epoch = self.epoch_at(index.next());
+        AppliedMembership { latest, since, previous, voted: voters.collect(), era, era_base, epoch }
     }
 
     /// Checks the membership in a node's tables.

@@ -6,8 +6,9 @@
 //! part of the quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use consensus_api::{Entry, LogIndex, LogStore, Membership, NodeId, SharedEntry, Write};
+use consensus_api::{Entry, LogIndex, LogStore, Membership, NodeId, SharedEntry, Write, WriteQuorum};
 
 use super::configurations::Configurations;
 use super::{IdentifiedDisk, Identity, NodeDisk, Violation, same_value, violated};
@@ -22,13 +23,22 @@ pub(super) fn on_a_quorum(
     entry: &Entry,
     (configurations, disks): (&Configurations, &[IdentifiedDisk<'_>]),
 ) -> Result<(), Violation> {
+    let candidates = configurations.held_by(entry.index).chain(configurations.appended_after(entry));
+    on_a_quorum_of(entry, candidates, configurations.write_quorum, disks)
+}
+
+/// Checks that a write quorum of one of these configurations holds the entry.
+pub(super) fn on_a_quorum_of<'a>(
+    entry: &Entry,
+    mut configurations: impl Iterator<Item = &'a Arc<Membership>>,
+    write_quorum: WriteQuorum,
+    disks: &[IdentifiedDisk<'_>],
+) -> Result<(), Violation> {
     let holders = disks.iter().filter(|(_, disk)| holds(disk, entry)).map(|(owner, _)| *owner);
     let holders: BTreeSet<Identity> = holders.collect();
     let has = |members: &Membership, node: NodeId| {
         members.members.get(&node).is_some_and(|member| holders.contains(&(node, member.store)))
     };
-    let write_quorum = configurations.write_quorum;
-    let mut configurations = configurations.held_by(entry.index).chain(configurations.appended_after(entry));
     if configurations.any(|members| members.quorums().for_writes(write_quorum).reached(|node| has(members, node))) {
         return Ok(());
     }

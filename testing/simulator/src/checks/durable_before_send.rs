@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use consensus_api::engine::decode_ballot;
 use consensus_api::{Ballot, LogIndex, LogStore, NodeId};
 
-use super::{Epochs, NodeDisk, Violation, violated};
+use super::configurations::Configurations;
+use super::{Families, NodeDisk, Violation, violated};
 use crate::disk::Disk;
 use crate::protocol::{CarriedEntries, ClaimedBallot, DurableClaims, EntryClaim};
 
@@ -18,23 +19,52 @@ const TERMS_MAX: usize = 8;
 
 #[derive(Debug)]
 pub(super) struct DurableBeforeSend {
-    epochs: Epochs,
+    families: Families,
     leader_logs: BTreeMap<u64, BTreeMap<LogIndex, u64>>,
 }
 
+fn claimed_ballot(claim: &EntryClaim) -> Ballot {
+    let (ClaimedBallot::AtLeast(ballot) | ClaimedBallot::LeaderOf(ballot)) = claim.ballot;
+    ballot
+}
+
+/// Returns whether the disk shows only the fast path's register in a slot of QuePaxa. Without a slot state, an entry
+/// whose ballot names no leader is decided, and needs no register.
+fn lacks_register(disk: &Disk, claim: &EntryClaim) -> bool {
+    let is_fast = |ballot: Ballot| ballot.round == claimed_ballot(claim).round && ballot.node != NodeId::NONE;
+    !disk.has_slot_state(claim.index) && disk.durable_entry(claim.index).is_some_and(|entry| is_fast(entry.ballot))
+}
+
 impl DurableBeforeSend {
-    pub(super) fn new(epochs: Epochs) -> DurableBeforeSend {
-        DurableBeforeSend { epochs, leader_logs: BTreeMap::new() }
+    pub(super) fn new(families: Families) -> DurableBeforeSend {
+        DurableBeforeSend { families, leader_logs: BTreeMap::new() }
     }
 
-    pub(super) fn sent(&self, (node, disk): NodeDisk<'_>, claims: &DurableClaims) -> Result<(), Violation> {
+    /// Checks a message. `commit` is the sender's commit index.
+    pub(super) fn sent(
+        &self,
+        (node, disk): NodeDisk<'_>,
+        commit: LogIndex,
+        claims: &DurableClaims,
+        configurations: &Configurations,
+    ) -> Result<(), Violation> {
         let on_disk = decode_ballot(disk.durable_hard_state().as_deref()).unwrap_or_default();
         if let Some(ballot) = claims.ballot
             && !self.covers(on_disk, ballot)
         {
             return violated!("durability", "node {node} sends ballot {ballot}, but its disk holds {on_disk}");
         }
-        match claims.entries.iter().find(|claim| !self.holds(disk, on_disk, claim)) {
+        // A later write of the same sync may have removed a void entry.
+        let valid =
+            || claims.entries.iter().filter(|claim| !configurations.is_void(claim.index, claimed_ballot(claim)));
+        let mut registers = valid().filter(|claim| claim.index > commit && claims.slot_states.contains(&claim.index));
+        if let Some(EntryClaim { index, .. }) = registers.find(|claim| lacks_register(disk, claim)) {
+            return violated!(
+                "durability",
+                "node {node} reports the register of {index}, which its disk does not hold"
+            );
+        }
+        match valid().find(|claim| !self.holds(disk, on_disk, claim)) {
             Some(EntryClaim { index, ballot }) => {
                 violated!("durability", "node {node} acknowledges {index} {ballot}, which its disk does not hold")
             }
@@ -44,7 +74,7 @@ impl DurableBeforeSend {
 
     pub(super) fn record_leader_log(&mut self, carried: &CarriedEntries<'_>) {
         let Some((ballot, prev)) =
-            carried.ballot.zip(carried.prev).filter(|(ballot, _)| self.epochs.are_rounds(ballot.era()))
+            carried.ballot.zip(carried.prev).filter(|(ballot, _)| self.families.is_raft(ballot.era()))
         else {
             return;
         };
@@ -59,7 +89,7 @@ impl DurableBeforeSend {
     /// Returns whether the ballot on disk covers the claimed ballot. In Raft, a claim without a node (`NodeId::NONE`)
     /// covers only the term, and a claim with a node also covers the vote.
     fn covers(&self, on_disk: Ballot, ballot: Ballot) -> bool {
-        if self.epochs.are_rounds(ballot.era()) && on_disk.round == ballot.round {
+        if self.families.is_raft(ballot.era()) && on_disk.round == ballot.round {
             return ballot.node == NodeId::NONE || ballot.node == on_disk.node;
         }
         on_disk >= ballot
@@ -70,9 +100,9 @@ impl DurableBeforeSend {
     /// both writes are durable before the first response leaves. The response was true in term 1, and a leader of term
     /// 2 that lacks 245 was elected without node 2's vote.
     fn holds(&self, disk: &Disk, on_disk: Ballot, claim: &EntryClaim) -> bool {
-        let is_replaced = |ballot: Ballot| self.epochs.are_rounds(ballot.era()) && on_disk.round > ballot.round;
+        let is_replaced = |ballot: Ballot| self.families.is_raft(ballot.era()) && on_disk.round > ballot.round;
         // When an era ends, its entries are replaced by the committed entries.
-        let (ClaimedBallot::AtLeast(claimed) | ClaimedBallot::LeaderOf(claimed)) = claim.ballot;
+        let claimed = claimed_ballot(claim);
         if disk.base().index >= claim.index
             || on_disk.era() > claimed.era()
             || matches!(claim.ballot, ClaimedBallot::LeaderOf(ballot) if is_replaced(ballot))

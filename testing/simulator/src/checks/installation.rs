@@ -6,16 +6,16 @@
 
 use consensus_api::{AppliedMembership, AppliedState, NodeId, SnapshotManifest};
 
-use super::{Epochs, LogAfterInstall, Violation, violated};
+use super::{Families, LogAfterInstall, Violation, violated};
 
 #[derive(Debug)]
 pub(super) struct Installation {
-    epochs: Epochs,
+    families: Families,
 }
 
 impl Installation {
-    pub(super) fn new(epochs: Epochs) -> Installation {
-        Installation { epochs }
+    pub(super) fn new(families: Families) -> Installation {
+        Installation { families }
     }
 
     pub(super) fn installed(
@@ -48,7 +48,7 @@ impl Installation {
         let LogAfterInstall { base, old_ballot, old_last, new_last } = *log;
         let through = base.index;
         let different = old_ballot
-            .filter(|old_ballot| self.epochs.are_rounds(base.ballot.era()) && old_ballot.round != base.ballot.round);
+            .filter(|old_ballot| self.families.is_raft(base.ballot.era()) && old_ballot.round != base.ballot.round);
         match different {
             Some(old_ballot) if new_last > through => violated!(
                 "installation",

@@ -8,21 +8,21 @@ use std::collections::BTreeMap;
 
 use consensus_api::{Ballot, EngineStatus, NodeId, Role};
 
-use super::{Epochs, Violation, violated};
+use super::{Families, Violation, violated};
 
 /// Counts a node's starts, from 1.
 type StartCount = u64;
 
 #[derive(Debug)]
 pub(super) struct Leadership {
-    epochs: Epochs,
+    families: Families,
     leaders: BTreeMap<Ballot, (NodeId, StartCount)>,
     starts: BTreeMap<NodeId, StartCount>,
 }
 
 impl Leadership {
-    pub(super) fn new(epochs: Epochs) -> Leadership {
-        Leadership { epochs, leaders: BTreeMap::new(), starts: BTreeMap::new() }
+    pub(super) fn new(families: Families) -> Leadership {
+        Leadership { families, leaders: BTreeMap::new(), starts: BTreeMap::new() }
     }
 
     pub(super) fn started(&mut self, node: NodeId) {
@@ -35,7 +35,7 @@ impl Leadership {
         }
         let ballot = status.ballot;
         let this = (node, self.starts.get(&node).copied().unwrap_or_default());
-        let first = *self.leaders.entry(self.epochs.of(ballot)).or_insert(this);
+        let first = *self.leaders.entry(self.families.epoch_of(ballot)).or_insert(this);
         if first == this && ballot.node == node {
             return Ok(());
         }

@@ -1,5 +1,6 @@
 //! Log matching (Raft paper §5.3). Entries with the same index and epoch are equal, on any disk and in any message. In
-//! Raft they also have the same entry below them, and so the same log.
+//! Raft they also have the same entry below them, and so the same log. QuePaxa's entries are equal only if their ballot
+//! names a leader.
 //!
 //! Later writes of the same sync may have changed the disk by the time of a check. So the terms of every log are kept
 //! here, and each write is replayed on them.
@@ -8,8 +9,8 @@ use std::collections::BTreeMap;
 
 use consensus_api::{Ballot, LogId, LogIndex, NodeId, SharedEntry, Write, WriteId};
 
-use super::{Epochs, Violation, same_value, violated};
-use crate::protocol::CarriedEntries;
+use super::{Families, Violation, same_value, violated};
+use crate::protocol::{CarriedEntries, Family};
 
 /// The index of an entry, and its epoch.
 type EntryKey = (LogIndex, Ballot);
@@ -20,7 +21,7 @@ fn term(ballot: Ballot) -> Ballot {
 
 #[derive(Debug)]
 pub(super) struct LogMatching {
-    epochs: Epochs,
+    families: Families,
     values: BTreeMap<EntryKey, SharedEntry>,
     /// The epoch of the entry below, in Raft.
     below: BTreeMap<EntryKey, Ballot>,
@@ -39,9 +40,9 @@ struct Boundary {
 }
 
 impl LogMatching {
-    pub(super) fn new(epochs: Epochs) -> LogMatching {
+    pub(super) fn new(families: Families) -> LogMatching {
         let (values, below, logs) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        LogMatching { epochs, values, below, logs, installed: BTreeMap::new() }
+        LogMatching { families, values, below, logs, installed: BTreeMap::new() }
     }
 
     pub(super) fn wiped(&mut self, node: NodeId) {
@@ -84,7 +85,7 @@ impl LogMatching {
         for entry in &write.entries {
             self.check_value(node, entry)?;
         }
-        if self.epochs.are_ever_rounds() { self.replay(node, write) } else { Ok(()) }
+        if self.families.contains(Family::Raft) { self.replay(node, write) } else { Ok(()) }
     }
 
     /// Checks the entries in a message, which may not be durable anywhere yet.
@@ -93,7 +94,7 @@ impl LogMatching {
             self.check_value(node, entry)?;
         }
         let Some(mut below) =
-            carried.prev.filter(|prev| self.epochs.are_rounds(prev.ballot.era())).map(|prev| prev.ballot)
+            carried.prev.filter(|prev| self.families.is_raft(prev.ballot.era())).map(|prev| prev.ballot)
         else {
             return Ok(());
         };
@@ -106,7 +107,10 @@ impl LogMatching {
 
     fn check_value(&mut self, node: NodeId, entry: &SharedEntry) -> Result<(), Violation> {
         let (index, ballot) = (entry.index, entry.ballot);
-        let key = (index, self.epochs.of(ballot));
+        if self.families.is_quepaxa(ballot.era()) && ballot.node == NodeId::NONE {
+            return Ok(());
+        }
+        let key = (index, self.families.epoch_of(ballot));
         let expected = self.values.entry(key).or_insert_with(|| entry.clone());
         if same_value(expected, entry) {
             return Ok(());
@@ -145,7 +149,7 @@ impl LogMatching {
 
     fn check_entry_below(&mut self, node: NodeId, key: EntryKey, below: Option<Ballot>) -> Result<(), Violation> {
         let (index, ballot) = key;
-        if !self.epochs.are_rounds(ballot.era()) {
+        if !self.families.is_raft(ballot.era()) {
             return Ok(());
         }
         // An era's first entry follows the StopSign, whichever ballot the StopSign has at this node.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
-use consensus_api::{LogIndex, LogTime, NodeId, Payload, SharedEntry};
+use consensus_api::{LogIndex, LogTime, NodeId, SharedEntry};
 use kv_machine::{Batch, Command, Replies, Reply, SessionId, SessionTag, batch_in};
 
 use super::{Violation, violated};
@@ -76,7 +76,7 @@ impl Sessions {
         self.through = index;
         self.now = self.now.max(entry.log_time);
         let mut news = Vec::new();
-        let Payload::Command { data, .. } = &entry.payload else { return Ok(news) };
+        let Some(data) = entry.payload.command() else { return Ok(news) };
         let (Ok(batch), Ok(replies)) = (Batch::decode(batch_in(data)), Replies::decode(reply)) else { return Ok(news) };
         for (request, reply) in batch.requests.iter().zip(&replies.replies) {
             let found = match (&request.session, &request.command) {

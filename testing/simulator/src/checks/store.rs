@@ -19,7 +19,7 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consensus_api::{Entry, LogIndex, LogTime, NodeId, Payload};
+use consensus_api::{Entry, LogIndex, LogTime, NodeId};
 use kv_machine::mvcc::{self, LeaseCommand, LeaseId, Outcome, Rejection};
 use kv_machine::{
     AUTH_CHANGED_REPLY, AuthChange, AuthState, Batch, Command, Replies, Reply, Request, ScanItem, SessionId,
@@ -89,7 +89,7 @@ impl Store {
             return Ok(Vec::new());
         }
         (self.through, self.now) = (index, self.now.max(entry.log_time));
-        let Payload::Command { data, .. } = &entry.payload else { return Ok(Vec::new()) };
+        let Some(data) = entry.payload.command() else { return Ok(Vec::new()) };
         let Some(data) = EntryData::decode(data) else { return Ok(Vec::new()) };
         let checked = self.execute_entry(data, reply);
         self.states.insert(index, self.state());

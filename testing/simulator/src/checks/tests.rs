@@ -4,6 +4,7 @@
 
 mod logs;
 mod members;
+mod quepaxa;
 mod sessions;
 mod snapshots;
 mod store;
@@ -22,9 +23,8 @@ const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
-/// Values of `round_is_epoch`.
-const RAFT: bool = true;
-const PAXOS: bool = false;
+const RAFT: Family = Family::Raft;
+const PAXOS: Family = Family::Paxos;
 
 fn breaks<T>(found: &Result<T, Violation>, property: &str) -> bool {
     matches!(found, Err(Violation::Property { property: found, .. }) if *found == property)
@@ -70,8 +70,8 @@ fn founders() -> Membership {
     Membership::of_voters([ONE, TWO, THREE].map(member))
 }
 
-fn checks(round_is_epoch: bool) -> Checks {
-    Checks::new(Epochs::always(round_is_epoch), founders(), 64)
+fn checks(family: Family) -> Checks {
+    Checks::new(Families::always(family), founders(), 64)
 }
 
 struct Scene {
@@ -80,8 +80,8 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(round_is_epoch: bool) -> Scene {
-        Scene { checks: checks(round_is_epoch), disks: std::array::from_fn(|_| Disk::new()) }
+    fn new(family: Family) -> Scene {
+        Scene { checks: checks(family), disks: std::array::from_fn(|_| Disk::new()) }
     }
 
     fn owned(disks: &[Disk; 3]) -> Vec<IdentifiedDisk<'_>> {
@@ -150,8 +150,8 @@ fn status(role: Role, ballot: Ballot, commit: u64) -> EngineStatus {
 
 #[test]
 fn a_second_leader_of_a_round_is_detected_in_raft() {
-    for (round_is_epoch, is_found) in [(RAFT, true), (PAXOS, false)] {
-        let mut checks = checks(round_is_epoch);
+    for (family, is_found) in [(RAFT, true), (PAXOS, false)] {
+        let mut checks = checks(family);
         checks.stepped(ONE, &status(Role::Leader, Ballot::new(3, ONE), 0)).expect("no violation");
         let second = checks.stepped(TWO, &status(Role::Leader, Ballot::new(3, TWO), 0));
         assert_eq!(second.is_err(), is_found);
@@ -160,8 +160,8 @@ fn a_second_leader_of_a_round_is_detected_in_raft() {
 
 #[test]
 fn leading_in_the_same_ballot_after_a_restart_is_detected() {
-    for round_is_epoch in [RAFT, PAXOS] {
-        let mut checks = checks(round_is_epoch);
+    for family in [RAFT, PAXOS] {
+        let mut checks = checks(family);
         let (ballot, blank) = (Ballot::new(3, ONE), status(Role::Follower, Ballot::ZERO, 0));
         checks.started((ONE, &Disk::new()), &blank, LogIndex::ZERO).expect("no violation");
         checks.stepped(ONE, &status(Role::Leader, ballot, 0)).expect("no violation");
@@ -209,8 +209,8 @@ fn a_decreasing_ballot_on_disk_is_detected() {
 
 #[test]
 fn a_second_vote_in_a_term_is_detected_in_raft() {
-    for (round_is_epoch, is_found) in [(RAFT, true), (PAXOS, false)] {
-        let mut scene = Scene::new(round_is_epoch);
+    for (family, is_found) in [(RAFT, true), (PAXOS, false)] {
+        let mut scene = Scene::new(family);
         let vote = |node| Write { hard_state: Some(encode_ballot(Ballot::new(3, node))), ..Write::default() };
         scene.write(ONE, vote(ONE)).expect("no violation");
         assert_eq!(scene.write(ONE, vote(TWO)).is_err(), is_found);

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::ValueEnum;
 use engine_multipaxos::MultiPaxos;
+use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 
 use super::seeds::seeds;
@@ -29,7 +30,8 @@ pub struct Args {
 enum Engine {
     Raft,
     Paxos,
-    /// Multi-Paxos and Raft in turn, switched at random
+    Quepaxa,
+    /// Multi-Paxos, Raft and QuePaxa in one cluster, switched at random
     Switch,
 }
 
@@ -42,6 +44,8 @@ pub fn run(args: Args) -> ExitCode {
         (Engine::Raft, true) => check_clients_only::<Raft>,
         (Engine::Paxos, false) => failure_of::<MultiPaxos>,
         (Engine::Paxos, true) => check_clients_only::<MultiPaxos>,
+        (Engine::Quepaxa, false) => failure_of::<QuePaxa>,
+        (Engine::Quepaxa, true) => check_clients_only::<QuePaxa>,
         (Engine::Switch, false) => failure_of::<Switching>,
         (Engine::Switch, true) => check_clients_only::<Switching>,
     };

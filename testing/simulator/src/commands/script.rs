@@ -23,7 +23,7 @@ pub struct Args {
     /// Write a message diagram of each engine to this HTML file, instead of printing the transcript
     #[arg(long, value_name = "FILE.html")]
     page: Option<PathBuf>,
-    /// The engine to run [default: both, or switch if the script has a `switch` command]
+    /// The engine to run [default: each, or switch if the script has a `switch` command]
     #[arg(long, value_enum, ignore_case = true)]
     engine: Option<Engine>,
 }
@@ -38,7 +38,7 @@ pub fn run(args: Args) -> ExitCode {
         Ok(file) => file,
         Err(error) => return report(&error, ExitCode::from(UNUSABLE)),
     };
-    let engines = args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Both }).runs();
+    let engines = args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Each }).runs();
     match &args.page {
         Some(path) => write_page(Page::of_file(file), &engines, path),
         None => print_transcript(&file, &engines),

@@ -1,4 +1,4 @@
-//! `simulator --engine both --seeds 1..10000`: runs seeds on all cores, or prints or draws the events of one.
+//! `simulator --engine each --seeds 1..10000`: runs seeds on all cores, or prints or draws the events of one.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -10,6 +10,7 @@ use std::time::Instant;
 use std::{fs, thread};
 
 use engine_multipaxos::MultiPaxos;
+use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 use indicatif::{ProgressBar, ProgressStyle};
 use linearizability::{Limits, Model, page, write_history};
@@ -28,7 +29,7 @@ const FAILURES_PRINTED_MAX: u64 = 5;
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// The engine to run
-    #[arg(long, value_enum, ignore_case = true, default_value = "both")]
+    #[arg(long, value_enum, ignore_case = true, default_value = "each")]
     engine: Engine,
     /// The range of seeds to run; END is excluded
     #[arg(long, value_name = "FIRST..END", default_value = "1..1001", value_parser = seeds)]
@@ -63,11 +64,14 @@ pub struct Args {
 pub(super) enum Engine {
     Raft,
     Paxos,
-    /// Multi-Paxos and Raft in turn, switched at random
+    Quepaxa,
+    /// Multi-Paxos, Raft and QuePaxa in one cluster, switched at random
     Switch,
     /// Raft and Multi-Paxos, in separate runs
     Both,
-    /// Raft, Multi-Paxos and switches between them, in separate runs
+    /// Raft, Multi-Paxos and QuePaxa, in separate runs
+    Each,
+    /// Raft, Multi-Paxos, QuePaxa and switches between them, in separate runs
     All,
 }
 
@@ -91,13 +95,16 @@ impl Engine {
     pub(super) fn runs(self) -> Vec<EngineRuns> {
         let raft = EngineRuns::of::<Raft>();
         let paxos = EngineRuns::of::<MultiPaxos>();
+        let quepaxa = EngineRuns::of::<QuePaxa>();
         let switch = EngineRuns::of::<Switching>();
         match self {
             Engine::Raft => vec![raft],
             Engine::Paxos => vec![paxos],
+            Engine::Quepaxa => vec![quepaxa],
             Engine::Switch => vec![switch],
             Engine::Both => vec![raft, paxos],
-            Engine::All => vec![raft, paxos, switch],
+            Engine::Each => vec![raft, paxos, quepaxa],
+            Engine::All => vec![raft, paxos, quepaxa, switch],
         }
     }
 }
@@ -133,7 +140,7 @@ fn trace(args: &Args) -> ExitCode {
     let mut out = io::stdout().lock();
     for engine in args.engine.runs() {
         let (outcome, events) = (engine.replay)(&case);
-        // Ignores a closed pipe: the other engine must still run.
+        // Ignores a closed pipe: the other engines must still run.
         let _ = events.iter().try_for_each(|event| writeln!(out, "{event}"));
         let _ = match outcome {
             Ok(report) => writeln!(out, "{} {case}: fingerprint {:016x}", report.engine, report.fingerprint),

@@ -1,6 +1,11 @@
 // Builds the page from its data, and keeps one cursor for all engines.
 
-const ENGINE_TITLES = new Map([["raft", "Raft"], ["paxos", "Multi-Paxos"], ["switch", "Both engines in turn"]]);
+const ENGINE_TITLES = new Map([
+  ["raft", "Raft"],
+  ["paxos", "Multi-Paxos"],
+  ["quepaxa", "QuePaxa"],
+  ["switch", "The engines in turn"],
+]);
 
 const [outline, runs] = JSON.parse(document.getElementById("data").textContent);
 const lastRow = layOut(outline, runs);

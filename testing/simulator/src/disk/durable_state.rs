@@ -13,6 +13,7 @@ pub(crate) struct DurableState {
     pub(crate) hard_state: Option<Bytes>,
     commit: LogIndex,
     pub(crate) entries: BTreeMap<LogIndex, SharedEntry>,
+    pub(crate) slot_states: BTreeMap<LogIndex, Bytes>,
 }
 
 impl DurableState {
@@ -22,10 +23,19 @@ impl DurableState {
         }
         if let Some(index) = write.remove_from {
             self.entries.split_off(&index);
+            self.slot_states.split_off(&index);
         }
         for entry in &write.entries {
             assert!(entry.index > self.base.index, "{} is written below the base {}", entry.index, self.base.index);
             self.entries.insert(entry.index, entry.clone());
+        }
+        for (index, state) in &write.slot_states {
+            let Some(state) = state else {
+                self.slot_states.remove(index);
+                continue;
+            };
+            assert!(self.entries.contains_key(index), "{index} has a slot state, but no entry");
+            self.slot_states.insert(*index, state.clone());
         }
         if let Some(commit) = write.commit {
             self.commit = self.commit.max(commit);
@@ -45,12 +55,14 @@ impl DurableState {
         if base.index > self.base.index {
             self.base = base;
             self.entries = self.entries.split_off(&base.index.next());
+            self.slot_states = self.slot_states.split_off(&base.index.next());
         }
     }
 
     pub(crate) fn reset_to(&mut self, base: LogId) {
         self.base = base;
         self.entries.clear();
+        self.slot_states.clear();
     }
 
     pub(crate) fn recover(&self, tail_bytes_max: usize) -> RecoveredLog {
@@ -59,6 +71,7 @@ impl DurableState {
         for entry in self.entries.values() {
             recovered.add(entry);
         }
+        recovered.slot_states = self.slot_states.clone().split_off(&self.commit.next());
         let newest_first = self.entries.values().rev();
         recovered.tail = within(newest_first, tail_bytes_max);
         recovered.tail.reverse();

@@ -1,4 +1,4 @@
-//! The fault plan of a run. It is drawn before the run from the seed alone, so both engines get the same faults.
+//! The fault plan of a run. It is drawn before the run from the seed alone, so all engines get the same faults.
 //!
 //! ```text
 //!   seed, profile, nodes ──draw──▶ PlannedFault { at, duration, fault, seed }

@@ -8,6 +8,7 @@ use consensus_api::{LogIndex, Membership, NodeId, Payload, StoreId};
 
 use crate::model::history::History;
 use crate::model::{Checkable, Scope};
+use crate::protocol::Family;
 
 /// A membership change that a leader is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -44,17 +45,18 @@ pub(crate) fn founders(scope: &Scope) -> Membership {
 
 /// Returns the configurations that may have decided the applied entry at `index`. At least one of them must hold the
 /// entry on a write quorum of disks. In Raft, any configuration in a log qualifies. In Multi-Paxos, only the last
-/// non-void configuration that was chosen at least α slots earlier qualifies.
+/// non-void configuration that was chosen at least α slots earlier qualifies. QuePaxa has α = 1.
 pub(crate) fn deciding<P: Checkable>(index: LogIndex, history: &History, scope: &Scope) -> Vec<Arc<Membership>> {
     let config_of = |payload: &Payload| match payload {
         Payload::Membership { membership, .. } => Some(membership.clone()),
         _ => None,
     };
     let founders = Arc::new(founders(scope));
-    if P::ROUND_IS_EPOCH {
+    if P::FAMILY == Family::Raft {
         return history.written().filter_map(config_of).chain([founders]).collect();
     }
-    let earlier = history.applied().filter(|(slot, _)| slot.0 + scope.window <= index.0);
+    let window = if P::FAMILY == Family::QuePaxa { 1 } else { scope.window };
+    let earlier = history.applied().filter(|(slot, _)| slot.0 + window <= index.0);
     let changes = earlier.filter_map(|(_, payload)| config_of(payload));
     vec![changes.fold(founders, |before, next| if next.version == before.version + 1 { next } else { before })]
 }

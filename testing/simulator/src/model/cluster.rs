@@ -4,14 +4,16 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use consensus_api::{EngineError, LogIndex, NodeId, WriteQuorum};
+use consensus_api::{DuplicateFilter, EngineError, LogIndex, NodeId, Payload, WriteQuorum};
 use stateright::{Model, Property};
 
 use crate::model::changes::deciding;
 use crate::model::history::{History, HistoryUpdate, Invariant, InvariantSet};
 use crate::model::interner::{Interner, Memo};
-use crate::model::node::{Envelope, Event, NODES_MAX, Node};
+use crate::model::node::{Envelope, Event, NODES_MAX, Node, elect_first_node};
+use crate::model::report::Searchable;
 use crate::model::{Checkable, Scope};
+use crate::protocol::Family;
 
 type Number = u32;
 
@@ -84,16 +86,25 @@ pub(crate) struct Cluster<P: Checkable> {
 
 impl<P: Checkable> Cluster<P> {
     pub(crate) fn new(scope: Scope) -> Result<Cluster<P>, EngineError> {
-        let (nodes, histories) = (Interner::new(), Interner::new());
+        let (nodes, histories) = (Interner::<Node<P>>::new(), Interner::<History>::new());
+        let blank = (1..=NODES_MAX as u64).map(|id| Node::<P>::blank(NodeId(id), &scope));
+        let mut started = blank.collect::<Result<Vec<_>, _>>()?;
+        let (mut history, mut violations) = (History::default(), InvariantSet::default());
+        if P::FAMILY == Family::QuePaxa {
+            for update in elect_first_node(&mut started, &scope) {
+                violations.merge(update.violations);
+                violations.merge(history.add::<P>(&update, false));
+            }
+        }
         let mut numbers = [0; NODES_MAX];
-        for (id, number) in (1..).zip(&mut numbers) {
-            *number = nodes.number(Node::blank(NodeId(id), &scope)?);
+        for (node, number) in started.into_iter().zip(&mut numbers) {
+            *number = nodes.number(node);
         }
         let initial = State {
             nodes: numbers,
             inboxes: Default::default(),
-            history: histories.number(History::default()),
-            violations: InvariantSet::default(),
+            history: histories.number(history),
+            violations,
             campaigns: 0,
             commands: 0,
             changes: 0,
@@ -112,43 +123,6 @@ impl<P: Checkable> Cluster<P> {
         })
     }
 
-    pub(crate) fn scope(&self) -> &Scope {
-        &self.scope
-    }
-
-    /// Sets whether the search is stopped. Paths can be reconstructed only while this is `false`.
-    pub(crate) fn set_stopped(&self, stopped: bool) {
-        self.is_stopped.store(stopped, Ordering::Relaxed);
-    }
-
-    /// The number of distinct node states.
-    pub(crate) fn local_states(&self) -> usize {
-        self.nodes.len()
-    }
-
-    /// The descriptions of all distinct messages.
-    pub(crate) fn messages(&self) -> Vec<String> {
-        (0..).take(self.messages.len()).map(|number| P::describe(&self.messages.value(number).message)).collect()
-    }
-
-    pub(crate) fn describe(&self, action: NodeAction) -> String {
-        let node = action.node + 1;
-        match action.kind {
-            ActionKind::Campaign => format!("{node} campaigns"),
-            ActionKind::Propose(number) => format!("{node} receives command {number}"),
-            ActionKind::Read => format!("{node} receives a quorum read"),
-            ActionKind::Change(position) => {
-                format!("{node} receives the change {:?}", self.scope.changes[usize::from(position)])
-            }
-            ActionKind::Deliver(message) => {
-                let envelope = self.messages.value(message);
-                format!("{node} receives from {}: {}", envelope.from, P::describe(&envelope.message))
-            }
-            ActionKind::Sync => format!("{node} completes its oldest write"),
-            ActionKind::Crash => format!("{node} loses power and restarts"),
-        }
-    }
-
     /// Returns the action's effect on the node, which does not depend on the other nodes.
     fn transition(&self, node: Number, kind: ActionKind) -> Option<Arc<Transition>> {
         self.transitions.get_or_compute(node as usize, (node, kind), || {
@@ -161,7 +135,8 @@ impl<P: Checkable> Cluster<P> {
                 ActionKind::Sync => Event::Sync,
                 ActionKind::Crash => Event::Crash,
             };
-            let consumes = matches!(&event, Event::Deliver(envelope) if P::name(&envelope.message) == "ReadQuery");
+            let arrives_once = |message: &P::Message| matches!(P::name(message).as_str(), "ReadQuery" | "Forward");
+            let consumes = matches!(&event, Event::Deliver(envelope) if arrives_once(&envelope.message));
             let before = self.nodes.value(node);
             let reaction = before.step(event, &self.scope);
             let writes = before.disk() != reaction.node.disk();
@@ -197,9 +172,13 @@ impl<P: Checkable> Cluster<P> {
     fn is_missing(&self, state: &State, history: &History) -> bool {
         let write_quorum = WriteQuorum::from_size(self.scope.write_quorum);
         let nodes = state.nodes.map(|node| self.nodes.value(node));
+        let mut duplicates = DuplicateFilter::default();
         history.applied().any(|(index, payload)| {
+            duplicates.admit(payload);
             let stored = |node: NodeId| nodes[node.0 as usize - 1].disk().entries.get(&index);
-            let holds = |node| stored(node).is_some_and(|entry| entry.payload == *payload);
+            // A second copy of a hedged command is applied as a no-op, but stays on the disks.
+            let is_copy = |on_disk: &Payload| *payload == Payload::Noop && !duplicates.clone().admit(on_disk);
+            let holds = |node| stored(node).is_some_and(|entry| entry.payload == *payload || is_copy(&entry.payload));
             let configs = deciding::<P>(index, history, &self.scope);
             !configs.iter().any(|members| members.quorums().for_writes(write_quorum).reached(holds))
         })
@@ -295,11 +274,18 @@ impl<P: Checkable> Model for Cluster<P> {
             always(Invariant::LinearizableReads, |_, state| !state.violations.contains(Invariant::LinearizableReads)),
             always(Invariant::NoFailure, |_, state| !state.violations.contains(Invariant::NoFailure)),
         ];
-        if self.scope.campaigns > 0 {
+        let starts_with_leader = P::FAMILY == Family::QuePaxa;
+        let has_leader = starts_with_leader || self.scope.campaigns > 0;
+        if has_leader {
             properties
-                .push(Property::sometimes("a leader is elected", |it: &Self, state| it.history(state).has_leader()));
+                .push(Property::sometimes("a leader is elected", |it: &Self, state| it.history(state).leaders() > 0));
         }
-        if self.scope.campaigns > 0 && self.scope.commands > 0 {
+        if starts_with_leader && self.scope.campaigns > 0 {
+            properties.push(Property::sometimes("the leader is replaced", |it: &Self, state| {
+                it.history(state).leaders() > 1
+            }));
+        }
+        if has_leader && self.scope.commands > 0 {
             properties.push(Property::sometimes("every command is chosen", |it: &Self, state| {
                 it.history(state).commands() == usize::from(it.scope.commands)
             }));
@@ -313,7 +299,7 @@ impl<P: Checkable> Model for Cluster<P> {
         if self.scope.quorum_read {
             properties.push(Property::sometimes("the read is served", |_, state: &State| state.read == Read::Served));
         }
-        if self.scope.campaigns > 0 && !self.scope.changes.is_empty() {
+        if has_leader && !self.scope.changes.is_empty() {
             properties.push(Property::sometimes("every membership change is in force", |it: &Self, state: &State| {
                 state.nodes.iter().any(|node| it.nodes.value(*node).has_changed_members(it.scope.changes.len()))
             }));
@@ -324,4 +310,53 @@ impl<P: Checkable> Model for Cluster<P> {
 
 fn always<P: Checkable>(invariant: Invariant, holds: fn(&Cluster<P>, &State) -> bool) -> Property<Cluster<P>> {
     Property::always(invariant.property(), holds)
+}
+
+impl<P: Checkable> Searchable for Cluster<P> {
+    fn engine(&self) -> &'static str {
+        P::NAME.as_str()
+    }
+
+    fn bounds(&self) -> String {
+        let Scope { nodes, campaigns, commands, crashes, slow_disks, .. } = self.scope;
+        let write_size = WriteQuorum::from_size(self.scope.write_quorum).write_size(nodes.into());
+        format!(
+            "{write_size} of {nodes} nodes commit, {campaigns} campaigns, {commands} commands, {crashes} crashes, \
+             {slow_disks} slow disks"
+        )
+    }
+
+    fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
+    fn set_stopped(&self, stopped: bool) {
+        self.is_stopped.store(stopped, Ordering::Relaxed);
+    }
+
+    fn local_states(&self) -> usize {
+        self.nodes.len()
+    }
+
+    fn messages(&self) -> Vec<String> {
+        (0..).take(self.messages.len()).map(|number| P::describe(&self.messages.value(number).message)).collect()
+    }
+
+    fn describe(&self, action: NodeAction) -> String {
+        let node = action.node + 1;
+        match action.kind {
+            ActionKind::Campaign => format!("{node} campaigns"),
+            ActionKind::Propose(number) => format!("{node} receives command {number}"),
+            ActionKind::Read => format!("{node} receives a quorum read"),
+            ActionKind::Change(position) => {
+                format!("{node} receives the change {:?}", self.scope.changes[usize::from(position)])
+            }
+            ActionKind::Deliver(message) => {
+                let envelope = self.messages.value(message);
+                format!("{node} receives from {}: {}", envelope.from, P::describe(&envelope.message))
+            }
+            ActionKind::Sync => format!("{node} completes its oldest write"),
+            ActionKind::Crash => format!("{node} loses power and restarts"),
+        }
+    }
 }

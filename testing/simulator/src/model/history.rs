@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use consensus_api::{Ballot, LogIndex, Payload, SharedEntry};
 
-use crate::protocol::Protocol;
+use crate::protocol::{Family, Protocol};
 
 /// The invariants of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -12,9 +12,9 @@ pub enum Invariant {
     /// Nodes apply one value at each index (Paxos Made Simple §1; Raft paper, figure 3, State Machine Safety).
     Agreement,
     /// A term has at most one leader (Raft paper, figure 3, Election Safety). In Multi-Paxos each ballot belongs to one
-    /// node.
+    /// node. In QuePaxa an epoch has at most one leader.
     ElectionSafety,
-    /// One value is written for each index and ballot.
+    /// One value is written for each index and ballot. QuePaxa's ballots without a node are exempt.
     OneValuePerBallot,
     /// An applied entry, which a client may know of, is on a write quorum of disks.
     Durability,
@@ -24,6 +24,10 @@ pub enum Invariant {
     LinearizableReads,
     /// No engine fails an assertion or rejects its own disk.
     NoFailure,
+    /// In the model of one slot, a decided value was proposed.
+    Validity,
+    /// In the model of one slot, a decided value remains the favourite in a majority of the durable registers.
+    StableDecision,
 }
 
 impl Invariant {
@@ -36,12 +40,14 @@ impl Invariant {
             Invariant::DurableBallots => "durable promises and votes are kept",
             Invariant::LinearizableReads => "a read sees what was applied before it began",
             Invariant::NoFailure => "no engine fails",
+            Invariant::Validity => "a decided value was proposed",
+            Invariant::StableDecision => "a decided value remains the favourite of a majority",
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct InvariantSet(u8);
+pub(crate) struct InvariantSet(u16);
 
 impl InvariantSet {
     pub(crate) fn insert(&mut self, invariant: Invariant) {
@@ -83,7 +89,7 @@ impl History {
         if let Some(ballot) = update.leads {
             self.leaders.entry(ballot).or_insert(after_crash);
             let rival = |other: &Ballot| other.round == ballot.round && *other != ballot;
-            if P::ROUND_IS_EPOCH && self.leaders.keys().any(rival) {
+            if P::FAMILY != Family::Paxos && self.leaders.keys().any(rival) {
                 violations.insert(Invariant::ElectionSafety);
             }
         }
@@ -118,12 +124,13 @@ impl History {
         self.written.values()
     }
 
-    pub(crate) fn has_leader(&self) -> bool {
-        !self.leaders.is_empty()
+    /// The number of ballots that have had a leader.
+    pub(crate) fn leaders(&self) -> usize {
+        self.leaders.len()
     }
 
     pub(crate) fn commands(&self) -> usize {
-        self.applied.values().filter(|payload| matches!(payload, Payload::Command { .. })).count()
+        self.applied.values().filter(|payload| payload.command().is_some()).count()
     }
 
     /// Whether a later leader, elected after a power failure, got a command applied.
@@ -131,7 +138,7 @@ impl History {
         let later = self.leaders.iter().skip(1).filter(|(_, after_crash)| **after_crash);
         later.map(|(ballot, _)| *ballot).any(|ballot| {
             self.applied.iter().any(|(index, payload)| {
-                matches!(payload, Payload::Command { .. }) && self.written.get(&(*index, ballot)) == Some(payload)
+                payload.command().is_some() && self.written.get(&(*index, ballot)) == Some(payload)
             })
         })
     }

@@ -1,6 +1,7 @@
 //! A node of the model: the driver's core with an engine, a disk, and the pending writes. Its behaviour is a function
 //! of its state and the event.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,19 +9,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::{
-    AppliedMembership, Ballot, Data, EngineConfig, EngineError, EngineOptions, Input, Limits, LogId, LogIndex, LogTime,
-    MonoTime, NodeId, OptionKind, OptionValue, Outgoing, ReadMode, Record, Recovered, RequestId, Role, Timing, Write,
-    WriteQuorum,
+    AppliedMembership, Ballot, Data, DuplicateFilter, EngineConfig, EngineError, EngineOptions, Input, Limits, LogId,
+    LogIndex, LogTime, MonoTime, NodeId, OptionKind, OptionValue, Outgoing, ReadMode, Record, Recovered, RequestId,
+    Role, Timing, Write, WriteQuorum,
 };
+use engine_core::EngineMessage;
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+use engine_quepaxa::message::{Body, Message};
 use replica::core::Core;
 
 use crate::disk::durable_state::DurableState;
 use crate::model::changes::founders;
 use crate::model::history::{HistoryUpdate, Invariant};
 use crate::model::{Bug, Checkable, Scope};
+use crate::protocol::Family;
 
 pub(crate) const NODES_MAX: usize = 4;
+
+const ELECTION_STEPS_MAX: usize = 1_000;
 
 const NOW: MonoTime = MonoTime::from_micros(0);
 
@@ -102,6 +108,12 @@ impl<P: Checkable> Node<P> {
         reaction
     }
 
+    /// Returns the id of a command or a change. Only QuePaxa reads its boot count; a constant gives the other engines
+    /// fewer states.
+    fn request_id(&self, sequence: u64) -> RequestId {
+        RequestId { origin: self.id, boot: if P::FAMILY == Family::QuePaxa { self.boot } else { 1 }, sequence }
+    }
+
     /// Starts a process from the disk. The state machine is empty and rebuilt from the log.
     fn start(&mut self, scope: &Scope) -> Result<(), EngineError> {
         self.boot += 1;
@@ -111,11 +123,37 @@ impl<P: Checkable> Node<P> {
             applied: LogId::default(),
             log_time: LogTime::default(),
             membership: AppliedMembership::initial(Arc::new(founders(scope))),
+            duplicates: DuplicateFilter::default(),
             log: self.disk.recover(usize::MAX),
         };
         let engine = P::recover(config::<P>(self.id, self.boot, scope), recovered, NOW)?;
         self.core = Some(Core::new(engine, LogIndex::ZERO));
         Ok(())
+    }
+}
+
+/// Lets node 1 campaign, and delivers all messages in order until none is left. Returns the updates of the history.
+pub(crate) fn elect_first_node<P: Checkable>(nodes: &mut [Node<P>], scope: &Scope) -> Vec<HistoryUpdate> {
+    // The followers need a heartbeat to know that the leader is alive.
+    let scope = Scope { slow_disks: 0, all_messages: true, bug: None, last_step: u8::MAX, ..scope.clone() };
+    let (mut events, mut updates) = (VecDeque::from([(0, Event::Campaign)]), Vec::new());
+    while let Some((at, event)) = events.pop_front() {
+        let Reaction { node, sent, update } = nodes[at].step(event, &scope);
+        nodes[at] = node;
+        events.extend(sent.into_iter().map(|it| (it.to.0 as usize - 1, Event::Deliver(Arc::new(it)))));
+        updates.push(update);
+        assert!(updates.len() < ELECTION_STEPS_MAX, "the messages of the first election do not end");
+    }
+    updates
+}
+
+/// Whether the message is a request of QuePaxa for a step after the scope's last step.
+fn exceeds_last_step(message: &dyn Any, scope: &Scope) -> bool {
+    match message.downcast_ref::<EngineMessage<Message>>() {
+        Some(EngineMessage::Protocol(Message { body: Body::Record(requests), .. })) => {
+            requests.iter().any(|request| request.step.0 > u64::from(scope.last_step))
+        }
+        _ => false,
     }
 }
 
@@ -127,7 +165,7 @@ fn digest(value: &impl Hash) -> u64 {
 
 /// Whether the ballot on disk decreased, or, in Raft, a vote changed.
 fn is_lowered<P: Checkable>(before: Ballot, after: Ballot) -> bool {
-    let voted = before.node != NodeId::NONE && P::ROUND_IS_EPOCH;
+    let voted = before.node != NodeId::NONE && P::FAMILY == Family::Raft;
     after < before || (voted && after.round == before.round && after.node != before.node)
 }
 
@@ -186,11 +224,11 @@ impl<'a, P: Checkable> Step<'a, P> {
         }
     }
 
-    /// Proposes a command. Only leaders receive commands: forwarding is out of scope.
+    /// Proposes a command. Except in QuePaxa, only leaders receive commands: forwarding is out of scope.
     fn propose(&mut self, number: u8) {
         let Some(core) = &self.reaction.node.core else { return };
-        if core.engine().status().role == Role::Leader {
-            let id = RequestId { origin: self.reaction.node.id, boot: 1, sequence: u64::from(number) };
+        if P::FAMILY == Family::QuePaxa || core.engine().status().role == Role::Leader {
+            let id = self.reaction.node.request_id(u64::from(number));
             self.input(Input::Propose { id, data: Data::default() });
         }
     }
@@ -204,14 +242,14 @@ impl<'a, P: Checkable> Step<'a, P> {
         self.input(Input::Read { id, mode: ReadMode::Quorum });
     }
 
-    /// Requests a membership change. As with commands, only leaders receive changes.
+    /// Requests a membership change. Only leaders receive changes.
     fn change(&mut self, position: u8) {
         let (me, Some(core)) = (self.reaction.node.id, &self.reaction.node.core) else { return };
         let status = core.engine().status();
         if status.role == Role::Leader {
             let target = self.scope.changes[usize::from(position)].target(&status.membership, me, self.scope);
             // Commands use the sequence numbers that fit in a byte.
-            let id = RequestId { origin: me, boot: 1, sequence: u64::MAX - u64::from(position) };
+            let id = self.reaction.node.request_id(u64::MAX - u64::from(position));
             self.input(Input::ChangeMembership { id, target: Arc::new(target) });
         }
     }
@@ -263,7 +301,9 @@ impl<'a, P: Checkable> Step<'a, P> {
             self.send(messages);
             self.reaction.update.applied.extend(actions.apply.into_iter().flat_map(Record::into_entries));
             if let Some(write) = actions.write {
-                self.reaction.update.written.extend(write.entries.iter().cloned());
+                // In QuePaxa a ballot without a node may cover different values in one slot.
+                let is_exempt = |ballot: Ballot| P::FAMILY == Family::QuePaxa && ballot.node == NodeId::NONE;
+                self.reaction.update.written.extend(write.entries.iter().filter(|it| !is_exempt(it.ballot)).cloned());
                 self.reaction.node.pending.push_back(write);
             }
             if !self.is_slow() && !self.reaction.node.pending.is_empty() {
@@ -277,11 +317,13 @@ impl<'a, P: Checkable> Step<'a, P> {
     }
 
     fn send(&mut self, messages: Vec<Outgoing<P::Message>>) {
-        let (from, all_messages) = (self.reaction.node.id, self.scope.all_messages);
+        let (from, scope) = (self.reaction.node.id, self.scope);
         let is_included = |outgoing: &Outgoing<P::Message>| match P::name(&outgoing.message).as_str() {
             "HeartbeatReply" => false,
-            "Heartbeat" | "Nack" => all_messages,
-            _ => true,
+            "Heartbeat" | "Nack" => scope.all_messages,
+            // Each request has a new number, and a node that drives its slots learns them without a request.
+            "LearnRequest" if P::FAMILY == Family::QuePaxa => scope.all_messages,
+            _ => !exceeds_last_step(&outgoing.message, scope),
         };
         let included = messages.into_iter().filter(|it| it.to.0 <= u64::from(self.scope.nodes)).filter(is_included);
         let envelopes = included.map(|outgoing| Envelope { from, to: outgoing.to, message: outgoing.message });

@@ -2,15 +2,40 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::hash::Hash;
 use std::time::{Duration, Instant};
 
-use consensus_api::{EngineError, WriteQuorum};
+use consensus_api::EngineError;
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 use crate::model::cluster::Cluster;
+use crate::model::slot::Slot;
 use crate::model::{Checkable, Invariant, Scope};
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// A model whose search can be stopped and reported.
+pub(crate) trait Searchable:
+    Model<State: Clone + PartialEq + Hash + Send + Sync, Action: Clone + PartialEq> + Send + Sync + 'static
+{
+    fn engine(&self) -> &'static str;
+
+    fn scope(&self) -> &Scope;
+
+    /// Describes the bounds that apply to this model.
+    fn bounds(&self) -> String;
+
+    /// Sets whether the search is stopped. Paths can be reconstructed only while this is `false`.
+    fn set_stopped(&self, stopped: bool);
+
+    /// The number of distinct node states.
+    fn local_states(&self) -> usize;
+
+    /// The descriptions of all distinct messages.
+    fn messages(&self) -> Vec<String>;
+
+    fn describe(&self, action: Self::Action) -> String;
+}
 
 #[derive(Clone, Debug)]
 pub struct Finding {
@@ -24,6 +49,8 @@ pub struct Finding {
 pub struct Report {
     pub engine: &'static str,
     pub scope: Scope,
+    /// A description of the bounds that apply to the model.
+    pub bounds: String,
     pub states: usize,
     pub steps: usize,
     /// The length of the longest path taken. A shorter path to the same state may exist.
@@ -57,16 +84,26 @@ impl Report {
 /// Searches the whole scope. Calls `progress` regularly with the number of states. Fails if the engine does not start
 /// on an empty disk.
 pub fn check<P: Checkable>(scope: Scope, progress: impl FnMut(usize)) -> Result<Report, EngineError> {
+    Ok(explore(Cluster::<P>::new(scope)?, progress))
+}
+
+/// Searches one slot of QuePaxa with all priorities. Calls `progress` regularly with the number of states. The bounds
+/// are the scope's `slot_scope`, `last_step` and `crashes`.
+pub fn check_slot(scope: Scope, progress: impl FnMut(usize)) -> Report {
+    explore(Slot::new(scope), progress)
+}
+
+fn explore<M: Searchable>(model: M, progress: impl FnMut(usize)) -> Report {
+    let scope = model.scope();
     let wanted = |invariant: Invariant| HasDiscoveries::AnyOf(BTreeSet::from([invariant.property()]));
     let until = scope.seek.map_or(HasDiscoveries::AnyFailures, wanted);
     let (is_depth_first, threads) = (scope.depth_first, scope.threads.max(1));
-    let cluster = Cluster::<P>::new(scope)?;
-    let search = cluster.checker().threads(threads).finish_when(until);
-    Ok(if is_depth_first { watch(search.spawn_dfs(), progress) } else { watch(search.spawn_bfs(), progress) })
+    let search = model.checker().threads(threads).finish_when(until);
+    if is_depth_first { watch(search.spawn_dfs(), progress) } else { watch(search.spawn_bfs(), progress) }
 }
 
 /// Waits for the search, and stops it at the bound.
-fn watch<P: Checkable>(mut search: impl Checker<Cluster<P>>, mut progress: impl FnMut(usize)) -> Report {
+fn watch<M: Searchable>(mut search: impl Checker<M>, mut progress: impl FnMut(usize)) -> Report {
     let begin = Instant::now();
     let mut is_stopped = false;
     let threads = search.handles();
@@ -89,15 +126,15 @@ fn watch<P: Checkable>(mut search: impl Checker<Cluster<P>>, mut progress: impl 
     report(&search, is_stopped, begin.elapsed())
 }
 
-fn report<P: Checkable>(search: &impl Checker<Cluster<P>>, is_stopped: bool, elapsed: Duration) -> Report {
-    let cluster = search.model();
+fn report<M: Searchable>(search: &impl Checker<M>, is_stopped: bool, elapsed: Duration) -> Report {
+    let model = search.model();
     let mut discoveries = search.discoveries();
     let (mut findings, mut unreached) = (Vec::new(), Vec::new());
-    for property in cluster.properties() {
+    for property in model.properties() {
         let is_violation = property.expectation != Expectation::Sometimes;
         match discoveries.remove(property.name) {
             Some(path) => {
-                let path = path.into_actions().into_iter().map(|choice| cluster.describe(choice)).collect();
+                let path = path.into_actions().into_iter().map(|choice| model.describe(choice)).collect();
                 findings.push(Finding { property: property.name, is_violation, path });
             }
             None if !is_violation => unreached.push(property.name),
@@ -105,13 +142,14 @@ fn report<P: Checkable>(search: &impl Checker<Cluster<P>>, is_stopped: bool, ela
         }
     }
     Report {
-        engine: P::NAME.as_str(),
-        scope: cluster.scope().clone(),
+        engine: model.engine(),
+        scope: model.scope().clone(),
+        bounds: model.bounds(),
         states: search.unique_state_count(),
         steps: search.state_count(),
         depth: search.max_depth(),
-        local_states: cluster.local_states(),
-        messages: cluster.messages(),
+        local_states: model.local_states(),
+        messages: model.messages(),
         is_complete: !is_stopped && findings.iter().all(|finding| !finding.is_violation),
         findings,
         unreached,
@@ -121,16 +159,9 @@ fn report<P: Checkable>(search: &impl Checker<Cluster<P>>, is_stopped: bool, ela
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Scope { nodes, campaigns, commands, crashes, slow_disks, .. } = self.scope;
-        let write_size = WriteQuorum::from_size(self.scope.write_quorum).write_size(nodes.into());
         let seconds = self.elapsed.as_secs_f64();
         let extent = if self.is_complete { "complete" } else { "not complete" };
-        writeln!(
-            f,
-            "{}: {write_size} of {nodes} nodes commit, {campaigns} campaigns, {commands} commands, {crashes} crashes, \
-             {slow_disks} slow disks: {extent}",
-            self.engine
-        )?;
+        writeln!(f, "{}: {}: {extent}", self.engine, self.bounds)?;
         writeln!(
             f,
             "  {} states, {} steps, paths of up to {} steps, in {seconds:.1} s ({:.0} states/s)",

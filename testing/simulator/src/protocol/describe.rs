@@ -60,7 +60,8 @@ fn mvcc_command(command: &mvcc::Command) -> String {
 pub fn payload(payload: &Payload) -> String {
     match payload {
         Payload::Noop => "noop".into(),
-        Payload::Command { data, .. } => command(&data.0),
+        Payload::Command { data, .. } | Payload::Hedged { data, .. } => command(&data.0),
+        Payload::Leader(epoch) => format!("leader:{}", epoch.ballot.node),
         Payload::Membership { membership, .. } => format!("members {}", members(membership)),
         Payload::Tick => "tick".into(),
         Payload::StopSign { engine, .. } => format!("stop:{engine}"),

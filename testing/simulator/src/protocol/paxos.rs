@@ -5,12 +5,12 @@ use engine_multipaxos::message::Wanted;
 use engine_multipaxos::{Message, MultiPaxosProtocol};
 
 use super::{
-    CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, PromisedSlots, granted, list,
+    CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family, PromisedSlots, granted, list,
 };
 use crate::protocol::describe;
 
 impl DescribedProtocol for MultiPaxosProtocol {
-    const ROUND_IS_EPOCH: bool = false;
+    const FAMILY: Family = Family::Paxos;
 
     fn claims(message: &Message) -> DurableClaims {
         match message {

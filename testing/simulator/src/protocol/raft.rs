@@ -5,11 +5,11 @@ use engine_raft::message::{AppendOutcome, Conflict};
 use engine_raft::{Message, RaftProtocol};
 
 use super::paxos::slots;
-use super::{CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, granted, position};
+use super::{CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family, granted, position};
 use crate::protocol::describe;
 
 impl DescribedProtocol for RaftProtocol {
-    const ROUND_IS_EPOCH: bool = true;
+    const FAMILY: Family = Family::Raft;
 
     fn claims(message: &Message) -> DurableClaims {
         let term = |ballot: Ballot| DurableClaims::ballot(Ballot::new(ballot.round, NodeId::NONE));

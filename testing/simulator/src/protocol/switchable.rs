@@ -1,25 +1,36 @@
 //! The messages of a cluster that switches its engine.
 
-use engine_core::switchable::{Either, EraMessage, Wanted};
+use engine_core::switchable::{EraMessage, OneOf, Wanted};
 use engine_core::{ProtocolEngine, Switchable};
 use engine_multipaxos::MultiPaxosProtocol;
+use engine_quepaxa::QuePaxaProtocol;
 use engine_raft::RaftProtocol;
 
-use super::{CarriedEntries, DescribedProtocol, DurableClaims, Epochs};
+use super::{CarriedEntries, DescribedProtocol, DurableClaims, Families, Family, largest_entry_bytes};
 use crate::protocol::describe;
 
-/// Multi-Paxos in even eras and Raft in odd ones. Random schedules switch between them.
-pub type Switching = ProtocolEngine<Switchable<MultiPaxosProtocol, RaftProtocol>>;
+/// A cluster that starts with Multi-Paxos, and can switch to Raft and QuePaxa. Random schedules switch among them.
+pub type Switching = ProtocolEngine<Switchable<MultiPaxosProtocol, RaftProtocol, QuePaxaProtocol>>;
 
-impl<A: DescribedProtocol, B: DescribedProtocol> DescribedProtocol for Switchable<A, B> {
-    const ROUND_IS_EPOCH: bool = A::ROUND_IS_EPOCH && B::ROUND_IS_EPOCH;
+/// Calls the function of the protocol to which the message belongs.
+macro_rules! delegate {
+    ($function:ident($message:expr)) => {
+        match $message {
+            OneOf::First(message) => A::$function(message),
+            OneOf::Second(message) => B::$function(message),
+            OneOf::Third(message) => C::$function(message),
+        }
+    };
+}
 
-    const EPOCHS: Epochs = Epochs { even: A::ROUND_IS_EPOCH, odd: B::ROUND_IS_EPOCH };
+impl<A: DescribedProtocol, B: DescribedProtocol, C: DescribedProtocol> DescribedProtocol for Switchable<A, B, C> {
+    const FAMILY: Family = A::FAMILY;
+
+    const FAMILIES: Families = Families([A::FAMILY, B::FAMILY, C::FAMILY]);
 
     fn claims(message: &Self::Message) -> DurableClaims {
         match message {
-            EraMessage::Protocol { message: Either::Even(message), .. } => A::claims(message),
-            EraMessage::Protocol { message: Either::Odd(message), .. } => B::claims(message),
+            EraMessage::Protocol { message, .. } => delegate!(claims(message)),
             EraMessage::EraNotice { era } => DurableClaims::ballot(era.first_ballot()),
             EraMessage::Fetch { .. } | EraMessage::Fetched { .. } => DurableClaims::nothing(),
         }
@@ -27,25 +38,29 @@ impl<A: DescribedProtocol, B: DescribedProtocol> DescribedProtocol for Switchabl
 
     fn is_vote(message: &Self::Message) -> bool {
         match message {
-            EraMessage::Protocol { message: Either::Even(message), .. } => A::is_vote(message),
-            EraMessage::Protocol { message: Either::Odd(message), .. } => B::is_vote(message),
+            EraMessage::Protocol { message, .. } => delegate!(is_vote(message)),
             _ => false,
         }
     }
 
     fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>> {
         match message {
-            EraMessage::Protocol { message: Either::Even(message), .. } => A::carried_entries(message),
-            EraMessage::Protocol { message: Either::Odd(message), .. } => B::carried_entries(message),
+            EraMessage::Protocol { message, .. } => delegate!(carried_entries(message)),
             EraMessage::Fetched { entries, .. } => Some(CarriedEntries { ballot: None, prev: None, entries }),
             _ => None,
         }
     }
 
+    fn largest_value_bytes(message: &Self::Message) -> usize {
+        match message {
+            EraMessage::Protocol { message, .. } => delegate!(largest_value_bytes(message)),
+            _ => largest_entry_bytes(Self::carried_entries(message)),
+        }
+    }
+
     fn describe(message: &Self::Message) -> String {
         match message {
-            EraMessage::Protocol { message: Either::Even(message), .. } => A::describe(message),
-            EraMessage::Protocol { message: Either::Odd(message), .. } => B::describe(message),
+            EraMessage::Protocol { message, .. } => delegate!(describe(message)),
             EraMessage::EraNotice { era } => format!("EraNotice {era}"),
             EraMessage::Fetch { request, wanted: Wanted::Entries(first) } => format!("Fetch #{request} from={first}"),
             EraMessage::Fetch { request, wanted: Wanted::Snapshot } => format!("Fetch #{request} snapshot"),

@@ -2,7 +2,7 @@
 
 use engine_core::{Variation, Varied};
 
-use super::{CarriedEntries, DescribedProtocol, DurableClaims, Epochs};
+use super::{CarriedEntries, DescribedProtocol, DurableClaims, Families, Family};
 
 #[deny(clippy::missing_trait_methods)]
 impl<V: Variation> DescribedProtocol for Varied<V>
@@ -11,9 +11,9 @@ where
 {
     const SKIPPED_CHECKS: &'static [&'static str] = <V::Base as DescribedProtocol>::SKIPPED_CHECKS;
 
-    const ROUND_IS_EPOCH: bool = <V::Base as DescribedProtocol>::ROUND_IS_EPOCH;
+    const FAMILY: Family = <V::Base as DescribedProtocol>::FAMILY;
 
-    const EPOCHS: Epochs = <V::Base as DescribedProtocol>::EPOCHS;
+    const FAMILIES: Families = <V::Base as DescribedProtocol>::FAMILIES;
 
     fn describe(message: &Self::Message) -> String {
         <V::Base as DescribedProtocol>::describe(message)
@@ -29,6 +29,10 @@ where
 
     fn carried_entries(message: &Self::Message) -> Option<CarriedEntries<'_>> {
         <V::Base as DescribedProtocol>::carried_entries(message)
+    }
+
+    fn largest_value_bytes(message: &Self::Message) -> usize {
+        <V::Base as DescribedProtocol>::largest_value_bytes(message)
     }
 }
 
@@ -64,12 +68,12 @@ mod tests {
     }
 
     fn assert_inherits<P: DescribedProtocol, W: DescribedProtocol>() {
-        assert_eq!([W::NAME, W::name_in(Era(0)), W::name_in(Era(1))], [EngineName::new("renamed"); 3]);
+        assert_eq!([W::NAME, W::name_in(Era::FIRST), W::name_in(Era::FIRST.next(1))], [EngineName::new("renamed"); 3]);
         assert_eq!((W::READS, W::FLEXIBLE_QUORUMS), (P::READS, P::FLEXIBLE_QUORUMS));
         assert_eq!(W::options(), [P::options(), vec![ADDED]].concat());
-        assert_eq!(W::options_in(Era(0)), W::options());
-        assert_eq!((W::SKIPPED_CHECKS, W::ROUND_IS_EPOCH), (P::SKIPPED_CHECKS, P::ROUND_IS_EPOCH));
-        assert_eq!(W::EPOCHS, P::EPOCHS);
+        assert_eq!(W::options_in(Era::FIRST), W::options());
+        assert_eq!((W::SKIPPED_CHECKS, W::FAMILY), (P::SKIPPED_CHECKS, P::FAMILY));
+        assert_eq!(W::FAMILIES, P::FAMILIES);
     }
 
     #[test]

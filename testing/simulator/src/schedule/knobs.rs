@@ -7,6 +7,7 @@ use consensus_api::{
     EngineOption, EngineOptions, LeaseTiming, Limits, OptionKind, OptionValue, ReadMode, Timing, WriteQuorum,
 };
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
+use engine_quepaxa::options::HEDGING_DELAY_US;
 use replica::SnapshotSettings;
 use replica::transfer::TransferSettings;
 
@@ -14,6 +15,7 @@ use crate::clients::operator::OperatorWorkload;
 use crate::clients::{SessionWorkload, Workload};
 use crate::faults::Profile;
 use crate::faults::plan::Failover;
+use crate::protocol::Protocol;
 use crate::schedule::Case;
 use crate::trace::Counts;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
@@ -62,7 +64,7 @@ const NODES_MAX: u64 = 7;
 pub(super) type EventCount = fn(&Counts) -> u64;
 
 impl Knobs {
-    /// Draws the knobs. They depend only on the seed and the profile, so they are the same for both engines.
+    /// Draws the knobs. They depend only on the seed and the profile, so they are the same for all engines.
     pub fn draw(case: &Case) -> Knobs {
         let mut random = SeededRandom::new(case.seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ 0x6b6e_6f62);
         let random = &mut random;
@@ -127,6 +129,28 @@ impl Knobs {
             knobs.workload.mvcc_percent = one_of(random, [20, 50, 100]);
             // Historical reads need more history than watches do.
             knobs.history_bytes = one_of(random, [0, 1_000, 5_000, 20_000, 1 << 20]);
+        }
+        knobs
+    }
+
+    /// Draws the knobs and the options of an engine. An engine without leases gets index reads instead of lease reads,
+    /// and an engine without flexible quorums gets majorities.
+    pub fn draw_for<P: Protocol>(case: &Case) -> Knobs {
+        let options = P::options();
+        let mut knobs = Knobs::draw(case).with_options(case.seed, &options);
+        if !P::READS.contains(&ReadMode::Lease) {
+            knobs.lease = None;
+            let lease_reads = knobs.workload.reads.iter_mut().filter(|mode| **mode == ReadMode::Lease);
+            lease_reads.for_each(|mode| *mode = ReadMode::Index);
+        }
+        if !P::FLEXIBLE_QUORUMS {
+            knobs.write_quorum = WriteQuorum::Majority;
+        }
+        if options.iter().any(|option| option.name == HEDGING_DELAY_US.name) {
+            // Most runs adapt the delay. With a tiny delay, nearly every command is proposed twice.
+            let choices = [0, 0, 0, 0, 0, 1, 200, 1000 * knobs.election_timeout_ms];
+            let delay_us = one_of(&mut SeededRandom::new(case.seed ^ 0x0068_6564_6765), choices);
+            knobs.options.set(&HEDGING_DELAY_US, OptionValue::Number(delay_us));
         }
         knobs
     }

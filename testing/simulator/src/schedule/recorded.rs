@@ -27,7 +27,7 @@ pub(crate) fn record_case<P: Protocol>(case: &Case) -> (Recording, Option<String
 }
 
 fn record_window<P: Protocol>(case: &Case, window: Range<u64>) -> (Recorder, Option<String>) {
-    let knobs = Knobs::draw(case).with_options(case.seed, &P::options());
+    let knobs = Knobs::draw_for::<P>(case);
     let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);
     let mut run = match Run::<P>::new(case, &knobs, &plan, EVENTS_MAX) {
         Ok(run) => run,

@@ -447,12 +447,14 @@ impl<P: Protocol> Run<P> {
         }
     }
 
-    /// Asks any node to switch to the next engine, or sometimes to the current engine. Half of the requests follow
+    /// Asks any node to switch to another engine, or sometimes to the current engine. Half of the requests follow
     /// within milliseconds, and so overlap the previous switch.
     fn switch_engine(&mut self) -> Result<(), RunError> {
         let (ids, era) = (self.world.ids(), self.world.era());
         let node = ids[self.random.below(ids.len() as u64) as usize];
-        let to = P::name_in(if self.random.below(8) == 0 { era } else { era.next() });
+        let engines = P::engines();
+        let distance = if self.random.below(8) == 0 { 0 } else { 1 + self.random.below(engines.len() as u64 - 1) };
+        let to = engines[(usize::from(era.position) + distance as usize) % engines.len()];
         self.world.switch_engine(node, to)?;
         let pause_max_ms = if self.random.below(2) == 0 { 20 } else { 6 * self.knobs.election_timeout_ms };
         let pause_us = self.random.below(1000 * pause_max_ms);

@@ -54,6 +54,9 @@ pub enum Command {
         /// Raft: whether followers keep appends that arrive after a gap. Default: true.
         #[arg(key)]
         early_appends: Option<bool>,
+        /// QuePaxa: how long a node waits for the leader before it proposes a command itself. Default: adaptive.
+        #[arg(key)]
+        hedging_us: Option<u64>,
         /// Whether candidates send pre-votes. Default: true.
         #[arg(key)]
         pre_vote: Option<bool>,
@@ -228,6 +231,7 @@ impl Command {
             spare_nodes,
             window,
             early_appends,
+            hedging_us,
             pre_vote,
             check_quorum,
             lease_ppm,
@@ -256,6 +260,9 @@ impl Command {
         if let Some(is_on) = early_appends {
             config.options.set(&engine_raft::options::EARLY_APPENDS, consensus_api::OptionValue::Bool(*is_on));
         }
+        if let Some(delay) = hedging_us {
+            config.options.set(&engine_quepaxa::options::HEDGING_DELAY_US, consensus_api::OptionValue::Number(*delay));
+        }
         let exactly = |ms: &Option<u64>| SpanUs::new(ms.unwrap_or(0) * 1000, ms.unwrap_or(0) * 1000);
         (config.links.delay, config.sync) = (exactly(link_ms), exactly(sync_ms));
         config.links.bytes_per_second = link_bytes_per_ms.map(|bytes| bytes * 1000);
@@ -275,11 +282,20 @@ impl Command {
         };
         match self {
             Command::Cluster {
-                nodes, spare_nodes, window, link_ms, link_bytes_per_ms, sync_ms, entry_cpu_us, ..
+                nodes,
+                spare_nodes,
+                window,
+                hedging_us,
+                link_ms,
+                link_bytes_per_ms,
+                sync_ms,
+                entry_cpu_us,
+                ..
             } => {
                 check("nodes", *nodes, 1, 9)?;
                 check("spare_nodes", *spare_nodes, 0, 9)?;
                 check("window", *window, 1, 1 << 20)?;
+                check("hedging_us", *hedging_us, 0, 60_000_000)?;
                 check("link_ms", *link_ms, 0, 1000)?;
                 check("link_bytes_per_ms", *link_bytes_per_ms, 1, 1 << 30)?;
                 check("entry_cpu_us", *entry_cpu_us, 0, 1_000_000)?;

@@ -7,7 +7,7 @@ use consensus_api::{EngineName, Era, Input, LogIndex, LogStore, Membership, Node
 
 use crate::checks::{Identity, Violation, same_value};
 use crate::disk::Disk;
-use crate::protocol::Protocol;
+use crate::protocol::{Families, Family, Protocol};
 use crate::trace::Event;
 use crate::world::node::Node;
 use crate::world::{World, member};
@@ -115,7 +115,8 @@ impl<P: Protocol> World<P> {
         let Some(node) = self.nodes.get(&id).filter(|node| node.store == store && !node.has_unusable_disk) else {
             return false;
         };
-        node.persisted() >= through || (P::ROUND_IS_EPOCH && self.holds_chosen(&node.disk, through))
+        let is_raft = P::FAMILIES == Families::always(Family::Raft);
+        node.persisted() >= through || (is_raft && self.holds_chosen(&node.disk, through))
     }
 
     fn holds_chosen(&self, disk: &Disk, through: LogIndex) -> bool {

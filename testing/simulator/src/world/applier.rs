@@ -47,6 +47,7 @@ pub(crate) fn next_job(jobs: &mut VecDeque<Job>, current_epoch: u64) -> Option<J
 impl<P: Protocol> World<P> {
     /// Passes committed entries to the applier, or applies them on the fast path. Returns true if the node has crashed.
     pub(crate) fn committed(&mut self, id: NodeId, records: Vec<Record>) -> Result<bool, Violation> {
+        self.check_decisions(id)?;
         let Some(node) = self.nodes.get(&id) else { return Ok(false) };
         let entries: Vec<SharedEntry> = records.iter().cloned().flat_map(Record::into_entries).collect();
         self.checks.committed((id, &node.disk), &entries, &disks(&self.nodes))?;
@@ -149,11 +150,11 @@ impl<P: Protocol> World<P> {
         Ok(replies)
     }
 
-    /// Compares the membership in the tables with the expected one after a configuration entry.
+    /// Compares the membership in the tables with the expected one after an entry that changes it.
     fn check_members(&mut self, id: NodeId, entries: &[SharedEntry], replies: &[Bytes]) -> Result<(), Violation> {
         let names =
             |entry: &SharedEntry| matches!(entry.payload, Payload::Membership { .. } | Payload::StopSign { .. });
-        if !entries.iter().any(names) {
+        if !entries.iter().any(|entry| names(entry) || matches!(entry.payload, Payload::Leader(_))) {
             return Ok(());
         }
         let Some(state) = self.process(id).and_then(|process| process.machine.applied().ok()) else { return Ok(()) };

@@ -22,13 +22,13 @@ use replica::core::ActionHandler;
 use crate::checks::Violation;
 use crate::faults::plan::CrashPoint;
 use crate::network::{SendOutcome, SpanUs};
-use crate::protocol::{CarriedEntries, Protocol};
+use crate::protocol::{Family, Protocol};
 use crate::trace::{DropReason, Event, Packet};
 use crate::world::answers::Answer;
 use crate::world::event_queue::Task;
 use crate::world::{World, disks};
 
-/// A message with a larger entry is not encoded, so that all nodes share the memory of its value.
+/// A message with a larger value is not encoded, so that all nodes share the memory of its value.
 const ENCODED_BYTES_MAX: usize = 16 << 10;
 
 impl<P: Protocol> World<P> {
@@ -107,9 +107,19 @@ impl<P: Protocol> World<P> {
             let details = format!("is {:?} with leader {:?}, but has not reported it", status.role, status.leader);
             return Err(Violation::Engine { node: id, details });
         }
+        self.check_decisions(id)?;
         self.checks.stepped(id, &status)?;
         self.trace_memberships();
         Ok(())
+    }
+
+    /// Checks the slots of QuePaxa that the node's commit index has passed. The node must have issued its writes.
+    pub(super) fn check_decisions(&mut self, id: NodeId) -> Result<(), Violation> {
+        if !P::FAMILIES.contains(Family::QuePaxa) {
+            return Ok(());
+        }
+        let Some(status) = self.status(id) else { return Ok(()) };
+        self.checks.decided(id, status.commit_index, &disks(&self.nodes))
     }
 
     /// Traces each membership change once it is chosen.
@@ -209,6 +219,7 @@ impl<P: Protocol> World<P> {
         self.record(Event::Wrote(id, write.clone()));
         self.charge_cpu(id, &write);
         self.checks.write_issued(self.identity(id), &write, &disks(&self.nodes))?;
+        self.check_decisions(id)?;
         if let Some(process) = self.process_mut(id) {
             process.queue(write);
         }
@@ -401,9 +412,7 @@ impl<P: Protocol> ActionHandler<P::Message> for NodeActionHandler<'_, P> {
 /// Encodes and decodes a message, as the transport does.
 fn over_the_wire<P: Protocol>(packet: &Packet<P::Message>) -> Result<P::Message, Violation> {
     let sent = &*packet.message;
-    let carries_large_value =
-        |carried: CarriedEntries<'_>| carried.entries.iter().any(|entry| entry.payload_bytes() > ENCODED_BYTES_MAX);
-    if P::carried_entries(sent).is_some_and(carries_large_value) {
+    if P::largest_value_bytes(sent) > ENCODED_BYTES_MAX {
         return Ok(sent.clone());
     }
     match codec::encode(sent).and_then(|bytes| codec::decode::<P::Message>(&bytes)) {

@@ -30,11 +30,11 @@ fn each_outcome_has_its_exit_code_and_message() {
     let malformed = format!("{GOOD}{{\"client\":1}}\n");
     let cases: [(&str, Vec<&str>, i32, &[&str]); 13] = [
         ("", vec!["--profile", "stormy"], 2, &["stormy", "calm, swarm, disk, partition, clock, lease, members"]),
-        ("", vec!["--engine", "zab"], 2, &["zab", "[possible values: raft, paxos, switch, both, all]"]),
+        ("", vec!["--engine", "zab"], 2, &["zab", "[possible values: raft, paxos, quepaxa, switch, both, each, all]"]),
         ("", vec!["--seeds", "7"], 2, &["\"7\" is not a range of seeds; write it as 1..1001"]),
         ("", vec!["--seeds", "9..3"], 2, &["\"9..3\" is not a range of seeds"]),
         ("", vec!["--trace"], 2, &["--seed <SEED>"]),
-        ("", vec!["--seeds", "1..9"], 0, &["operations done", "elections won", "faults: ", "16 runs, 0 failed"]),
+        ("", vec!["--seeds", "1..9"], 0, &["operations done", "elections won", "faults: ", "24 runs, 0 failed"]),
         (GOOD, with(&[]), 0, &["history.jsonl: linearizable\n2 operations by 2 clients on 1 keys"]),
         (
             STALE,

@@ -21,6 +21,12 @@ scenarios! {
         a_log_may_be_trimmed_between_a_promise_and_the_request_for_its_values,
         a_slot_that_may_be_undecided_is_never_trimmed,
     }
+    also_quepaxa {
+        a_follower_catches_up_on_thousands_of_entries_under_load,
+        a_slow_follower_does_not_need_one_snapshot_after_another,
+        the_log_is_kept_until_a_peer_continues_from_its_snapshot,
+        a_late_append_for_a_trimmed_index_is_ignored,
+    }
 }
 
 /// Proposes a command every millisecond.

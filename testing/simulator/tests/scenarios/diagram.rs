@@ -144,7 +144,7 @@ fn markup_in_a_script_stays_data() {
 #[test]
 fn a_script_prints_its_transcript_and_ignores_expected_output() {
     let (code, said, _) = simulator("# A claim.\n(campaign 1)\n---\nwrong\n\ncrash 2", &["script", "script"]);
-    let expected = "# A claim.\n> (campaign 1)\n> crash 2\nboth:\n  2 crashes (0 unsynced writes kept, 0 lost)\n\n";
+    let expected = "# A claim.\n> (campaign 1)\n> crash 2\nall:\n  2 crashes (0 unsynced writes kept, 0 lost)\n\n";
     assert_eq!((code, said.as_str()), (0, expected));
 }
 
@@ -156,7 +156,10 @@ fn an_error_in_a_script_names_its_line() {
         ("heal\ncrash 9\n", "script:2: raft: there is no node 9"),
         ("heal\ndeliver kind=Apend\n", "script:2: no such message is in flight"),
         ("cluster nodes=100\n", "script:1: raft: nodes is 100; use a value from 1 to 9"),
-        ("switch zab node=1\n", "script:1: switch: the cluster cannot switch to \"zab\"; it has paxos and raft"),
+        (
+            "switch zab node=1\n",
+            "script:1: switch: the cluster cannot switch to \"zab\"; it has paxos, raft and quepaxa",
+        ),
         ("# A claim.\n", "has no command"),
     ];
     for (script, expected) in cases {

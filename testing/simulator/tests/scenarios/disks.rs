@@ -19,6 +19,13 @@ scenarios! {
         a_node_stops_when_its_disk_is_full,
         a_leader_that_cannot_read_its_log_stops,
     }
+    also_quepaxa {
+        recovery_truncates_only_unacknowledged_entries,
+        a_node_does_not_start_with_a_corrupt_record,
+        a_node_does_not_start_with_a_misplaced_record,
+        a_node_stops_after_a_failed_sync,
+        a_node_stops_when_its_disk_is_full,
+    }
 }
 
 /// Power fails while two records are being written. Recovery keeps them up to the first one that is not complete, and

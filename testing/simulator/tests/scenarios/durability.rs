@@ -13,6 +13,9 @@ scenarios! {
         a_wiped_initial_node_does_not_start_a_second_cluster,
     }
     raft { a_rewritten_entry_is_durable_only_after_its_latest_write }
+    also_quepaxa {
+        a_wiped_initial_node_does_not_start_a_second_cluster,
+    }
 }
 
 /// An entry of term 1 is replaced by one of term 2, and then written again with its old index and term. Its first write

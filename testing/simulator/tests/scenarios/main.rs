@@ -1,4 +1,4 @@
-//! Scenarios that have broken real consensus systems, for both engines. Each arranges its faults explicitly in virtual
+//! Scenarios that have broken real consensus systems, for each engine. Each arranges its faults explicitly in virtual
 //! time and asserts the result, while the world checks the invariants after every event.
 //!
 //! Each scenario also asserts that the dangerous situation occurred: the crash lost a write, the late vote arrived, the
@@ -9,9 +9,11 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-/// Makes a test of each scenario, in the modules `raft` and `multi_paxos`.
+/// Makes a test of each scenario, in the modules `raft`, `multi_paxos` and `quepaxa`. `also_quepaxa` lists those
+/// scenarios of `both` that rely on no votes, terms or rejections.
 macro_rules! scenarios {
-    (both { $($both:ident),* $(,)? } $(raft { $($raft:ident),* $(,)? })? $(multi_paxos { $($paxos:ident),* $(,)? })?) => {
+    (both { $($both:ident),* $(,)? } $(raft { $($raft:ident),* $(,)? })? $(multi_paxos { $($paxos:ident),* $(,)? })?
+     $(also_quepaxa { $($quepaxa:ident),* $(,)? })?) => {
         mod raft {
             $(#[test] fn $both() { super::$both::<engine_raft::Raft>(); })*
             $($(#[test] fn $raft() { super::$raft(); })*)?
@@ -20,6 +22,9 @@ macro_rules! scenarios {
             $(#[test] fn $both() { super::$both::<engine_multipaxos::MultiPaxos>(); })*
             $($(#[test] fn $paxos() { super::$paxos(); })*)?
         }
+        $(mod quepaxa {
+            $(#[test] fn $quepaxa() { super::$quepaxa::<engine_quepaxa::QuePaxa>(); })*
+        })?
     };
 }
 
@@ -33,6 +38,7 @@ mod durability;
 mod election;
 mod flow;
 mod golden;
+mod hedging;
 mod leases;
 mod membership;
 mod model;

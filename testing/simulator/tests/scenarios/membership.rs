@@ -7,6 +7,7 @@ use consensus_api::{Limits, NodeId, ReadMode, Rejection, Timing};
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
 use simulator::WorldConfig;
+use simulator::protocol::Family;
 
 use super::sim::members::with_spare_nodes;
 use super::sim::{FIVE, FOUR, MessageNames, ONE, Sim, THREE, TWO, frequent_snapshots, no_violation};
@@ -29,6 +30,9 @@ scenarios! {
         the_second_of_two_changes_to_one_version_is_void,
         a_new_leader_gets_promises_of_new_voters_before_it_proposes,
         an_early_prepare_finds_the_value_in_the_first_slot_of_the_new_voters,
+    }
+    also_quepaxa {
+        a_cluster_grows_from_one_to_five_and_shrinks_to_three_despite_crashes,
     }
 }
 
@@ -173,9 +177,11 @@ fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_despite_crashes<P: Mess
             if sim.world.is_up(client) {
                 sim.append(client, "load", ".");
             }
-            sim.run_for(Duration::from_micros(130 * (looks % 12)));
+            // A change of QuePaxa is complete after one sync, and survives any crash but that of all nodes before it.
+            let (wait_us, first_turn) = if P::FAMILY == Family::QuePaxa { (10, 2) } else { (130, 0) };
+            sim.run_for(Duration::from_micros(wait_us * (looks % 12)));
             if crashes < CRASHES_IN_A_CHANGE && sim.world.is_change_under_way() {
-                crash_some(&mut sim, crashes, &all);
+                crash_some(&mut sim, first_turn + crashes, &all);
                 crashes += 1;
             }
             sim.run_for(Duration::from_millis(40));

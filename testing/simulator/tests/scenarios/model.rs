@@ -1,7 +1,8 @@
 //! Model checking in small scopes. `simulator model` searches larger ones.
 use engine_multipaxos::MultiPaxos;
+use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
-use simulator::model::{Bug, Change, Checkable, Invariant, Report, Scope, check};
+use simulator::model::{Bug, Change, Checkable, Invariant, Report, Scope, SlotScope, check, check_slot};
 
 fn search<P: Checkable>(scope: Scope) -> Report {
     let report = check::<P>(scope, |_| ()).expect("the engine starts on an empty disk");
@@ -217,4 +218,103 @@ fn changes_are_safe_with_a_power_failure() {
     for change in [Change::LeaderAlone, Change::LeaderAndThird] {
         check_complete::<MultiPaxos>(Scope { crashes: 1, ..with_changes(&[change]) });
     }
+}
+
+/// Node 1 leads, and node 1 or 2 receives a command.
+fn after_first_election() -> Scope {
+    Scope { campaigns: 0, crashes: 0, slow_disks: 0, ..Scope::default() }
+}
+
+/// The first million states of a breadth-first search violate no invariant and include all expected states.
+fn check_bounded<P: Checkable>(scope: Scope) {
+    let report = search::<P>(Scope { max_states: 1_000_000, ..scope });
+    assert!(report.is_good(), "{report}");
+}
+
+#[test]
+fn quepaxa_is_safe_with_a_command_and_a_power_failure() {
+    check_complete::<QuePaxa>(Scope { crashes: 1, slow_disks: 1, ..after_first_election() });
+}
+
+#[test]
+fn quepaxa_is_safe_when_a_campaign_races_with_a_command() {
+    check_bounded::<QuePaxa>(Scope { campaigns: 1, ..after_first_election() });
+}
+
+#[test]
+fn quepaxa_is_safe_when_a_campaign_races_with_a_command_and_a_power_failure() {
+    check_bounded::<QuePaxa>(Scope { campaigns: 1, crashes: 1, slow_disks: 1, ..after_first_election() });
+}
+
+#[test]
+fn quorum_reads_of_quepaxa_are_linearizable() {
+    let scope = Scope { quorum_read: true, ..after_first_election() };
+    check_complete::<QuePaxa>(scope.clone());
+    let report = search::<QuePaxa>(Scope { bug: Some(Bug::ReadsLocally), ..scope });
+    assert!(report.found(Invariant::LinearizableReads).is_some(), "{report}");
+}
+
+fn one_slot(last_step: u8, slot_scope: SlotScope) -> Scope {
+    Scope { last_step, slot_scope, crashes: 0, ..Scope::default() }
+}
+
+fn search_slot(scope: Scope) -> Report {
+    let report = check_slot(scope, |_| ());
+    println!("{report}");
+    report
+}
+
+fn check_slot_complete(scope: Scope) {
+    let report = search_slot(scope);
+    assert!(report.is_good() && report.is_complete, "{report}");
+}
+
+/// The bug leads to two decided values, on a path that has a step with these words.
+fn check_slot_finds(bug: Bug, scope: Scope, words: &str) {
+    let report = search_slot(Scope { bug: Some(bug), seek: Some(Invariant::Agreement), ..scope });
+    let finding = report.found(Invariant::Agreement).unwrap_or_else(|| panic!("{bug:?} was not found: {report}"));
+    assert!(finding.path.iter().any(|step| step.contains(words)), "{report}");
+}
+
+#[test]
+fn a_slot_is_safe_for_two_rounds() {
+    check_slot_complete(one_slot(11, SlotScope::default()));
+}
+
+#[test]
+fn a_slot_is_safe_with_requests_in_any_order() {
+    check_slot_complete(one_slot(7, SlotScope { any_order: true, ..SlotScope::default() }));
+}
+
+#[test]
+fn a_slot_is_safe_without_a_leader() {
+    check_slot_complete(one_slot(11, SlotScope { no_leader: true, ..SlotScope::default() }));
+}
+
+#[test]
+fn a_slot_is_safe_with_a_delayed_response() {
+    check_slot_complete(one_slot(6, SlotScope { delayed: 1, ..SlotScope::default() }));
+}
+
+#[test]
+fn a_slot_is_safe_with_restarts() {
+    check_slot_complete(one_slot(7, SlotScope { restarts: 1, ..SlotScope::default() }));
+    check_slot_complete(Scope { crashes: 1, ..one_slot(7, SlotScope::default()) });
+}
+
+#[test]
+fn a_response_before_its_sync_allows_two_decided_values() {
+    let scope = Scope { crashes: 1, ..one_slot(6, SlotScope::default()) };
+    check_slot_finds(Bug::SendsBeforeDurable, scope, "loses power");
+}
+
+#[test]
+fn reusing_the_highest_priority_after_a_restart_allows_two_decided_values() {
+    let scope = one_slot(4, SlotScope { restarts: 1, ..SlotScope::default() });
+    check_slot_finds(Bug::ReusesLeaderPriority, scope, "proposer 1 restarts");
+}
+
+#[test]
+fn two_leaders_of_one_slot_allow_two_decided_values() {
+    check_slot_finds(Bug::TwoLeaders, one_slot(4, SlotScope::default()), "(H, value 2/1)");
 }

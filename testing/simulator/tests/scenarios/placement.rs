@@ -21,6 +21,9 @@ scenarios! {
         a_leader_stays_unless_a_quorum_of_followers_has_faster_disks,
         spikes_of_the_leaders_disk_cause_no_transfer,
     }
+    also_quepaxa {
+        leadership_moves_once_to_the_highest_priority,
+    }
 }
 
 fn set_priorities<P: MessageNames>(sim: &mut Sim<P>, priorities: &[(NodeId, u8)]) {

@@ -1,4 +1,4 @@
-//! Random schedules for both engines. `make sim` runs more seeds, and `QUORATE_SEEDS=A..B` selects others here.
+//! Random schedules for each engine. `make sim` runs more seeds, and `QUORATE_SEEDS=A..B` selects others here.
 
 use std::ops::Range;
 use std::thread;
@@ -6,11 +6,12 @@ use std::thread;
 use clap::ValueEnum;
 use consensus_api::ReadMode;
 use engine_multipaxos::MultiPaxos;
+use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 use simulator::faults::plan::{FaultKind, FaultPlan};
 use simulator::schedule::{AvailabilityCounts, Knobs, replay};
 use simulator::trace::Counts;
-use simulator::{Case, Profile, Protocol, Report, Switching, run_case};
+use simulator::{Case, Family, Profile, Protocol, Report, Switching, run_case};
 
 /// Returns the seeds that `QUORATE_SEEDS` selects, or else the default.
 pub(crate) fn seeds_or(default: Range<u64>) -> Range<u64> {
@@ -24,10 +25,11 @@ fn rotating_profiles() -> impl Iterator<Item = &'static Profile> {
     Profile::value_variants().iter().filter(|profile| **profile != Profile::Service)
 }
 
-/// Runs all seeds in two threads.
-fn run_all<P: Protocol>() -> Vec<Report> {
+/// Runs the seeds from 1 to `last` in two threads.
+fn run_all<P: Protocol>(last: u64) -> Vec<Report> {
     let run = |seed| run_case::<P>(&Case::of_seed(seed));
-    let work = |half: u64| move || seeds_or(1..501).filter(|seed| seed / 8 % 2 == half).map(run).collect::<Vec<_>>();
+    let work =
+        |half: u64| move || seeds_or(1..last + 1).filter(|seed| seed / 8 % 2 == half).map(run).collect::<Vec<_>>();
     let halves = [thread::spawn(work(0)), thread::spawn(work(1))];
     let outcomes = halves.into_iter().flat_map(|half| half.join().expect("a run ends in a report or a failure"));
     let (reports, failures): (Vec<_>, Vec<_>) = outcomes.partition(Result::is_ok);
@@ -38,7 +40,7 @@ fn run_all<P: Protocol>() -> Vec<Report> {
 }
 
 fn check_all_seeds<P: Protocol>() {
-    let reports = run_all::<P>();
+    let reports = run_all::<P>(500);
     let runs = reports.len() as u64;
     let mut counts = Counts::default();
     reports.iter().for_each(|report| counts.add(&report.counts));
@@ -81,7 +83,7 @@ fn check_all_seeds<P: Protocol>() {
         (total(|report| report.operations.done), 200 * runs, "completed operations"),
         (total(|report| report.operations.unknown), 5 * runs, "unknown operations"),
     ];
-    if P::ROUND_IS_EPOCH {
+    if P::FAMILY == Family::Raft {
         assert!(
             counts.members_joint > runs / 5,
             "too few joint configurations: {} in {runs} runs",
@@ -124,8 +126,33 @@ fn multi_paxos_passes_all_seeds() {
 }
 
 #[test]
+fn quepaxa_passes_all_seeds() {
+    let reports = run_all::<QuePaxa>(160);
+    let runs = reports.len() as u64;
+    let mut counts = Counts::default();
+    reports.iter().for_each(|report| counts.add(&report.counts));
+    println!("{runs} runs: {counts:?}");
+    let enough = [
+        (counts.hedges_won, runs, "slots that did not decide a leader's value"),
+        (counts.hedged_copies, runs, "skipped copies of commands"),
+        (counts.lossy_crashes, runs / 4, "crashes that lose a write"),
+        (counts.snapshots_installed, runs / 8, "installed snapshots"),
+        (counts.members_changed, runs, "membership changes"),
+        (counts.transfers_done, runs / 2, "leader transfers"),
+        (counts.quorum_reads, runs, "quorum reads"),
+        (counts.sessions_expired, runs / 4, "expired sessions"),
+        (reports.iter().map(|report| report.operations.done).sum(), 200 * runs, "completed operations"),
+    ];
+    for (count, least, what) in enough {
+        assert!(count > least, "too few {what}: {count} in {runs} runs");
+    }
+    let undecided = reports.iter().filter(|report| report.undecided).count() as u64;
+    assert!(undecided <= runs / 50, "the linearizability check reached its limit in {undecided} of {runs} runs");
+}
+
+#[test]
 fn switches_of_the_engine_pass_all_seeds() {
-    let reports = run_all::<Switching>();
+    let reports = run_all::<Switching>(500);
     for profile in rotating_profiles() {
         let runs = reports.iter().filter(|report| report.case.profile == *profile);
         // Not every run: a switch is rejected while the members change, which in some runs is all the time.
@@ -153,6 +180,11 @@ fn a_seed_gives_the_same_run_under_raft() {
 #[test]
 fn a_seed_gives_the_same_run_under_multi_paxos() {
     replays::<MultiPaxos>();
+}
+
+#[test]
+fn a_seed_gives_the_same_run_under_quepaxa() {
+    replays::<QuePaxa>();
 }
 
 #[test]

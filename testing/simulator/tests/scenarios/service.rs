@@ -7,6 +7,9 @@ use crate::random_schedules::seeds_or;
 
 scenarios! {
     both { the_service_profile_passes_all_seeds }
+    also_quepaxa {
+        the_service_profile_passes_all_seeds,
+    }
 }
 
 mod switch {

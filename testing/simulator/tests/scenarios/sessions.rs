@@ -20,6 +20,11 @@ scenarios! {
         reordered_and_duplicated_requests_are_executed_once,
         a_late_copy_of_an_acknowledged_request_is_not_executed,
     }
+    also_quepaxa {
+        a_retry_after_a_leader_change_or_a_snapshot_gets_the_first_reply,
+        every_leader_rejects_requests_of_an_expired_session,
+        reordered_and_duplicated_requests_are_executed_once,
+    }
 }
 
 /// The shortest lifetime of a session without requests.

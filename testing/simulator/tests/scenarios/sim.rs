@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::{Data, Limits, NodeId, ReadMode, RequestId, Timing};
 use engine_multipaxos::MultiPaxos;
+use engine_quepaxa::QuePaxa;
 use engine_raft::Raft;
 use kv_machine::{Command, Expect, SessionId};
 use replica::SnapshotSettings;
@@ -60,6 +61,15 @@ impl MessageNames for MultiPaxos {
     const VOTE: &str = "Promise";
     const APPEND: &str = "Accept";
     const APPEND_REPLY: &str = "Accepted";
+}
+
+/// A node becomes the leader through the slow path.
+impl MessageNames for QuePaxa {
+    const PRE_VOTE_REPLY: &str = "HeartbeatReply";
+    const VOTE_REQUEST: &str = "Record";
+    const VOTE: &str = "Recorded";
+    const APPEND: &str = "RecordRun";
+    const APPEND_REPLY: &str = "RunRecorded";
 }
 
 /// In the first era.

@@ -28,6 +28,15 @@ scenarios! {
     }
     raft { entries_above_a_snapshot_with_another_last_entry_are_removed, matching_entries_above_a_snapshot_are_kept }
     multi_paxos { accepted_slots_above_a_snapshot_are_kept }
+    also_quepaxa {
+        a_transfer_tolerates_lost_duplicated_and_reordered_chunks,
+        the_newer_of_two_concurrent_snapshots_remains,
+        a_crash_of_the_receiver_leaves_the_old_state_or_the_new_one,
+        a_node_without_space_for_a_snapshot_keeps_running,
+        a_snapshot_is_received_once_there_is_space,
+        a_corrupt_snapshot_is_rejected_and_another_one_fetched,
+        a_corrupted_chunk_is_sent_again,
+    }
 }
 
 /// Node 3 has missed this many appends of "x", and the other nodes have trimmed them.

@@ -24,6 +24,9 @@ scenarios! {
         a_node_that_needs_a_snapshot_reads_without_the_leader,
     }
     raft { a_member_that_returns_gets_entries_although_no_others_follow }
+    also_quepaxa {
+        a_leader_whose_disk_hangs_is_replaced,
+    }
 }
 
 fn hang_disk<P: MessageNames>(sim: &mut Sim<P>, node: NodeId) {

@@ -13,19 +13,24 @@ use testkit::node::{config, voters};
 use super::sim::members::with_spare_nodes;
 use super::sim::{FIVE, FOUR, ONE, Sim, THREE, TWO, no_violation};
 
-const PAXOS: Era = Era(0);
-const RAFT: Era = Era(1);
+const PAXOS: Era = Era::FIRST;
+const RAFT: Era = Era { number: 1, position: 1 };
 const BOTH: [Era; 2] = [PAXOS, RAFT];
 const ALL: [NodeId; 3] = [ONE, TWO, THREE];
+
+/// Returns the era that follows a switch from Multi-Paxos to Raft, or back.
+fn next(era: Era) -> Era {
+    era.next(1 - era.position)
+}
 
 impl Sim<Switching> {
     fn era(&self, node: NodeId) -> Era {
         self.ballot(node).era()
     }
 
-    /// Asks a node for the engine that it does not run.
+    /// Asks a node to switch from Multi-Paxos to Raft, or back.
     fn switch(&mut self, node: NodeId) -> RequestId {
-        let to = Switching::name_in(self.era(node).next());
+        let to = Switching::name_in(next(self.era(node)));
         no_violation(self.world.switch_engine(node, to)).expect("the node runs")
     }
 
@@ -42,7 +47,7 @@ impl Sim<Switching> {
         self.write(TWO);
         self.deliver(TWO, ONE);
         self.write(ONE);
-        assert_eq!(ALL.map(|node| self.era(node)), [era.next(), era, era]);
+        assert_eq!(ALL.map(|node| self.era(node)), [next(era), era, era]);
     }
 }
 
@@ -68,8 +73,29 @@ fn the_leader_leads_again_within_a_heartbeat_interval() {
         let y = sim.append(NodeId(nodes), "k", "y");
         sim.run_for(Timing::default().heartbeat_interval / 2);
         assert!(sim.acknowledged(switch) && sim.acknowledged(y) && sim.leads(ONE));
-        assert_eq!((sim.era(ONE), sim.value(ONE, "k")), (era.next(), Some("xy".into())));
+        assert_eq!((sim.era(ONE), sim.value(ONE, "k")), (next(era), Some("xy".into())));
     }
+}
+
+#[test]
+fn each_engine_switches_to_each_other_engine_and_applies_every_write_once() {
+    let engines = Switching::engines();
+    let mut sim = led_in(PAXOS, WorldConfig::default());
+    let mut writes = Vec::new();
+    // Consecutive positions make all six pairs.
+    for (number, position) in (1..).zip([1, 2, 0, 2, 1, 0]) {
+        writes.extend(ALL.map(|node| sim.append(node, "k", "y")));
+        let switch = no_violation(sim.world.switch_engine(TWO, engines[usize::from(position)])).unwrap();
+        writes.extend(ALL.map(|node| sim.append(node, "k", "y")));
+        sim.run(2);
+        assert!(sim.acknowledged(switch), "switch {number}: {:?}", sim.rejection(switch));
+        assert_eq!(ALL.map(|node| sim.era(node)), [Era { number, position }; 3]);
+        sim.commits_write(THREE);
+    }
+    sim.converges(&ALL);
+    assert!(writes.iter().all(|id| sim.acknowledged(*id) != sim.world.is_rejected(*id)), "a write got no response");
+    let applied = writes.iter().filter(|id| sim.acknowledged(**id)).count();
+    assert_eq!(sim.value(THREE, "k"), Some("x".to_owned() + &"y".repeat(applied)));
 }
 
 #[test]
@@ -115,12 +141,12 @@ fn a_switch_that_is_requested_twice_happens_once() {
         let mut sim = led_in(era, WorldConfig::default());
         let (first, concurrent) = (sim.switch(ONE), sim.switch(TWO));
         sim.run(1);
-        let late = no_violation(sim.world.switch_engine(THREE, Switching::name_in(era.next()))).unwrap();
+        let late = no_violation(sim.world.switch_engine(THREE, Switching::name_in(next(era)))).unwrap();
         let unknown = no_violation(sim.world.switch_engine(THREE, EngineName::new("zab"))).unwrap();
         sim.run(1);
         assert!(sim.acknowledged(first) && sim.rejection(concurrent).is_some() && sim.acknowledged(late));
         assert!(matches!(sim.rejection(unknown), Some(Rejection::Unsupported { .. })));
-        assert_eq!(sim.world.era(), era.next());
+        assert_eq!(sim.world.era(), next(era));
     }
 }
 
@@ -141,7 +167,7 @@ fn the_others_complete_a_switch_if_the_only_node_in_the_new_era_fails() {
         assert!(!sim.on_disk(leader, void) && !sim.acknowledged(void));
         sim.restart(ONE);
         sim.run(2);
-        assert_eq!(ALL.map(|node| (sim.era(node), sim.value(node, "k"))), ALL.map(|_| (era.next(), Some("x".into()))));
+        assert_eq!(ALL.map(|node| (sim.era(node), sim.value(node, "k"))), ALL.map(|_| (next(era), Some("x".into()))));
     }
 }
 
@@ -166,7 +192,7 @@ fn a_node_that_missed_several_eras_catches_up() {
             }
             sim.restart(THREE);
             sim.run(6);
-            assert_eq!((sim.era(THREE), sim.value(THREE, "k").unwrap().len()), (Era(era.0 + 3), 61));
+            assert_eq!((sim.era(THREE), sim.value(THREE, "k").unwrap().len()), (next(next(next(era))), 61));
             assert_eq!(sim.installed(THREE) > 0, is_trimmed || uncommitted_bytes_max == 500);
         }
     }
@@ -187,7 +213,7 @@ fn a_crash_of_all_nodes_at_any_moment_of_a_switch_loses_nothing() {
             sim.append(TWO, "k", "y");
             sim.run(1);
             assert_eq!(ALL.map(|node| sim.value(node, "k").unwrap()), ["xy"; 3], "after {micros} µs");
-            assert!(!sim.acknowledged(switch) || sim.era(THREE) == era.next());
+            assert!(!sim.acknowledged(switch) || sim.era(THREE) == next(era));
         }
         assert!(eras_on_disk.len() >= 3, "no crash was in the middle: {eras_on_disk:?}");
     }

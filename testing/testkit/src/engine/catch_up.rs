@@ -25,7 +25,7 @@ pub fn a_restarted_node_catches_up<E: Engine>(_: Capabilities) {
     let (mut cluster, follower) = with_stopped_follower::<E>();
     cluster.start(follower);
     cluster.run_until("the follower has caught up", Cluster::is_caught_up);
-    assert_eq!(cluster.node(follower).tables.applied, cluster.last_committed());
+    assert_eq!(cluster.node(follower).tables.position.index, cluster.last_committed());
 }
 
 /// Checks that a follower catches up from a snapshot if its peers have trimmed the entries that it lacks, and that it

@@ -12,8 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::random::SeededRandom;
 use consensus_api::{
-    Data, Engine, EngineConfig, EngineStatus, Input, Limits, LogIndex, LogRead, Member, Membership, MonoTime, NodeId,
-    ReadMode, Rejection, RequestId, Role, SendSnapshot, SharedEntry, StoreId, Timing, WriteQuorum, codec,
+    AppliedState, Data, Engine, EngineConfig, EngineStatus, Input, Limits, LogIndex, LogRead, Member, Membership,
+    MonoTime, NodeId, ReadMode, Rejection, RequestId, Role, SendSnapshot, SharedEntry, StoreId, Timing, WriteQuorum,
+    codec,
 };
 
 use super::node::Node;
@@ -222,7 +223,7 @@ impl<E: Engine> Cluster<E> {
     /// Returns whether every reachable node has applied all committed entries.
     pub(crate) fn is_caught_up(&self) -> bool {
         let last = self.last_committed();
-        let level = |node: &NodeId| self.partitioned.contains(node) || self.node(*node).tables.applied == last;
+        let level = |node: &NodeId| self.partitioned.contains(node) || self.node(*node).tables.position.index == last;
         self.running().iter().all(level)
     }
 
@@ -296,7 +297,7 @@ impl<E: Engine> Cluster<E> {
     pub(crate) fn trim(&mut self, node: NodeId) {
         self.sync(node, usize::MAX);
         let Node { disk, durable_tables, .. } = self.node_mut(node);
-        let base = disk.position(durable_tables.applied);
+        let base = disk.position(durable_tables.position.index);
         if base.index > disk.base.index && disk.entries.contains_key(&base.index) {
             disk.trim(base);
             self.step(node, Input::Trimmed { base });
@@ -306,8 +307,9 @@ impl<E: Engine> Cluster<E> {
     /// Copies one node's durable tables to another, like a snapshot.
     pub(crate) fn install(&mut self, from: NodeId, wanted: SendSnapshot) {
         let source = self.node(from);
-        let (base, tables) = (source.disk.position(source.durable_tables.applied), source.durable_tables.clone());
-        let is_needed = |target: &Node<E>| target.engine.is_some() && base.index > target.tables.applied;
+        let (base, tables) =
+            (source.disk.position(source.durable_tables.position.index), source.durable_tables.clone());
+        let is_needed = |target: &Node<E>| target.engine.is_some() && base.index > target.tables.position.index;
         let reaches = self.reaches(from, wanted.to) && is_needed(self.node(wanted.to));
         if !reaches || base.index < wanted.at_least {
             return;
@@ -321,8 +323,9 @@ impl<E: Engine> Cluster<E> {
         target.disk.trim(base);
         target.tables = tables;
         target.flush();
-        let (log_time, membership) = (target.tables.log_time, target.tables.members.clone());
-        self.step(wanted.to, Input::SnapshotInstalled { base, log_time, membership });
+        let AppliedState { log_time, membership, duplicates, .. } = target.tables.clone();
+        let membership = membership.expect("the tables begin with the founders");
+        self.step(wanted.to, Input::SnapshotInstalled { base, log_time, membership, duplicates });
     }
 
     /// Processes all events that need no time to pass.

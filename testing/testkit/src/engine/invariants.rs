@@ -3,7 +3,9 @@
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 
-use consensus_api::{Ballot, Effects, Engine, LogIndex, NodeId, ReadReady, Rejected, SharedEntry, WriteId};
+use consensus_api::{
+    Ballot, Effects, Engine, LogIndex, NodeId, Payload, ReadReady, Rejected, RequestId, Serial, SharedEntry, WriteId,
+};
 
 use super::cluster::Cluster;
 
@@ -59,11 +61,12 @@ impl<E: Engine> Cluster<E> {
     /// majority of disks, be the same at every node, and complete a request that was neither completed nor rejected
     /// before.
     fn check_committed(&mut self, node: NodeId, entry: SharedEntry) {
+        let stored = self.stored_form(node, &entry);
         let state = self.node_mut(node);
-        let before = state.unapplied.last().map_or(state.tables.applied, |last| last.index);
+        let before = state.unapplied.last().map_or(state.tables.position.index, |last| last.index);
         assert_eq!(entry.index, before.next(), "{node} must receive committed entries in order and once");
         assert!(
-            state.disk.holds(&entry),
+            state.disk.holds(&stored),
             "{node} receives the committed entry {}, which is not on its own disk",
             entry.index
         );
@@ -79,7 +82,7 @@ impl<E: Engine> Cluster<E> {
             "{} is committed before the preceding entry",
             entry.index
         );
-        let holds = |node| self.nodes.get(&node).is_some_and(|node| node.disk.holds(&entry));
+        let holds = |node| self.nodes.get(&node).is_some_and(|node| node.disk.holds(&stored));
         assert!(self.founders.quorums().reached(holds), "{} is committed, but not on a majority of disks", entry.index);
         if let Some(id) = entry.payload.request_id() {
             assert!(!self.completed.contains_key(&id), "{id} is executed twice");
@@ -87,6 +90,29 @@ impl<E: Engine> Cluster<E> {
             self.completed.insert(id, entry.index);
         }
         self.committed.insert(entry.index, entry);
+    }
+
+    /// Returns the entry that the disks must hold for a committed entry. That is the entry itself, unless it is a no-op
+    /// in place of a hedged command that must not take effect.
+    fn stored_form(&self, node: NodeId, entry: &SharedEntry) -> SharedEntry {
+        let is_replaced = |stored: &&SharedEntry| match stored.payload {
+            Payload::Hedged { id, serial, .. } if entry.payload == Payload::Noop => {
+                stored.log_time == entry.log_time && self.is_obsolete(id, serial, entry.index)
+            }
+            _ => false,
+        };
+        self.node(node).disk.entries.get(&entry.index).filter(is_replaced).unwrap_or(entry).clone()
+    }
+
+    /// Returns whether an entry before `index` has executed this hedged command, or shows that its origin has abandoned
+    /// it. This does not use the duplicate filter, which is under test.
+    fn is_obsolete(&self, id: RequestId, serial: Serial, index: LogIndex) -> bool {
+        self.committed.range(..index).any(|(_, earlier)| match earlier.payload {
+            Payload::Hedged { id: other, serial: Serial { pending_from, .. }, .. } if other.origin == id.origin => {
+                other == id || (other.boot, pending_from) > (id.boot, serial.number)
+            }
+            _ => false,
+        })
     }
 
     /// Checks that a read sees every entry that was committed before the read began.

@@ -10,19 +10,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use consensus_api::{
-    AppliedMembership, Ballot, Engine, EngineConfig, LogId, LogIndex, LogRead, LogTime, Membership, MonoTime, NodeId,
-    Outgoing, Payload, Recovered, SharedEntry, Write, WriteId,
+    AppliedMembership, AppliedState, Ballot, Engine, EngineConfig, LogId, LogIndex, LogRead, Membership, MonoTime,
+    NodeId, Outgoing, Recovered, SharedEntry, Write, WriteId,
 };
 
 use crate::node::Disk;
-
-/// The state machine's tables, as far as an engine depends on them.
-#[derive(Clone, Debug)]
-pub(crate) struct Tables {
-    pub(crate) applied: LogIndex,
-    pub(crate) log_time: LogTime,
-    pub(crate) members: AppliedMembership,
-}
 
 impl Disk {
     /// Returns whether the log holds this entry under any ballot, or has been trimmed past its index.
@@ -50,16 +42,16 @@ pub(crate) struct Node<E: Engine> {
     pub(crate) held: Vec<Outgoing<E::Message>>,
     pub(crate) log_reads: Vec<LogRead>,
     pub(crate) unapplied: Vec<SharedEntry>,
-    pub(crate) tables: Tables,
-    pub(crate) durable_tables: Tables,
+    pub(crate) tables: AppliedState,
+    pub(crate) durable_tables: AppliedState,
     pub(crate) sequence: u64,
 }
 
 impl<E: Engine> Node<E> {
     /// Creates a node with a blank disk, without starting it.
     pub(crate) fn blank(config: EngineConfig, founders: &Membership) -> Node<E> {
-        let members = AppliedMembership::initial(Arc::new(founders.clone()));
-        let tables = Tables { applied: LogIndex::ZERO, log_time: LogTime::default(), members };
+        let membership = Some(AppliedMembership::initial(Arc::new(founders.clone())));
+        let tables = AppliedState { membership, ..AppliedState::default() };
         Node {
             config,
             engine: None,
@@ -105,8 +97,9 @@ impl<E: Engine> Node<E> {
             }
         }
         recovered.log.tail = tail.into();
-        let Tables { applied, log_time, members } = self.durable_tables.clone();
-        Recovered { applied: self.disk.position(applied), log_time, membership: members, ..recovered }
+        let AppliedState { position, log_time, membership, duplicates, .. } = self.durable_tables.clone();
+        let membership = membership.expect("the tables begin with the founders");
+        Recovered { applied: self.disk.position(position.index), log_time, membership, duplicates, ..recovered }
     }
 
     /// Completes the oldest `count` writes. Returns whether there were any.
@@ -131,13 +124,9 @@ impl<E: Engine> Node<E> {
     /// Applies all committed entries and returns the applied index.
     pub(crate) fn apply(&mut self) -> Option<LogIndex> {
         for entry in std::mem::take(&mut self.unapplied) {
-            self.tables.applied = entry.index;
-            self.tables.log_time = self.tables.log_time.max(entry.log_time);
-            if let Payload::Membership { membership, .. } = &entry.payload {
-                self.tables.members.apply(entry.index, membership);
-            }
+            self.tables.advance(&entry);
         }
-        let through = self.tables.applied;
+        let through = self.tables.position.index;
         (through > LogIndex::ZERO).then_some(through)
     }
 

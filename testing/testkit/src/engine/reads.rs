@@ -18,7 +18,9 @@ fn read_at_every_node<E: Engine>(cluster: &mut Cluster<E>) {
                 if is_supported { is_served } else { cluster.rejected.contains_key(&id) }
             });
             if let Some(index) = cluster.ready.get(&id).copied() {
-                cluster.run_until("the read index is applied", |cluster| cluster.node(node).tables.applied >= index);
+                cluster.run_until("the read index is applied", |cluster| {
+                    cluster.node(node).tables.position.index >= index
+                });
             }
             if !is_supported {
                 assert!(matches!(cluster.rejected[&id], Rejection::Unsupported { .. }), "{mode:?} is not supported");

@@ -19,6 +19,7 @@ struct Model {
     base: LogId,
     hard_state: Option<Bytes>,
     entries: BTreeMap<LogIndex, SharedEntry>,
+    slot_states: BTreeMap<LogIndex, Bytes>,
 }
 
 impl Model {
@@ -28,8 +29,15 @@ impl Model {
         }
         if let Some(from) = write.remove_from {
             self.entries.split_off(&from);
+            self.slot_states.split_off(&from);
         }
         self.entries.extend(write.entries.iter().map(|entry| (entry.index, entry.clone())));
+        for (index, state) in &write.slot_states {
+            match state {
+                Some(state) => self.slot_states.insert(*index, state.clone()),
+                None => self.slot_states.remove(index),
+            };
+        }
     }
 
     fn of<S: LogStore>(store: &S) -> Model {
@@ -42,11 +50,11 @@ impl Model {
         let read = store.read(middle.clone(), UNLIMITED_BYTES).expect("reads");
         assert!(read.iter().eq(entries.range(middle).map(|(_, entry)| entry)), "a read returns its range");
         assert!(read_all(store).iter().eq(entries.values()), "reading and recovery return the same entries");
-        Model { base: store.base(), hard_state: log.hard_state, entries }
+        Model { base: store.base(), hard_state: log.hard_state, entries, slot_states: log.slot_states }
     }
 }
 
-/// Returns a random write above the base, sometimes with a run of no-ops, a removal or a hard state.
+/// Returns a random write above the base, sometimes with a run of no-ops, a removal, a hard state or slot states.
 fn random_write(random: &mut SeededRandom, id: u64, base: LogIndex) -> Write {
     let puts = random.below(6);
     let index = |random: &mut SeededRandom| base.0 + 1 + random.below(INDEXES);
@@ -58,7 +66,14 @@ fn random_write(random: &mut SeededRandom, id: u64, base: LogIndex) -> Write {
     }
     let removes = random.below(4) == 0;
     let promises = random.below(3) == 0;
+    let mut slot_states = BTreeMap::new();
+    for entry in &entries {
+        if let choice @ 0..=1 = random.below(4) {
+            slot_states.insert(entry.index, (choice == 0).then(|| Bytes::from(id.to_string())));
+        }
+    }
     Write {
+        slot_states,
         remove_from: removes.then(|| LogIndex(index(random))),
         hard_state: promises.then(|| Bytes::from(id.to_string())),
         ..put(id, entries)
@@ -105,11 +120,13 @@ pub fn agrees_with_a_plain_map<F: LogStoreFactory>(factory: &mut F, seed: u64) {
                 store.trim(base).expect("trims");
                 model.base = base;
                 model.entries = model.entries.split_off(&base.index.next());
+                model.slot_states = model.slot_states.split_off(&base.index.next());
             }
             7 if base.index > model.base.index => {
                 store.reset_to(base).expect("resets");
                 model.base = base;
                 model.entries.clear();
+                model.slot_states.clear();
             }
             _ => {
                 store.write(&group).expect("writes");

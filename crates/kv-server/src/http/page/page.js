@@ -47,7 +47,7 @@ const isLagging = (member) => member.connected && member.lag_entries >= LAG_ENTR
 
 function drawHeader({ node_id, engine, leader_id, members, warnings }) {
   document.title = `Node ${node_id} · Quorate`;
-  byId("node").textContent = `node ${node_id} · ${{ raft: "Raft", paxos: "Multi-Paxos" }[engine] ?? engine}`;
+  byId("node").textContent = `node ${node_id} · ${{ raft: "Raft", paxos: "Multi-Paxos", quepaxa: "QuePaxa" }[engine] ?? engine}`;
   const problems = [
     ...members.filter((member) => !member.connected).map(({ id }) => `node ${id} is unreachable`),
     ...members.filter(isLagging).map(({ id }) => `node ${id} lags`),

@@ -1,6 +1,6 @@
 //! Showing and switching the engine.
 
-use consensus_api::EngineName;
+use consensus_api::{EngineName, WriteQuorum};
 use serde_json::json;
 
 use super::*;
@@ -13,8 +13,14 @@ async fn a_switch_shows_in_engine_status_and_metrics() {
     let reply = node.post("/v1/engine", TO_PAXOS).await.ok().json();
     let members = json!([{"id": 1, "reachable": true, "caught_up": true}]);
     assert_eq!(reply, json!({"engine": "paxos", "era": 1, "switched": true, "members": members}));
-    let expected =
-        json!({"engine": "paxos", "era": 1, "first_engine": "raft", "can_switch_to": "raft", "protocol_version": 11});
+    let expected = json!({
+        "engine": "paxos",
+        "era": 1,
+        "first_engine": "raft",
+        "can_switch_to": "raft",
+        "switch_targets": ["raft", "quepaxa"],
+        "protocol_version": transport_quic::PROTOCOL_VERSION,
+    });
     assert_eq!(node.get("/v1/engine").await.ok().json(), expected);
     let status = node.get("/v1/status").await.ok().json();
     assert_eq!(json!([status["engine"], status["era"], status["ballot"]["round"]]), json!(["paxos", 1, 4]));
@@ -49,8 +55,8 @@ async fn an_invalid_switch_does_not_reach_the_log() {
         ("", "send a body such as"),
         ("{}", "missing field `engine`"),
         (r#"{"engine":"paxos","dryrun":true}"#, "dryrun"),
-        (r#"{"engine":""}"#, "raft, paxos"),
-        (r#"{"engine":"a name\nof more than eight bytes"}"#, "raft, paxos"),
+        (r#"{"engine":""}"#, "raft, paxos, quepaxa"),
+        (r#"{"engine":"a name\nof more than eight bytes"}"#, "raft, paxos, quepaxa"),
     ] {
         let error = node.post("/v1/engine", body).await.is_error(400, ErrorCode::BadInput);
         assert!(error.message.contains(expected), "{body}: {error:?}");
@@ -72,4 +78,17 @@ async fn an_added_engine_cannot_be_switched() {
     let node = Node::over(FakeLog::alone(), |parts| parts.settings.identity.first_engine = EngineName::new("fixed"));
     let error = node.post("/v1/engine", TO_PAXOS).await.is_error(501, ErrorCode::Unsupported);
     assert!(error.message.contains("engine fixed") && error.message.contains("backup"), "{error:?}");
+}
+
+#[tokio::test]
+async fn a_fixed_write_quorum_excludes_an_engine_that_supports_only_majorities() {
+    let write_quorum = WriteQuorum::from_size(Some(1));
+    let node = Node::over(FakeLog::alone(), |parts| parts.settings.initial.write_quorum = write_quorum);
+    assert_eq!(node.get("/v1/engine").await.ok().json()["switch_targets"], json!(["paxos"]));
+    for body in [r#"{"engine":"quepaxa","force":true}"#, r#"{"engine":"quepaxa","dry_run":true}"#] {
+        let error = node.post("/v1/engine", body).await.is_error(501, ErrorCode::Unsupported);
+        assert!(error.message.contains("only majorities, but the cluster's write quorum is 1"), "{error:?}");
+    }
+    assert_eq!(node.log.barriers.load(Ordering::Relaxed), 0);
+    assert_eq!(node.post("/v1/engine", TO_PAXOS).await.ok().json()["engine"], "paxos");
 }

@@ -1,6 +1,6 @@
 //! The metrics, the web page and its data.
 
-use consensus_api::{Ballot, EngineName};
+use consensus_api::{Ballot, EngineName, Era};
 use kv_core::metrics::Counts;
 use replica::{Holes, LogSummary, ReportedLog, SummaryRange};
 use serde_json::json;
@@ -101,7 +101,7 @@ pub(super) fn node_with_a_reported_log() -> Node {
         ballot: Ballot::new(round, NodeId(2)),
         engine: EngineName::new(engine),
     };
-    let ranges = vec![range(5, 7, 3, "raft"), range(10, 11, (1 << 32) + 1, "paxos")];
+    let ranges = vec![range(5, 7, 3, "raft"), range(10, 11, Era::FIRST.next(1).first_ballot().round + 1, "paxos")];
     let summary = LogSummary { base_index: LogIndex(4), listed_from: LogIndex(5), commit_index: LogIndex(7), ranges };
     let mut counts = Counts::default();
     counts.replica.logs.insert(NodeId(2), ReportedLog { summary, age: Duration::from_secs(9) });
@@ -125,7 +125,7 @@ async fn the_overview_has_the_last_log_of_an_unreachable_member_in_the_words_of_
 async fn the_overview_and_its_events_use_the_word_of_the_running_engine() {
     let node = Node::new();
     node.add_to_history();
-    let cases = [("raft", 5, "term", "5"), ("paxos", (1_u64 << 32) + 2, "ballot", "e1:2.1")];
+    let cases = [("raft", 5, "term", "5"), ("paxos", Era::FIRST.next(1).first_ballot().round + 2, "ballot", "e1:2.1")];
     for (engine, round, word, label) in cases {
         node.change_status(|status| {
             status.engine_name = EngineName::new(engine);

@@ -107,8 +107,8 @@ fn two_values_under_one_ballot_are_detected() {
 
 #[test]
 fn two_values_in_one_round_are_detected_in_raft() {
-    for (round_is_epoch, is_found) in [(RAFT, true), (PAXOS, false)] {
-        let mut scene = Scene::new(round_is_epoch);
+    for (family, is_found) in [(RAFT, true), (PAXOS, false)] {
+        let mut scene = Scene::new(family);
         scene.write(ONE, put(vec![entry(1, 1, 1)])).expect("no violation");
         let other = Entry { ballot: Ballot::new(1, TWO), ..(*entry(1, 1, 2)).clone() };
         let vote = Some(encode_ballot(Ballot::new(1, TWO)));
@@ -136,8 +136,8 @@ fn two_values_sent_under_one_ballot_are_detected() {
 
 #[test]
 fn different_logs_below_a_common_entry_are_detected_in_raft() {
-    for (round_is_epoch, is_found) in [(RAFT, true), (PAXOS, false)] {
-        let mut scene = Scene::new(round_is_epoch);
+    for (family, is_found) in [(RAFT, true), (PAXOS, false)] {
+        let mut scene = Scene::new(family);
         scene.write(ONE, put_in(3, vec![entry(1, 1, 1), entry(2, 3, 3)])).expect("no violation");
         let found = scene.write(TWO, put_in(3, vec![entry(1, 2, 2), entry(2, 3, 3)]));
         assert_eq!(breaks(&found, "log matching"), is_found, "{found:?}");

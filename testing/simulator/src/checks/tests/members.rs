@@ -14,7 +14,7 @@ fn alone(index: u64, version: u64) -> SharedEntry {
 
 /// Multi-Paxos with a window of two slots, which has chosen a configuration with node 1 alone in the first slot.
 fn narrowed() -> Scene {
-    let mut scene = Scene { checks: Checks::new(Epochs::always(PAXOS), founders(), 2), ..Scene::new(PAXOS) };
+    let mut scene = Scene { checks: Checks::new(Families::always(PAXOS), founders(), 2), ..Scene::new(PAXOS) };
     scene.carry_out(&alone(1, 1)).expect("no violation");
     scene
 }

@@ -10,8 +10,8 @@ fn position(index: u64, round: u64) -> LogId {
 }
 
 /// Three chosen entries on the disks of nodes 1 and 2.
-fn carried_out(round_is_epoch: bool) -> Scene {
-    let mut scene = Scene::new(round_is_epoch);
+fn carried_out(family: Family) -> Scene {
+    let mut scene = Scene::new(family);
     for index in 1..=3 {
         scene.carry_out(&entry(index, 1, index)).expect("no violation");
     }
@@ -141,12 +141,12 @@ fn a_snapshot_at_an_index_that_no_node_has_applied_is_detected() {
 #[test]
 fn an_installation_keeps_the_log_above_unless_raft_had_another_entry_at_its_end() {
     let base = position(3, 2);
-    let is_violation = |round_is_epoch, own: Option<u64>, (old_last, new_last)| {
+    let is_violation = |family, own: Option<u64>, (old_last, new_last)| {
         let old_ballot = own.map(|round| Ballot::new(round, ONE));
         let log = LogAfterInstall { base, old_ballot, old_last: LogIndex(old_last), new_last: LogIndex(new_last) };
-        checks(round_is_epoch).log_after_install(ONE, &log).is_err()
+        checks(family).log_after_install(ONE, &log).is_err()
     };
-    for (round_is_epoch, own, log, is_found) in [
+    for (family, own, log, is_found) in [
         (RAFT, Some(1), (4, 4), true),
         (RAFT, Some(1), (4, 3), false),
         (RAFT, Some(2), (4, 4), false),
@@ -156,7 +156,7 @@ fn an_installation_keeps_the_log_above_unless_raft_had_another_entry_at_its_end(
         (PAXOS, Some(1), (4, 3), true),
         (PAXOS, None, (2, 3), false),
     ] {
-        assert_eq!(is_violation(round_is_epoch, own, log), is_found, "{round_is_epoch} {own:?} {log:?}");
+        assert_eq!(is_violation(family, own, log), is_found, "{family:?} {own:?} {log:?}");
     }
 }
 
@@ -168,9 +168,9 @@ fn start(scene: &mut Scene, last: u64) -> Result<(), Violation> {
 
 #[test]
 fn recovery_without_the_end_of_the_log_is_detected() {
-    for round_is_epoch in [RAFT, PAXOS] {
-        assert_eq!(start(&mut carried_out(round_is_epoch), 3), Ok(()));
-        finds(start(&mut carried_out(round_is_epoch), 2), "installation");
+    for family in [RAFT, PAXOS] {
+        assert_eq!(start(&mut carried_out(family), 3), Ok(()));
+        finds(start(&mut carried_out(family), 2), "installation");
     }
 }
 
@@ -210,7 +210,12 @@ fn an_incomplete_promise_is_detected() {
         };
         let below = Ballot::new(below, ONE);
         let promised_slots = Some(PromisedSlots { first: LogIndex(first), end: end.map(LogIndex), below });
-        DurableClaims { ballot: Some(below), entries: slots.iter().map(claim).collect(), promised_slots }
+        DurableClaims {
+            ballot: Some(below),
+            entries: slots.iter().map(claim).collect(),
+            promised_slots,
+            slot_states: Vec::new(),
+        }
     };
     let leaves_out = |commit, claims| {
         let mut scene = Scene::new(PAXOS);

@@ -6,7 +6,7 @@ use replica::trim_target;
 use super::{SnapshotReport, TrimRequest, covered_indexes};
 use crate::checks::{LogAfterInstall, LogTrim, Retention, Violation};
 use crate::faults::plan::CrashPoint;
-use crate::protocol::Protocol;
+use crate::protocol::{Family, Protocol};
 use crate::trace::Event;
 use crate::world::World;
 use crate::world::event_queue::Task;
@@ -160,11 +160,11 @@ impl<P: Protocol> World<P> {
         let Some(process) = self.process(id) else { return Ok(()) };
         let old_entry = process.entry_at(base.index, old_entry);
         // A Raft engine may have replaced that entry by a write that was not dispatched yet.
-        let is_known = !process.has_pending_effects || !P::EPOCHS.are_ever_rounds();
+        let is_known = !process.has_pending_effects || !P::FAMILIES.contains(Family::Raft);
         let before = process.core.engine().status();
         let (old_last, era) = (before.last_index, before.ballot.era());
         let next = process.next_write();
-        if let Input::SnapshotInstalled { base, log_time, membership } = &input {
+        if let Input::SnapshotInstalled { base, log_time, membership, .. } = &input {
             let (position, log_time, membership) = (*base, *log_time, Some(membership.clone()));
             let state = AppliedState { position, log_time, membership, ..AppliedState::default() };
             self.checks.install_reported(id, next, &state);
@@ -172,13 +172,21 @@ impl<P: Protocol> World<P> {
         self.input(id, cause, input)?;
         // The end of an era removes its void entries.
         let after = self.status(id).filter(|status| status.ballot.era() == era);
-        if is_known && let Some(new_last) = after.map(|status| status.last_index) {
+        let old_last = if P::FAMILIES.is_quepaxa(era) { self.last_valid_index(id) } else { Some(old_last) };
+        if is_known && let Some((old_last, new_last)) = old_last.zip(after.map(|status| status.last_index)) {
             self.checks.log_after_install(
                 id,
                 &LogAfterInstall { base, old_ballot: old_entry.map(|entry| entry.ballot), old_last, new_last },
             )?;
         }
         self.reach(id, CrashPoint::AfterInstallReported).map(drop)
+    }
+
+    /// Returns the last index on a node's disk that is not void. Returns `None` while the node has pending effects,
+    /// which may end an epoch.
+    fn last_valid_index(&self, id: NodeId) -> Option<LogIndex> {
+        self.process(id).filter(|process| !process.has_pending_effects)?;
+        Some(self.checks.last_valid_index(self.disk(id)?))
     }
 
     pub fn trimmed_through(&self, id: NodeId) -> LogIndex {

@@ -1,0 +1,72 @@
+//! Commands of a protocol that [appends at any node](Protocol::appends_at_any_node).
+//!
+//! Such a protocol routes a command itself, and may decide it several times. This module replaces every copy but the
+//! first by a no-op before the state machine sees it ([`consensus_api::hedged`]).
+//!
+//! The protocol keeps a command until it is decided, so only the end of an era can lose it. A command that is not among
+//! the era's entries is then rejected, and its client need not wait for a timeout.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use consensus_api::{
+    Data, DuplicateFilter, Entry, Era, LogIndex, Payload, Protocol, Record, Rejected, Rejection, RequestId,
+};
+
+use super::ProtocolEngine;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct HedgedCommands {
+    // The filter after the last emitted entry.
+    duplicates: DuplicateFilter,
+    // This node's commands that were appended and not emitted, with their era.
+    pending: BTreeMap<RequestId, Era>,
+    // An era after that of the first pending command, and an index at or above the end of the era before it.
+    later_era: Option<(Era, LogIndex)>,
+}
+
+impl HedgedCommands {
+    /// Continues from the state machine's filter. The outcome of all earlier commands is unknown.
+    pub(super) fn after(duplicates: DuplicateFilter) -> HedgedCommands {
+        HedgedCommands { duplicates, ..HedgedCommands::default() }
+    }
+
+    /// Replaces the duplicates among the next committed entries.
+    #[inline]
+    pub(super) fn filter(&mut self, committed: &mut [Record]) {
+        for record in committed {
+            let entry = record.first();
+            if !self.duplicates.admit(&entry.payload) {
+                *record = Arc::new(Entry { payload: Payload::Noop, ..**entry }).into();
+            } else if let Payload::Hedged { id, .. } = &entry.payload {
+                self.pending.remove(id);
+            }
+        }
+    }
+}
+
+impl<P: Protocol> ProtocolEngine<P> {
+    pub(super) fn append_hedged(&mut self, id: RequestId, data: Data) -> Result<(), Rejection> {
+        self.protocol.append(Payload::Command { id, data }, self.ticker.stamp(self.now))?;
+        self.ticker.restart(self.now);
+        self.hedged.pending.insert(id, self.ballot.era());
+        Ok(())
+    }
+
+    /// Rejects the commands of eras that have ended, once all entries of these eras are emitted.
+    #[inline]
+    pub(super) fn reject_commands_of_earlier_eras(&mut self) {
+        let (era, hedged) = (self.ballot.era(), &mut self.hedged);
+        if hedged.pending.first_key_value().is_none_or(|(_, appended_in)| *appended_in == era) {
+            return;
+        }
+        let (era, end) = *hedged.later_era.get_or_insert((era, self.protocol.status().commit_index));
+        if self.apply_queue.emitted() >= end {
+            let ids: Vec<RequestId> = hedged.pending.iter().filter(|(_, it)| **it < era).map(|(id, _)| *id).collect();
+            hedged.pending.retain(|_, appended_in| *appended_in >= era);
+            hedged.later_era = None;
+            let leader = self.leader;
+            self.reject(ids.into_iter().map(|id| Rejected { id, reason: Rejection::NotLeader { leader } }));
+        }
+    }
+}

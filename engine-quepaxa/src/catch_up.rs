@@ -1,0 +1,173 @@
+//! Fetching decided values that this node lacks, from any peer that has them. [`log_reads`](crate::log_reads) is the
+//! source's side.
+//!
+//! ```text
+//!   this node ──LearnRequest{from 11, held 14…20}──▶ source
+//!             ◀──Learned{11, 12, 13} · Learned{held 14…20} · Learned{21 …, completes}──
+//! ```
+//!
+//! **When.** A peer's progress on the replication lane follows the values that the peer has sent, so whatever is
+//! missing then is fetched at once. Progress on another lane may have overtaken a leader's values. It starts a fetch only if
+//! the prefix then stands still for a while.
+//!
+//! **Loss.** One request yields as many pages as a leader may have in flight. A request that is late is repeated, and
+//! the source then sends only an empty page behind the others. A source that stops responding is replaced by a peer
+//! that responds.
+
+use consensus_api::{Lane, LogIndex, MonoTime, NodeId};
+
+use crate::QuePaxaProtocol;
+use crate::log_reads::pages_max;
+use crate::message::{Body, LearnRequest, Learned, Nonce, Page};
+use crate::proposer::DRIVEN_SLOTS_MAX;
+
+/// How long the prefix may stand still behind a peer's while no request of this node waits, in heartbeat intervals.
+const STANDSTILL_INTERVALS: u32 = 4;
+
+/// A source is silent if it has not responded for this many heartbeat intervals.
+const SILENT_INTERVALS: u32 = 2;
+
+/// The maximum number of held ranges that a request lists.
+pub(crate) const HELD_RANGES_MAX: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct CatchUp {
+    // The slots up to here are decided, and nobody sends them unasked.
+    wanted_through: LogIndex,
+    // When `wanted_through` rises to the prefix of the best peer, unless this node's prefix grows before.
+    standstill_ends_at: MonoTime,
+    fetch: Option<Fetch>,
+    requests: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Fetch {
+    source: NodeId,
+    // The request whose last page has not arrived, and when it or its latest page was sent or received.
+    request: Option<(LearnRequest, MonoTime)>,
+    // Until then, a snapshot is awaited.
+    paused_until: MonoTime,
+}
+
+impl Default for CatchUp {
+    fn default() -> CatchUp {
+        CatchUp { wanted_through: LogIndex::ZERO, standstill_ends_at: MonoTime::NEVER, fetch: None, requests: 0 }
+    }
+}
+
+impl CatchUp {
+    pub(crate) fn source(&self) -> Option<NodeId> {
+        self.fetch.as_ref().map(|fetch| fetch.source)
+    }
+
+    pub(crate) fn deadline(&self) -> MonoTime {
+        self.standstill_ends_at
+    }
+
+    /// Records that the decided prefix has grown.
+    pub(crate) fn on_progress(&mut self) {
+        self.standstill_ends_at = MonoTime::NEVER;
+    }
+
+    /// Requests the slots after an installed snapshot at once.
+    pub(crate) fn on_snapshot_installed(&mut self) {
+        self.fetch = None;
+    }
+}
+
+impl QuePaxaProtocol {
+    /// Returns whether this node fetches from a source that responds.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.catch_up.source().is_some_and(|source| self.has_responded(source, self.config.timing.election_timeout))
+    }
+
+    /// Returns whether proposals of this node can succeed. Far behind, it would only propose for decided slots.
+    pub(crate) fn can_propose(&self) -> bool {
+        let far_ahead = LogIndex(self.log.decided_through().0 + DRIVEN_SLOTS_MAX);
+        self.is_member() && !(self.is_catching_up() && self.catch_up.wanted_through > far_ahead)
+    }
+
+    /// Compares a peer's prefix with this node's, after the peer's message has been processed.
+    pub(crate) fn note_gap(&mut self, decided_through: LogIndex, lane: Lane) {
+        if decided_through <= self.log.decided_through() {
+            return;
+        }
+        if lane == Lane::Replication || self.followed().is_none() {
+            self.catch_up.wanted_through = self.catch_up.wanted_through.max(decided_through);
+            return;
+        }
+        let mut wait = self.config.timing.heartbeat_interval * STANDSTILL_INTERVALS;
+        if !self.commands.is_empty() || !self.quorum_reads.is_idle() {
+            wait = wait.min(self.patience());
+        }
+        self.catch_up.standstill_ends_at = self.catch_up.standstill_ends_at.min(self.now + wait);
+    }
+
+    /// Chooses the source, and sends the next request if the last one is complete and the disk keeps up.
+    pub(crate) fn run_catch_up(&mut self) {
+        if self.now >= self.catch_up.standstill_ends_at {
+            let best = self.peers_ahead().map(|(_, decided_through)| decided_through).max().unwrap_or_default();
+            self.catch_up.wanted_through = self.catch_up.wanted_through.max(best);
+            self.catch_up.standstill_ends_at = MonoTime::NEVER;
+        }
+        let is_behind = self.catch_up.wanted_through > self.log.decided_through();
+        let Some(source) = is_behind.then(|| self.choose_source()).flatten() else {
+            (self.catch_up.fetch, self.catch_up.wanted_through) = (None, LogIndex::ZERO);
+            return;
+        };
+        self.catch_up.fetch.take_if(|fetch| fetch.source != source);
+        let fetch = self.catch_up.fetch.get_or_insert(Fetch { source, request: None, paused_until: self.now });
+        let (from, limits) = (self.log.decided_through().next(), &self.config.limits);
+        let waits_for_disk = self.log.writer.first_volatile().is_some_and(|slot| slot < from)
+            && self.log.cache().size_bytes() > limits.cache_bytes_max.max(limits.inflight_bytes_max);
+        if fetch.request.is_some() || self.now < fetch.paused_until || waits_for_disk {
+            return;
+        }
+        self.catch_up.requests += 1;
+        let held = self.log.ballots().iter_from(from).filter(|range| range.ballot.node != NodeId::NONE);
+        let nonce = Nonce { boot: self.config.boot, number: self.catch_up.requests };
+        let request = LearnRequest { nonce, from, held: held.take(HELD_RANGES_MAX).collect() };
+        fetch.request = Some((request.clone(), self.now));
+        self.send(source, Body::LearnRequest(request));
+    }
+
+    /// Prefers a peer that responds, then the current source, and then the longest prefix.
+    fn choose_source(&self) -> Option<NodeId> {
+        let silence = self.config.timing.heartbeat_interval * SILENT_INTERVALS;
+        let is_new = |fetch: &Fetch| fetch.request.as_ref().is_some_and(|(_, at)| self.now.since(*at) < silence);
+        let preference = |(node, decided_through): &(NodeId, LogIndex)| {
+            let current = self.catch_up.fetch.as_ref().filter(|fetch| fetch.source == *node);
+            (self.has_responded(*node, silence) || current.is_some_and(is_new), current.is_some(), *decided_through)
+        };
+        self.peers_ahead().max_by_key(preference).map(|(node, _)| node)
+    }
+
+    /// Repeats a request that has had no page for a heartbeat interval.
+    pub(crate) fn repeat_learn_request(&mut self) {
+        if let Some(Fetch { source, request: Some((request, at)), .. }) = &self.catch_up.fetch
+            && self.now.since(*at) >= self.config.timing.heartbeat_interval
+        {
+            let request = LearnRequest { from: self.log.decided_through().next(), ..request.clone() };
+            self.send(*source, Body::LearnRequest(request));
+        }
+    }
+
+    pub(crate) fn on_learned(&mut self, from: NodeId, Learned { page, completes }: Learned) {
+        if let Some(fetch) = self.catch_up.fetch.as_mut().filter(|fetch| fetch.source == from) {
+            fetch.request.iter_mut().for_each(|(_, at)| *at = self.now);
+            let is_complete = fetch.request.take_if(|(request, _)| completes == Some(request.nonce)).is_some();
+            if is_complete && page == Page::Compacted {
+                fetch.paused_until = self.now + self.config.timing.election_timeout;
+            }
+        }
+        let first = match &page {
+            Page::Entries(entries) => entries.first().map(|entry| entry.index),
+            Page::Held(run) => Some(run.first),
+            Page::Compacted => None,
+        };
+        self.learner.pages.extend(first.map(|first| (first, page)));
+        if self.learner.pages.len() > pages_max(&self.config.limits) + HELD_RANGES_MAX {
+            self.learner.pages.pop_last();
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! How the leader changes: a node proposes itself in a slot, like any other value.
+//!
+//! The leader of a slot is a function of the decided log, so all nodes agree on it whatever their timers say. Commands
+//! are decided while a claim is in progress, while two claims compete, and without any leader. A node claims the
+//! leadership only to return to the fast path:
+//!
+//! - if it has no leader, and a majority of the voters has none either. So one bad link does not change the leader.
+//! - if its own hedges keep winning. The leader is then dead, or slower than three round trips from this node.
+//! - on request.
+
+use std::cmp::Reverse;
+
+use consensus_api::{Ballot, Epoch, LogIndex, LogTime, MonoTime, NodeId, Payload};
+
+use crate::QuePaxaProtocol;
+use crate::message::Body;
+use crate::proposal::Value;
+use crate::proposer::Proposer;
+use crate::replication::Leader;
+
+/// A slow leader is replaced after this many won hedges in a row, which must span this many heartbeat intervals. One
+/// short pause of the leader does not suffice.
+const HEDGES_WON_MIN: u32 = 8;
+const HEDGES_WON_INTERVALS: u32 = 2;
+
+/// This node's attempts to lead the next epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Election {
+    // Since when a majority is known to have no leader.
+    leaderless_since: Option<MonoTime>,
+    // Until when a claim that loses its slot is repeated.
+    campaigns_until: MonoTime,
+    // The slot of the last claim.
+    slot: LogIndex,
+}
+
+impl QuePaxaProtocol {
+    /// Returns the value that makes a process the leader of the next epoch.
+    pub(crate) fn claim_of(&self, node: NodeId, boot: u64) -> Value {
+        let epoch = Epoch { ballot: Ballot::new(self.log.epoch().round + 1, node), boot };
+        Value { log_time: LogTime::default(), payload: Payload::Leader(epoch) }
+    }
+
+    pub(crate) fn may_lead(&self) -> bool {
+        self.leader.is_none() && self.is_voter() && !self.is_disk_stalled
+    }
+
+    /// Returns whether a claim of this node is undecided.
+    pub(crate) fn is_campaigning(&self) -> bool {
+        self.election.slot > self.log.decided_through()
+    }
+
+    /// Claims the leadership. The leader is asked to propose the claim too, since it would win every slot under load.
+    pub(crate) fn campaign(&mut self) {
+        if self.may_lead() {
+            self.election.campaigns_until = self.now + self.config.timing.election_timeout;
+            self.followed().into_iter().for_each(|leader| self.send(leader, Body::Claim(self.config.boot)));
+        }
+    }
+
+    pub(crate) fn check_election_timer(&mut self) {
+        if self.leader.is_some() {
+            return;
+        }
+        let is_leaderless = self.may_lead() && self.is_leaderless() && !self.is_catching_up();
+        self.election.leaderless_since = is_leaderless.then(|| self.election.leaderless_since.unwrap_or(self.now));
+        if self.has_slow_leader() {
+            self.commands.hedges_won = None;
+            self.campaign();
+        }
+        let is_due = self.now >= self.election_deadline() || self.now < self.election.campaigns_until;
+        if is_due && !self.is_campaigning() && self.may_lead() && self.can_propose() {
+            self.election.slot = self.propose_in_free_slot(self.claim_of(self.config.node, self.config.boot));
+        }
+    }
+
+    /// Returns when this node claims a leadership that no node has. The voters take turns, by priority and then by id,
+    /// which saves them competing.
+    pub(crate) fn election_deadline(&self) -> MonoTime {
+        let Some(since) = self.election.leaderless_since.filter(|_| !self.is_campaigning() && self.can_propose())
+        else {
+            return MonoTime::NEVER;
+        };
+        let config = self.log.config();
+        let order = |node: NodeId| (Reverse(config.priority(node)), node);
+        let before = config.voters.iter().filter(|voter| order(**voter) < order(self.config.node)).count();
+        since + self.delay.get().min(self.config.timing.heartbeat_interval) * before as u32
+    }
+
+    fn has_slow_leader(&self) -> bool {
+        let duration_min = self.config.timing.heartbeat_interval * HEDGES_WON_INTERVALS;
+        let is_long = |(count, since)| count >= HEDGES_WON_MIN && self.now.since(since) >= duration_min;
+        self.options.replace_slow_leader && self.commands.hedges_won.is_some_and(is_long)
+    }
+
+    /// Begins the epoch of the first undecided slot. Everything that was proposed above its start is void.
+    pub(crate) fn enter_epoch(&mut self) {
+        let (me, epoch) = (self.config.node, self.log.epoch());
+        self.complete_commands();
+        (self.proposer, self.election, self.leader) = (Proposer::default(), Election::default(), None);
+        self.learner.end_epoch();
+        if self.is_member() {
+            self.commands.restart();
+        } else {
+            self.commands.abandon();
+        }
+        self.observe_epoch(epoch);
+        let is_named =
+            self.log.members().epoch == Some(Epoch { ballot: Ballot::new(epoch.round, me), boot: self.config.boot });
+        if is_named && epoch == self.ballot && self.is_voter() {
+            self.leader = Some(Leader::new(me, self.log.config(), self.log.decided_through().next(), self.now));
+            self.heartbeat_at = self.now;
+        }
+        self.activate_config();
+    }
+
+    /// Stops leading for the rest of the epoch, and tells the peers.
+    pub(crate) fn step_down(&mut self) {
+        if self.leader.take().is_some() {
+            self.commands.restart();
+            self.heartbeat_at = self.now;
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! This node's commands, from `append` to their decision (Tennage et al., SOSP 2023, §5).
+//!
+//! ```text
+//!   append ──▶ forwarded to the leader ──δ──▶ hedged: this node drives a slot for it ──▶ decided
+//!                      ▲                          │ the leader's value wins the slot
+//!                      └──────────────────────────┘
+//! ```
+//!
+//! The delay δ only saves work: any value is safe and live. Both attempts may succeed, so the commands are
+//! [`Payload::Hedged`]. A command stays here through all changes of leader.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use consensus_api::{Data, Limits, LogIndex, LogTime, MonoTime, NodeId, Payload, Rejection, RequestId, Serial};
+
+use crate::QuePaxaProtocol;
+use crate::log::OwnDecision;
+use crate::message::{Body, batches};
+use crate::proposal::Value;
+
+/// The adaptive delay is this multiple of the smoothed latency, within the bounds.
+const DELAY_LATENCIES: u32 = 4;
+const DELAY_MIN: Duration = Duration::from_millis(1);
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// A new sample makes up one part in this many of the smoothed latency, as in TCP (RFC 6298).
+const SMOOTHING: u32 = 8;
+
+/// The hedging delay δ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct HedgingDelay {
+    fixed: Option<Duration>,
+    initial: Duration,
+    latency: Option<Duration>,
+}
+
+impl HedgingDelay {
+    /// Creates a delay that is `fixed`, or else `initial` until a latency is known.
+    pub(crate) fn new(fixed: Option<Duration>, initial: Duration) -> HedgingDelay {
+        HedgingDelay { fixed, initial, latency: None }
+    }
+
+    pub(crate) fn get(&self) -> Duration {
+        let adaptive = || self.latency.map_or(self.initial, |latency| latency * DELAY_LATENCIES);
+        self.fixed.unwrap_or_else(|| adaptive().clamp(DELAY_MIN, DELAY_MAX))
+    }
+
+    /// Registers the duration of a commit by the leader, or of one step of this node's proposer. The whole latency of a
+    /// hedged command must not count: it includes δ, which would then grow with every hedge.
+    pub(crate) fn observe(&mut self, sample: Duration) {
+        let sample = sample.min(DELAY_MAX);
+        self.latency = Some(self.latency.map_or(sample, |latency| (latency * (SMOOTHING - 1) + sample) / SMOOTHING));
+    }
+}
+
+/// The undecided commands of this process, by number.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Commands {
+    first_number: u64,
+    // Begins with an undecided command. Later commands that are decided are `None`.
+    list: VecDeque<Option<Command>>,
+    bytes: usize,
+    // No command with a lower number is unsent.
+    unsent_from: u64,
+    // The last slot that this node drives for a command. It is zero once that slot is decided.
+    last_hedged: LogIndex,
+    /// How many commands in a row hedging has decided before the leader, and since when.
+    pub(crate) hedges_won: Option<(u32, MonoTime)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Command {
+    value: Value,
+    appended_at: MonoTime,
+    state: CommandState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum CommandState {
+    Unsent,
+    /// The command was given to the leader at this time.
+    Sent(MonoTime),
+    /// This node drives the slot for the command.
+    Hedged(LogIndex),
+}
+
+impl Commands {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
+    fn push(&mut self, id: RequestId, data: Data, log_time: LogTime, now: MonoTime) {
+        let serial = Serial { number: self.first_number + self.list.len() as u64, pending_from: self.first_number };
+        let value = Value { log_time, payload: Payload::Hedged { id, data, serial } };
+        self.bytes += value.size_bytes();
+        self.list.push_back(Some(Command { value, appended_at: now, state: CommandState::Unsent }));
+    }
+
+    fn has_capacity(&self, limits: &Limits) -> bool {
+        self.list.len() < limits.uncommitted_entries_max && self.bytes < limits.uncommitted_bytes_max
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Command> {
+        let command = self.list.get_mut(number.checked_sub(self.first_number)? as usize)?.take()?;
+        self.bytes -= command.value.size_bytes();
+        while self.list.front().is_some_and(Option::is_none) {
+            self.list.pop_front();
+            self.first_number += 1;
+        }
+        Some(command)
+    }
+
+    /// Gives up all commands. Their outcome stays unknown.
+    pub(crate) fn abandon(&mut self) {
+        *self = Commands { first_number: self.first_number + self.list.len() as u64, ..Commands::default() };
+    }
+
+    /// Begins again with every command, because a new epoch has voided the earlier attempts.
+    pub(crate) fn restart(&mut self) {
+        self.list.iter_mut().flatten().for_each(|command| command.state = CommandState::Unsent);
+        (self.unsent_from, self.hedges_won) = (0, None);
+    }
+
+    /// Sends the commands that are not hedged again, because the leader may not have had them.
+    pub(crate) fn resend(&mut self) {
+        let sent = self.list.iter_mut().flatten().filter(|command| matches!(command.state, CommandState::Sent(_)));
+        sent.for_each(|command| command.state = CommandState::Unsent);
+        self.unsent_from = 0;
+    }
+
+    fn take_unsent(&mut self, now: MonoTime) -> Vec<Value> {
+        let next_number = self.first_number + self.list.len() as u64;
+        let skipped = std::mem::replace(&mut self.unsent_from, next_number).saturating_sub(self.first_number);
+        let unsent = self.list.range_mut(skipped as usize..).flatten().filter(|it| it.state == CommandState::Unsent);
+        let send = |command: &mut Command| {
+            command.state = CommandState::Sent(now);
+            command.value.clone()
+        };
+        unsent.map(send).collect()
+    }
+
+    /// Returns when the first command that waits for the leader was sent.
+    fn waiting_since(&self) -> Option<MonoTime> {
+        self.list.iter().flatten().find_map(|command| match command.state {
+            CommandState::Sent(at) => Some(at),
+            CommandState::Unsent | CommandState::Hedged(_) => None,
+        })
+    }
+}
+
+impl QuePaxaProtocol {
+    pub(crate) fn append_command(&mut self, id: RequestId, data: Data, log_time: LogTime) -> Result<(), Rejection> {
+        if !self.is_connected() {
+            return Err(Rejection::NoLeader);
+        }
+        if !self.commands.has_capacity(&self.config.limits) {
+            return Err(Rejection::Busy);
+        }
+        self.commands.push(id, data, log_time, self.now);
+        Ok(())
+    }
+
+    /// Gives the unsent commands to the leader, if there is one.
+    pub(crate) fn send_commands(&mut self) {
+        let values = self.commands.take_unsent(self.now);
+        if let Some(leader) = &mut self.leader {
+            values.into_iter().for_each(|value| leader.enqueue(value));
+        } else if !values.is_empty()
+            && let Some(to) = self.route_to_leader()
+        {
+            for batch in batches(values, self.config.limits.message_bytes_max, Value::size_bytes) {
+                self.send(to, Body::Forward(self.log.decided_through(), batch));
+            }
+        }
+    }
+
+    /// Queues forwarded commands at the leader, or passes them on if they come from their origin.
+    ///
+    /// An origin that has not seen the last membership change may forward a command that was decided before it. The
+    /// duplicate filter has forgotten that command, so it is dropped. The origin sends its undecided commands again when
+    /// it enters the epoch.
+    pub(crate) fn on_forward(&mut self, from: NodeId, decided_through: LogIndex, values: Vec<Value>) {
+        let origin = values.first().and_then(|value| value.payload.request_id()).map(|id| id.origin);
+        match (self.followed(), &mut self.leader) {
+            (_, Some(leader)) if decided_through >= self.log.members().since => {
+                leader.enqueue_forwarded(values, &self.config.limits);
+            }
+            (Some(leader), _) if origin == Some(from) && leader != from => {
+                self.send(leader, Body::Forward(decided_through, values));
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns how long this node waits for the leader before it drives a slot itself.
+    pub(crate) fn patience(&self) -> Duration {
+        if self.leader.is_some() || self.route_to_leader().is_some() { self.delay.get() } else { Duration::ZERO }
+    }
+
+    pub(crate) fn hedge_deadline(&self) -> MonoTime {
+        if self.leader.is_some() || self.commands.is_empty() || !self.can_propose() {
+            return MonoTime::NEVER;
+        }
+        self.commands.waiting_since().map_or(MonoTime::NEVER, |since| since + self.patience())
+    }
+
+    /// Once a command has waited for δ, drives a slot for every command that waits: the later commands would be late
+    /// too. A command that the leader has already proposed keeps its slot.
+    pub(crate) fn check_hedge_timer(&mut self) {
+        if self.now < self.hedge_deadline() {
+            return;
+        }
+        let slots: BTreeMap<u64, LogIndex> = self.log.own_commands().iter().rev().map(|(at, it)| (*it, *at)).collect();
+        let mut list = std::mem::take(&mut self.commands.list);
+        for (number, command) in (self.commands.first_number..).zip(&mut list) {
+            if let Some(command) = command.as_mut().filter(|command| matches!(command.state, CommandState::Sent(_))) {
+                let slot = slots.get(&number).copied();
+                let slot = slot.unwrap_or_else(|| self.propose_in_free_slot(command.value.clone()));
+                self.proposer.drive_through(slot);
+                command.state = CommandState::Hedged(slot);
+                self.commands.last_hedged = self.commands.last_hedged.max(slot);
+            }
+        }
+        self.commands.list = list;
+    }
+
+    /// Removes the commands that the prefix now includes, and retries the hedged commands that have lost their slots.
+    pub(crate) fn complete_commands(&mut self) {
+        let mut latency = None;
+        for OwnDecision { number, is_leaders } in std::mem::take(&mut self.log.own_decisions) {
+            let Some(command) = self.commands.remove(number) else { continue };
+            if is_leaders {
+                latency = latency.max(Some(self.now.since(command.appended_at)));
+                self.commands.hedges_won = None;
+            } else if matches!(command.state, CommandState::Hedged(_)) {
+                self.commands.hedges_won.get_or_insert((0, self.now)).0 += 1;
+            }
+        }
+        latency.into_iter().for_each(|latency| self.delay.observe(latency));
+        if self.commands.last_hedged > LogIndex::ZERO {
+            self.retry_lost_commands();
+        }
+    }
+
+    /// A command that has lost to the leader goes back to the leader, since it would lose to a working leader for ever.
+    /// A command that has lost to another hedge is hedged again at once.
+    fn retry_lost_commands(&mut self) {
+        let (log, commands) = (&self.log, &mut self.commands);
+        for command in commands.list.iter_mut().flatten() {
+            if let CommandState::Hedged(slot) = command.state
+                && slot <= log.decided_through()
+            {
+                let has_leader_won = log.ballots().get(slot).is_some_and(|ballot| ballot.node != NodeId::NONE);
+                command.state =
+                    if has_leader_won { CommandState::Unsent } else { CommandState::Sent(MonoTime::default()) };
+                commands.unsent_from = 0;
+            }
+        }
+        if commands.last_hedged <= log.decided_through() {
+            commands.last_hedged = LogIndex::ZERO;
+        }
+    }
+}

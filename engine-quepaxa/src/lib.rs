@@ -1,0 +1,365 @@
+//! QuePaxa as a pure state machine (Tennage et al., "QuePaxa: Escaping the Tyranny of Timeouts in Consensus", SOSP
+//! 2023).
+//!
+//! [`QuePaxa`] has no clock, disk or network. A driver feeds it all pending inputs, then carries out the effects; the
+//! `replica` crate is such a driver.
+//!
+//! # The protocol
+//!
+//! Each slot is a consensus instance of its own. Every node is a *recorder*, which keeps a register for each slot, and
+//! a *proposer*, which sends requests to all recorders and waits for a majority. Unlike Raft and Multi-Paxos on the same
+//! log:
+//!
+//! - any node can decide a slot, in three round trips and three syncs if little competes. Proposers do not block each
+//!   other: random priorities select one value, and no election is needed;
+//! - the leader only has a faster way, of one round trip and one sync, because its proposals have the highest priority;
+//! - a node gives a command to the leader, and proposes it itself if it is not decided within the hedging delay. No
+//!   value of that delay is unsafe or prevents progress;
+//! - the log names the leader, and a change of the leader or of the members takes effect in the next slot.
+//!
+//! The paper assumes that a crashed node never returns and that the members are fixed. `log.rs` and
+//! `membership.rs` explain what this engine adds for restarts and changes.
+//!
+//! Limitations: quorums are majorities, and every linearizable read asks a majority. The slow path stores a
+//! value in each of its three steps. Termination assumes that the network cannot see the priorities, which the
+//! transport's encryption ensures.
+//!
+//! # Source files
+//!
+//! ```text
+//! proposal.rs        steps, priorities and values
+//! register.rs        a recorder's state for one slot
+//! slot_proposer.rs   a proposer's state for one slot: the four phases
+//! recorder.rs        requests and responses, for many slots
+//! proposer.rs        driving many slots
+//! learner.rs         extending the decided prefix
+//! sent_values.rs     sending a large value only once
+//! replication.rs     the leader: the fast path
+//! open_slots.rs      who has recorded what
+//! hedging.rs         this node's commands, and the hedging delay
+//! election.rs        claiming the leadership, and epochs
+//! catch_up.rs        fetching values from other nodes
+//! log_reads.rs       sending values to other nodes
+//! quorum_reads.rs    linearizable reads
+//! membership.rs      configurations
+//! transfer.rs        leadership transfer
+//! snapshot.rs        log compaction
+//! recovery.rs        restart
+//! role.rs · log.rs · message.rs · options.rs
+//! ```
+
+#![warn(missing_docs)]
+
+mod catch_up;
+mod election;
+mod hedging;
+mod learner;
+mod log;
+mod log_reads;
+mod membership;
+pub mod message;
+mod open_slots;
+pub mod options;
+pub mod proposal;
+mod proposer;
+mod quorum_reads;
+mod recorder;
+mod recovery;
+pub mod register;
+mod replication;
+mod role;
+mod sent_values;
+pub mod slot_proposer;
+mod snapshot;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use consensus_api::{
+    Ballot, EngineConfig, EngineError, EngineName, EngineOption, EngineStatus, LogIndex, LogReadId, LogTime,
+    Membership, MonoTime, NodeId, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, Recovered,
+    Rejection, Role, WriteId,
+};
+use engine_core::ProtocolEngine;
+use engine_core::quorum_reads::QuorumReads;
+
+use crate::catch_up::CatchUp;
+use crate::election::Election;
+use crate::hedging::{Commands, HedgingDelay};
+use crate::learner::Learner;
+use crate::log::Log;
+use crate::log_reads::ServedRequest;
+use crate::membership::Changes;
+use crate::message::Body;
+pub use crate::message::Message;
+use crate::options::Options;
+use crate::proposal::Value;
+use crate::proposer::Proposer;
+use crate::recorder::{Origin, Recorder};
+use crate::replication::Leader;
+use crate::role::Peer;
+use crate::sent_values::SentValues;
+
+/// The QuePaxa engine: [`QuePaxaProtocol`] combined with the logic that all protocols share.
+pub type QuePaxa = ProtocolEngine<QuePaxaProtocol>;
+
+/// The QuePaxa state of one node. Drivers use it through [`QuePaxa`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct QuePaxaProtocol {
+    config: EngineConfig,
+    options: Options,
+    now: MonoTime,
+    persisted: WriteId,
+    // The latest epoch that is known to have begun. The log's epoch is earlier while this node lags.
+    ballot: Ballot,
+    log: Log,
+    // The decided prefix as of the last `advance_prefix`.
+    handled_through: LogIndex,
+    recorder: Recorder,
+    proposer: Proposer,
+    learner: Learner,
+    sent_values: SentValues,
+    leader: Option<Leader>,
+    commands: Commands,
+    delay: HedgingDelay,
+    election: Election,
+    is_disk_stalled: bool,
+    changes: Changes,
+    peers: BTreeMap<NodeId, Peer>,
+    // Until then, the leader of `ballot` is assumed to work.
+    leader_expires_at: MonoTime,
+    // The last epoch whose leader has shown that it leads.
+    leader_heard_in: Ballot,
+    heartbeat_at: MonoTime,
+    // The number of the last `Query`.
+    queries: u64,
+    quorum_reads: QuorumReads,
+    // A slot that reads wait for and that this node does not drive yet, and since when.
+    read_wait: Option<(LogIndex, MonoTime)>,
+    catch_up: CatchUp,
+    served: BTreeMap<NodeId, ServedRequest>,
+    last_log_read: LogReadId,
+    // When a snapshot was last requested for each peer.
+    snapshots_requested: BTreeMap<NodeId, MonoTime>,
+    output: ProtocolOutput<Message>,
+}
+
+impl Protocol for QuePaxaProtocol {
+    type Message = Message;
+
+    const NAME: EngineName = EngineName::new("quepaxa");
+    const READS: &'static [ReadMode] = &[ReadMode::Index, ReadMode::Log, ReadMode::Quorum];
+
+    fn options() -> Vec<EngineOption> {
+        options::ALL.to_vec()
+    }
+
+    fn recover(config: EngineConfig, recovered: Recovered, now: MonoTime) -> Result<QuePaxaProtocol, EngineError> {
+        QuePaxaProtocol::from_recovered(config, recovered, now)
+    }
+
+    fn step(&mut self, now: MonoTime, input: ProtocolInput<Message>) {
+        self.now = self.now.max(now);
+        match input {
+            ProtocolInput::Tick => {}
+            ProtocolInput::Message { from, message } => self.on_message(from, message),
+            ProtocolInput::ReadIndex { context, .. } => self.quorum_reads.push(context),
+            ProtocolInput::Campaign => self.campaign(),
+            ProtocolInput::StepDown => self.step_down(),
+            ProtocolInput::Persisted { write } => self.on_persisted(write),
+            ProtocolInput::EntriesRead { id, entries } => self.on_entries_read(id, entries),
+            ProtocolInput::SnapshotInstalled { base, membership } => {
+                self.on_snapshot_installed(base, membership);
+                self.advance_prefix();
+            }
+            ProtocolInput::Trimmed { base } => self.on_trimmed(base),
+        }
+        self.update_membership();
+    }
+
+    fn append(&mut self, payload: Payload, log_time: LogTime) -> Result<(), Rejection> {
+        let payload = match payload {
+            Payload::Command { id, data } if id.origin == self.config.node => {
+                return self.append_command(id, data, log_time);
+            }
+            payload => payload,
+        };
+        let leader = self.leader.as_mut().filter(|leader| leader.last_value.is_none());
+        let leader = leader.ok_or(Rejection::NotLeader { leader: None })?;
+        if !leader.has_capacity(&self.config.limits) {
+            return Err(Rejection::Busy);
+        }
+        leader.enqueue(Value { log_time, payload });
+        Ok(())
+    }
+
+    fn take_output(&mut self) -> ProtocolOutput<Message> {
+        self.propose_all();
+        self.send_run_response();
+        self.replicate();
+        self.check_transfer_timer();
+        self.load_deferred();
+        self.run_catch_up();
+        self.serve_learn_requests();
+        self.run_quorum_reads();
+        self.update_membership();
+        self.check_heartbeat_timer();
+        let write = self.log.take_write(self.config.limits.cache_bytes_max);
+        self.output.take(write, self.log.decided_through())
+    }
+
+    fn deadline(&self) -> MonoTime {
+        let of_role = match &self.leader {
+            Some(leader) => leader.commit_notice.deadline(),
+            None => self.hedge_deadline().min(self.election_deadline()),
+        };
+        let of_reads = self.quorum_reads.deadline(self.config.timing.heartbeat_interval).min(self.read_wait_deadline());
+        of_role.min(of_reads).min(self.heartbeat_deadline()).min(self.catch_up.deadline())
+    }
+
+    fn role(&self) -> Role {
+        match self.leader() {
+            Some(leader) if leader == self.config.node => Role::Leader,
+            _ if !self.is_voter() => Role::Learner,
+            None if self.is_campaigning() => Role::Candidate,
+            _ => Role::Follower,
+        }
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        if self.leads() { Some(self.config.node) } else { self.followed() }
+    }
+
+    fn ballot(&self) -> Ballot {
+        self.ballot
+    }
+
+    fn status(&self) -> EngineStatus {
+        let config = self.log.config();
+        let prefix_of = |node| (node, self.peers.get(&node).map_or(LogIndex::ZERO, |peer| peer.decided_through));
+        let progress = self.leads().then(|| config.peers_of(self.config.node).map(prefix_of).collect());
+        EngineStatus {
+            role: self.role(),
+            leader: self.leader(),
+            ballot: self.ballot,
+            commit_index: self.log.decided_through(),
+            last_index: self.log.last_index(),
+            base_index: self.log.base().index,
+            membership: config.clone(),
+            is_changing: self.is_changing(),
+            progress: progress.unwrap_or_default(),
+        }
+    }
+
+    fn is_active(&self, peer: NodeId) -> bool {
+        self.has_responded(peer, self.config.timing.election_timeout)
+    }
+
+    fn changeable_members(&self) -> Result<Arc<Membership>, Rejection> {
+        self.check_changeable().map(|()| self.log.config().clone())
+    }
+
+    fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Rejection> {
+        self.begin_transfer(to)
+    }
+
+    fn set_disk_stalled(&mut self, is_stalled: bool) {
+        self.is_disk_stalled = is_stalled;
+    }
+
+    fn appends_at_any_node(&self) -> bool {
+        true
+    }
+
+    /// Serves [`ReadMode::Index`] as a quorum read. A node that is isolated keeps the mode, so that the read is rejected
+    /// for lack of a leader, as with the other protocols.
+    fn read_mode(&self, mode: ReadMode) -> Option<ReadMode> {
+        match mode {
+            ReadMode::Index if self.leader().is_some() || self.is_connected() => Some(ReadMode::Quorum),
+            ReadMode::Lease => None,
+            mode => Some(mode),
+        }
+    }
+}
+
+impl QuePaxaProtocol {
+    fn on_message(&mut self, from: NodeId, message: Message) {
+        if !self.observe_peer(from, &message) {
+            return;
+        }
+        let Message { boot, progress, body } = message;
+        let lane = body.lane();
+        if let Some(run) = progress.leader_run {
+            self.on_leader_run(run);
+        }
+        match body {
+            Body::RecordRun(entries) => self.on_record_run(from, progress.epoch, &entries),
+            Body::RunRecorded(response) => self.on_run_recorded(from, response),
+            Body::Record(requests) => self.on_record(Origin { node: from, boot, epoch: progress.epoch }, requests),
+            Body::Recorded(recorded) => self.on_recorded(from, recorded),
+            Body::Decided(epoch, slots) => self.on_decided(epoch, slots),
+            Body::Query(nonce) => self.on_query(from, nonce),
+            Body::Report(nonce) => self.on_report(from, nonce),
+            Body::Forward(decided_through, values) => self.on_forward(from, decided_through, values),
+            Body::TimeoutNow => self.on_timeout_now(from, progress),
+            Body::Claim(boot) => self.on_claim(from, boot, progress),
+            Body::Heartbeat(state) => {
+                self.on_node_state(from, progress.epoch, state);
+                self.send(from, Body::HeartbeatReply(self.node_state()));
+            }
+            Body::HeartbeatReply(state) => self.on_node_state(from, progress.epoch, state),
+            Body::LearnRequest(request) => self.on_learn_request(from, request),
+            Body::Learned(learned) => self.on_learned(from, learned),
+            Body::ReadQuery(nonce) => self.on_read_query(from, nonce),
+            Body::ReadReport(report) => self.on_read_report(from, report),
+        }
+        self.advance_prefix();
+        self.note_gap(progress.decided_through, lane);
+    }
+
+    fn on_persisted(&mut self, write: WriteId) {
+        self.log.writer.persisted(write);
+        self.persisted = self.persisted.max(write);
+        if let Some(leader) = &mut self.leader {
+            leader.on_persisted(self.config.node, write);
+            self.advance_prefix();
+        }
+    }
+
+    /// Proposes everything that is due. A response of this node's own recorder may decide a slot and make more due.
+    fn propose_all(&mut self) {
+        loop {
+            self.send_commands();
+            self.check_hedge_timer();
+            self.check_read_wait_timer();
+            self.check_election_timer();
+            self.propose_queued();
+            if !self.run_proposer() {
+                return;
+            }
+            self.advance_prefix();
+        }
+    }
+
+    /// Sends a message to all connected peers.
+    fn broadcast(&mut self, body: &Body) {
+        let (me, connected) = (self.config.node, self.changes.connected());
+        connected.members.keys().filter(|node| **node != me).for_each(|peer| self.send(*peer, body.clone()));
+    }
+
+    /// Sends a message that depends on no write.
+    fn send(&mut self, to: NodeId, body: Body) {
+        self.send_after(to, WriteId(0), body);
+    }
+
+    /// Sends a message that depends on this node's registers, once they are durable.
+    fn send_durable(&mut self, to: NodeId, body: Body) {
+        self.send_after(to, self.log.writer.dependency(), body);
+    }
+
+    fn send_after(&mut self, to: NodeId, after: WriteId, body: Body) {
+        let (lane, message) = (body.lane(), Message { boot: self.config.boot, progress: self.log.progress(), body });
+        self.output.messages.push(Outgoing { to, lane, after, message });
+    }
+}

@@ -1,0 +1,269 @@
+//! The messages between QuePaxa nodes.
+//!
+//! | purpose | request | response |
+//! | --- | --- | --- |
+//! | the fast path, for a run of slots | [`Body::RecordRun`] | [`Body::RunRecorded`] |
+//! | any step of single slots | [`Body::Record`] | [`Body::Recorded`], later [`Body::Decided`] |
+//! | finding lost requests | [`Body::Query`] | [`Body::Report`] |
+//! | commands for the leader | [`Body::Forward`] | |
+//! | a change of leader | [`Body::TimeoutNow`] | [`Body::Claim`] |
+//! | liveness and progress | [`Body::Heartbeat`] | [`Body::HeartbeatReply`] |
+//! | catching up | [`Body::LearnRequest`] | [`Body::Learned`] |
+//! | quorum reads | [`Body::ReadQuery`] | [`Body::ReadReport`] |
+
+use bincode::{Decode, Encode};
+use consensus_api::ballot_index::BallotRange;
+use consensus_api::{Ballot, Entries, Lane, LogIndex, StoreId};
+
+use crate::proposal::{Rank, Step, Value, ValueId, Values};
+
+/// A list of inclusive slot ranges.
+pub type SlotRanges = Vec<(LogIndex, LogIndex)>;
+
+/// A message, with how far its sender knows the log to be decided.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Message {
+    /// The sender's boot count.
+    pub boot: u64,
+    /// The sender's decided prefix when it created the message.
+    pub progress: Progress,
+    /// The request or response.
+    pub body: Body,
+}
+
+/// Appends the slots `first..=last` to a list, as a part of its last range if possible.
+pub(crate) fn push_range(ranges: &mut SlotRanges, first: LogIndex, last: LogIndex) {
+    match ranges.last_mut() {
+        Some((_, end)) if end.next() == first => *end = last,
+        _ => ranges.push((first, last)),
+    }
+}
+
+/// Divides items into lists of at most `bytes_max` bytes. A larger item has a list of its own.
+pub(crate) fn batches<T>(items: Vec<T>, bytes_max: usize, size_bytes: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut batches, mut bytes) = (Vec::<Vec<T>>::new(), 0);
+    for item in items {
+        let item_bytes = size_bytes(&item);
+        match batches.last_mut().filter(|_| bytes + item_bytes <= bytes_max) {
+            Some(batch) => batch.push(item),
+            None => {
+                batches.push(vec![item]);
+                bytes = 0;
+            }
+        }
+        bytes += item_bytes;
+    }
+    batches
+}
+
+/// A node's decided prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Progress {
+    /// All slots up to here are decided.
+    pub decided_through: LogIndex,
+    /// The epoch of the next slot, and its leader. Requests belong to this epoch.
+    pub epoch: Ballot,
+    /// Recent slots of the prefix that have decided a leader's values. A node that holds these slots under the same
+    /// ballot has the decided values.
+    pub leader_run: Option<BallotRange>,
+}
+
+/// A request or a response.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub enum Body {
+    /// Asks to record the leader's values for consecutive slots, in the first step and with the leader's priority.
+    /// Without entries it only announces the progress.
+    RecordRun(Entries),
+    /// Responds to one or more `RecordRun`.
+    RunRecorded(RunRecorded),
+    /// Asks to record one proposal in each of these slots.
+    Record(Vec<SlotRequest>),
+    /// Responds to a `Record`, for the slots that the sender does not know to be decided.
+    Recorded(Recorded),
+    /// Names the values that these slots have decided in this epoch. Without slots, it responds to a `Record` for a slot
+    /// of the sender's decided prefix.
+    Decided(Ballot, Vec<(LogIndex, ValueId)>),
+    /// Asks for a `Report`. It follows the sender's requests on their lane.
+    Query(Nonce),
+    /// Follows the responses to all requests that have preceded the `Query`. A missing response is therefore lost.
+    Report(Nonce),
+    /// Asks the leader to propose these hedged commands. It is never rejected. A node that does not hear the leader
+    /// sends it to a peer, which passes it on. The index is the decided prefix of the commands' origin.
+    Forward(LogIndex, Vec<Value>),
+    /// Asks the receiver for a `Claim`, because the leader transfers its leadership.
+    TimeoutNow,
+    /// Asks the leader to propose the sender, which has this boot count, as the next leader.
+    Claim(u64),
+    /// Asks for the receiver's state. The leader sends it regularly, and so does a node that hears no leader.
+    Heartbeat(NodeState),
+    /// Responds to a `Heartbeat`.
+    HeartbeatReply(NodeState),
+    /// Asks for decided values.
+    LearnRequest(LearnRequest),
+    /// Carries a page of decided values.
+    Learned(Learned),
+    /// Asks for the last slot in which the receiver holds anything.
+    ReadQuery(Nonce),
+    /// Responds to a `ReadQuery`.
+    ReadReport(ReadReport),
+}
+
+/// Identifies a request among all requests of its kind that a node has ever sent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct Nonce {
+    /// The boot count of the node.
+    pub boot: u64,
+    /// The number of the request since that start.
+    pub number: u64,
+}
+
+/// The response to the leader's requests on the fast path. The registers that it reports are durable.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct RunRecorded {
+    /// The epoch of the requests.
+    pub epoch: Ballot,
+    /// The recorder's store. The response counts only if the configuration names it.
+    pub store: Option<StoreId>,
+    /// The slots in which the leader's proposal is the first proposal of the first step.
+    pub recorded: SlotRanges,
+    /// The other slots: they are decided, or another proposer was faster.
+    pub refused: SlotRanges,
+}
+
+/// A request to record a proposal in one slot.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct SlotRequest {
+    /// The slot.
+    pub slot: LogIndex,
+    /// The proposer's step.
+    pub step: Step,
+    /// The priority and the id of the proposal.
+    pub rank: Rank,
+    /// The value of the proposal, unless it is large and the recorder should have it.
+    pub value: Option<Value>,
+    /// Whether an earlier request for this step has had no usable response. The recorder then does not assume that the
+    /// proposer has any other value.
+    pub is_repeated: bool,
+}
+
+/// The responses to requests for single slots. The registers that it reports are durable.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Recorded {
+    /// The epoch of the requests.
+    pub epoch: Ballot,
+    /// The proposer's boot count. An earlier process may have sent other proposals in the same steps.
+    pub proposer_boot: u64,
+    /// The recorder's store. The responses count only if the configuration names it.
+    pub store: Option<StoreId>,
+    /// One response for each slot.
+    pub slots: Vec<SlotResponse>,
+}
+
+/// The [summary](crate::register::Summary) of one register.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct SlotResponse {
+    /// The slot.
+    pub slot: LogIndex,
+    /// The step of the request.
+    pub asked: Step,
+    /// The recorder's step.
+    pub step: Step,
+    /// The first proposal of that step.
+    pub first: Rank,
+    /// The greatest proposal of the step before, in phases 2 and 3.
+    pub previous: Option<Rank>,
+    /// The value of the proposal that the proposer may adopt, unless the proposer should have it.
+    pub values: Values,
+}
+
+impl SlotResponse {
+    /// Returns the proposal that the proposer may adopt from this response. Of the others it needs only the rank. So a
+    /// response has at most one value, and fits in a frame of the transport.
+    pub(crate) fn adopted(&self) -> Option<Rank> {
+        match self.step.phase() {
+            _ if self.step > self.asked => Some(self.first),
+            0 => Some(self.first),
+            3 => self.previous,
+            _ => None,
+        }
+    }
+}
+
+/// What a node knows about the leader and the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct NodeState {
+    /// Whether the sender leads its epoch.
+    pub leads: bool,
+    /// Whether the sender leads, or has recently heard from the leader.
+    pub has_leader: bool,
+    /// The version of the latest configuration whose entry is durable at the sender, with all entries before it.
+    pub stored_version: u64,
+    /// The version of the latest configuration that the sender knows a majority of its voters to have stored.
+    pub settled_version: u64,
+}
+
+/// A request for decided values. If it is repeated, the source sends only an empty last page after the other pages.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct LearnRequest {
+    /// The id of the request.
+    pub nonce: Nonce,
+    /// The first wanted slot.
+    pub from: LogIndex,
+    /// Slots in which the sender holds a leader's values. They need not be sent if they were decided.
+    pub held: Vec<BallotRange>,
+}
+
+/// A page of decided values.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct Learned {
+    /// The values.
+    pub page: Page,
+    /// The request that this page completes, if any.
+    pub completes: Option<Nonce>,
+}
+
+/// The decided values of consecutive slots.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub enum Page {
+    /// The values themselves. The list may be empty.
+    Entries(Entries),
+    /// These slots have decided the values of the leader of this ballot, which the receiver holds.
+    Held(BallotRange),
+    /// The source has trimmed the slots, and sends a snapshot.
+    Compacted,
+}
+
+/// The response to a `ReadQuery`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+pub struct ReadReport {
+    /// The id of the query.
+    pub nonce: Nonce,
+    /// The sender's store. The report counts only if the configuration names it.
+    pub store: Option<StoreId>,
+    /// The last slot with a register, a decision or a snapshot.
+    pub last_slot: LogIndex,
+}
+
+impl Body {
+    /// Returns the transport lane. Requests that a `Query` or a repeated `LearnRequest` must follow share a lane.
+    pub fn lane(&self) -> Lane {
+        match self {
+            Body::RecordRun(_)
+            | Body::RunRecorded(_)
+            | Body::Record(_)
+            | Body::Recorded(_)
+            | Body::Decided(..)
+            | Body::Query(_)
+            | Body::Report(_)
+            | Body::TimeoutNow
+            | Body::LearnRequest(_)
+            | Body::Learned(_) => Lane::Replication,
+            Body::Forward(..) => Lane::Requests,
+            Body::Claim(_)
+            | Body::Heartbeat(_)
+            | Body::HeartbeatReply(_)
+            | Body::ReadQuery(_)
+            | Body::ReadReport(_) => Lane::Control,
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! What this node knows about its peers and the leader, and the heartbeats that tell it.
+//!
+//! Nothing here affects safety, and no command waits for these timers. They decide what monitoring shows, when the
+//! leadership is [claimed](crate::election), and when an isolated node rejects requests instead of letting them wait.
+//!
+//! In the steady state only the leader sends heartbeats. Any other node sends them while it needs to know its peers:
+//! it has no leader, drives slots, catches up, or waits for a membership change to settle.
+
+use std::time::Duration;
+
+use consensus_api::{Ballot, LogIndex, MonoTime, NodeId};
+
+use crate::QuePaxaProtocol;
+use crate::message::{Body, Message, NodeState, Nonce};
+
+/// What this node knows about a peer's current process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Peer {
+    boot: u64,
+    pub(crate) decided_through: LogIndex,
+    heard_at: MonoTime,
+    // When it last responded, which shows that the link works in both directions.
+    responded_at: Option<MonoTime>,
+    has_leader: bool,
+    // When it last reported that it has no leader, unless it has had a leader since.
+    leaderless_at: Option<MonoTime>,
+    pub(crate) stored_version: u64,
+}
+
+impl QuePaxaProtocol {
+    /// Returns whether this node leads and, with check-quorum, has recently heard from a majority.
+    pub(crate) fn leads(&self) -> bool {
+        let timing = &self.config.timing;
+        self.leader.as_ref().is_some_and(|leader| {
+            !timing.checks_quorum() || self.now.since(leader.since) < timing.election_timeout || self.hears_majority()
+        })
+    }
+
+    /// Returns the leader of the latest known epoch, if that is another node and has not been silent for long.
+    pub(crate) fn followed(&self) -> Option<NodeId> {
+        let leader = self.ballot.node;
+        (self.now < self.leader_expires_at && leader != NodeId::NONE && leader != self.config.node).then_some(leader)
+    }
+
+    /// Returns the leader, or else a peer that responds and has a leader. Hedging alone would
+    /// not help a node without a link to the leader: a busy leader has always used the slot that looks free.
+    pub(crate) fn route_to_leader(&self) -> Option<NodeId> {
+        let timeout = self.config.timing.election_timeout;
+        let has_leader = |(node, peer): &(&NodeId, &Peer)| peer.has_leader && self.has_responded(**node, timeout);
+        let relay = || self.peers.iter().find(has_leader).map(|(node, _)| *node);
+        self.followed().or_else(relay)
+    }
+
+    /// Returns whether a request at this node has a prospect of success.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.leads() || self.is_member() && (self.followed().is_some() || self.hears_majority())
+    }
+
+    fn hears_majority(&self) -> bool {
+        let timeout = self.config.timing.election_timeout;
+        self.log.config().quorums().reached(|node| node == self.config.node || self.has_responded(node, timeout))
+    }
+
+    pub(crate) fn has_responded(&self, node: NodeId, within: Duration) -> bool {
+        self.peers.get(&node).and_then(|peer| peer.responded_at).is_some_and(|at| self.now.since(at) < within)
+    }
+
+    /// Returns whether the peer's current process is known to have this slot in its decided prefix.
+    pub(crate) fn has_decided(&self, node: NodeId, slot: LogIndex) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.decided_through >= slot)
+    }
+
+    /// Returns whether this node reaches a majority of voters that have no leader, including itself.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        let timeout = self.config.timing.election_timeout;
+        let is_leaderless = |node| {
+            let reported_at = self.peers.get(&node).and_then(|peer| peer.leaderless_at);
+            self.has_responded(node, timeout) && reported_at.is_some_and(|at| self.now.since(at) < timeout)
+        };
+        self.followed().is_none()
+            && self.log.config().quorums().reached(|node| node == self.config.node || is_leaderless(node))
+    }
+
+    /// Updates what is known about the sender of a message. Returns false if an earlier process has sent it.
+    pub(crate) fn observe_peer(&mut self, from: NodeId, message: &Message) -> bool {
+        let peer = self.peers.entry(from).or_default();
+        // A node that returns with a blank disk counts its starts from one again.
+        if message.boot < peer.boot && self.now.since(peer.heard_at) < self.config.timing.election_timeout {
+            return false;
+        }
+        if message.boot != peer.boot {
+            *peer = Peer { boot: message.boot, ..Peer::default() };
+        }
+        peer.heard_at = self.now;
+        peer.decided_through = peer.decided_through.max(message.progress.decided_through);
+        if matches!(
+            message.body,
+            Body::HeartbeatReply(_) | Body::RunRecorded(_) | Body::Recorded(_) | Body::Learned(_) | Body::ReadReport(_)
+        ) {
+            peer.responded_at = Some(self.now);
+        }
+        self.observe_epoch(message.progress.epoch);
+        true
+    }
+
+    /// Records that an epoch has begun. Its leader gets an election timeout to show itself.
+    pub(crate) fn observe_epoch(&mut self, epoch: Ballot) {
+        if epoch.round > self.ballot.round {
+            self.ballot = epoch;
+            self.leader_expires_at = self.now + self.config.timing.election_timeout;
+            self.peers.values_mut().for_each(|peer| peer.leaderless_at = None);
+            self.step_down();
+        }
+    }
+
+    /// Processes the state in a heartbeat or its reply. `epoch` is the sender's.
+    pub(crate) fn on_node_state(&mut self, from: NodeId, epoch: Ballot, state: NodeState) {
+        let peer = self.peers.entry(from).or_default();
+        (peer.has_leader, peer.leaderless_at) = (state.has_leader, (!state.has_leader).then_some(self.now));
+        peer.stored_version = peer.stored_version.max(state.stored_version);
+        self.changes.observe_settled(state.settled_version);
+        if epoch != self.ballot || from != epoch.node {
+            return;
+        }
+        self.leader_expires_at = if state.leads { self.now + self.config.timing.election_timeout } else { self.now };
+        // The leader drops commands that arrive before it has entered its epoch.
+        if state.leads && std::mem::replace(&mut self.leader_heard_in, epoch) != epoch {
+            self.commands.resend();
+        }
+    }
+
+    pub(crate) fn node_state(&self) -> NodeState {
+        let (stored_version, settled_version) = self.changes.versions();
+        let leads = self.leads();
+        NodeState { leads, has_leader: leads || self.followed().is_some(), stored_version, settled_version }
+    }
+
+    pub(crate) fn heartbeat_deadline(&self) -> MonoTime {
+        let needs_heartbeats = self.leader.is_some()
+            || self.followed().is_none() && self.is_member()
+            || !self.proposer.is_idle()
+            || self.catch_up.source().is_some()
+            || self.changes.is_in_progress(self.log.config());
+        match self.followed() {
+            _ if needs_heartbeats => self.heartbeat_at,
+            Some(_) => self.leader_expires_at,
+            None => MonoTime::NEVER,
+        }
+    }
+
+    /// Sends heartbeats if they are due, and asks the peers whose responses are late what they have received.
+    pub(crate) fn check_heartbeat_timer(&mut self) {
+        if self.now < self.heartbeat_deadline() {
+            return;
+        }
+        self.heartbeat_at = self.now + self.config.timing.heartbeat_interval;
+        let heartbeat = Body::Heartbeat(self.node_state());
+        self.broadcast(&heartbeat);
+        if let Some(source) = self.catch_up.source().filter(|source| !self.changes.is_connected(*source)) {
+            self.send(source, heartbeat);
+        }
+        self.query_late_peers();
+        self.repeat_learn_request();
+        let (now, timeout) = (self.now, self.config.timing.election_timeout);
+        self.peers.retain(|node, peer| self.changes.is_connected(*node) || now.since(peer.heard_at) < timeout);
+    }
+
+    /// A response that is missing may only be slow, and a copy of its request would queue behind the original. So a
+    /// request is sent again only after a `Report` has shown the loss ([`engine_core::inflights`]).
+    fn query_late_peers(&mut self) {
+        let (me, earlier) = (self.config.node, self.queries);
+        self.queries += 1;
+        self.proposer.repeat_own_requests(me, earlier);
+        let is_late = |peer: &NodeId| {
+            self.leader.as_ref().is_some_and(|leader| leader.awaits(*peer, earlier))
+                || self.proposer.unanswered(*peer, earlier).next().is_some()
+        };
+        let late: Vec<NodeId> = self.log.config().peers_of(me).filter(is_late).collect();
+        let nonce = Nonce { boot: self.config.boot, number: self.queries };
+        late.into_iter().for_each(|peer| self.send(peer, Body::Query(nonce)));
+    }
+
+    pub(crate) fn on_report(&mut self, from: NodeId, nonce: Nonce) {
+        if nonce.boot == self.config.boot {
+            self.proposer.repeat_requests(from, nonce.number);
+            self.leader.iter_mut().for_each(|leader| leader.repeat_runs(from, nonce.number));
+        }
+    }
+
+    /// Returns the peers that were heard within an election timeout, and know more slots to be decided than this node.
+    pub(crate) fn peers_ahead(&self) -> impl Iterator<Item = (NodeId, LogIndex)> + '_ {
+        let is_ahead = |peer: &Peer| {
+            peer.decided_through > self.log.decided_through()
+                && self.now.since(peer.heard_at) < self.config.timing.election_timeout
+        };
+        self.peers.iter().filter(move |(_, peer)| is_ahead(peer)).map(|(node, peer)| (*node, peer.decided_through))
+    }
+}

@@ -1,0 +1,45 @@
+//! Log compaction: trimming, peers that need compacted entries, and installed snapshots.
+//!
+//! Only decided slots are trimmed, and a snapshot does not affect the slots above it. So every register above the base
+//! stays, unless the snapshot shows that its epoch has ended.
+
+use consensus_api::{AppliedMembership, LogId, NodeId, SendSnapshot};
+
+use crate::QuePaxaProtocol;
+
+impl QuePaxaProtocol {
+    /// Requests a snapshot for a peer, at most once per election timeout.
+    pub(crate) fn request_snapshot(&mut self, to: NodeId) {
+        let (now, repeat_after) = (self.now, self.config.timing.election_timeout);
+        self.snapshots_requested.retain(|_, at| now.since(*at) < repeat_after);
+        self.snapshots_requested.entry(to).or_insert_with(|| {
+            self.output.snapshots.push(SendSnapshot { to, at_least: self.log.base().index });
+            now
+        });
+    }
+
+    /// Records that the log store has removed everything up to `base`.
+    pub(crate) fn on_trimmed(&mut self, base: LogId) {
+        if base.index > self.log.base().index {
+            self.log.trim(base);
+        }
+    }
+
+    /// Records that a snapshot has replaced the log up to `base`.
+    ///
+    /// The snapshot does not show which values were decided. So this node gives up its commands, whose replies are lost
+    /// anyway, and a leader steps down because it cannot tell which of its values it must propose again.
+    pub(crate) fn on_snapshot_installed(&mut self, base: LogId, membership: AppliedMembership) {
+        if base.index <= self.log.decided_through() {
+            return self.on_trimmed(base);
+        }
+        let epoch = self.log.epoch();
+        self.log.install(base, membership);
+        self.commands.abandon();
+        self.step_down();
+        self.catch_up.on_snapshot_installed();
+        if self.log.epoch() != epoch {
+            self.enter_epoch();
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Hedged commands and reads.
+
+use consensus_api::{Input, LogIndex, OptionValue, Payload, ReadMode, ReadReady, Rejection, Role};
+use engine_quepaxa::QuePaxaProtocol;
+use engine_quepaxa::message::Body;
+use engine_quepaxa::options::HEDGING_DELAY_US;
+use testkit::node::members;
+
+use crate::common::*;
+
+#[test]
+fn a_command_that_is_decided_twice_takes_effect_once_also_after_a_restart() {
+    let mut cluster = Cluster::of_three();
+    cluster.node(2).propose(1);
+    let late = cluster.node(2).sent_to(1);
+    cluster.run(DELAY_MS);
+    assert_eq!(cluster.node(3).applied, LogIndex(2));
+    cluster.node(3).restart(0);
+    late.into_iter().for_each(|forward| cluster.node(1).receive(2, forward));
+    cluster.run(15);
+    for id in 1..=3 {
+        let node = cluster.node(id);
+        assert_eq!(node.applied, LogIndex(3));
+        assert_eq!(node.disk.entries[&LogIndex(3)].payload.request_id(), Some(request(2, 1)));
+    }
+    assert_eq!((cluster.slots_of(request(2, 1)), cluster.payload(3)), (vec![2], &Payload::Noop));
+}
+
+#[test]
+fn the_adaptive_delay_does_not_grow_with_hedges() {
+    let mut cluster = Cluster::tuned(|config| config.options.set(&HEDGING_DELAY_US, OptionValue::Number(0)));
+    cluster.loses = Box::new(|_, message| matches!(message.body, Body::Forward(..)));
+    for sequence in 1..=20 {
+        cluster.node(2).propose(sequence);
+        // The delay is a heartbeat interval at first. The steps take no time, so it then has its minimum.
+        cluster.run(if sequence == 1 { 10 } else { 1 });
+        assert_eq!(cluster.slots_of(request(2, sequence)).len(), 1, "command {sequence}");
+    }
+}
+
+#[test]
+fn an_isolated_node_rejects_commands_and_reads() {
+    for id in [1, 2] {
+        let mut cluster = Cluster::of_three();
+        cluster.off.extend((1..=3).filter(|other| *other != id));
+        cluster.run(120);
+        let node = cluster.node(id);
+        node.propose(1);
+        node.step(Input::Read { id: request(id, 2), mode: ReadMode::Index });
+        assert_eq!(node.rejections(), [Rejection::NoLeader, Rejection::NoLeader], "node {id}");
+    }
+}
+
+#[test]
+fn a_read_waits_for_a_slot_that_only_the_failed_leader_knew_to_be_decided() {
+    for (reader, cache_bytes_max) in [(2, 1 << 20), (3, 1 << 20), (2, 0), (3, 0)] {
+        let mut cluster = Cluster::tuned(|config| config.limits.cache_bytes_max = cache_bytes_max);
+        cluster.off = [2].into();
+        cluster.node(1).propose(1);
+        cluster.settle();
+        assert_eq!([1, 2, 3].map(|id| cluster.node(id).commit()), [2, 1, 1]);
+        cluster.off = [1].into();
+        let id = request(reader, 1);
+        cluster.node(reader).step(Input::Read { id, mode: ReadMode::Quorum });
+        cluster.run(2 * DELAY_MS);
+        assert_eq!(cluster.node(reader).reads_ready, [ReadReady { id, index: LogIndex(2) }]);
+        assert_eq!(cluster.node(reader).applied, LogIndex(2));
+    }
+}
+
+#[test]
+fn a_command_takes_effect_once_although_its_origin_is_removed_and_added_again() {
+    let mut cluster = Cluster::<QuePaxaProtocol>::of(&members(0, &[1, 2, 3], &[4]), |_| {});
+    cluster.loses = Box::new(|to, _| to == 4);
+    cluster.node(4).propose(1);
+    cluster.settle();
+    for (version, learners) in [(0, &[][..]), (1, &[4][..])] {
+        cluster.node(1).change(version + 1, members(version, &[1, 2, 3], learners));
+        cluster.settle();
+    }
+    assert_eq!(cluster.node(1).membership(), members(2, &[1, 2, 3], &[4]));
+    // The origin hears the leader of the new epoch before it can fetch the decision.
+    cluster.loses = Box::new(|_, message| matches!(message.body, Body::Learned(_)));
+    cluster.run(15);
+    cluster.loses = Box::new(|_, _| false);
+    cluster.run(100);
+    assert_eq!((cluster.node(4).commit(), cluster.slots_of(request(4, 1))), (4, vec![2]));
+}
+
+#[test]
+fn a_node_without_a_link_to_the_leader_forwards_through_a_peer() {
+    let mut cluster = Cluster::of_three();
+    cluster.cut = [(1, 3)].into();
+    cluster.run(150);
+    assert_eq!((cluster.node(1).role(), cluster.node(3).status().leader), (Role::Leader, None));
+    cluster.node(3).propose(1);
+    cluster.settle();
+    assert_eq!(cluster.slots_of(request(3, 1)), [2]);
+    assert_eq!(cluster.node(1).disk.entries[&LogIndex(2)].ballot, EPOCH, "the leader has proposed the command");
+    cluster.run(15);
+    assert_eq!(cluster.node(3).applied, LogIndex(2));
+}

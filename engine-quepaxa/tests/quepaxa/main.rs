@@ -1,0 +1,15 @@
+//! QuePaxa's rules, each tested on nodes that are stepped by hand. The simulator tests whole clusters on random schedules.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod cluster;
+mod commands;
+mod common;
+mod epochs;
+mod eras;
+mod proposer;
+mod recorder;
+mod recovery;
+mod sent_values;
+
+testkit::engine_conformance!(engine_quepaxa::QuePaxa, testkit::engine::Capabilities::ALL);

@@ -1,0 +1,132 @@
+//! QuePaxa's messages.
+
+use consensus_api::{Ballot, LogIndex, NodeId};
+use engine_quepaxa::message::{Body, Learned, NodeState, Page, SlotRequest, SlotResponse};
+use engine_quepaxa::proposal::{Priority, Step, Value, ValueId};
+use engine_quepaxa::{Message, QuePaxaProtocol};
+
+use super::paxos::slots;
+use super::{
+    CarriedEntries, ClaimedBallot, DescribedProtocol, DurableClaims, EntryClaim, Family, largest_entry_bytes, list,
+};
+use crate::protocol::describe;
+
+const ITEMS_LISTED_MAX: usize = 5;
+
+impl DescribedProtocol for QuePaxaProtocol {
+    const FAMILY: Family = Family::QuePaxa;
+
+    fn claims(message: &Message) -> DurableClaims {
+        // A later request may have replaced the entry by another value of the same round.
+        let claim = |index: LogIndex, epoch: Ballot| EntryClaim {
+            index,
+            ballot: ClaimedBallot::AtLeast(Ballot::new(epoch.round, NodeId::NONE)),
+        };
+        match &message.body {
+            Body::RunRecorded(it) => {
+                let recorded = it.recorded.iter().flat_map(|(first, last)| first.0..=last.0);
+                let entries = recorded.map(|slot| claim(LogIndex(slot), it.epoch)).collect();
+                DurableClaims { entries, ..DurableClaims::nothing() }
+            }
+            Body::Recorded(it) => {
+                let is_slow =
+                    |slot: &&SlotResponse| slot.step != Step::FIRST || slot.first.priority != Priority::LEADER;
+                let entries = it.slots.iter().map(|response| claim(response.slot, it.epoch)).collect();
+                let slot_states = it.slots.iter().filter(is_slow).map(|response| response.slot).collect();
+                DurableClaims { entries, slot_states, ..DurableClaims::nothing() }
+            }
+            // Proposers keep nothing on disk, and decided values are on a majority of disks.
+            _ => DurableClaims::nothing(),
+        }
+    }
+
+    fn is_vote(message: &Message) -> bool {
+        matches!(message.body, Body::Claim(_))
+    }
+
+    fn carried_entries(message: &Message) -> Option<CarriedEntries<'_>> {
+        match &message.body {
+            Body::RecordRun(entries) => {
+                Some(CarriedEntries { ballot: Some(message.progress.epoch), prev: None, entries })
+            }
+            Body::Learned(Learned { page: Page::Entries(entries), .. }) => {
+                Some(CarriedEntries { ballot: None, prev: None, entries })
+            }
+            _ => None,
+        }
+    }
+
+    fn largest_value_bytes(message: &Message) -> usize {
+        let bytes = |value: &Value| value.payload.size_bytes();
+        let largest = match &message.body {
+            Body::Forward(_, values) => values.iter().map(bytes).max(),
+            Body::Record(requests) => requests.iter().filter_map(|request| request.value.as_ref()).map(bytes).max(),
+            Body::Recorded(it) => it.slots.iter().flat_map(|response| response.values.iter()).map(bytes).max(),
+            _ => None,
+        };
+        largest.unwrap_or_else(|| largest_entry_bytes(Self::carried_entries(message)))
+    }
+
+    fn describe(message: &Message) -> String {
+        let (epoch, decided) = (message.progress.epoch, message.progress.decided_through);
+        match &message.body {
+            Body::RecordRun(entries) => format!("RecordRun {epoch} [{}] decided={decided}", describe::entries(entries)),
+            Body::RunRecorded(it) if it.refused.is_empty() => {
+                format!("RunRecorded {} [{}]", it.epoch, slots(&it.recorded))
+            }
+            Body::RunRecorded(it) => {
+                format!("RunRecorded {} [{}] refused=[{}]", it.epoch, slots(&it.recorded), slots(&it.refused))
+            }
+            Body::Record(requests) => format!("Record {epoch} [{}]", short_list(requests, request)),
+            Body::Recorded(it) => format!("Recorded {} [{}]", it.epoch, short_list(&it.slots, response)),
+            Body::Decided(epoch, decisions) => format!("Decided {epoch} [{}]", short_list(decisions, decision)),
+            Body::Query(nonce) => format!("Query #{}", nonce.number),
+            Body::Report(nonce) => format!("Report #{}", nonce.number),
+            Body::Forward(_, values) => {
+                format!("Forward [{}]", short_list(values, |it| describe::payload(&it.payload)))
+            }
+            Body::TimeoutNow => format!("TimeoutNow {epoch}"),
+            Body::Claim(_) => format!("Claim {epoch}"),
+            Body::Heartbeat(state) => format!("Heartbeat {epoch} decided={decided}{}", leadership(state)),
+            Body::HeartbeatReply(state) => format!("HeartbeatReply {epoch} decided={decided}{}", leadership(state)),
+            Body::LearnRequest(it) => format!("LearnRequest #{} from={}", it.nonce.number, it.from),
+            Body::Learned(it) => match &it.page {
+                Page::Entries(entries) => format!("Learned [{}]", describe::entries(entries)),
+                Page::Held(held) => format!("Learned held=[{}] of {}", slots(&[(held.first, held.last)]), held.ballot),
+                Page::Compacted => "Learned compacted".to_owned(),
+            },
+            Body::ReadQuery(nonce) => format!("ReadQuery #{}", nonce.number),
+            Body::ReadReport(it) => format!("ReadReport #{} last={}", it.nonce.number, it.last_slot),
+        }
+    }
+}
+
+fn short_list<T>(items: &[T], describe: impl Fn(&T) -> String) -> String {
+    match items {
+        [first, .., last] if items.len() > ITEMS_LISTED_MAX => {
+            format!("{} … {} ({} in all)", describe(first), describe(last), items.len())
+        }
+        _ => list(items, describe),
+    }
+}
+
+fn request(request: &SlotRequest) -> String {
+    let value = request.value.as_ref().map_or("(omitted)".to_owned(), |value| describe::payload(&value.payload));
+    format!("{} step={} {} {value}", request.slot, request.step.0, request.rank)
+}
+
+fn response(response: &SlotResponse) -> String {
+    let previous = response.previous.map_or(String::new(), |rank| format!(" previous={rank}"));
+    format!("{} step={} first={}{previous}", response.slot, response.step.0, response.first)
+}
+
+fn decision((slot, id): &(LogIndex, ValueId)) -> String {
+    match id {
+        ValueId::Leader => format!("{slot} of the leader"),
+        ValueId::Proposer { node, .. } => format!("{slot} of {node}"),
+    }
+}
+
+fn leadership(state: &NodeState) -> &'static str {
+    if state.has_leader { "" } else { " leaderless" }
+}
