@@ -12,7 +12,7 @@ use crate::plan::{Case, Check, Claim, Subject};
 use crate::results::{Experiment, Point};
 
 /// The engines that share everything but the protocol. Other engines also differ in how they are written.
-const SAME_BUT_PROTOCOL: [&str; 2] = ["raft", "paxos"];
+const SAME_BUT_PROTOCOL: [&str; 3] = ["raft", "paxos", "quepaxa"];
 
 /// Subject and case.
 type Series<'a> = (&'a str, &'a str);

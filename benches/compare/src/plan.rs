@@ -18,7 +18,7 @@ use kv_client::protocol::OptionValueReply;
 use measurements::BoxError;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::case::{Backlog, Case, Event, LinkFaults, OpenTail, Protocol};
+pub(crate) use self::case::{Backlog, Case, Event, OpenTail, Protocol};
 pub(crate) use self::own_load::{Kubernetes, Ranges};
 use crate::estimate;
 use crate::figure::Figure;
@@ -181,7 +181,14 @@ impl Plan {
     fn check_cases(&self) -> Result<(), String> {
         let mut names = BTreeSet::new();
         for case in &self.cases {
-            let problem = self.subjects.iter().find_map(|subject| case.check(subject).err());
+            if let Some(name) = case.without.iter().find(|it| **it == self.baseline || self.subject(it).is_none()) {
+                let case = &case.name;
+                return Err(format!(
+                    "case \"{case}\" cannot run without \"{name}\"; name a subject other than the baseline"
+                ));
+            }
+            let mut measured = self.subjects.iter().filter(|subject| case.measures(&subject.name));
+            let problem = measured.find_map(|subject| case.check(subject).err());
             problem.map_or(Ok(()), |remedy| Err(format!("case \"{}\": {remedy}", case.name)))?;
             if !names.insert(&case.name) {
                 return Err(format!("two cases are named \"{}\"; rename one", case.name));
@@ -208,7 +215,8 @@ impl Plan {
                 return Err(format!("\"{text}\" cannot be refuted; give it checks with min or max"));
             }
             for (subject, case) in checks.iter().flat_map(|check| check.over.iter().chain([&check.of])) {
-                if self.subject(subject).is_none() || !is_case(case) {
+                let is_measured = self.cases.iter().any(|it| it.name == *case && it.measures(subject));
+                if self.subject(subject).is_none() || !is_measured {
                     return Err(format!("the plan does not measure {subject} in \"{case}\"; correct the check"));
                 }
             }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use udp_fault_proxy::{Change, LinkName, Relay, RelayConfig, RouteConfig};
 
 use crate::hosts::{Host, Hosts, Request, Signal};
-use crate::plan::{Case, Event, LinkFaults, Subject};
+use crate::plan::{Case, Event, Subject};
 use crate::programs::Programs;
 
 /// What a point is measured with.
@@ -84,12 +84,8 @@ impl<'a> Cluster<'a> {
             self.start_node(case.nodes + 1).await?;
             self.wait_in_sync().await?;
         }
-        for LinkFaults { between, into, faults } in &case.links {
-            let joins =
-                |one, other| between.as_ref().is_none_or(|[here, there]| here.contains(&one) && there.contains(&other));
-            self.change_directions(faults, |from, to| {
-                (joins(from, to) || joins(to, from)) && into.is_none_or(|node| node == to)
-            })?;
+        for link in &case.links {
+            self.change_directions(&link.faults, |from, to| link.selects(from, to))?;
         }
         Ok(())
     }
@@ -148,6 +144,17 @@ impl<'a> Cluster<'a> {
         self.change_directions(change, |from, to| select(from, to) || select(to, from))
     }
 
+    /// Sets the delay of all links of these nodes, as the case names them. All other links get the case's delay.
+    pub(super) fn delay_only(&self, nodes: &[u64], delay_us: u64) -> Result<(), BoxError> {
+        for link in LinkName::among(&self.ids) {
+            let is_slow = nodes.contains(&link.from) || nodes.contains(&link.to);
+            let delay_us = if is_slow { delay_us } else { self.setup.case.delay_us(link.from, link.to) };
+            let change = Change { delay_us: Some(delay_us), ..Change::default() };
+            self.change_directions(&change, |from, to| (from, to) == (link.from, link.to))?;
+        }
+        Ok(())
+    }
+
     fn change_directions(&self, change: &Change, select: impl Fn(u64, u64) -> bool) -> Result<(), BoxError> {
         let links = LinkName::among(&self.ids).into_iter().filter(|link| select(link.from, link.to));
         let patterns: Vec<_> = links.map(|link| LinkName::new(self.id(link.from), self.id(link.to)).into()).collect();
@@ -155,10 +162,12 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Ends partitions and the hanging of the disk, so that the load generator can read its keys a last time.
+    /// Ends partitions, an event's delays and the hanging of the disk, so that the load generator can read its keys a
+    /// last time.
     pub(super) fn heal(&self) -> Result<(), BoxError> {
         if self.relay.is_some() {
             self.change_links(&Change::cut(false), |_, _| true)?;
+            self.delay_only(&[], 0)?;
         }
         Ok(self.disk.as_ref().map_or(Ok(()), |(disk, _)| disk.end_sync_delay())?)
     }

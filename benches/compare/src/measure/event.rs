@@ -3,16 +3,16 @@
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use kv_client::protocol::{EngineReply, MemberRequest, MembersReply, StatusReply, SwitchRequest};
+use kv_client::protocol::{MemberRequest, MembersReply, StatusReply, SwitchRequest};
 use measurements::BoxError;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{interval, sleep};
 use udp_fault_proxy::Change;
 
 use super::cluster::Cluster;
 use crate::hosts::Signal;
-use crate::plan::{Backlog, Event};
+use crate::plan::{Backlog, Case, Event};
 
 /// With two puts of the backlog in flight, the leader is still sending a value when the event happens.
 const BACKLOG_IN_FLIGHT: usize = 2;
@@ -41,7 +41,7 @@ pub(super) async fn write_backlog(backlog: Backlog, cluster: &mut Cluster<'_>) -
 }
 
 /// Performs an event. If it is a change that the cluster must complete, waits until the client's node has seen it
-/// complete, and returns its duration.
+/// complete, and returns its duration. A slow minority keeps changing until the caller drops the future.
 pub(super) async fn perform(event: &Event, cluster: &mut Cluster<'_>) -> Result<Option<Duration>, BoxError> {
     if cluster.setup.case.backlog.is_some_and(|backlog| backlog.partitioned.is_some()) {
         cluster.heal()?;
@@ -65,6 +65,8 @@ pub(super) async fn perform(event: &Event, cluster: &mut Cluster<'_>) -> Result<
             let is_kept = |one, other| keep.contains(&[one, other]) || keep.contains(&[other, one]);
             cluster.change_links(&Change::cut(true), |one, other| !is_kept(one, other))?;
         }
+        Event::Delay { ref nodes, delay_us } => cluster.delay_only(nodes, delay_us)?,
+        Event::SlowMinority { delay_us, every_ms } => rotate_slow_minority(cluster, delay_us, every_ms).await?,
         Event::HangDisk | Event::Handover | Event::Promote | Event::Remove(_) | Event::Switch => {
             let since = Instant::now();
             change(event, cluster).await?;
@@ -72,6 +74,32 @@ pub(super) async fn perform(event: &Event, cluster: &mut Cluster<'_>) -> Result<
         }
     }
     Ok(None)
+}
+
+async fn rotate_slow_minority(cluster: &Cluster<'_>, delay_us: u64, every_ms: u64) -> Result<(), BoxError> {
+    let (case, mut turns) = (cluster.setup.case, interval(Duration::from_millis(every_ms)));
+    for turn in 0..usize::MAX {
+        turns.tick().await;
+        let mut leaders = Vec::new();
+        for node in 1..=case.nodes {
+            if cluster.leads(cluster.id(node)).await? {
+                leaders.push(node);
+            }
+        }
+        cluster.delay_only(&slow_minority(case, leaders, turn), delay_us)?;
+    }
+    Ok(())
+}
+
+/// Returns the largest minority for one turn: the nodes that claim to lead, and then the other nodes in rotation.
+///
+/// The node that the case names as `client` is never chosen, because no protocol can hide that node's own delay.
+fn slow_minority(case: &Case, leaders: Vec<u64>, turn: usize) -> Vec<u64> {
+    let others: Vec<u64> =
+        (1..=case.nodes).filter(|node| !leaders.contains(node) && case.client != Some(*node)).collect();
+    let rotated = others.iter().copied().cycle().skip(turn % others.len().max(1)).take(others.len());
+    let leaders = leaders.into_iter().filter(|node| case.client != Some(*node));
+    leaders.chain(rotated).take((case.nodes as usize - 1) / 2).collect()
 }
 
 async fn change(event: &Event, cluster: &Cluster<'_>) -> Result<(), BoxError> {
@@ -89,8 +117,7 @@ async fn change(event: &Event, cluster: &Cluster<'_>) -> Result<(), BoxError> {
             wait_for_vote(cluster, id, false).await
         }
         Event::Switch => {
-            let engines: EngineReply = cluster.call(leader, "GET", "/v1/engine", None).await?;
-            let engine = engines.can_switch_to.ok_or("this engine cannot switch")?;
+            let engine = if cluster.setup.subject.engine == "raft" { "paxos" } else { "raft" }.to_owned();
             let request = json!(SwitchRequest { engine, ..SwitchRequest::default() });
             cluster.call::<IgnoredAny>(leader, "POST", "/v1/engine", Some(request)).await?;
             cluster.wait_status(client, |status| status.era > 0 && status.leader_id.is_some()).await.map(drop)
@@ -123,4 +150,18 @@ async fn miss_put(node: u64, cluster: &Cluster<'_>) -> Result<(), BoxError> {
         cluster.wait_status(id, |status| status.last_index > last_index).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_minority_follows_the_leader_rotates_and_spares_the_client() {
+        let case = Case { nodes: 5, client: Some(2), ..Case::default() };
+        assert_eq!([0, 1, 2, 3].map(|turn| slow_minority(&case, vec![1], turn)), [[1, 3], [1, 4], [1, 5], [1, 3]]);
+        assert_eq!(slow_minority(&case, vec![4], 0), [4, 1]);
+        assert_eq!(slow_minority(&case, vec![2], 3), [5, 1]);
+        assert_eq!(slow_minority(&Case { client: None, ..case }, vec![2], 0), [2, 1]);
+    }
 }

@@ -24,7 +24,8 @@ use crate::hosts::Usage;
 use crate::plan::Event;
 use crate::results::Point;
 
-const LEADERSHIP_MOVED: &str = "leadership moved by itself; lower the load, or raise the election timeout";
+const LEADERSHIP_MOVED: &str =
+    "leadership moved by itself; lower the load, raise the election timeout, or set leader_may_move";
 
 pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError> {
     let (case, generators) = (cluster.setup.case, Generators::start(cluster).await?);
@@ -54,7 +55,8 @@ pub(super) async fn measure(cluster: &mut Cluster<'_>) -> Result<Point, BoxError
     point.figures.extend(after.figures_since(&before, operations));
     point.figures.extend(event_figures);
     // The same node may have been elected again.
-    if case.event.is_none() && point.figures.get(&Figure::NewLeaders).is_some_and(|count| *count > 0.0) {
+    let has_new_leader = point.figures.get(&Figure::NewLeaders).is_some_and(|count| *count > 0.0);
+    if has_new_leader && case.event.is_none() && !case.leader_may_move {
         return Err(LEADERSHIP_MOVED.into());
     }
     Ok(point)
@@ -70,12 +72,14 @@ async fn run_event(cluster: &mut Cluster<'_>, began: Instant) -> Result<Figures,
     let change = |took: Duration| (Figure::ChangeUs, took.as_micros() as f64);
     match timeout_at(end, event::perform(event, cluster)).await {
         Ok(took) => Ok(took?.map(change).into_iter().collect()),
+        Err(_) if event.delays_links() => Ok(Figures::new()),
         Err(_) => Ok(Figures::from([change(end - at), (Figure::Unrecovered, 1.0)])),
     }
 }
 
+/// Fails if the first leader no longer leads, unless the case allows that.
 pub(super) async fn check_leader(cluster: &Cluster<'_>) -> Result<(), BoxError> {
-    match cluster.leads(cluster.leader).await? {
+    match cluster.setup.case.leader_may_move || cluster.leads(cluster.leader).await? {
         true => Ok(()),
         false => Err(LEADERSHIP_MOVED.into()),
     }

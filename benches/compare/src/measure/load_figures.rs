@@ -43,7 +43,8 @@ pub(super) fn summarize(case: &Case, reports: Vec<Report>) -> Result<Point, BoxE
         pause.to_us - pause.from_us > STEADY_PAUSE_US_MAX && pause.to_us + STEADY_SPAN_US > case.window_ms * 1000
     };
     let is_unrecovered = operations == 0.0 || reports.iter().flat_map(|report| &report.pauses).any(is_late);
-    figures.extend(case.event.as_ref().map(|_| (Figure::Unrecovered, f64::from(is_unrecovered))));
+    let expects_recovery = case.event.as_ref().is_some_and(|event| !event.delays_links());
+    figures.extend(expects_recovery.then_some((Figure::Unrecovered, f64::from(is_unrecovered))));
     let mut timeline = reports[0].timeline.clone();
     for report in &reports[1..] {
         for (sum, interval) in timeline.iter_mut().zip(&report.timeline) {

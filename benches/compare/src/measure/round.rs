@@ -41,6 +41,8 @@ impl Round<'_> {
     pub(crate) async fn measure(&self, failures: &mut Vec<FailedPoint>) -> Result<Vec<Point>, BoxError> {
         let (subjects, mut points) = (in_order(self.plan.subjects_and_control(), self.number), Vec::new());
         for cases in self.plan.cases.chunk_by(Case::shares_cluster_with) {
+            // Every case measures the baseline, so the list is not empty.
+            let subjects: Vec<Subject> = subjects.iter().filter(|it| cases[0].measures(&it.name)).cloned().collect();
             for together in subjects.chunks(if self.plan.concurrent { subjects.len() } else { 1 }) {
                 let failed_before = failures.len();
                 self.measure_together(together, cases, &mut points, failures).await?;

@@ -20,10 +20,14 @@ const TAIL_ENTRIES_MAX: u64 = 16_384;
 pub(crate) struct Case {
     pub name: String,
     pub swept: Option<Swept>,
+    /// The names of the subjects that are not measured in this case.
+    pub without: Vec<String>,
 
     pub nodes: u64,
     /// The node that must lead.
     pub leader: Option<u64>,
+    /// Whether leadership may move without an event. Otherwise such a move fails the point.
+    pub leader_may_move: bool,
     /// Engine options of all nodes. Each engine gets the options that it accepts, and runs without the others.
     pub options: BTreeMap<String, OptionValueReply>,
     /// The flags of all nodes except etcd's. Further flags can be set by engine and by node id.
@@ -75,8 +79,10 @@ impl Default for Case {
         Case {
             name: "default".to_owned(),
             swept: None,
+            without: Vec::new(),
             nodes: 3,
             leader: None,
+            leader_may_move: false,
             options: BTreeMap::new(),
             flags: Vec::new(),
             engine_flags: BTreeMap::new(),
@@ -164,6 +170,16 @@ pub(crate) struct LinkFaults {
     pub faults: Change,
 }
 
+impl LinkFaults {
+    /// Returns whether the faults apply to the direction from one node to another.
+    pub(crate) fn selects(&self, from: u64, to: u64) -> bool {
+        let joins = |one, other| {
+            self.between.as_ref().is_none_or(|[here, there]| here.contains(&one) && there.contains(&other))
+        };
+        (joins(from, to) || joins(to, from)) && self.into.is_none_or(|node| node == to)
+    }
+}
+
 /// Puts that the leader receives just before the load, so that followers lag when the event happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -197,6 +213,16 @@ pub(crate) enum Event {
         keep: Vec<[u64; 2]>,
         outdated: Option<u64>,
     },
+    /// Sets the delay of all links of these nodes, in each direction, until the end of the window.
+    Delay {
+        nodes: Vec<u64>,
+        delay_us: u64,
+    },
+    /// Delays the links of a minority that includes the current leader, and chooses a new minority every `every_ms`.
+    SlowMinority {
+        delay_us: u64,
+        every_ms: u64,
+    },
     /// The leader's syncs hang. Lasts until another node leads.
     HangDisk,
     /// The leader transfers its leadership by itself. Lasts until another node leads.
@@ -204,8 +230,16 @@ pub(crate) enum Event {
     /// A learner that has caught up becomes a voter.
     Promote,
     Remove(u64),
-    /// Switches to the other engine.
+    /// Switches from Raft to Multi-Paxos, and from any other engine to Raft.
     Switch,
+}
+
+impl Event {
+    /// Returns whether the event delays links until the end of the window. The figures then describe the service during
+    /// the fault, so no recovery is expected.
+    pub(crate) fn delays_links(&self) -> bool {
+        matches!(self, Event::Delay { .. } | Event::SlowMinority { .. })
+    }
 }
 
 /// Entries that the leader has sent, and that no node knows to be committed.
@@ -220,6 +254,16 @@ pub(crate) struct OpenTail {
 }
 
 impl Case {
+    /// Returns whether the subject with this name is measured in this case.
+    pub(crate) fn measures(&self, subject: &str) -> bool {
+        !self.without.iter().any(|name| name == subject)
+    }
+
+    /// Returns the delay that `links` gives to the direction from one node to another.
+    pub(crate) fn delay_us(&self, from: u64, to: u64) -> u64 {
+        self.links.iter().rev().filter(|link| link.selects(from, to)).find_map(|link| link.faults.delay_us).unwrap_or(0)
+    }
+
     /// Returns whether the case needs the relay, the simulated disk or a load that runs on this process's machine.
     pub(crate) fn needs_one_machine(&self) -> bool {
         !self.links.is_empty() || self.event == Some(Event::HangDisk) || self.has_own_load()
@@ -270,15 +314,15 @@ impl Case {
         ]
     }
 
-    fn fault_rules(&self, subject: &Subject) -> [(bool, &'static str); 9] {
+    fn fault_rules(&self, subject: &Subject) -> [(bool, &'static str); 10] {
         let (event, tail, backlog) = (self.event.as_ref(), self.open_tail.as_ref(), self.backlog.as_ref());
         let (stopped, lasts_ms) = match event {
             Some(Event::Restart { node, after_ms: ms } | Event::Pause { node, for_ms: ms }) => (Some(*node), *ms),
             Some(Event::Kill(node)) => (Some(*node), 0),
             _ => (None, 0),
         };
-        let is_partition = matches!(event, Some(Event::Partition { .. }));
-        let needs_relay = tail.is_some() || is_partition || backlog.is_some_and(|it| it.partitioned.is_some());
+        let changes_links = event.is_some_and(|it| it.delays_links() || matches!(it, Event::Partition { .. }));
+        let needs_relay = tail.is_some() || changes_links || backlog.is_some_and(|it| it.partitioned.is_some());
         let needs_leader = tail.is_some() || event == Some(&Event::HangDisk);
         let is_tail = |it: &OpenTail| it.entries <= TAIL_ENTRIES_MAX && (1..=16).contains(&it.puts_per_entry);
         let is_backlog = |it: &Backlog| (1..=100_000).contains(&it.puts) && it.value_bytes <= 1 << 20;
@@ -296,6 +340,10 @@ impl Case {
             ),
             (self.event_at_ms.saturating_add(lasts_ms) < self.window_ms, "raise window_ms beyond the end of the event"),
             (stopped.is_none() || stopped != self.client, "set client to a node that keeps running"),
+            (
+                !matches!(event, Some(Event::SlowMinority { every_ms, .. }) if *every_ms == 0 || self.nodes < 3),
+                "give a slow minority at least 3 nodes, and an every_ms above 0",
+            ),
             (!needs_relay || !self.links.is_empty(), "set links, so that there is a relay"),
             (!needs_leader || self.leader == Some(1), "set leader to 1"),
             (
@@ -318,6 +366,7 @@ impl Case {
                 nodes.push(*node)
             }
             Some(Event::Partition { keep, outdated }) => nodes.extend(keep.iter().flatten().chain(outdated)),
+            Some(Event::Delay { nodes: delayed, .. }) => nodes.extend(delayed),
             _ => {}
         }
         nodes

@@ -80,6 +80,21 @@ fn a_case_overrides_the_defaults() {
 }
 
 #[test]
+fn a_case_can_leave_out_a_subject() {
+    let plan = parse(&PLAN.replace("nodes = 4", "without = ['other']"));
+    assert_eq!(plan.cases.iter().map(|case| case.measures("other")).collect::<Vec<_>>(), [true, false]);
+    assert!(plan.cases.iter().all(|case| case.measures("raft") && case.measures(&plan.control())));
+}
+
+#[test]
+fn a_link_has_the_last_delay_that_selects_it() {
+    let links = "links = [{ faults = { delay_us = 1 } }, { into = 3, faults = { delay_us = 2 } }, \
+        { faults = { loss = '1%' } }]";
+    let plan = parse(&PLAN.replace("nodes = 4", links));
+    assert_eq!([plan.cases[0].delay_us(1, 3), plan.cases[1].delay_us(3, 1), plan.cases[1].delay_us(1, 3)], [0, 1, 2]);
+}
+
+#[test]
 fn a_sweep_sets_a_field_a_nested_field_or_a_flag() {
     let swept = |sweep: &str| {
         let case = "{ name = \"a\", links = [{ faults = { loss = \"1%\" } }] }";
@@ -108,6 +123,12 @@ fn a_wrong_plan_is_rejected_with_the_remedy() {
     for (right, wrong, remedy) in [
         ("nodes = 4", "client = 6", "only nodes from 1"),
         ("nodes = 4", "event = { partition = { keep = [[1, 6]] } }", "only nodes from 1"),
+        ("nodes = 4", "event = { delay = { nodes = [6], delay_us = 1 } }", "only nodes from 1"),
+        ("nodes = 4", "event = { delay = { nodes = [1], delay_us = 1 } }", "set links"),
+        ("nodes = 4", "event = { slow-minority = { delay_us = 1, every_ms = 0 } }", "every_ms above 0"),
+        ("nodes = 4", "without = ['raft']", "other than the baseline"),
+        ("nodes = 4", "without = ['zab']", "name a subject"),
+        ("name = \"a\"", "name = \"a\", without = ['other']", "correct the check"),
         ("nodes = 4", "node = 4", "unknown field"),
         ("nodes = 4", "open_tail = { entries = 20000, puts_per_entry = 1 }", "at most 16384"),
         ("nodes = 4", "client = 1, event = { kill = 1 }", "keeps running"),

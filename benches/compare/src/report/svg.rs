@@ -8,8 +8,9 @@ const WIDTH: f64 = 420.0;
 /// The distance between lines of text, and the average width of a character.
 const LINE: f64 = 16.0;
 const CHARACTER: f64 = 6.6;
-/// The palette of Okabe and Ito, whose colours differ also for readers with colour blindness.
-const COLOURS: [&str; 7] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000"];
+/// The palette of Okabe and Ito, whose colours differ also for readers with colour blindness. Paul Tol's
+/// wine red replaces its yellow, which is too pale on white.
+const COLOURS: [&str; 8] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000", "#882255"];
 const GREY: &str = "#6e7781";
 const GRID: &str = "#e4e8ec";
 

@@ -32,6 +32,36 @@ fn each_kind_of_case_has_its_figures_and_a_second_run_resumes() {
 }
 
 #[test]
+fn links_are_delayed_during_the_window_and_a_case_can_leave_out_a_subject() {
+    let workspace = Workspace::new(
+        "subjects = ['raft', 'quepaxa']\n\
+         baseline_once = true\n\
+         concurrent = true\n\
+         cases = [\n\
+           { name = 'delay', event = { delay = { nodes = [1], delay_us = 20000 } }, without = ['quepaxa'] },\n\
+           { name = 'minority', event = { slow-minority = { delay_us = 20000, every_ms = 300 } } },\n\
+         ]\n\
+         [defaults]\n\
+         leader = 1\n\
+         leader_may_move = true\n\
+         flags = ['--election-timeout-ms=60000']\n\
+         links = [{ faults = { delay_us = 0 } }]\n\
+         protocol = 'http'\n\
+         client = 2\n\
+         rate_per_s = 50\n\
+         warmup_ms = 0\n\
+         window_ms = 1500",
+    );
+    let said = said(workspace.compare().output().unwrap(), true);
+    assert!(said.contains("3 points, 0 failed"), "{said}");
+    for point in workspace.experiment()["rounds"][0].as_array().unwrap() {
+        assert!(point["figures"]["unrecovered"].is_null(), "{point}");
+        // A put at a follower of Raft crosses the leader's links four times.
+        assert!(point["subject"] != "raft" || point["figures"]["max_us"].as_f64().unwrap() >= 80_000.0, "{point}");
+    }
+}
+
+#[test]
 fn every_kind_of_range_is_measured_and_pages_come_in_whole_passes() {
     let workspace = Workspace::new(
         "subjects = ['raft']\n\
@@ -123,12 +153,11 @@ mod needs_etcd {
     #[test]
     #[ignore = "make test runs it if it can"]
     fn etcd_is_a_subject_with_checked_responses_and_watchers() {
-        let etcd = Command::new("sh").args(["-c", "command -v etcd"]).output().unwrap().stdout;
+        let etcd = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/etcd/etcd");
         let workspace = Workspace::new(&format!(
-            "subjects = [{{ engine = 'etcd', program = '{}' }}]\nconcurrent = true\n\
+            "subjects = [{{ engine = 'etcd', program = '{etcd}' }}]\nconcurrent = true\n\
              defaults = {{ nodes = 1, keys = 100, warmup_ms = 0, window_ms = 1000 }}\n\
              cases = [{{ name = 'watchers', watchers = 20 }}, {{ name = 'f', workload = 'f', clients = 4 }}]",
-            String::from_utf8_lossy(&etcd).trim()
         ));
         said(workspace.compare().output().unwrap(), true);
         let histograms = workspace.read("out/histograms/plan/round-1.csv");
