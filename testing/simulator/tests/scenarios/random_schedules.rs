@@ -150,6 +150,16 @@ fn quepaxa_passes_all_seeds() {
     assert!(undecided <= runs / 50, "the linearizability check reached its limit in {undecided} of {runs} runs");
 }
 
+/// A follower hedges while the leader's 1 MiB is on a link of 10 Mbit/s. Sending the value again in each step of the slow
+/// path would stop all writes for more than 20 election timeouts.
+#[test]
+fn quepaxa_serves_while_a_large_value_takes_the_slow_path_on_slow_links() {
+    for seed in [610_040, 611_416, 612_632, 614_424] {
+        let case = Case { seed, profile: Profile::Failover, nodes: Some(3), unguarded: false };
+        run_case::<QuePaxa>(&case).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 #[test]
 fn switches_of_the_engine_pass_all_seeds() {
     let reports = run_all::<Switching>(500);
