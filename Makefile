@@ -38,7 +38,7 @@ FLAGS ?=
 STEPS ?=
 
 # The git ref of the build that `make test-upgrade` runs beside this one.
-PREVIOUS ?= b9f97031
+PREVIOUS ?= 1d34be7a
 # The builds that `make test-old-format` runs: data formats 12 to 8, with protocol versions 11 to 7.
 OLD_FORMAT ?= 6c5596d2 7bf7955b 015652d4 96937799 c990115
 
