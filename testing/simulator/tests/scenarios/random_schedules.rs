@@ -160,6 +160,13 @@ fn quepaxa_serves_while_a_large_value_takes_the_slow_path_on_slow_links() {
     }
 }
 
+/// The only quorum includes a node that waits for a slow snapshot, and that has no memory for another register. The
+/// cluster must serve again after the snapshot.
+#[test]
+fn quepaxa_recovers_after_a_lagging_recorder_has_run_out_of_memory() {
+    run_case::<QuePaxa>(&Case::of_seed(611_417)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn switches_of_the_engine_pass_all_seeds() {
     let reports = run_all::<Switching>(500);
