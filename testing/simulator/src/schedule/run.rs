@@ -128,6 +128,8 @@ impl<P: Protocol> Run<P> {
         }
         if let Some(majority) = self.world.majority_to_repair(self.random.next_u64()) {
             recovered_in = Some(self.recover(&majority)?);
+            // QuePaxa writes no ballot, so no sync can fail while its cluster has no working quorum.
+            self.repeat_missing_faults()?;
             self.converge()?;
         }
         self.world.checks.check_copies()?;
@@ -230,6 +232,10 @@ impl<P: Protocol> Run<P> {
             self.clients.sleep_until_sessions_expire(self.world.now());
             self.run_until(self.world.now() + sessions.ttl * 2)?;
         }
+        self.repeat_missing_faults()
+    }
+
+    fn repeat_missing_faults(&mut self) -> Result<(), RunError> {
         for _ in 0..RETRY_TURNS_MAX {
             let Some(missing) = self.missing_fault() else { break };
             let is_missing = |planned: &&PlannedFault| planned.required && missing.0.contains(&planned.fault.kind());
@@ -290,7 +296,8 @@ impl<P: Protocol> Run<P> {
         loop {
             self.wait("a membership change does not complete", |run| Ok(run.world.is_membership_stable()))?;
             self.wait_for_lease_expiry()?;
-            let nodes = self.world.intact_members();
+            // A change that was open at the repair may have added a node that was stopped as a non-member.
+            let nodes = self.world.start_members()?;
             let outcome = self.check_members_converge(&nodes);
             // A delayed request may still remove a node, which then cannot serve. The remaining members must.
             let was_removed = nodes.iter().any(|node| !self.world.chosen_membership().contains(*node));

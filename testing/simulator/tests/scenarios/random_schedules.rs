@@ -167,6 +167,20 @@ fn quepaxa_recovers_after_a_lagging_recorder_has_run_out_of_memory() {
     run_case::<QuePaxa>(&Case::of_seed(611_417)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// The change is decided after the repair has stopped its new learner, which was no member yet.
+#[test]
+fn a_learner_that_is_added_after_the_repair_is_started_and_catches_up() {
+    run_case::<QuePaxa>(&Case::of_seed(623_692)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// The node whose sync is to fail writes nothing until the repair, because the cluster has no working quorum.
+#[test]
+fn a_required_fault_that_needs_a_working_quorum_occurs_after_the_repair() {
+    for seed in [624_273, 627_897] {
+        run_case::<QuePaxa>(&Case::of_seed(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 #[test]
 fn switches_of_the_engine_pass_all_seeds() {
     let reports = run_all::<Switching>(500);

@@ -82,6 +82,13 @@ impl<P: Protocol> World<P> {
         Ok(self.intact_members())
     }
 
+    /// Starts the intact members that are down. Returns all intact members.
+    pub(crate) fn start_members(&mut self) -> Result<Vec<NodeId>, Violation> {
+        let members = self.intact_members();
+        members.iter().try_for_each(|id| self.restart_if_usable(*id))?;
+        Ok(members)
+    }
+
     /// The members whose disks are not lost.
     pub fn intact_members(&self) -> Vec<NodeId> {
         let members = self.chosen_membership();
