@@ -128,7 +128,7 @@ impl<P: Protocol> Run<P> {
         }
         if let Some(majority) = self.world.majority_to_repair(self.random.next_u64()) {
             recovered_in = Some(self.recover(&majority)?);
-            // QuePaxa writes no ballot, so no sync can fail while its cluster has no working quorum.
+            // QuePaxa writes no ballot, so a node without a working quorum may have no sync that could fail.
             self.repeat_missing_faults()?;
             self.converge()?;
         }
