@@ -109,6 +109,7 @@ pub fn replay<P: Protocol>(case: &Case) -> (Result<Report, Box<Failure>>, Vec<St
     (outcome, events)
 }
 
+#[inline(never)]
 fn run_with_trace<P: Protocol>(case: &Case, events_max: usize) -> (Result<Report, Box<Failure>>, Vec<String>) {
     let knobs = Knobs::draw_for::<P>(case);
     let plan = FaultPlan::draw(case.seed, case.profile, knobs.nodes + knobs.spare_nodes);

@@ -95,6 +95,7 @@ pub(crate) trait ScriptedWorld {
 /// Creates the default world of some engine.
 pub(crate) type NewWorld = fn() -> Result<Box<dyn ScriptedWorld>, Violation>;
 
+#[inline(never)]
 pub(crate) fn new_world<P: Protocol>() -> Result<Box<dyn ScriptedWorld>, Violation> {
     Ok(Box::new(start::<P>(WorldConfig::default())?))
 }

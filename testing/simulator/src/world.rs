@@ -196,6 +196,7 @@ fn draw_clock(config: &WorldConfig, random: &mut SeededRandom) -> Clock {
 
 impl<P: Protocol> World<P> {
     /// Starts all nodes with empty disks.
+    #[inline(never)]
     pub fn new(config: WorldConfig) -> Result<World<P>, Violation> {
         let mut random = SeededRandom::new(config.seed);
         let ids: Vec<NodeId> = (1..=config.all_nodes()).map(NodeId).collect();
@@ -229,6 +230,7 @@ impl<P: Protocol> World<P> {
         Ok(world)
     }
 
+    #[inline(never)]
     pub(crate) fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         let founders = self.config.founders();
         let store = self.store(id);
@@ -417,6 +419,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Runs the earliest event or timer up to this time. Returns false if there is none.
+    #[inline(never)]
     fn run_next(&mut self, until: MonoTime, scope: Scope) -> Result<bool, Violation> {
         let task = self.queue.first(scope);
         let due = |node: &Node<P>| node.wakes_at().into_iter().chain(node.next_transfer()).min();
@@ -441,6 +444,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
+    #[inline(never)]
     fn perform(&mut self, key: QueueKey) -> Result<(), Violation> {
         self.advance_to(key.0);
         let Some(task) = self.queue.take(key) else { return Ok(()) };

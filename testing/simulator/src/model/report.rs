@@ -83,17 +83,18 @@ impl Report {
 
 /// Searches the whole scope. Calls `progress` regularly with the number of states. Fails if the engine does not start
 /// on an empty disk.
-pub fn check<P: Checkable>(scope: Scope, progress: impl FnMut(usize)) -> Result<Report, EngineError> {
+#[inline(never)]
+pub fn check<P: Checkable>(scope: Scope, progress: &dyn Fn(usize)) -> Result<Report, EngineError> {
     Ok(explore(Cluster::<P>::new(scope)?, progress))
 }
 
 /// Searches one slot of QuePaxa with all priorities. Calls `progress` regularly with the number of states. The bounds
 /// are the scope's `slot_scope`, `last_step` and `crashes`.
-pub fn check_slot(scope: Scope, progress: impl FnMut(usize)) -> Report {
+pub fn check_slot(scope: Scope, progress: &dyn Fn(usize)) -> Report {
     explore(Slot::new(scope), progress)
 }
 
-fn explore<M: Searchable>(model: M, progress: impl FnMut(usize)) -> Report {
+fn explore<M: Searchable>(model: M, progress: &dyn Fn(usize)) -> Report {
     let scope = model.scope();
     let wanted = |invariant: Invariant| HasDiscoveries::AnyOf(BTreeSet::from([invariant.property()]));
     let until = scope.seek.map_or(HasDiscoveries::AnyFailures, wanted);
@@ -103,7 +104,7 @@ fn explore<M: Searchable>(model: M, progress: impl FnMut(usize)) -> Report {
 }
 
 /// Waits for the search, and stops it at the bound.
-fn watch<M: Searchable>(mut search: impl Checker<M>, mut progress: impl FnMut(usize)) -> Report {
+fn watch<M: Searchable>(mut search: impl Checker<M>, progress: &dyn Fn(usize)) -> Report {
     let begin = Instant::now();
     let mut is_stopped = false;
     let threads = search.handles();

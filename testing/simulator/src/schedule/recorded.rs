@@ -15,6 +15,7 @@ const WINDOW_EVENTS: u64 = 600;
 
 /// Runs a case, and returns its failure if it has one. A failure ends the run, so the recording holds the last events
 /// before the failure. Without a failure, the recording holds the events around the last election.
+#[inline(never)]
 pub(crate) fn record_case<P: Protocol>(case: &Case) -> (Recording, Option<String>) {
     // The first run only finds the window: recording every event would be slow.
     let (whole, failure) = record_window::<P>(case, 0..0);

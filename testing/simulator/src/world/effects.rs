@@ -33,6 +33,7 @@ const ENCODED_BYTES_MAX: usize = 16 << 10;
 
 impl<P: Protocol> World<P> {
     /// Steps a running node, and dispatches the effects now or a little later, together with those of further inputs.
+    #[inline(never)]
     pub(crate) fn input(
         &mut self,
         id: NodeId,

@@ -97,8 +97,17 @@ impl<P: Protocol> World<P> {
         &self.atlas
     }
 
-    /// Starts a planned fault. Returns false if it has no possible target and no effect.
+    /// Returns whether all faults have ended, except required faults that could not occur and wait for another chance.
+    pub fn has_only_overdue_faults(&self) -> bool {
+        let waits = |active: &ActiveFault| active.overdue && !active.has_occurred;
+        self.faults.active.values().all(waits) && self.faults.stopped_nodes.is_empty()
+    }
+
+    /// Starts a planned fault, and first ends an earlier attempt at the same fault. Returns false if the fault has no
+    /// possible target and no effect.
     pub fn inject(&mut self, planned: &PlannedFault) -> Result<bool, Violation> {
+        // The disk of the earlier attempt would otherwise fail later, and no active fault would count or repair that.
+        self.finish(planned.number)?;
         let Some(target) = planned.fault.target() else {
             return self.begin(planned, None);
         };
@@ -169,6 +178,12 @@ impl<P: Protocol> World<P> {
             Fault::Wipe(_) if planned.required && !all.iter().any(|id| self.atlas.can_lose(*id)) => {
                 ids.iter().copied().filter(|id| self.atlas.is_damaged(*id)).collect()
             }
+            // For the same reason, only a node that has survived its damage can take other permanent faults.
+            Fault::Damage(..) | Fault::OldCopy(_)
+                if planned.required && !all.iter().any(|id| self.atlas.can_lose(*id)) =>
+            {
+                ids.iter().copied().filter(|id| self.has_survived_damage(*id)).collect()
+            }
             Fault::Damage(..) | Fault::Wipe(_) | Fault::OldCopy(_) => {
                 all.into_iter().filter(|id| self.atlas.can_lose(*id)).collect()
             }
@@ -192,6 +207,11 @@ impl<P: Protocol> World<P> {
                 others.get((nth % others.len().max(1) as u64) as usize).copied().unwrap_or(any)
             }
         }
+    }
+
+    /// Whether the node counts as damaged, but runs on a disk that no longer holds the damaged record.
+    fn has_survived_damage(&self, node: NodeId) -> bool {
+        self.atlas.is_damaged(node) && self.can_stop(node) && self.disk(node).is_some_and(|disk| !disk.is_damaged())
     }
 
     fn can_stop(&self, node: NodeId) -> bool {

@@ -36,6 +36,7 @@ mod disk_conformance;
 mod disks;
 mod durability;
 mod election;
+mod fault_plans;
 mod flow;
 mod golden;
 mod hedging;

@@ -5,7 +5,7 @@ use engine_raft::Raft;
 use simulator::model::{Bug, Change, Checkable, Invariant, Report, Scope, SlotScope, check, check_slot};
 
 fn search<P: Checkable>(scope: Scope) -> Report {
-    let report = check::<P>(scope, |_| ()).expect("the engine starts on an empty disk");
+    let report = check::<P>(scope, &|_| ()).expect("the engine starts on an empty disk");
     println!("{report}");
     report
 }
@@ -259,7 +259,7 @@ fn one_slot(last_step: u8, slot_scope: SlotScope) -> Scope {
 }
 
 fn search_slot(scope: Scope) -> Report {
-    let report = check_slot(scope, |_| ());
+    let report = check_slot(scope, &|_| ());
     println!("{report}");
     report
 }

@@ -173,8 +173,14 @@ fn a_learner_that_is_added_after_the_repair_is_started_and_catches_up() {
     run_case::<QuePaxa>(&Case::of_seed(623_692)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// In the first seed, the node whose sync is to fail writes nothing until the repair. In the second, each sync fails
-/// only after the fault has moved to another node, so that the failure is not counted.
+/// A damaged record is trimmed before its node reads it. That node counts as lost, so no other disk may be lost.
+#[test]
+fn a_required_old_copy_hits_the_node_whose_damage_had_no_effect() {
+    run_case::<QuePaxa>(&Case::of_seed(634_249)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// In the first seed, the node whose sync is to fail writes nothing until the repair. In the second, the fault is
+/// attempted several times, on different nodes.
 #[test]
 fn a_required_fault_that_needs_a_working_quorum_occurs_after_the_repair() {
     for seed in [624_273, 627_897] {

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::ValueEnum;
 use consensus_api::{Data, LogIndex, LogStore, Role};
 use engine_multipaxos::MultiPaxos;
 use engine_raft::Raft;
@@ -13,8 +12,8 @@ use kv_machine::{Command, Expect};
 
 use super::*;
 use crate::disk::{Damage, DiskFault};
-use crate::faults::plan::{Burst, FaultKind, FaultPlan};
-use crate::faults::{Profile, ResidualFault};
+use crate::faults::ResidualFault;
+use crate::faults::plan::{Burst, FaultKind};
 use crate::network::Shape;
 use crate::world::faults::Survivors;
 use crate::world::{CpuCost, LinkFaults, SpanUs, WorldConfig};
@@ -106,6 +105,19 @@ fn all_crash<P: Protocol>() {
     assert!(world.ids().iter().all(|node| world.is_up(*node)));
 }
 for_both!(all_nodes_can_crash_together_and_restart, all_crash);
+
+fn repeated<P: Protocol>() {
+    let mut world = cluster::<P>(3);
+    let (first, second) = (NodeId(2), NodeId(3));
+    for node in [first, second] {
+        let fault = planned(1, Fault::Disk(Target::Node(node), DiskFault::SyncFails));
+        assert!(world.inject(&fault).expect("no violation"));
+    }
+    world.propose(ONE, command("more")).expect("no violation");
+    pass(&mut world, 50);
+    assert_eq!((world.is_up(first), world.is_up(second)), (true, false));
+}
+for_both!(a_repeated_fault_leaves_the_node_of_its_earlier_attempt, repeated);
 
 fn tables<P: Protocol>() {
     for (fault, kind) in [(DiskFault::SyncFails, FaultKind::SyncFails), (DiskFault::Full, FaultKind::DiskFull)] {
@@ -313,97 +325,6 @@ fn unread<P: Protocol>() {
     }
 }
 for_both!(blocked_log_output_stops_elections_only_without_the_guard, unread);
-
-fn live_through<P: Protocol>(plan: &FaultPlan) -> World<P> {
-    let mut world = cluster::<P>(plan.nodes);
-    let began = world.now();
-    let begins = plan.faults.iter().map(|planned| (planned.at, true, planned));
-    let ends = plan.faults.iter().map(|planned| (planned.at + planned.duration, false, planned));
-    let mut acts: Vec<(Duration, bool, &PlannedFault)> = begins.chain(ends).collect();
-    acts.sort_by_key(|(at, ..)| *at);
-    let fail = |violation: Violation| -> World<P> { panic!("{plan}\n{violation}") };
-    let mut number = 0;
-    for (at, begins, planned) in acts {
-        while world.now() < began + at {
-            number += 1;
-            let node = NodeId(1 + number % plan.nodes);
-            let result = world.propose(node, command(&number.to_string())).map(|_| ());
-            let until = (world.now() + Duration::from_millis(10)).min(began + at);
-            if let Err(violation) = result.and_then(|()| world.run_until(until)) {
-                return fail(violation);
-            }
-        }
-        let result = if begins { world.inject(planned).map(|_| ()) } else { world.remove_fault(planned) };
-        if let Err(violation) = result {
-            return fail(violation);
-        }
-    }
-    world
-}
-
-fn required_faults<P: Protocol>() {
-    for profile in Profile::value_variants().iter().copied() {
-        for seed in 0..6 {
-            let nodes = if seed % 3 == 0 { 5 } else { 3 };
-            let plan = FaultPlan::draw(seed, profile, nodes);
-            let mut world = live_through::<P>(&plan);
-            let counts = world.counts();
-            for promise in plan.required_faults() {
-                assert!(counts.of_required(promise) > 0, "seed {seed}: no {promise}; {plan}");
-            }
-            assert!(world.atlas().quorum_possible());
-            // A required fault that could not occur waits for another chance.
-            let is_over = world.faults.active.values().all(|active| active.overdue && !active.has_occurred);
-            assert!(is_over && world.faults.stopped_nodes.is_empty(), "a fault is still active: {plan}");
-            let healed = world.repair_all().expect("no violation");
-            let before = world.last_committed();
-            let until = world.now() + Duration::from_secs(5);
-            while world.now() < until {
-                world.propose(healed[0], command("after")).expect("no violation");
-                pass(&mut world, 50);
-            }
-            assert!(world.last_committed() > before, "seed {seed}: no progress after the repair; {plan}");
-        }
-    }
-}
-for_both!(all_required_faults_occur_and_repaired_nodes_make_progress, required_faults);
-
-/// Each residual fault, at different nodes.
-fn majority_works<P: Protocol>() {
-    let ways = |link| {
-        use ResidualFault::{ClockDrift, ConnectedOnlyTo, Down, NoInbound, NoOutbound, Paused, SlowDisk};
-        [
-            Down,
-            Paused,
-            NoInbound,
-            NoOutbound,
-            ConnectedOnlyTo(link),
-            SlowDisk(10),
-            ClockDrift(50_000),
-            ClockDrift(-50_000),
-        ]
-    };
-    for (broken, link) in [(ONE, NodeId(2)), (ONE, NodeId(3)), (NodeId(2), ONE), (NodeId(2), NodeId(3))] {
-        for how in ways(link) {
-            let mut world = cluster::<P>(3);
-            world.set_residual_fault(broken, how).expect("no violation");
-            pass(&mut world, 3000);
-            let others: Vec<NodeId> = world.ids().into_iter().filter(|node| *node != broken).collect();
-            let elections = world.counts().elections;
-            for round in 0..20 {
-                let ids: Vec<_> = others
-                    .iter()
-                    .filter_map(|node| world.propose(*node, command("x")).expect("no violation"))
-                    .collect();
-                pass(&mut world, 500);
-                let is_done = ids.iter().any(|id| world.acknowledged_at(*id).is_some());
-                assert!(is_done, "node {broken} has fault {how:?}, and nothing is acknowledged in round {round}");
-            }
-            assert_eq!(world.counts().elections, elections, "node {broken} has fault {how:?} and deposes leaders");
-        }
-    }
-}
-for_both!(a_majority_makes_progress_despite_a_faulty_node, majority_works);
 
 fn majority_runs<P: Protocol>() {
     let mut ways = BTreeSet::new();
