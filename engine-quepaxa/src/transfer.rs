@@ -4,7 +4,10 @@
 //!   leader ──TimeoutNow──▶ successor, if it has caught up ──Claim{boot}──▶ leader: one slot ──▶ the next epoch
 //! ```
 //!
-//! The successor's response shows that it runs, and names its process. Commands continue throughout.
+//! The successor's response shows that it runs, and names its process. Commands continue throughout. A successor that is
+//! ahead of the leader also proposes the claim itself.
+
+use std::cmp::Ordering;
 
 use consensus_api::{NodeId, Rejection};
 use engine_core::leader_transfer::Transfer;
@@ -32,11 +35,15 @@ impl QuePaxaProtocol {
     }
 
     pub(crate) fn on_timeout_now(&mut self, leader: NodeId, progress: Progress) {
-        if progress.epoch == self.log.epoch()
-            && self.log.decided_through() >= progress.decided_through
-            && self.may_lead()
-        {
-            self.send(leader, Body::Claim(self.config.boot));
+        if progress.epoch != self.log.epoch() || !self.may_lead() {
+            return;
+        }
+        match self.log.decided_through().cmp(&progress.decided_through) {
+            Ordering::Less => {}
+            Ordering::Equal => self.send(leader, Body::Claim(self.config.boot)),
+            // Suppose that the leader proposes the claim in a slot that a hedge has won. It proposes the claim again only
+            // after it has fetched that slot, and with a hung disk it has no memory for that.
+            Ordering::Greater => self.campaign(),
         }
     }
 

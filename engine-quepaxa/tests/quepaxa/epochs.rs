@@ -1,6 +1,6 @@
 //! Who may use the leader's priority, and what the end of an epoch does.
 
-use consensus_api::{LogIndex, RequestId, Role};
+use consensus_api::{Input, LogIndex, NodeId, RequestId, Role};
 use engine_quepaxa::message::{Body, Progress};
 use engine_quepaxa::{Message, QuePaxaProtocol};
 use testkit::node::members;
@@ -119,4 +119,20 @@ fn a_membership_change_that_loses_its_slot_is_proposed_again() {
     cluster.decide_without_the_leader();
     assert_eq!((cluster.slots_of(request(2, 1)), cluster.slots_of(request(1, 1))), (vec![2], vec![3]));
     assert_eq!(cluster.node(3).membership(), members(1, &[1, 2, 3], &[4]));
+}
+
+/// A leader whose disk hangs runs out of memory, and then neither records nor fetches the values of other proposers.
+#[test]
+fn a_leader_that_cannot_learn_a_slot_still_hands_over() {
+    let mut cluster = Cluster::of_three();
+    cluster.loses = Box::new(|to, message| {
+        to == 1 && matches!(message.body, Body::Forward(..) | Body::Record(_) | Body::Learned(_))
+    });
+    cluster.node(2).propose(1);
+    cluster.run(DELAY_MS + 1);
+    assert_eq!([1, 2].map(|id| cluster.node(id).commit()), [1, 2]);
+    cluster.node(1).step(Input::TransferLeadership { id: request(1, 1), to: Some(NodeId(2)) });
+    cluster.run(DELAY_MS);
+    assert_eq!([1, 2].map(|id| cluster.node(id).role()), [Role::Follower, Role::Leader]);
+    assert_eq!(cluster.node(1).rejections(), []);
 }

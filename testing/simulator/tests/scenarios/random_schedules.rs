@@ -167,6 +167,12 @@ fn quepaxa_recovers_after_a_lagging_recorder_has_run_out_of_memory() {
     run_case::<QuePaxa>(&Case::of_seed(611_417)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// A leader with a hung disk has no memory for the slot in which it has proposed its successor, and which a hedge has won.
+#[test]
+fn quepaxa_replaces_a_leader_whose_hung_disk_keeps_it_from_catching_up() {
+    run_case::<QuePaxa>(&Case::of_seed(643_778)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 /// The change is decided after the repair has stopped its new learner, which was no member yet.
 #[test]
 fn a_learner_that_is_added_after_the_repair_is_started_and_catches_up() {
