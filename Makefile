@@ -60,7 +60,9 @@ FIND_SKIPPED_TESTS = mkdir -p target && $(CARGO) test --release --workspace --li
 	scripts/skipped-tests <target/ignored-tests >target/skipped-tests
 # The names of the tests that cannot run here, and of the tests that belong to `make test-long`.
 SKIPPED = $$(cut -d ' ' -f 1 target/skipped-tests)
-LONG = $$(sed '/^\#/d' testing/long-tests)
+LONG_SIMULATOR = $$(sed '/^\#/d' testing/long-tests/simulator)
+LONG_SYSTEM = $$(sed '/^\#/d' testing/long-tests/system)
+LONG = $(LONG_SIMULATOR) $(LONG_SYSTEM)
 # $(call SELECT,ONLY,EXCEPT) selects the tests, ignored or not, whose names contain a word of ONLY, if any, and no word of EXCEPT.
 SELECT = $(if $(NEXTEST),--run-ignored all -E "all() $$(printf ' - test(%s)' $(2))" $(1),\
 	-- --include-ignored $$(printf ' --skip %s' $(2)) $(1))
@@ -134,10 +136,18 @@ test: deps
 	NEXTEST_TEST_THREADS=$(THREADS) RUST_TEST_THREADS=$(THREADS) $(TEST) --workspace --no-fail-fast $(call SELECT,,$(SKIPPED) $(LONG))
 	@sed -n '/ is skipped; /p' target/skipped-tests
 
-test-long: deps
-	$(CARGO) run --release --package mutants -- --sample
+# testing/long-tests/README.md.
+.PHONY: test-long-simulator test-long-system
+test-long: test-long-simulator test-long-system
+
+test-long-simulator: deps
+	$(TEST) --workspace --no-fail-fast -- $(LONG_SIMULATOR)
+	$(BUILD) --bin mutants
+	target/release/mutants --sample
+
+test-long-system: deps
 	$(FIND_SKIPPED_TESTS)
-	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG),$(SKIPPED))
+	$(TEST) --workspace --no-fail-fast $(call SELECT,$(LONG_SYSTEM),$(SKIPPED))
 
 .PHONY: test-upgrade test-old-format test-recovery test-etcd test-kubernetes deb
 
