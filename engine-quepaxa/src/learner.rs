@@ -35,6 +35,11 @@ pub(crate) struct Learner {
 }
 
 impl Learner {
+    /// Returns the values that are decided above the prefix and below `slot`.
+    pub(crate) fn values_below(&self, slot: LogIndex) -> impl Iterator<Item = &Value> {
+        self.decisions.range(..slot).map(|(_, decision)| &decision.value)
+    }
+
     /// Forgets the decisions of an epoch that has ended below them.
     pub(crate) fn end_epoch(&mut self) {
         self.decisions.clear();

@@ -8,8 +8,8 @@
 //!
 //! A node that needs a slot to be decided drives every slot up to it. In a slot with a register it continues from that
 //! register. Elsewhere it proposes the value for which the slot is reserved, or a no-op. The requests for all slots
-//! share messages and syncs, so without competition any number of slots takes three round trips and three syncs. Slots
-//! in which a majority holds the leader's proposal take one round trip and no sync.
+//! share messages and syncs, so without competition a whole window of slots takes three round trips and three syncs.
+//! Slots in which a majority holds the leader's proposal take one round trip and no sync.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,6 +26,10 @@ use crate::slot_proposer::{Outcome, SlotProposer};
 
 /// The maximum number of slots above the decided prefix that a node drives. It keeps a step short.
 pub(crate) const DRIVEN_SLOTS_MAX: u64 = 256;
+
+/// The values in a proposer's window take at most one part in this many of a recorder's memory. A register holds up to
+/// three values, and the rest is for the larger values of other proposers.
+const WINDOWS_PER_RECORDER: usize = 4;
 
 /// The state of the proposer in the current epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -134,8 +138,8 @@ impl QuePaxaProtocol {
         if self.proposer.next > last || !self.is_member() {
             return;
         }
-        let mut bytes: usize = self.proposer.driven.values().map(|slot| slot.state.proposal().value.size_bytes()).sum();
-        while self.proposer.next <= last && (bytes == 0 || bytes < self.config.limits.inflight_bytes_max) {
+        let (mut bytes, bytes_max) = (self.window_bytes(), self.window_bytes_max());
+        while self.proposer.next <= last && (bytes == 0 || bytes < bytes_max) {
             let slot = self.proposer.next;
             self.proposer.next = slot.next();
             if !self.is_decided(slot) {
@@ -146,6 +150,20 @@ impl QuePaxaProtocol {
                 self.request_from_all(slot);
             }
         }
+    }
+
+    /// Returns the size of the values in the started slots. A slot that is decided above the prefix keeps its registers,
+    /// so it still counts.
+    fn window_bytes(&self) -> usize {
+        let driven = self.proposer.driven.values().map(|slot| &slot.state.proposal().value);
+        driven.chain(self.learner.values_below(self.proposer.next)).map(Value::size_bytes).sum()
+    }
+
+    /// A wider window would fill the recorders with high slots. They would then ignore each lower slot until it is the
+    /// first, and the log would grow by one slot per repeated request.
+    fn window_bytes_max(&self) -> usize {
+        let limits = &self.config.limits;
+        limits.inflight_bytes_max.min(limits.uncommitted_bytes_max / WINDOWS_PER_RECORDER)
     }
 
     fn join_slot(&mut self, slot: LogIndex) -> SlotProposer {

@@ -1,6 +1,6 @@
 //! Hedged commands and reads.
 
-use consensus_api::{Input, LogIndex, OptionValue, Payload, ReadMode, ReadReady, Rejection, Role};
+use consensus_api::{Entry, Input, LogIndex, OptionValue, Payload, ReadMode, ReadReady, Rejection, Role};
 use engine_quepaxa::QuePaxaProtocol;
 use engine_quepaxa::message::Body;
 use engine_quepaxa::options::HEDGING_DELAY_US;
@@ -99,4 +99,14 @@ fn a_node_without_a_link_to_the_leader_forwards_through_a_peer() {
     assert_eq!(cluster.node(1).disk.entries[&LogIndex(2)].ballot, EPOCH, "the leader has proposed the command");
     cluster.run(15);
     assert_eq!(cluster.node(3).applied, LogIndex(2));
+}
+
+#[test]
+fn a_backlog_that_exceeds_the_memory_of_the_recorders_needs_no_repeated_request() {
+    let mut cluster = Cluster::tuned(|config| config.limits.uncommitted_bytes_max = 20 * Entry::FLAT_BYTES);
+    cluster.off.insert(1);
+    cluster.node(2).receive(3, record(100, 4, proposal(5, 3)));
+    cluster.node(2).propose(1);
+    cluster.run(DELAY_MS);
+    assert_eq!(cluster.slots_of(request(2, 1)), [101]);
 }

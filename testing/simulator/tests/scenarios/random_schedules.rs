@@ -167,6 +167,12 @@ fn quepaxa_recovers_after_a_lagging_recorder_has_run_out_of_memory() {
     run_case::<QuePaxa>(&Case::of_seed(611_417)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// After many restarts, two nodes without a leader have more undecided slots than their recorders have memory for.
+#[test]
+fn quepaxa_decides_a_backlog_that_exceeds_the_memory_of_its_recorders() {
+    run_case::<QuePaxa>(&Case::of_seed(656_617)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 /// A leader with a hung disk has no memory for the slot in which it has proposed its successor, and which a hedge has won.
 #[test]
 fn quepaxa_replaces_a_leader_whose_hung_disk_keeps_it_from_catching_up() {
