@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use consensus_api::{Ballot, Epoch, LogIndex, LogTime, MonoTime, NodeId, Payload};
 
 use crate::QuePaxaProtocol;
+use crate::hedging::HedgesWon;
 use crate::message::Body;
 use crate::proposal::Value;
 use crate::proposer::Proposer;
@@ -89,7 +90,7 @@ impl QuePaxaProtocol {
 
     fn has_slow_leader(&self) -> bool {
         let duration_min = self.config.timing.heartbeat_interval * HEDGES_WON_INTERVALS;
-        let is_long = |(count, since)| count >= HEDGES_WON_MIN && self.now.since(since) >= duration_min;
+        let is_long = |won: HedgesWon| won.count >= HEDGES_WON_MIN && won.last_at.since(won.first_at) >= duration_min;
         self.options.replace_slow_leader && self.commands.hedges_won.is_some_and(is_long)
     }
 

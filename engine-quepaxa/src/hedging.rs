@@ -65,8 +65,16 @@ pub(crate) struct Commands {
     unsent_from: u64,
     // The last slot that this node drives for a command. It is zero once that slot is decided.
     last_hedged: LogIndex,
-    /// How many commands in a row hedging has decided before the leader, and since when.
-    pub(crate) hedges_won: Option<(u32, MonoTime)>,
+    pub(crate) hedges_won: Option<HedgesWon>,
+}
+
+/// The times in a row at which hedging has decided commands of this node before the leader. Commands that are decided
+/// together count once, since one lost message delays them all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct HedgesWon {
+    pub(crate) count: u32,
+    pub(crate) first_at: MonoTime,
+    pub(crate) last_at: MonoTime,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -138,6 +146,12 @@ impl Commands {
             command.value.clone()
         };
         unsent.map(send).collect()
+    }
+
+    fn count_won_hedge(&mut self, now: MonoTime) {
+        let won = self.hedges_won.get_or_insert(HedgesWon { count: 1, first_at: now, last_at: now });
+        won.count = won.count.saturating_add(u32::from(now > won.last_at));
+        won.last_at = now;
     }
 
     /// Returns when the first command that waits for the leader was sent.
@@ -234,7 +248,7 @@ impl QuePaxaProtocol {
                 latency = latency.max(Some(self.now.since(command.appended_at)));
                 self.commands.hedges_won = None;
             } else if matches!(command.state, CommandState::Hedged(_)) {
-                self.commands.hedges_won.get_or_insert((0, self.now)).0 += 1;
+                self.commands.count_won_hedge(self.now);
             }
         }
         latency.into_iter().for_each(|latency| self.delay.observe(latency));

@@ -167,6 +167,14 @@ fn quepaxa_recovers_after_a_lagging_recorder_has_run_out_of_memory() {
     run_case::<QuePaxa>(&Case::of_seed(611_417)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// Hedges win a few batches of commands that faults have delayed. The leader is not slow.
+#[test]
+fn quepaxa_keeps_its_leader_after_the_repair() {
+    for seed in [666_716, 669_955] {
+        run_case::<QuePaxa>(&Case::of_seed(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 /// After many restarts, two nodes without a leader have more undecided slots than their recorders have memory for.
 #[test]
 fn quepaxa_decides_a_backlog_that_exceeds_the_memory_of_its_recorders() {
