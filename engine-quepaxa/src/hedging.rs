@@ -12,7 +12,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::{Data, Limits, LogIndex, LogTime, MonoTime, NodeId, Payload, Rejection, RequestId, Serial};
+use consensus_api::{
+    Data, Entries, Limits, LogIndex, LogTime, MonoTime, NodeId, Payload, Rejection, RequestId, Serial,
+};
 
 use crate::QuePaxaProtocol;
 use crate::log::OwnDecision;
@@ -154,6 +156,13 @@ impl Commands {
         won.last_at = now;
     }
 
+    fn is_undecided(&self, number: u64) -> bool {
+        number
+            .checked_sub(self.first_number)
+            .and_then(|place| self.list.get(place as usize))
+            .is_some_and(Option::is_some)
+    }
+
     /// Returns when the first command that waits for the leader was sent.
     fn waiting_since(&self) -> Option<MonoTime> {
         self.list.iter().flatten().find_map(|command| match command.state {
@@ -237,6 +246,18 @@ impl QuePaxaProtocol {
             }
         }
         self.commands.list = list;
+    }
+
+    /// Ends a series of won hedges if the leader proposes a command of this node that is still undecided. Such a leader
+    /// is not slow: with a very short delay, a hedge takes the next slot before any leader can.
+    pub(crate) fn observe_leader_run(&mut self, entries: &Entries) {
+        let is_in_time = |payload: &Payload| {
+            matches!(payload, Payload::Hedged { id, serial, .. }
+                if (id.origin, id.boot) == (self.config.node, self.config.boot) && self.commands.is_undecided(serial.number))
+        };
+        if self.commands.hedges_won.is_some() && entries.ranges().any(|(entry, _)| is_in_time(&entry.payload)) {
+            self.commands.hedges_won = None;
+        }
     }
 
     /// Removes the commands that the prefix now includes, and retries the hedged commands that have lost their slots.

@@ -294,7 +294,10 @@ impl QuePaxaProtocol {
             self.on_leader_run(run);
         }
         match body {
-            Body::RecordRun(entries) => self.on_record_run(from, progress.epoch, &entries),
+            Body::RecordRun(entries) => {
+                self.observe_leader_run(&entries);
+                self.on_record_run(from, progress.epoch, &entries);
+            }
             Body::RunRecorded(response) => self.on_run_recorded(from, response),
             Body::Record(requests) => self.on_record(Origin { node: from, boot, epoch: progress.epoch }, requests),
             Body::Recorded(recorded) => self.on_recorded(from, recorded),

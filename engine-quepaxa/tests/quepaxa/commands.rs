@@ -62,6 +62,26 @@ fn a_leader_is_replaced_only_if_hedges_keep_winning() {
 }
 
 #[test]
+fn a_leader_that_loses_its_slots_only_to_early_hedges_is_not_replaced() {
+    let mut cluster = Cluster::tuned(|config| {
+        config.options.set(&HEDGING_DELAY_US, OptionValue::Number(1000));
+        config.options.set(&REPLACE_SLOW_LEADER, OptionValue::Bool(true));
+    });
+    for sequence in 1..=10 {
+        // The leader gets the command after the first of the hedge's three steps.
+        cluster.node(2).propose(sequence);
+        let forwards = cluster.node(2).sent_to(1);
+        cluster.node(2).tick(1);
+        cluster.round_trip();
+        forwards.into_iter().for_each(|forward| cluster.node(1).receive(2, forward));
+        cluster.run(5);
+        let [slot] = cluster.slots_of(request(2, sequence))[..] else { panic!("command {sequence}") };
+        assert_eq!(cluster.node(2).disk.entries[&LogIndex(slot)].ballot.node, NodeId::NONE, "the hedge has won");
+    }
+    assert_eq!(cluster.node(3).status().leader, Some(NodeId(1)));
+}
+
+#[test]
 fn an_isolated_node_rejects_commands_and_reads() {
     for id in [1, 2] {
         let mut cluster = Cluster::of_three();

@@ -167,10 +167,11 @@ fn quepaxa_recovers_after_a_lagging_recorder_has_run_out_of_memory() {
     run_case::<QuePaxa>(&Case::of_seed(611_417)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// Hedges win a few batches of commands that faults have delayed. The leader is not slow.
+/// Hedges win although the leader is not slow. In the first two seeds, faults have delayed a few batches of commands. In
+/// the third, the hedging delay is far below the round trip.
 #[test]
 fn quepaxa_keeps_its_leader_after_the_repair() {
-    for seed in [666_716, 669_955] {
+    for seed in [666_716, 669_955, 679_390] {
         run_case::<QuePaxa>(&Case::of_seed(seed)).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
