@@ -176,6 +176,8 @@ pub struct World<P: Protocol> {
     pub(crate) atlas: FaultAtlas,
     pub(crate) faults: ActiveFaults,
     pub(crate) pending_reads: BTreeMap<RequestId, PendingRead>,
+    /// The size in bytes of each command that was proposed in a batch, such as a burst.
+    pub(crate) batched_commands: BTreeMap<RequestId, usize>,
     pub(crate) requested_memberships: Vec<Arc<Membership>>,
     /// The number of chosen membership changes that have been traced.
     pub(crate) memberships_traced: usize,
@@ -214,6 +216,7 @@ impl<P: Protocol> World<P> {
             memberships_traced: 0,
             faults: ActiveFaults::default(),
             pending_reads: BTreeMap::new(),
+            batched_commands: BTreeMap::new(),
             answers: None,
             events_this_instant: 0,
             random,
@@ -514,6 +517,7 @@ impl<P: Protocol> World<P> {
     pub fn propose_together(&mut self, node: NodeId, batch: Vec<Bytes>) -> Result<(), Violation> {
         for data in batch {
             let Some(id) = self.next_request(node) else { return Ok(()) };
+            self.batched_commands.insert(id, data.len());
             let cause = Event::Proposed(id, data.clone());
             self.step(node, cause, Input::Propose { id, data: Data(data) });
         }

@@ -9,17 +9,18 @@
 
 use std::time::Duration;
 
-use consensus_api::{LogIndex, NodeId};
+use consensus_api::{LogIndex, NodeId, RequestId};
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 
-use crate::protocol::Protocol;
+use crate::protocol::{Family, Protocol};
 use crate::world::World;
 
 impl<P: Protocol> World<P> {
-    /// Returns the time that these nodes need to apply every entry that any node has logged.
+    /// Returns the time that these nodes need to apply every entry that any node has logged, or keeps for later.
     pub(crate) fn catch_up_time(&self, nodes: &[NodeId]) -> Duration {
         let applied = nodes.iter().map(|node| self.applied(*node).unwrap_or_default()).min().unwrap_or_default();
-        let (entries, bytes) = self.logged_after(applied);
+        let (logged, kept) = (self.logged_after(applied), self.kept_outside(nodes));
+        let (entries, bytes) = (logged.0 + kept.0, logged.1 + kept.1);
         let links = || self.ids().into_iter().flat_map(|from| nodes.iter().map(move |to| (from, *to)));
         let links = || links().filter(|(from, to)| from != to && (nodes.len() == 1 || nodes.contains(from)));
         let rate = links().filter_map(|(from, to)| self.network.rate(from, to)).min();
@@ -56,6 +57,21 @@ impl<P: Protocol> World<P> {
             process.writes.iter().flat_map(|write| &write.entries).map(|entry| entry.size_bytes()).sum()
         });
         (last.0.saturating_sub(index.0), (durable + pending.max().unwrap_or(0)) as u64)
+    }
+
+    /// Returns the number and total size of the uncommitted commands of bursts that other nodes still have to propose. A
+    /// QuePaxa node keeps a command that has lost its slot, and forwards it again when it has caught up. The other engines
+    /// give up such a command.
+    fn kept_outside(&self, nodes: &[NodeId]) -> (u64, u64) {
+        if !P::FAMILIES.contains(Family::QuePaxa) {
+            return (0, 0);
+        }
+        let is_kept = |id: &RequestId| {
+            let runs = self.nodes.get(&id.origin).is_some_and(|origin| origin.boot == id.boot) && self.is_up(id.origin);
+            runs && !nodes.contains(&id.origin) && self.checks.requests.is_open(*id)
+        };
+        let kept = self.batched_commands.iter().filter(|(id, _)| is_kept(id));
+        kept.fold((0, 0), |(entries, total), (_, bytes)| (entries + 1, total + *bytes as u64))
     }
 
     /// The number of batches into which the tightest limit divides these entries.

@@ -176,6 +176,12 @@ fn quepaxa_keeps_its_leader_after_the_repair() {
     }
 }
 
+/// A former leader catches up after seven seconds, and only then forwards the 2 MiB of a burst over links of 10 Mbit/s.
+#[test]
+fn quepaxa_serves_after_a_lagging_node_has_forwarded_large_values() {
+    run_case::<QuePaxa>(&Case::of_seed(684_952)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 /// After many restarts, two nodes without a leader have more undecided slots than their recorders have memory for.
 #[test]
 fn quepaxa_decides_a_backlog_that_exceeds_the_memory_of_its_recorders() {
