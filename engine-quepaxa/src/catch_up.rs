@@ -12,7 +12,7 @@
 //!
 //! **Loss.** One request yields as many pages as a leader may have in flight. A request that is late is repeated, and
 //! the source then sends only an empty page behind the others. A source that stops responding is replaced by a peer
-//! that responds.
+//! that responds. If none does, the peers that are ahead are asked in turn.
 
 use consensus_api::{Lane, LogIndex, MonoTime, NodeId};
 
@@ -139,7 +139,20 @@ impl QuePaxaProtocol {
             let current = self.catch_up.fetch.as_ref().filter(|fetch| fetch.source == *node);
             (self.has_responded(*node, silence) || current.is_some_and(is_new), current.is_some(), *decided_through)
         };
-        self.peers_ahead().max_by_key(preference).map(|(node, _)| node)
+        let (best, _) = self.peers_ahead().max_by_key(preference)?;
+        if !self.is_unresponsive_source(best) {
+            return Some(best);
+        }
+        // No peer responds. A node with an old membership sends no heartbeats to the newer members, so it must ask them.
+        self.peers_ahead().map(|(node, _)| node).min_by_key(|node| (*node <= best, *node))
+    }
+
+    /// Returns whether the node is the source, and has ignored a request and all heartbeats for an election timeout.
+    fn is_unresponsive_source(&self, node: NodeId) -> bool {
+        let timeout = self.config.timing.election_timeout;
+        let request =
+            self.catch_up.fetch.iter().filter(|fetch| fetch.source == node).find_map(|it| it.request.as_ref());
+        request.is_some_and(|(_, at)| self.now.since(*at) >= timeout) && !self.has_responded(node, timeout)
     }
 
     /// Repeats a request that has had no page for a heartbeat interval.

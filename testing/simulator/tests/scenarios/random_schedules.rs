@@ -182,6 +182,12 @@ fn quepaxa_serves_after_a_lagging_node_has_forwarded_large_values() {
     run_case::<QuePaxa>(&Case::of_seed(684_952)).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+/// A voter with an old membership fetches from a node that sends, but receives nothing.
+#[test]
+fn quepaxa_catches_up_from_a_member_that_it_does_not_know_yet() {
+    run_case::<QuePaxa>(&Case::of_seed(693_142)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 /// After many restarts, two nodes without a leader have more undecided slots than their recorders have memory for.
 #[test]
 fn quepaxa_decides_a_backlog_that_exceeds_the_memory_of_its_recorders() {
