@@ -100,6 +100,12 @@ fn check_all_seeds<P: Protocol>() {
     assert!(undecided <= runs / 50, "the linearizability check reached its limit in {undecided} of {runs} runs");
 }
 
+fn check_quepaxa_seeds(seeds: &[u64]) {
+    for seed in seeds {
+        run_case::<QuePaxa>(&Case::of_seed(*seed)).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
 /// The availability check says nothing about a time without a healthy quorum.
 fn check_availability_is_in_force(reports: &[Report]) {
     let mut all = AvailabilityCounts::default();
@@ -164,61 +170,57 @@ fn quepaxa_serves_while_a_large_value_takes_the_slow_path_on_slow_links() {
 /// cluster must serve again after the snapshot.
 #[test]
 fn quepaxa_recovers_after_a_lagging_recorder_has_run_out_of_memory() {
-    run_case::<QuePaxa>(&Case::of_seed(611_417)).unwrap_or_else(|failure| panic!("{failure}"));
+    check_quepaxa_seeds(&[611_417]);
 }
 
 /// Hedges win although the leader is not slow. In the first two seeds, faults have delayed a few batches of commands. In
 /// the third, the hedging delay is far below the round trip.
 #[test]
 fn quepaxa_keeps_its_leader_after_the_repair() {
-    for seed in [666_716, 669_955, 679_390] {
-        run_case::<QuePaxa>(&Case::of_seed(seed)).unwrap_or_else(|failure| panic!("{failure}"));
-    }
+    check_quepaxa_seeds(&[666_716, 669_955, 679_390]);
 }
 
 /// A former leader catches up after seven seconds, and only then forwards the 2 MiB of a burst over links of 10 Mbit/s.
 #[test]
 fn quepaxa_serves_after_a_lagging_node_has_forwarded_large_values() {
-    run_case::<QuePaxa>(&Case::of_seed(684_952)).unwrap_or_else(|failure| panic!("{failure}"));
+    check_quepaxa_seeds(&[684_952]);
 }
 
 /// A voter with an old membership fetches from a node that sends, but receives nothing.
 #[test]
 fn quepaxa_catches_up_from_a_member_that_it_does_not_know_yet() {
-    run_case::<QuePaxa>(&Case::of_seed(693_142)).unwrap_or_else(|failure| panic!("{failure}"));
+    check_quepaxa_seeds(&[693_142]);
 }
 
 /// After many restarts, two nodes without a leader have more undecided slots than their recorders have memory for.
 #[test]
 fn quepaxa_decides_a_backlog_that_exceeds_the_memory_of_its_recorders() {
-    run_case::<QuePaxa>(&Case::of_seed(656_617)).unwrap_or_else(|failure| panic!("{failure}"));
+    check_quepaxa_seeds(&[656_617]);
 }
 
 /// A leader with a hung disk has no memory for the slot in which it has proposed its successor, and which a hedge has won.
 #[test]
 fn quepaxa_replaces_a_leader_whose_hung_disk_keeps_it_from_catching_up() {
-    run_case::<QuePaxa>(&Case::of_seed(643_778)).unwrap_or_else(|failure| panic!("{failure}"));
+    check_quepaxa_seeds(&[643_778]);
 }
 
 /// The change is decided after the repair has stopped its new learner, which was no member yet.
 #[test]
 fn a_learner_that_is_added_after_the_repair_is_started_and_catches_up() {
-    run_case::<QuePaxa>(&Case::of_seed(623_692)).unwrap_or_else(|failure| panic!("{failure}"));
+    check_quepaxa_seeds(&[623_692]);
 }
 
 /// A damaged record is trimmed before its node reads it. That node counts as lost, so no other disk may be lost.
 #[test]
 fn a_required_old_copy_hits_the_node_whose_damage_had_no_effect() {
-    run_case::<QuePaxa>(&Case::of_seed(634_249)).unwrap_or_else(|failure| panic!("{failure}"));
+    check_quepaxa_seeds(&[634_249]);
 }
 
 /// In the first seed, the node whose sync is to fail writes nothing until the repair. In the second, the fault is
 /// attempted several times, on different nodes.
 #[test]
 fn a_required_fault_that_needs_a_working_quorum_occurs_after_the_repair() {
-    for seed in [624_273, 627_897] {
-        run_case::<QuePaxa>(&Case::of_seed(seed)).unwrap_or_else(|failure| panic!("{failure}"));
-    }
+    check_quepaxa_seeds(&[624_273, 627_897]);
 }
 
 #[test]
