@@ -449,6 +449,7 @@ fn a_leader_whose_disk_hangs_tries_one_successor_after_the_other() {
     assert_eq!((node.rejections(), node.last()), (vec![], 2), "nothing is committed without this disk");
     node.receive(3, Script::Commit(LogIndex(1)));
     for successor in [3, 2, 3] {
+        node.receive(3, Script::Commit(LogIndex(node.last())));
         assert!(node.engine.deadline() <= node.now + Duration::from_millis(400));
         node.tick(399);
         node.propose(3);
@@ -461,6 +462,28 @@ fn a_leader_whose_disk_hangs_tries_one_successor_after_the_other() {
     node.tick(10_000);
     node.propose(5);
     assert_eq!(node.rejections(), []);
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_waits_for_slow_followers_but_not_forever() {
+    // When the last entry is committed, and when the transfer then ends, in election timeouts.
+    for (committed_after, expected) in [(0, 1), (1, 4), (3, 8), (100, 12)] {
+        let mut node = leader();
+        node.receive(3, Script::SetLeader(node.ballot()));
+        node.propose(1);
+        node.propose(2);
+        node.receive(3, Script::Commit(LogIndex(1)));
+        node.tick(400);
+        let ended_after = (0..20).find(|timeouts| {
+            if *timeouts == committed_after {
+                node.receive(3, Script::Commit(LogIndex(2)));
+            }
+            node.tick(100);
+            node.propose(3);
+            node.rejections().is_empty()
+        });
+        assert_eq!(ended_after.map(|timeouts| timeouts + 1), Some(expected));
+    }
 }
 
 #[test]

@@ -14,14 +14,21 @@ use crate::forwarding::AdminRequest;
 use crate::leader_transfer::Transfer;
 use crate::placement::ClusterView;
 
+/// The maximum duration of a transfer away from a hung disk, in stall timeouts. The successor must complete three writes
+/// in sequence: the write in progress, the rest of the log, and its ballot.
+const TRANSFER_STALL_TIMEOUTS_MAX: u32 = 3;
+
 /// Why a leader transfers its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum TransferReason {
     Request(RequestId),
     /// The leader is no longer a voter.
     Removed,
-    /// The leader's disk hangs.
-    DiskStalled,
+    /// The leader's disk hangs. The transfer began at `since`, and is repeated with the same successor until `until`.
+    DiskStalled {
+        since: MonoTime,
+        until: MonoTime,
+    },
     /// Another voter has a higher priority or a much faster disk.
     Placement,
 }
@@ -150,6 +157,9 @@ impl<P: Protocol> ProtocolEngine<P> {
             return;
         }
         if let Some((reason, transfer)) = self.transfers.pending.take_if(|(_, transfer)| transfer.is_over(self.now)) {
+            if self.extend_transfer(reason, transfer.to) {
+                return;
+            }
             self.transfers.failed = Some(transfer.to);
             self.ticker.start_accepting(self.now);
             match reason {
@@ -157,7 +167,7 @@ impl<P: Protocol> ProtocolEngine<P> {
                     self.reject([Rejected { id, reason: Rejection::TransferFailed { to: Some(transfer.to) } }]);
                 }
                 TransferReason::Removed => return self.step_protocol(ProtocolInput::StepDown),
-                TransferReason::DiskStalled | TransferReason::Placement => {}
+                TransferReason::DiskStalled { .. } | TransferReason::Placement => {}
             }
         }
         if self.transfers.is_pending() {
@@ -172,17 +182,40 @@ impl<P: Protocol> ProtocolEngine<P> {
         }
     }
 
+    /// Continues a transfer away from a hung disk that has timed out, if the other disks are slow. Returns whether it
+    /// continues.
+    ///
+    /// Suppose that every sync takes two election timeouts. If this leader accepted requests again after one timeout, no
+    /// successor would ever have the whole log. So the transfer continues while entries are uncommitted, and then as
+    /// long again, since the successor's ballot needs the same disk.
+    fn extend_transfer(&mut self, reason: TransferReason, to: NodeId) -> bool {
+        let TransferReason::DiskStalled { since, mut until } = reason else { return false };
+        let (timing, stall_timeout) = (&self.config.timing, stall_timeout(&self.config.timing));
+        if self.apply_queue.has_uncommitted() {
+            let needed = (self.now.since(since) + timing.election_timeout).saturating_mul(2);
+            until = since + needed.min(stall_timeout.saturating_mul(TRANSFER_STALL_TIMEOUTS_MAX));
+        }
+        if self.now >= until || !self.apply_queue.waits_for_disk() {
+            return false;
+        }
+        self.transfers.paused_until = self.now + stall_timeout;
+        self.begin_transfer(TransferReason::DiskStalled { since, until }, Some(to)).is_ok()
+    }
+
     /// Transfers leadership if another voter should lead ([`placement`](crate::placement)), and probes the voters for
     /// the next check. A [blocked leader](super::blocked_leader) steps down instead. This needs no deadline, since a
     /// leader is stepped every heartbeat interval.
     pub(super) fn check_placement(&mut self) {
-        if !self.is_leader() || self.transfers.is_pending() || !self.placement.is_due(self.now, &self.config.timing) {
+        if !self.is_leader() || !self.placement.is_due(self.now, &self.config.timing) {
             return;
         }
         self.reports.expire(self.now, self.config.timing.election_timeout);
         let status = self.protocol.status();
         if self.check_blocked_leader(&status) {
             return self.step_protocol(ProtocolInput::StepDown);
+        }
+        if self.transfers.is_pending() {
+            return;
         }
         let view = ClusterView {
             config: &self.config,
@@ -214,7 +247,7 @@ impl<P: Protocol> ProtocolEngine<P> {
         self.transfers.paused_until = self.now + stall_timeout(&self.config.timing);
         if self.apply_queue.waits_for_disk() {
             // The transfer fails if too few voters are active.
-            let _ = self.begin_transfer(TransferReason::DiskStalled, None);
+            let _ = self.begin_transfer(TransferReason::DiskStalled { since: self.now, until: self.now }, None);
         } else if self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others() {
             self.step_protocol(ProtocolInput::StepDown);
         }

@@ -9,11 +9,12 @@ use simulator::faults::plan::{Fault, Target};
 use simulator::trace::Event;
 use simulator::world::{LinkFaults, SpanUs};
 
-use super::sim::{MessageNames, ONE, Sim, THREE, TWO};
+use super::sim::{MessageNames, ONE, Sim, THREE, TWO, election_timeouts};
 
 scenarios! {
     both {
         a_leader_whose_disk_hangs_is_replaced,
+        a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow,
         a_leader_whose_disk_hangs_is_replaced_after_a_later_partition,
         a_leader_that_needs_a_hung_disk_is_replaced_if_a_follower_reaches_a_quorum,
         a_leader_that_needs_a_hung_disk_stays_if_the_other_voters_are_down,
@@ -26,6 +27,7 @@ scenarios! {
     raft { a_member_that_returns_gets_entries_although_no_others_follow }
     also_quepaxa {
         a_leader_whose_disk_hangs_is_replaced,
+        a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow,
     }
 }
 
@@ -44,6 +46,29 @@ fn a_leader_whose_disk_hangs_is_replaced<P: MessageNames>() {
     assert!(leader != ONE, "node 1 still leads");
     sim.commits_write(leader);
     assert_eq!(sim.value(leader, "k").as_deref(), Some("x"));
+}
+
+/// A sync takes longer than a transfer normally may, and commands keep arriving at every node. The leader notices the
+/// hung disk after four election timeouts. The successor then needs two syncs to catch up, and two to be elected.
+fn a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow<P: MessageNames>() {
+    for (nodes, sync_ms) in [3, 5].into_iter().flat_map(|nodes| [400, 600, 966, 1_500].map(|sync_ms| (nodes, sync_ms)))
+    {
+        let sync = SpanUs::new(sync_ms * 950, sync_ms * 1000);
+        let mut sim = Sim::<P>::with(WorldConfig { nodes, sync, ..WorldConfig::default() });
+        let hung = sim.elects_leader_within(40);
+        sim.run(10);
+        hang_disk(&mut sim, hung);
+        let (interval, mut waited) = (Duration::from_millis(50), Duration::ZERO);
+        while (1..=nodes).map(NodeId).all(|node| node == hung || !sim.leads(node)) {
+            let limit = election_timeouts(6) + Duration::from_millis(sync_ms) * 5;
+            assert!(waited < limit, "{nodes} nodes with syncs of {sync_ms} ms have no new leader after {waited:?}");
+            for node in (1..=nodes).map(NodeId) {
+                sim.append(node, "k", "x");
+            }
+            sim.run_for(interval);
+            waited += interval;
+        }
+    }
 }
 
 /// Nodes 2 and 3 commit an entry without the leader's disk. The next entry stays open, because it does not reach node 3.
