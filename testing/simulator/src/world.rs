@@ -29,7 +29,7 @@ mod snapshots;
 mod store;
 mod watches;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,8 +176,8 @@ pub struct World<P: Protocol> {
     pub(crate) atlas: FaultAtlas,
     pub(crate) faults: ActiveFaults,
     pub(crate) pending_reads: BTreeMap<RequestId, PendingRead>,
-    /// The size in bytes of each command that was proposed in a batch, such as a burst.
-    pub(crate) batched_commands: BTreeMap<RequestId, usize>,
+    /// The commands that were proposed in a batch, such as a burst.
+    pub(crate) batched_commands: BTreeSet<RequestId>,
     pub(crate) requested_memberships: Vec<Arc<Membership>>,
     /// The number of chosen membership changes that have been traced.
     pub(crate) memberships_traced: usize,
@@ -216,7 +216,7 @@ impl<P: Protocol> World<P> {
             memberships_traced: 0,
             faults: ActiveFaults::default(),
             pending_reads: BTreeMap::new(),
-            batched_commands: BTreeMap::new(),
+            batched_commands: BTreeSet::new(),
             answers: None,
             events_this_instant: 0,
             random,
@@ -517,7 +517,7 @@ impl<P: Protocol> World<P> {
     pub fn propose_together(&mut self, node: NodeId, batch: Vec<Bytes>) -> Result<(), Violation> {
         for data in batch {
             let Some(id) = self.next_request(node) else { return Ok(()) };
-            self.batched_commands.insert(id, data.len());
+            self.batched_commands.insert(id);
             let cause = Event::Proposed(id, data.clone());
             self.step(node, cause, Input::Propose { id, data: Data(data) });
         }

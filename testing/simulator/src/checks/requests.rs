@@ -49,11 +49,6 @@ impl Requests {
         self.rejected.contains_key(&id)
     }
 
-    /// Returns whether the request is neither committed nor rejected.
-    pub(crate) fn is_open(&self, id: RequestId) -> bool {
-        !self.committed.contains_key(&id) && !self.is_rejected(id)
-    }
-
     pub(crate) fn last_acknowledged(&self) -> LogIndex {
         self.acknowledged.values().copied().max().unwrap_or_default()
     }

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{Ballot, MonoTime, NodeId, ReadMode, RequestId, Role};
+use consensus_api::{Ballot, LogIndex, MonoTime, NodeId, ReadMode, RequestId, Role};
 
 use super::AvailabilityCounts;
 use super::run::{Run, RunError, ScheduledAction};
@@ -58,6 +58,8 @@ struct IdleQuorum {
     /// The time to catch up with the entries that existed when the quorum was found. Later entries do not count;
     /// otherwise the time limit of a stalled cluster would grow forever.
     catch_up_time: Duration,
+    /// The last index in any log when the quorum was found.
+    last_index: LogIndex,
     /// The longest time limit so far: a slow sync may outlast its fault.
     limit: Duration,
 }
@@ -94,7 +96,13 @@ impl<P: Protocol> Run<P> {
         let idle = idle.filter(|idle| is_idle && self.world.is_healthy_quorum(&idle.nodes, leader)).or_else(|| {
             let nodes = self.world.best_healthy_quorum(leader)?;
             let catch_up_time = self.world.catch_up_time(&Vec::from_iter(nodes.iter().copied()));
-            Some(IdleQuorum { nodes, since: now, catch_up_time, limit: Duration::ZERO })
+            Some(IdleQuorum {
+                nodes,
+                since: now,
+                catch_up_time,
+                last_index: self.world.last_logged(),
+                limit: Duration::ZERO,
+            })
         });
         let is_faulty = self.world.faults.is_any_active();
         self.availability.counts.checks += 1;
@@ -105,7 +113,8 @@ impl<P: Protocol> Run<P> {
         self.availability.counts.without_election_quorum += u64::from(leader.is_some());
         idle.limit = idle.limit.max(self.patience() + idle.catch_up_time);
         let idle_for = now.since(idle.since);
-        if idle_for >= idle.limit {
+        let late_bursts = || self.world.late_burst_time(&Vec::from_iter(idle.nodes.iter().copied()), idle.last_index);
+        if idle_for >= idle.limit && idle_for >= idle.limit + late_bursts() {
             // The time limit does not include a snapshot transfer, so it starts again.
             if idle.nodes.iter().any(|node| self.world.needs_snapshot_of_later_era(*node)) {
                 return Ok(());

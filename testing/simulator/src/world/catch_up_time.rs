@@ -7,33 +7,68 @@
 //!
 //! The factor covers an entry that travels twice: to a candidate in a promise, and back in a proposal.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{LogIndex, NodeId, RequestId};
+use consensus_api::{LogIndex, NodeId};
 use engine_multipaxos::options::RECONFIGURATION_WINDOW;
 
 use crate::protocol::{Family, Protocol};
 use crate::world::World;
 
 impl<P: Protocol> World<P> {
-    /// Returns the time that these nodes need to apply every entry that any node has logged, or keeps for later.
+    /// Returns the time that these nodes need to apply every entry that any node has logged.
     pub(crate) fn catch_up_time(&self, nodes: &[NodeId]) -> Duration {
         let applied = nodes.iter().map(|node| self.applied(*node).unwrap_or_default()).min().unwrap_or_default();
-        let (logged, kept) = (self.logged_after(applied), self.kept_outside(nodes));
-        let (entries, bytes) = (logged.0 + kept.0, logged.1 + kept.1);
-        let links = || self.ids().into_iter().flat_map(|from| nodes.iter().map(move |to| (from, *to)));
-        let links = || links().filter(|(from, to)| from != to && (nodes.len() == 1 || nodes.contains(from)));
-        let rate = links().filter_map(|(from, to)| self.network.rate(from, to)).min();
-        let transmission = rate.map_or(Duration::ZERO, |rate| Duration::from_micros(bytes * 1_000_000 / rate));
+        let (entries, bytes) = self.logged_after(applied);
+        let transmission = self.transmission_time(nodes, bytes);
         // A leader outside the set is not replaced while its heartbeats arrive, so its queues delay the set, too.
         let leader = self.leader().filter(|leader| self.is_up(*leader));
         let from_leader = nodes.iter().filter_map(|to| Some((leader.filter(|leader| leader != to)?, *to)));
-        let queued = links()
+        let queued = self
+            .links_to(nodes)
             .chain(from_leader)
             .map(|(from, to)| self.network.drains_at(from, to).max(self.now).since(self.now))
             .max();
         let round_trips = self.round_trip() * u32::try_from(self.batches(entries, bytes)).unwrap_or(u32::MAX);
         (round_trips + transmission + self.config.cpu.of(entries, bytes) + queued.unwrap_or_default()) * 2
+    }
+
+    /// Returns how long the commands of bursts that are logged after this index occupy the slowest link between these
+    /// nodes. Each command counts once.
+    ///
+    /// A QuePaxa node keeps a command that has lost its slot, and may forward it long after its burst. The other engines
+    /// give up such a command, so they get no extra time.
+    pub(crate) fn late_burst_time(&self, nodes: &[NodeId], after: LogIndex) -> Duration {
+        if !P::FAMILIES.contains(Family::QuePaxa) {
+            return Duration::ZERO;
+        }
+        let disks = nodes.iter().filter_map(|node| self.disk(*node));
+        let sizes: BTreeMap<_, _> = disks
+            .flat_map(|disk| {
+                (after.0 + 1..=self.last_logged().0).filter_map(|index| disk.durable_entry(LogIndex(index)))
+            })
+            .filter_map(|entry| Some((entry.payload.request_id()?, entry.size_bytes() as u64)))
+            .filter(|(id, _)| self.batched_commands.contains(id))
+            .collect();
+        self.transmission_time(nodes, sizes.values().sum())
+    }
+
+    /// Returns the highest index that is committed or in the log of a running node.
+    pub(crate) fn last_logged(&self) -> LogIndex {
+        let last = self.nodes.values().filter_map(|node| node.status()).map(|status| status.last_index).max();
+        last.unwrap_or_default().max(self.last_committed())
+    }
+
+    /// Returns the links between these nodes or, for a single node, the links to it.
+    fn links_to(&self, nodes: &[NodeId]) -> impl Iterator<Item = (NodeId, NodeId)> {
+        let links = self.ids().into_iter().flat_map(move |from| nodes.iter().map(move |to| (from, *to)));
+        links.filter(move |(from, to)| from != to && (nodes.len() == 1 || nodes.contains(from)))
+    }
+
+    fn transmission_time(&self, nodes: &[NodeId], bytes: u64) -> Duration {
+        let rate = self.links_to(nodes).filter_map(|(from, to)| self.network.rate(from, to)).min();
+        rate.map_or(Duration::ZERO, |rate| Duration::from_micros(bytes * 1_000_000 / rate))
     }
 
     /// Returns the total size of the committed entries that this node has neither applied nor stored.
@@ -45,8 +80,7 @@ impl<P: Protocol> World<P> {
 
     /// Returns the number and total size of the entries after this index, including entries that wait for a sync.
     fn logged_after(&self, index: LogIndex) -> (u64, u64) {
-        let last = self.nodes.values().filter_map(|node| node.status()).map(|status| status.last_index).max();
-        let last = last.unwrap_or_default().max(self.last_committed());
+        let last = self.last_logged();
         let size = |index| match self.checks.chosen_at(index) {
             Some(entry) => Some(entry.size_bytes()),
             None => self.nodes.values().filter_map(|node| Some(node.disk.durable_entry(index)?.size_bytes())).max(),
@@ -57,21 +91,6 @@ impl<P: Protocol> World<P> {
             process.writes.iter().flat_map(|write| &write.entries).map(|entry| entry.size_bytes()).sum()
         });
         (last.0.saturating_sub(index.0), (durable + pending.max().unwrap_or(0)) as u64)
-    }
-
-    /// Returns the number and total size of the uncommitted commands of bursts that other nodes still have to propose. A
-    /// QuePaxa node keeps a command that has lost its slot, and forwards it again when it has caught up. The other engines
-    /// give up such a command.
-    fn kept_outside(&self, nodes: &[NodeId]) -> (u64, u64) {
-        if !P::FAMILIES.contains(Family::QuePaxa) {
-            return (0, 0);
-        }
-        let is_kept = |id: &RequestId| {
-            let runs = self.nodes.get(&id.origin).is_some_and(|origin| origin.boot == id.boot) && self.is_up(id.origin);
-            runs && !nodes.contains(&id.origin) && self.checks.requests.is_open(*id)
-        };
-        let kept = self.batched_commands.iter().filter(|(id, _)| is_kept(id));
-        kept.fold((0, 0), |(entries, total), (_, bytes)| (entries + 1, total + *bytes as u64))
     }
 
     /// The number of batches into which the tightest limit divides these entries.
