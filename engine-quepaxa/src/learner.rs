@@ -40,6 +40,11 @@ impl Learner {
         self.decisions.range(..slot).map(|(_, decision)| &decision.value)
     }
 
+    /// Returns the value of a slot that is decided above the prefix.
+    pub(crate) fn value_at(&self, slot: LogIndex) -> Option<&Value> {
+        self.decisions.get(&slot).map(|decision| &decision.value)
+    }
+
     /// Forgets the decisions of an epoch that has ended below them.
     pub(crate) fn end_epoch(&mut self) {
         self.decisions.clear();
@@ -48,11 +53,6 @@ impl Learner {
 }
 
 impl QuePaxaProtocol {
-    /// Returns whether this node knows the decision of a slot above the prefix.
-    pub(crate) fn is_decided(&self, slot: LogIndex) -> bool {
-        self.learner.decisions.contains_key(&slot)
-    }
-
     /// Records a decision of this node, and announces it.
     pub(crate) fn decide(&mut self, slot: LogIndex, proposal: Proposal) {
         self.learner.unannounced.push((slot, proposal.rank.id));

@@ -142,7 +142,9 @@ impl QuePaxaProtocol {
         while self.proposer.next <= last && (bytes == 0 || bytes < bytes_max) {
             let slot = self.proposer.next;
             self.proposer.next = slot.next();
-            if !self.is_decided(slot) {
+            if let Some(value) = self.learner.value_at(slot) {
+                bytes += value.size_bytes();
+            } else {
                 let state = self.join_slot(slot);
                 bytes += state.proposal().value.size_bytes();
                 let driven = DrivenSlot { state, step_began_at: self.now, sent_after: BTreeMap::new() };
