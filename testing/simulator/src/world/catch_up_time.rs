@@ -38,7 +38,7 @@ impl<P: Protocol> World<P> {
     /// nodes. Each command counts once.
     ///
     /// A QuePaxa node keeps a command that has lost its slot, and may forward it long after its burst. The other engines
-    /// give up such a command, so they get no extra time.
+    /// give up such a command, so only runs with QuePaxa get extra time, including runs that switch engines.
     pub(crate) fn late_burst_time(&self, nodes: &[NodeId], after: LogIndex) -> Duration {
         if !P::FAMILIES.contains(Family::QuePaxa) {
             return Duration::ZERO;
