@@ -109,7 +109,8 @@ pub trait Protocol: Debug + Send + Sized + 'static {
     }
 
     /// Starts a leadership transfer. The leader gives up its lease, appends no more entries, and requests a campaign
-    /// from `to` as soon as `to` has the whole log (Raft thesis §3.10). The leader resumes after an election timeout.
+    /// from `to` as soon as `to` has the whole log (Raft thesis §3.10). The leader resumes after an election timeout,
+    /// unless this method is called again.
     ///
     /// # Errors
     /// [`Rejection::Unsupported`].

@@ -238,6 +238,11 @@ impl DiskActivity {
         now.since(self.stalls_at(timing)) >= stall_timeout(timing).max(self.latencies[0].saturating_mul(2))
     }
 
+    /// Returns when the write in progress will have taken twice the [median latency](Self::median_latency).
+    pub fn overdue_at(&self) -> MonoTime {
+        self.active_at + self.median_latency().saturating_mul(2)
+    }
+
     /// Returns when the disk will count as stalled, unless it completes a write first. An idle disk never stalls.
     pub fn stalls_at(&self, timing: &Timing) -> MonoTime {
         let is_idle = self.persisted == self.last_write;

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Safety does not depend on the transfer, since the successor campaigns like any other voter. The successor may still
-//! act on a late `TimeoutNow` after the timeout.
+//! act on a late `TimeoutNow` after the timeout. A leader whose disk hangs repeats the transfer at once if the
+//! other disks are slow.
 
 use std::time::Duration;
 

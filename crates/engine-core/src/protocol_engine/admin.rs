@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use consensus_api::membership_change::{check, check_learner, check_live, new_voters};
 use consensus_api::{
-    Data, EngineName, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, Rejected, Rejection, RequestId,
+    Data, EngineName, LogIndex, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, Rejected, Rejection,
+    RequestId,
 };
 
 use super::ProtocolEngine;
@@ -24,13 +25,20 @@ enum TransferReason {
     Request(RequestId),
     /// The leader is no longer a voter.
     Removed,
-    /// The leader's disk hangs. The transfer began at `since`, and is repeated with the same successor until `until`.
-    DiskStalled {
-        since: MonoTime,
-        until: MonoTime,
-    },
+    /// The leader's disk hangs.
+    DiskStalled(Extension),
     /// Another voter has a higher priority or a much faster disk.
     Placement,
+}
+
+/// How long a transfer away from a hung disk is repeated with the same successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Extension {
+    since: MonoTime,
+    until: MonoTime,
+    // The end of the log at `since`. Later entries say nothing about slow disks: a busy QuePaxa leader keeps appending
+    // during a transfer, and so always has uncommitted entries.
+    last_index: LogIndex,
 }
 
 /// The state of a leader's leadership transfers.
@@ -167,7 +175,7 @@ impl<P: Protocol> ProtocolEngine<P> {
                     self.reject([Rejected { id, reason: Rejection::TransferFailed { to: Some(transfer.to) } }]);
                 }
                 TransferReason::Removed => return self.step_protocol(ProtocolInput::StepDown),
-                TransferReason::DiskStalled { .. } | TransferReason::Placement => {}
+                TransferReason::DiskStalled(_) | TransferReason::Placement => {}
             }
         }
         if self.transfers.is_pending() {
@@ -186,20 +194,20 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// continues.
     ///
     /// Suppose that every sync takes two election timeouts. If this leader accepted requests again after one timeout, no
-    /// successor would ever have the whole log. So the transfer continues while entries are uncommitted, and then as
+    /// successor would ever have the whole log. So the transfer continues until that log is committed, and then as
     /// long again, since the successor's ballot needs the same disk.
     fn extend_transfer(&mut self, reason: TransferReason, to: NodeId) -> bool {
-        let TransferReason::DiskStalled { since, mut until } = reason else { return false };
+        let TransferReason::DiskStalled(mut extension) = reason else { return false };
         let (timing, stall_timeout) = (&self.config.timing, stall_timeout(&self.config.timing));
-        if self.apply_queue.has_uncommitted() {
-            let needed = (self.now.since(since) + timing.election_timeout).saturating_mul(2);
-            until = since + needed.min(stall_timeout.saturating_mul(TRANSFER_STALL_TIMEOUTS_MAX));
+        if self.protocol.status().commit_index < extension.last_index && self.protocol.is_active(to) {
+            let needed = (self.now.since(extension.since) + timing.election_timeout).saturating_mul(2);
+            extension.until = extension.since + needed.min(stall_timeout.saturating_mul(TRANSFER_STALL_TIMEOUTS_MAX));
         }
-        if self.now >= until || !self.apply_queue.waits_for_disk() {
+        if self.now >= extension.until || !self.apply_queue.waits_for_disk() {
             return false;
         }
         self.transfers.paused_until = self.now + stall_timeout;
-        self.begin_transfer(TransferReason::DiskStalled { since, until }, Some(to)).is_ok()
+        self.begin_transfer(TransferReason::DiskStalled(extension), Some(to)).is_ok()
     }
 
     /// Transfers leadership if another voter should lead ([`placement`](crate::placement)), and probes the voters for
@@ -244,10 +252,17 @@ impl<P: Protocol> ProtocolEngine<P> {
     /// Without a successor this node continues. It does not try again at once, since it rejects requests during a
     /// transfer.
     fn leave_stalled_disk(&mut self) {
+        // If all disks always need longer than the stall timeout, each leader would otherwise hand over to the next.
+        self.transfers.paused_until = self.disk.overdue_at();
+        if self.now < self.transfers.paused_until {
+            return;
+        }
         self.transfers.paused_until = self.now + stall_timeout(&self.config.timing);
         if self.apply_queue.waits_for_disk() {
+            let extension =
+                Extension { since: self.now, until: self.now, last_index: self.protocol.status().last_index };
             // The transfer fails if too few voters are active.
-            let _ = self.begin_transfer(TransferReason::DiskStalled { since: self.now, until: self.now }, None);
+            let _ = self.begin_transfer(TransferReason::DiskStalled(extension), None);
         } else if self.disk.is_hung(self.now, &self.config.timing) && self.may_block_others() {
             self.step_protocol(ProtocolInput::StepDown);
         }

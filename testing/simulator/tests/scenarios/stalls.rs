@@ -15,6 +15,8 @@ scenarios! {
     both {
         a_leader_whose_disk_hangs_is_replaced,
         a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow,
+        a_busy_leader_whose_disk_hangs_does_not_wait_for_a_successor_whose_disk_hangs,
+        a_busy_leader_stays_if_every_sync_outlasts_the_stall_timeout,
         a_leader_whose_disk_hangs_is_replaced_after_a_later_partition,
         a_leader_that_needs_a_hung_disk_is_replaced_if_a_follower_reaches_a_quorum,
         a_leader_that_needs_a_hung_disk_stays_if_the_other_voters_are_down,
@@ -28,6 +30,8 @@ scenarios! {
     also_quepaxa {
         a_leader_whose_disk_hangs_is_replaced,
         a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow,
+        a_busy_leader_whose_disk_hangs_does_not_wait_for_a_successor_whose_disk_hangs,
+        a_busy_leader_stays_if_every_sync_outlasts_the_stall_timeout,
     }
 }
 
@@ -58,17 +62,45 @@ fn a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow<
         let hung = sim.elects_leader_within(40);
         sim.run(10);
         hang_disk(&mut sim, hung);
-        let (interval, mut waited) = (Duration::from_millis(50), Duration::ZERO);
-        while (1..=nodes).map(NodeId).all(|node| node == hung || !sim.leads(node)) {
-            let limit = election_timeouts(6) + Duration::from_millis(sync_ms) * 5;
-            assert!(waited < limit, "{nodes} nodes with syncs of {sync_ms} ms have no new leader after {waited:?}");
-            for node in (1..=nodes).map(NodeId) {
-                sim.append(node, "k", "x");
-            }
-            sim.run_for(interval);
-            waited += interval;
-        }
+        let limit = election_timeouts(6) + Duration::from_millis(sync_ms) * 5;
+        assert!(is_replaced_under_load(&mut sim, nodes, hung, limit), "{nodes} nodes, syncs of {sync_ms} ms");
     }
+}
+
+/// The first transfer may choose the other hung node. The second transfer starts four election timeouts later.
+fn a_busy_leader_whose_disk_hangs_does_not_wait_for_a_successor_whose_disk_hangs<P: MessageNames>() {
+    let mut sim = Sim::<P>::with(WorldConfig { nodes: 5, sync: SpanUs::new(60_000, 60_000), ..WorldConfig::default() });
+    let hung = sim.elects_leader_within(40);
+    sim.run(10);
+    hang_disk(&mut sim, if hung == ONE { TWO } else { ONE });
+    assert!(!is_replaced_under_load(&mut sim, 5, hung, election_timeouts(1)));
+    hang_disk(&mut sim, hung);
+    assert!(is_replaced_under_load(&mut sim, 5, hung, election_timeouts(10)));
+}
+
+/// The followers often commit an entry before the leader has stored it, but no other leader would do better.
+fn a_busy_leader_stays_if_every_sync_outlasts_the_stall_timeout<P: MessageNames>() {
+    let mut sim = Sim::<P>::with(WorldConfig { sync: SpanUs::new(2_500_000, 3_300_000), ..WorldConfig::default() });
+    sim.elects_leader_within(100);
+    // The nodes learn their usual latency from five writes.
+    for _ in 0..8 {
+        sim.append(ONE, "k", "x");
+        sim.run(10);
+    }
+    let leader = sim.elects_leader_within(1);
+    assert!(!is_replaced_under_load(&mut sim, 3, leader, election_timeouts(100)));
+}
+
+/// Proposes a command at each node every 50 ms, and returns whether another node leads within the limit.
+fn is_replaced_under_load<P: MessageNames>(sim: &mut Sim<P>, nodes: u64, leader: NodeId, limit: Duration) -> bool {
+    let interval = Duration::from_millis(50);
+    (0..limit.as_millis() / interval.as_millis()).any(|_| {
+        for node in (1..=nodes).map(NodeId) {
+            sim.append(node, "k", "x");
+        }
+        sim.run_for(interval);
+        (1..=nodes).map(NodeId).any(|node| node != leader && sim.leads(node))
+    })
 }
 
 /// Nodes 2 and 3 commit an entry without the leader's disk. The next entry stays open, because it does not reach node 3.
