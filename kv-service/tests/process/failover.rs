@@ -85,7 +85,9 @@ async fn each_role_change_is_logged_with_its_time_in_microseconds(engine: &'stat
     let roles: Vec<&str> = changes.iter().filter_map(|change| change["role"].as_str()).collect();
     // QuePaxa agrees on its leader through the log.
     let expected: &[&str] = if engine == "quepaxa" { &["leader"] } else { &["pre-candidate", "candidate", "leader"] };
-    assert!(roles.ends_with(expected), "{roles:?}");
+    // If two election timers expire together, the first leader may be replaced a few milliseconds later.
+    let elected = roles.iter().rposition(|role| *role == "leader");
+    assert!(elected.is_some_and(|elected| roles[..=elected].ends_with(expected)), "{roles:?}");
     for change in &changes {
         let (_, fraction) = change["timestamp"].as_str().unwrap().rsplit_once('.').unwrap();
         assert_eq!(fraction.len(), "123456Z".len(), "{change}");
