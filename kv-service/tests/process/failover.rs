@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use kv_client::HttpError;
 use serde_json::Value;
 
-use crate::harness::{Cluster, QUICK_ELECTIONS};
+use crate::harness::{Cluster, QUICK_ELECTIONS, wait_for};
 use crate::writers::{Writers, check};
 
 async fn no_acknowledged_write_is_lost_when_nodes_are_killed(engine: &'static str) {
@@ -79,15 +79,19 @@ async fn each_role_change_is_logged_with_its_time_in_microseconds(engine: &'stat
     let mut cluster = Cluster::new(engine, 3, &[&QUICK_ELECTIONS[..], &["--log-format", "json"]].concat());
     // `start_all` would skip the pre-vote.
     cluster.run_all();
-    let log = cluster.log_of(cluster.leader().await);
+    // If two election timers expire together, the first leader may be replaced a few milliseconds later.
+    let log = wait_for("a node leads before and after its log is read", async || {
+        let leader = cluster.leader().await;
+        let log = cluster.log_of(leader);
+        (cluster.leader().await == leader).then_some(log)
+    })
+    .await;
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let changes: Vec<Value> = lines.filter(|line| line["message"] == "role").collect();
     let roles: Vec<&str> = changes.iter().filter_map(|change| change["role"].as_str()).collect();
     // QuePaxa agrees on its leader through the log.
     let expected: &[&str] = if engine == "quepaxa" { &["leader"] } else { &["pre-candidate", "candidate", "leader"] };
-    // If two election timers expire together, the first leader may be replaced a few milliseconds later.
-    let elected = roles.iter().rposition(|role| *role == "leader");
-    assert!(elected.is_some_and(|elected| roles[..=elected].ends_with(expected)), "{roles:?}");
+    assert!(roles.ends_with(expected), "{roles:?}");
     for change in &changes {
         let (_, fraction) = change["timestamp"].as_str().unwrap().rsplit_once('.').unwrap();
         assert_eq!(fraction.len(), "123456Z".len(), "{change}");
