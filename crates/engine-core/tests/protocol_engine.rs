@@ -483,6 +483,9 @@ fn a_leader_whose_disk_hangs_waits_for_slow_followers_but_not_forever() {
             node.rejections().is_empty()
         });
         assert_eq!(ended_after.map(|timeouts| timeouts + 1), Some(expected));
+        node.tick(300);
+        node.propose(4);
+        assert_eq!(node.rejections(), [Rejection::NotLeader { leader: Some(NodeId(2)) }], "node 3 has had its turn");
     }
 }
 

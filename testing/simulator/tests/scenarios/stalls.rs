@@ -52,7 +52,7 @@ fn a_leader_whose_disk_hangs_is_replaced<P: MessageNames>() {
     assert_eq!(sim.value(leader, "k").as_deref(), Some("x"));
 }
 
-/// A sync takes longer than a transfer normally may, and commands keep arriving at every node. The leader notices the
+/// Two syncs take longer than a normal transfer may, and commands keep arriving at every node. The leader notices the
 /// hung disk after four election timeouts. The successor then needs two syncs to catch up, and two to be elected.
 fn a_busy_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow<P: MessageNames>() {
     for (nodes, sync_ms) in [3, 5].into_iter().flat_map(|nodes| [400, 600, 966, 1_500].map(|sync_ms| (nodes, sync_ms)))
@@ -88,7 +88,9 @@ fn a_busy_leader_stays_if_every_sync_outlasts_the_stall_timeout<P: MessageNames>
         sim.run(10);
     }
     let leader = sim.elects_leader_within(1);
+    let x = sim.append(leader, "k", "x");
     assert!(!is_replaced_under_load(&mut sim, 3, leader, election_timeouts(100)));
+    assert!(sim.leads(leader) && sim.acknowledged(x));
 }
 
 /// Proposes a command at each node every 50 ms, and returns whether another node leads within the limit.
