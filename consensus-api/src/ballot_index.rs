@@ -8,7 +8,7 @@
 //! A leader's entries share its ballot, so a log of millions of entries has a handful of ranges. Raft looks up terms
 //! here and backs off by whole terms; Multi-Paxos looks up which slots it has accepted.
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 use crate::entries::Entries;
 use crate::ids::{Ballot, LogId, LogIndex};
@@ -21,7 +21,7 @@ pub struct BallotIndex {
 }
 
 /// Consecutive entries with the same ballot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BallotRange {
     /// The first index of the range.
     pub first: LogIndex,

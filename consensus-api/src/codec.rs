@@ -7,14 +7,25 @@
 //!   └─────────┴───────────────┴──────────────┴─────────┘
 //! ```
 //!
-//! Decoding limits its allocations, so that a corrupt length cannot exhaust memory, and rejects trailing bytes.
+//! A value is any type with serde's `Serialize` and `Deserialize`. The payload does not name its fields, so serde's
+//! `flatten`, `tag`, `untagged` and `skip_serializing_if` do not work. Use [`Data`](crate::Data) for bytes, because
+//! each byte of a `Vec<u8>` counts as an item. This is the only file that names the encoder.
+//!
+//! Decoding bounds its memory and its depth, so that no input can exhaust either, and it rejects trailing bytes.
+
+mod bounded;
 
 use std::cell::RefCell;
 
-use bincode::config::{self, Config};
+use bincode::config::standard;
 use bincode::enc::write::SizeWriter;
-use bincode::{Decode, Encode};
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use bounded::Bounded;
+pub(crate) use bounded::claim_items;
+pub use bounded::{DEPTH_MAX, ITEMS_MAX};
 
 /// The version of the encoding that this build writes and reads.
 pub const VERSION: u8 = 1;
@@ -28,8 +39,7 @@ pub const VALUE_BYTES_MAX: usize = 64 << 20;
 const SHARED_BYTES_MIN: usize = 16 << 10;
 
 thread_local! {
-    /// The frame that [`decode_shared`] is decoding. If it were the decoder's context, every type that contains
-    /// [`Data`](crate::Data) would have to name it, including the messages of other engines.
+    /// The frame that [`decode_shared`] is decoding. A `Deserialize` implementation has no other way to reach it.
     static FRAME: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
 }
 
@@ -69,27 +79,21 @@ pub enum CodecError {
     },
 }
 
-fn configuration() -> impl Config {
-    config::standard().with_limit::<VALUE_BYTES_MAX>()
-}
-
 /// Appends the framed encoding of `value` to `out`.
 ///
 /// # Errors
 /// [`CodecError::TooLarge`] above [`VALUE_BYTES_MAX`], or [`CodecError::Invalid`] if the value's encoder fails.
 /// The contents of `out` are then unchanged.
-pub fn encode_into<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+pub fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
     let start = out.len();
     append_frame(value, out).inspect_err(|_| out.truncate(start))
 }
 
 /// Appends a frame, or a part of it if it fails.
-fn append_frame<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
+fn append_frame<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecError> {
     let start = out.len();
     out.extend_from_slice(&[0; HEADER_BYTES]);
-    bincode::encode_into_std_write(value, out, configuration())
-        .map_err(|error| CodecError::Invalid(error.to_string()))?;
-    let payload = out.len() - start - HEADER_BYTES;
+    let payload = encode_payload(value, out)?;
     if payload > VALUE_BYTES_MAX {
         return Err(CodecError::TooLarge { bytes: payload });
     }
@@ -103,9 +107,9 @@ fn append_frame<T: Encode>(value: &T, out: &mut Vec<u8>) -> Result<(), CodecErro
 
 /// Returns the size of the frame that [`encode_into`] appends. A buffer of this size never grows, which would copy it
 /// and leave up to half of it unused.
-pub fn encoded_bytes<T: Encode>(value: &T) -> Result<usize, CodecError> {
+pub fn encoded_bytes<T: Serialize>(value: &T) -> Result<usize, CodecError> {
     let mut size = SizeWriter::default();
-    bincode::encode_into_writer(value, &mut size, configuration())
+    bincode::serde::encode_into_writer(value, &mut size, standard())
         .map_err(|error| CodecError::Invalid(error.to_string()))?;
     Ok(HEADER_BYTES + size.bytes_written)
 }
@@ -114,7 +118,7 @@ pub fn encoded_bytes<T: Encode>(value: &T) -> Result<usize, CodecError> {
 ///
 /// # Errors
 /// As for [`encode_into`].
-pub fn encode<T: Encode>(value: &T) -> Result<Bytes, CodecError> {
+pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, CodecError> {
     let mut out = Vec::with_capacity(encoded_bytes(value)?);
     encode_into(value, &mut out)?;
     Ok(out.into())
@@ -124,7 +128,7 @@ pub fn encode<T: Encode>(value: &T) -> Result<Bytes, CodecError> {
 ///
 /// # Errors
 /// [`CodecError`] if the version, length or checksum is wrong, or if the payload is not a valid `T`.
-pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, CodecError> {
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (header, payload) = bytes
         .split_at_checked(HEADER_BYTES)
         .ok_or(CodecError::Length { expected: HEADER_BYTES, found: bytes.len() })?;
@@ -140,8 +144,37 @@ pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, CodecError> {
     if expected != found {
         return Err(CodecError::Checksum { expected, found });
     }
-    let (value, consumed) =
-        bincode::decode_from_slice(payload, configuration()).map_err(|error| CodecError::Invalid(error.to_string()))?;
+    decode_payload(payload)
+}
+
+/// Appends the encoding of `value` to `out` without a frame, for bytes that never leave the process.
+///
+/// # Errors
+/// [`CodecError::Invalid`] if the value's encoder fails.
+pub fn encode_payload<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<usize, CodecError> {
+    bincode::serde::encode_into_std_write(value, out, standard())
+        .map_err(|error| CodecError::Invalid(error.to_string()))
+}
+
+/// Decodes the payload of a frame, or what [`encode_payload`] has written.
+///
+/// # Errors
+/// [`CodecError`] if the payload is too large, is not a valid `T`, or has trailing bytes.
+pub fn decode_payload<T: DeserializeOwned>(payload: &[u8]) -> Result<T, CodecError> {
+    struct Root<T>(T);
+
+    impl<'de, T: Deserialize<'de>> Deserialize<'de> for Root<T> {
+        fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Root<T>, D::Error> {
+            T::deserialize(Bounded(deserializer)).map(Root)
+        }
+    }
+
+    if payload.len() > VALUE_BYTES_MAX {
+        return Err(CodecError::TooLarge { bytes: payload.len() });
+    }
+    let (Root(value), consumed) =
+        bounded::with_allowance(|| bincode::serde::borrow_decode_from_slice(payload, standard()))
+            .map_err(|error| CodecError::Invalid(error.to_string()))?;
     if consumed != payload.len() {
         return Err(CodecError::Length { expected: consumed, found: payload.len() });
     }
@@ -150,7 +183,7 @@ pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, CodecError> {
 
 /// Decodes like [`decode`], but [`Data`](crate::Data) shares the frame's memory if it has at least 16 KiB and fills at
 /// least a quarter of the frame. Smaller data is copied, so that it does not keep a large frame in memory.
-pub fn decode_shared<T: Decode<()>>(frame: &Bytes) -> Result<T, CodecError> {
+pub fn decode_shared<T: DeserializeOwned>(frame: &Bytes) -> Result<T, CodecError> {
     if frame.len() < SHARED_BYTES_MIN {
         return decode(frame);
     }
@@ -225,6 +258,36 @@ mod tests {
         encode_into(&u64::MAX, &mut bytes).expect("encodes");
         // The payload announces 2^64 - 1 bytes.
         assert!(matches!(decode::<crate::entry::Data>(&bytes), Err(CodecError::Invalid(_))));
+    }
+
+    #[test]
+    fn the_items_of_all_lists_count_together() {
+        let decoded = |items| decode::<[Vec<()>; 2]>(&encode(&[vec![(); ITEMS_MAX - 1], vec![(); items]]).unwrap());
+        assert!(decoded(1).is_ok());
+        assert!(matches!(decoded(2), Err(CodecError::Invalid(reason)) if reason.contains("too many items")));
+        assert!(decoded(1).is_ok(), "each value has its own allowance");
+    }
+
+    #[test]
+    fn every_kind_of_recursion_is_bounded() {
+        #[derive(Deserialize)]
+        struct ByOption(#[allow(dead_code)] Option<Box<ByOption>>);
+        #[derive(Deserialize)]
+        struct ByList(#[allow(dead_code)] Vec<ByList>);
+        #[derive(Deserialize)]
+        enum ByEnum {
+            End,
+            More(#[allow(dead_code)] Box<ByEnum>),
+        }
+
+        // In each of the types, a 1 opens another level and a 0 ends the value.
+        let results = |depth: usize| {
+            let payload = [vec![1; depth], vec![0]].concat();
+            let option = decode_payload::<ByOption>(&payload).is_ok();
+            [option, decode_payload::<ByList>(&payload).is_ok(), decode_payload::<ByEnum>(&payload).is_ok()]
+        };
+        assert_eq!(results(DEPTH_MAX - 1), [true; 3]);
+        assert_eq!(results(DEPTH_MAX + 1), [false; 3]);
     }
 
     #[test]

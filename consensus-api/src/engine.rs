@@ -24,7 +24,8 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::engine_info::EngineSet;
 use crate::entry::{Data, SharedEntry};
@@ -53,7 +54,7 @@ use crate::write_quorum::WriteQuorum;
 /// it into an engine.
 pub trait Engine: Debug + Send + Sized + 'static {
     /// The type of the messages between nodes.
-    type Message: Encode + Decode<()> + PartialEq + Debug + Send + 'static;
+    type Message: Serialize + DeserializeOwned + PartialEq + Debug + Send + 'static;
 
     /// Describes the engine, or the engines between which it can switch.
     const ENGINES: EngineSet;
@@ -336,7 +337,7 @@ impl<M> Outgoing<M> {
 }
 
 /// A read that may be served once the state machine has applied `index`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReadReady {
     /// The id of the read request.
     pub id: RequestId,
@@ -346,7 +347,7 @@ pub struct ReadReady {
 
 /// A request that was **definitely not** executed and never will be. The one exception is
 /// [`Rejection::TransferFailed`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rejected {
     /// The id of the rejected request.
     pub id: RequestId,
@@ -355,7 +356,7 @@ pub struct Rejected {
 }
 
 /// The reason why a request was not applied.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// This node knows of no leader.
     #[error("no leader is known; check that a quorum of the nodes runs, then retry")]
@@ -489,7 +490,7 @@ pub struct SendSnapshot {
 }
 
 /// A node's role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Role {
     /// Receives the log, but does not vote.
     Learner,

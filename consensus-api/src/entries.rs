@@ -9,11 +9,11 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
-use bincode::{Decode, Encode};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::ser::SerializeTuple;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::codec;
 use crate::entry::SharedEntry;
 use crate::ids::LogIndex;
 use crate::record::{Record, records};
@@ -145,38 +145,51 @@ impl<'a> IntoIterator for &'a Entries {
     }
 }
 
-impl Encode for Entries {
-    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        (self.len() as u64).encode(encoder)?;
-        self.records().try_for_each(|record| record.encode(encoder))
+/// The encoding is the number of entries, followed by the records.
+impl Serialize for Entries {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut parts = serializer.serialize_tuple(1 + self.records().count())?;
+        parts.serialize_element(&self.len())?;
+        self.records().try_for_each(|record| parts.serialize_element(&record))?;
+        parts.end()
     }
 }
 
-impl<C> Decode<C> for Entries {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Entries, DecodeError> {
-        let count = usize::decode(decoder)?;
-        // Checks the limit before it allocates.
-        decoder.claim_container_read::<Record>(count)?;
+impl<'de> Deserialize<'de> for Entries {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entries, D::Error> {
+        deserializer.deserialize_tuple(1 + codec::ITEMS_MAX, EntriesVisitor)
+    }
+}
+
+struct EntriesVisitor;
+
+impl<'de> Visitor<'de> for EntriesVisitor {
+    type Value = Entries;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a number of entries, and their records")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Entries, A::Error> {
+        let count: usize = parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
         let (mut records, mut missing) = (Vec::with_capacity(count.min(RECORDS_RESERVED_MAX)), count);
         while missing > 0 {
-            let record = Record::decode(decoder)?;
+            codec::claim_items(1)?;
+            let record: Record = parts.next_element()?.ok_or_else(|| Error::invalid_length(records.len(), &self))?;
             missing = missing
                 .checked_sub(record.count())
-                .ok_or(DecodeError::Other("a run of no-ops exceeds the number of entries"))?;
+                .ok_or_else(|| Error::custom("a run of no-ops exceeds the number of entries"))?;
             records.push(record);
         }
         Ok(Entries::from_records(records))
     }
 }
 
-bincode::impl_borrow_decode!(Entries);
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::expect_used)]
 
     use super::*;
-    use crate::codec;
     use crate::entry::{Entry, Payload};
     use crate::ids::Ballot;
     use crate::time::LogTime;

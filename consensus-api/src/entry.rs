@@ -1,15 +1,13 @@
 //! Entries of the log.
 
+use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-#[cfg(feature = "serde")]
 use base64::{Engine as _, display::Base64Display, engine::general_purpose::STANDARD};
-use bincode::de::{BorrowDecoder, Decoder, read::Reader};
-use bincode::enc::{Encoder, write::Writer};
-use bincode::error::{DecodeError, EncodeError};
-use bincode::{BorrowDecode, Decode, Encode};
 use bytes::Bytes;
+use serde::de::{Error, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::hedged::Serial;
 use crate::ids::{Ballot, EngineName, LogIndex, RequestId};
@@ -18,7 +16,7 @@ use crate::time::LogTime;
 
 /// One entry of the log. Entries are reference-counted, because the entry cache, a write to the log and several
 /// messages share them.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
     /// The entry's position in the log, from 1.
     pub index: LogIndex,
@@ -41,7 +39,7 @@ pub fn size_bytes(entries: &[SharedEntry]) -> usize {
 }
 
 /// The content of an entry.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Payload {
     /// Does nothing: a new Raft leader's first entry, a hole that a new Paxos leader filled, or a slot before a Paxos
     /// membership change takes effect.
@@ -163,50 +161,40 @@ impl Deref for Data {
     }
 }
 
-#[cfg(feature = "serde")]
-impl serde::Serialize for Data {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&Base64Display::new(&self.0, &STANDARD))
-    }
-}
-
-#[cfg(feature = "serde")]
-impl<'de> serde::Deserialize<'de> for Data {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Data, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let bytes = STANDARD.decode(&text);
-        bytes
-            .map(Data::from)
-            .map_err(|error| serde::de::Error::custom(format!("\"{text}\" is not valid base64: {error}")))
-    }
-}
-
-impl Encode for Data {
-    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        (self.0.len() as u64).encode(encoder)?;
-        encoder.writer().write(&self.0)
-    }
-}
-
-impl<C> Decode<C> for Data {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let length = u64::decode(decoder)?;
-        let length = usize::try_from(length).map_err(|_| DecodeError::OutsideUsizeRange(length))?;
-        // Checks the limit before it allocates.
-        decoder.claim_container_read::<u8>(length)?;
-        if let Some(bytes) = decoder.reader().peek_read(length).map(crate::codec::share_or_copy) {
-            decoder.reader().consume(length);
-            return Ok(Data(bytes));
+impl Serialize for Data {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            return serializer.collect_str(&Base64Display::new(&self.0, &STANDARD));
         }
-        // A reader that is not a slice needs a buffer, which is written twice.
-        let mut bytes = vec![0; length];
-        decoder.reader().read(&mut bytes)?;
-        Ok(Data(bytes.into()))
+        serializer.serialize_bytes(&self.0)
     }
 }
 
-impl<'de, C> BorrowDecode<'de, C> for Data {
-    fn borrow_decode<D: BorrowDecoder<'de, Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        Data::decode(decoder)
+impl<'de> Deserialize<'de> for Data {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Data, D::Error> {
+        if deserializer.is_human_readable() {
+            return deserializer.deserialize_str(DataVisitor);
+        }
+        deserializer.deserialize_bytes(DataVisitor)
+    }
+}
+
+struct DataVisitor;
+
+impl Visitor<'_> for DataVisitor {
+    type Value = Data;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Data, E> {
+        let bytes = STANDARD.decode(text);
+        bytes.map(Data::from).map_err(|error| E::custom(format!("\"{text}\" is not valid base64: {error}")))
+    }
+
+    #[inline]
+    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Data, E> {
+        Ok(Data(crate::codec::share_or_copy(bytes)))
     }
 }

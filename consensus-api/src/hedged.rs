@@ -13,7 +13,7 @@
 //! Boot ids have no order, so the filter cannot tell which processes have exited. It remembers the processes that wrote
 //! last, and refuses every command that is old enough to have taken effect in the part of the log that it has forgotten.
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 use crate::entry::Payload;
 use crate::ids::{LogIndex, NodeId, RequestId};
@@ -24,7 +24,7 @@ pub const PROCESSES_MAX: usize = 2 * MEMBERS_MAX;
 
 /// The position of a [hedged](Payload::Hedged) command among the commands of its process. The numbers may start again
 /// in a new era.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Serial {
     /// The number of the command. The numbers are consecutive.
     pub number: u64,
@@ -36,7 +36,7 @@ pub struct Serial {
 }
 
 /// The hedged commands that have taken effect.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DuplicateFilter {
     // Ordered by `last_index`.
     processes: Vec<Process>,
@@ -44,7 +44,7 @@ pub struct DuplicateFilter {
     forgotten_through: LogIndex,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 struct Process {
     id: (NodeId, u64),
     // The index of the last command that has taken effect.

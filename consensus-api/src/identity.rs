@@ -3,7 +3,7 @@
 //! A new store gets a random id. A node that lost its disk returns with another id, and its peers reject it, because it
 //! has lost its promises.
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use twox_hash::XxHash3_64;
 
@@ -14,7 +14,7 @@ use crate::snapshot::SnapshotId;
 use crate::write_quorum::WriteQuorum;
 
 /// The node and engine that a store belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreOwner {
     /// The node that created the store.
     pub node: NodeId,
@@ -30,7 +30,7 @@ impl StoreOwner {
 }
 
 /// The members and settings with which a cluster is bootstrapped. Their hash is the cluster's id.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialCluster {
     /// The first voters, sorted by node id.
     pub founders: Vec<(NodeId, Member)>,
@@ -86,7 +86,7 @@ impl InitialCluster {
 }
 
 /// A store's identity.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreIdent {
     /// The random id that was chosen when the store was created.
     pub store: StoreId,
@@ -121,7 +121,7 @@ impl StoreIdent {
 }
 
 /// One start of a store, as its peers remember it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreStart {
     /// The id of the store that started.
     pub store: StoreId,

@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty), $prefix:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub struct $name(pub $inner);
 
         impl fmt::Display for $name {
@@ -40,7 +40,7 @@ number!(
 );
 
 /// A part of the log that one engine writes, ended by a StopSign. Eras are ordered by their number.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Era {
     /// The number of switches before this era. It is below 2²⁴.
     pub number: u32,
@@ -100,11 +100,11 @@ impl LogIndex {
 }
 
 /// A store's random id, chosen when the store is created.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StoreId(pub u128);
 
 /// The id of a cluster: a hash of its [`InitialCluster`](crate::InitialCluster).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
 impl fmt::Display for StoreId {
@@ -120,7 +120,7 @@ impl fmt::Display for ClusterId {
 }
 
 /// The name of an engine: at most eight ASCII bytes, padded with zeros.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EngineName(pub [u8; 8]);
 
 impl EngineName {
@@ -174,7 +174,7 @@ impl fmt::Debug for EngineName {
 ///
 /// In Multi-Paxos each node has ballots of its own, so no two nodes share one. In Raft the round is the term. Only
 /// rounds are compared there, and the node is the vote or the leader.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
     /// The round number, which is the term in Raft. Its upper 32 bits hold the [era](Ballot::era).
     pub round: u64,
@@ -213,7 +213,7 @@ impl fmt::Display for Ballot {
 }
 
 /// The index and ballot of an entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogId {
     /// The entry's position in the log.
     pub index: LogIndex,
@@ -222,7 +222,7 @@ pub struct LogId {
 }
 
 /// Identifies a client's request forever.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId {
     /// The node that received the request from the client.
     pub origin: NodeId,

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 use crate::ids::{Ballot, Era, LogIndex, NodeId, StoreId};
 use crate::quorum::Quorums;
 use crate::write_quorum::WriteQuorum;
 
 /// A voter or a learner.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {
     /// The `host:port` of the member's peer endpoint.
     pub address: String,
@@ -23,7 +23,7 @@ pub struct Member {
 }
 
 /// A configuration of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Membership {
     /// The number of changes before this configuration. Each change names the version that it follows, so of two
     /// changes to the same configuration only one takes effect.
@@ -114,7 +114,7 @@ pub const VOID_REPLY: &[u8] = b"void";
 
 /// A part of the log with one leader and one configuration, in a protocol that agrees on its leader through the log.
 /// A [`Payload::Leader`](crate::Payload::Leader) or a membership change begins the next epoch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Epoch {
     /// The number of the epoch, and its leader. The leader is [`NodeId::NONE`] if a membership change has removed it.
     pub ballot: Ballot,
@@ -131,7 +131,7 @@ pub struct Epoch {
 ///
 /// It has two configurations because in Multi-Paxos a change takes effect some slots after its entry. A node that
 /// restarts in between needs the previous configuration.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppliedMembership {
     /// The configuration of the latest change, or the initial configuration.
     pub latest: Arc<Membership>,

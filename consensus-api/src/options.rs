@@ -50,7 +50,7 @@ pub enum OptionKind {
 }
 
 /// The value of an option.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, bincode::Encode, bincode::Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub enum OptionValue {
     /// The value of an [`OptionKind::Bool`] option.
     Bool(bool),

@@ -17,7 +17,8 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::engine::{EngineConfig, EngineStatus, LogRead, Outgoing, Recovered, Rejection, Role, SendSnapshot};
 use crate::engine_info::EngineInfo;
@@ -37,7 +38,7 @@ use crate::time::{LogTime, MonoTime};
 /// changes. The protocol never sees a request id.
 pub trait Protocol: Debug + Send + Sized + 'static {
     /// The type of the messages between nodes.
-    type Message: Encode + Decode<()> + PartialEq + Debug + Send + 'static;
+    type Message: Serialize + DeserializeOwned + PartialEq + Debug + Send + 'static;
 
     /// Describes the protocol. The list has one element, except in `engine_core::Switchable`.
     const ENGINES: &'static [EngineInfo];

@@ -1,9 +1,9 @@
 //! The ways to make a read linearizable.
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// How a read is made linearizable. The modes differ in cost and assumptions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ReadMode {
     /// The leader confirms its leadership with one quorum round for all waiting reads. This mode does not depend on
     /// clocks.

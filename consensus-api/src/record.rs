@@ -10,12 +10,12 @@
 //! bytes as one entry in a message, in the log store and in the cache. Some work is still done for each index: the
 //! log's hash covers every entry, and two lists of entry sizes have an element for each.
 
+use std::fmt;
 use std::sync::Arc;
 
-use bincode::de::Decoder;
-use bincode::enc::Encoder;
-use bincode::error::{DecodeError, EncodeError};
-use bincode::{Decode, Encode};
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::ser::SerializeTuple;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::entry::{Entry, Payload, SharedEntry};
 use crate::ids::LogIndex;
@@ -141,22 +141,45 @@ impl Record {
     }
 }
 
-impl Encode for Record {
-    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        self.first.encode(encoder)?;
-        if matches!(self.first.payload, Payload::Noop) { self.following.encode(encoder) } else { Ok(()) }
+/// The encoding is the first entry. Only a no-op is followed by the number of further entries.
+impl Serialize for Record {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let is_noop = matches!(self.first.payload, Payload::Noop);
+        let mut parts = serializer.serialize_tuple(1 + usize::from(is_noop))?;
+        parts.serialize_element(&self.first)?;
+        if is_noop {
+            parts.serialize_element(&self.following)?;
+        }
+        parts.end()
     }
 }
 
-/// The memory of the entries counts towards the decoder's limit, so a few bytes cannot expand without bound.
-impl<C> Decode<C> for Record {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Record, DecodeError> {
-        let first = SharedEntry::decode(decoder)?;
-        let following = if matches!(first.payload, Payload::Noop) { u16::decode(decoder)? } else { 0 };
-        if usize::from(following) >= RECORD_ENTRIES_MAX || first.index.0.checked_add(following.into()).is_none() {
-            return Err(DecodeError::Other("a run of no-ops is too long"));
+impl<'de> Deserialize<'de> for Record {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Record, D::Error> {
+        deserializer.deserialize_tuple(2, RecordVisitor)
+    }
+}
+
+struct RecordVisitor;
+
+impl<'de> Visitor<'de> for RecordVisitor {
+    type Value = Record;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an entry, or a run of no-ops")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Record, A::Error> {
+        let first: SharedEntry = parts.next_element()?.ok_or_else(|| Error::invalid_length(0, &self))?;
+        if !matches!(first.payload, Payload::Noop) {
+            return Ok(first.into());
         }
-        decoder.claim_container_read::<Entry>(following.into())?;
+        let following: u16 = parts.next_element()?.ok_or_else(|| Error::invalid_length(1, &self))?;
+        if usize::from(following) >= RECORD_ENTRIES_MAX || first.index.0.checked_add(following.into()).is_none() {
+            return Err(Error::custom("a run of no-ops is too long"));
+        }
+        // A run may be expanded later, so a few bytes could otherwise take memory without bound.
+        crate::codec::claim_items(following.into())?;
         Ok(Record { first, following })
     }
 }
@@ -210,8 +233,12 @@ mod tests {
     fn runs_cannot_expand_without_bound() {
         let is_invalid = |count: u64, runs: Vec<(u64, u16)>| {
             let runs: Vec<_> = runs.into_iter().map(|(first, following)| (noop(first), following)).collect();
-            let runs: [(Entry, u16); 1000] = std::array::from_fn(|at| runs[at % runs.len()].clone());
-            matches!(codec::decode::<Entries>(&codec::encode(&(count, runs)).unwrap()), Err(CodecError::Invalid(_)))
+            let mut payload = Vec::new();
+            codec::encode_payload(&count, &mut payload).unwrap();
+            for run in runs.iter().cycle().take(1000) {
+                codec::encode_payload(run, &mut payload).unwrap();
+            }
+            matches!(codec::decode_payload::<Entries>(&payload), Err(CodecError::Invalid(_)))
         };
         assert!(!is_invalid(10_000, vec![(1, 9)]));
         assert!(is_invalid(9_999, vec![(1, 9)]), "more entries than announced");

@@ -10,8 +10,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::StoreError;
@@ -21,7 +21,7 @@ use crate::membership::Membership;
 use crate::time::LogTime;
 
 /// Identifies a snapshot by a hash of its content, so a transfer can continue with another sender's copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SnapshotId(pub u128);
 
 impl fmt::Display for SnapshotId {
@@ -31,7 +31,7 @@ impl fmt::Display for SnapshotId {
 }
 
 /// A file of a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotFile {
     /// The file name, which the store chooses. It is never a path.
     pub name: String,
@@ -42,7 +42,7 @@ pub struct SnapshotFile {
 }
 
 /// Describes a snapshot. Its byte stream is the concatenation of its files.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotManifest {
     /// A hash of all other fields.
     pub id: SnapshotId,

@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A reading of a node's monotonic clock, which also advances while the operating system is suspended, but may stop
 /// while a hypervisor pauses the machine. Only differences within one node have a meaning.
@@ -56,7 +56,7 @@ impl fmt::Display for MonoTime {
 
 /// The timestamp of an entry. It advances at the rate of real time, except that an outage, a pause or a clock jump
 /// advances it only a little; see `engine_core::log_ticker`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogTime {
     /// Milliseconds since the log began.
     pub millis: u64,

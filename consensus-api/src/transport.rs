@@ -1,14 +1,14 @@
 //! Messages between nodes.
 
 use async_trait::async_trait;
-use bincode::{Decode, Encode};
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::ids::NodeId;
 use crate::membership::Membership;
 
 /// A stream of messages. Lanes do not block each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Lane {
     /// Votes, heartbeats and read confirmations: small and urgent.
     Control,

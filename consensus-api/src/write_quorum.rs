@@ -16,7 +16,7 @@
 use std::fmt;
 use std::num::NonZeroU8;
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// Returns the size of the smallest majority of `voters`. The result is one for zero voters, so that an empty set never
 /// decides.
@@ -25,7 +25,7 @@ pub fn majority(voters: usize) -> usize {
 }
 
 /// How many voters must hold an entry before it is committed. The size of an election quorum follows from it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WriteQuorum {
     /// More than half of the voters.
     #[default]

@@ -27,13 +27,13 @@
 
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::ballot_index::BallotRange;
 use consensus_api::{Ballot, Entries, Lane, LogId, LogIndex};
 use engine_core::leader_transfer::TimeoutNow;
+use serde::{Deserialize, Serialize};
 
 /// A message between two Multi-Paxos nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     /// Asks a voter whether it would support a campaign.
     PreVote(PreVote),
@@ -92,7 +92,7 @@ impl Message {
 
 /// Asks an acceptor whether it would promise the ballot (Raft thesis §9.6, applied to Prepare). It changes no state and
 /// does not wait for a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PreVote {
     /// The ballot in which the sender would campaign. The sender has not promised this ballot yet.
     pub ballot: Ballot,
@@ -103,7 +103,7 @@ pub struct PreVote {
 }
 
 /// The reply to a [`PreVote`]. It promises nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PreVoteReply {
     /// The ballot of the request.
     pub ballot: Ballot,
@@ -117,7 +117,7 @@ pub struct PreVoteReply {
 /// It is sent once the candidate's own promise is durable. Otherwise a candidate that restarts could use the ballot
 /// twice. It is sent again with the same ballot to request the next page, and a leader sends it to the voters of a new
 /// configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Prepare {
     /// The candidate's ballot.
     pub ballot: Ballot,
@@ -135,7 +135,7 @@ pub struct Prepare {
 
 /// A page of a promise (phase 1b): everything accepted from `from` to before `next`. It is sent once the promise and
 /// these entries are durable. The promise counts once its last page has arrived.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Promise {
     /// The ballot of the Prepare.
     pub ballot: Ballot,
@@ -156,7 +156,7 @@ pub struct Promise {
 }
 
 /// Asks an acceptor to accept values, each for its own slot (phase 2a). It does not wait for the leader's own disk.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Accept {
     /// The leader's ballot, which is also the ballot of every entry.
     pub ballot: Ballot,
@@ -168,7 +168,7 @@ pub struct Accept {
 }
 
 /// Acknowledges accepted values (phase 2b). It is sent once the values, and the promise that they imply, are durable.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Accepted {
     /// The ballot of the Accept.
     pub ballot: Ballot,
@@ -180,7 +180,7 @@ pub struct Accepted {
 
 /// Asks an acceptor which of the sent slots have not arrived. It follows their Accepts if no reply comes. The acceptor
 /// replies at once with an [`AcceptReport`] if some are missing, and with [`Accepted`] once the others are durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AcceptQuery {
     /// The leader's ballot.
     pub ballot: Ballot,
@@ -189,7 +189,7 @@ pub struct AcceptQuery {
 }
 
 /// Lists the slots that have not arrived at an acceptor. It promises nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AcceptReport {
     /// The ballot of the query.
     pub ballot: Ballot,
@@ -199,7 +199,7 @@ pub struct AcceptReport {
 
 /// Asserts the sender's leadership. It is sent every heartbeat interval, for every read round, and if the commit index
 /// has advanced and no entries carry it in time ([`engine_core::commit_notice`]).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The leader's ballot.
     pub ballot: Ballot,
@@ -216,7 +216,7 @@ pub struct Heartbeat {
 }
 
 /// The reply to the first [`Heartbeat`] of each round.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HeartbeatReply {
     /// The ballot of the heartbeat.
     pub ballot: Ballot,
@@ -232,7 +232,7 @@ pub struct HeartbeatReply {
 
 /// Tells a node that its ballot is over. A receiver that still leads or campaigns in it steps down, and campaigns above
 /// `promised` next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Nack {
     /// The rejected ballot.
     pub ballot: Ballot,
@@ -241,7 +241,7 @@ pub struct Nack {
 }
 
 /// The kind of values that a node requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wanted {
     /// Only values that the source knows to be chosen.
     Chosen,
@@ -253,7 +253,7 @@ pub enum Wanted {
 }
 
 /// Requests the values of a range of slots. It belongs to no ballot, and gets one [`Learned`] in reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LearnRequest {
     /// The first requested slot.
     pub from: LogIndex,
@@ -266,7 +266,7 @@ pub struct LearnRequest {
 }
 
 /// A page of consecutive values. It belongs to no ballot and does not wait for a write.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Learned {
     /// The values from the first requested slot on, without a hole. Empty if the sender lacks that slot, or has
     /// compacted it: then a snapshot follows.
@@ -277,14 +277,14 @@ pub struct Learned {
 }
 
 /// Asks whether the requested pages are lost. It follows the requests on their lane.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LearnQuery {
     /// The number of the query, which grows with each query of the sender.
     pub round: u64,
 }
 
 /// The reply to a [`LearnQuery`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LearnReport {
     /// The value of the same field in the query.
     pub round: u64,
@@ -295,7 +295,7 @@ pub struct LearnReport {
 
 /// Asks an acceptor for the last slot that it has accepted. One query serves all waiting quorum reads. It belongs to no
 /// ballot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReadQuery {
     /// The sender's boot id. It is needed because earlier processes used the same round numbers.
     pub boot: u64,
@@ -307,7 +307,7 @@ pub struct ReadQuery {
 
 /// The reply to a [`ReadQuery`]. It promises nothing and does not wait for a write: it must only cover everything
 /// acknowledged before.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReadReport {
     /// The value of the same field in the query.
     pub boot: u64,

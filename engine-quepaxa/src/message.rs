@@ -14,9 +14,9 @@
 
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::ballot_index::BallotRange;
 use consensus_api::{Ballot, Entries, Lane, LogIndex, RequestId, StoreId};
+use serde::{Deserialize, Serialize};
 
 use crate::proposal::{Rank, Step, Value, ValueId};
 use crate::slot_runs::SlotRuns;
@@ -25,7 +25,7 @@ use crate::slot_runs::SlotRuns;
 pub type SlotRanges = Vec<(LogIndex, LogIndex)>;
 
 /// A message, with how far its sender knows the log to be decided.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Message {
     /// The sender's boot id.
     pub boot: u64,
@@ -63,7 +63,7 @@ pub(crate) fn batches<T>(items: Vec<T>, bytes_max: usize, size_bytes: impl Fn(&T
 }
 
 /// A node's decided prefix.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Progress {
     /// All slots up to here are decided.
     pub decided_through: LogIndex,
@@ -75,7 +75,7 @@ pub struct Progress {
 }
 
 /// A request or a response.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body {
     /// Asks to record the leader's values for consecutive slots, in the first step and with the leader's priority.
     /// Without entries it only announces the progress.
@@ -119,7 +119,7 @@ pub enum Body {
 }
 
 /// Identifies a request among all requests of its kind that a node has ever sent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Nonce {
     /// The boot id of the node.
     pub boot: u64,
@@ -128,7 +128,7 @@ pub struct Nonce {
 }
 
 /// The response to the leader's requests on the fast path. The registers that it reports are durable.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RunRecorded {
     /// The epoch of the requests.
     pub epoch: Ballot,
@@ -141,7 +141,7 @@ pub struct RunRecorded {
 }
 
 /// A request to record a proposal in one slot.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SlotRequest {
     /// The proposer's step.
     pub step: Step,
@@ -157,7 +157,7 @@ pub struct SlotRequest {
 }
 
 /// The responses to a `Record`. The registers that it reports are durable.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Recorded {
     /// The epoch of the requests.
     pub epoch: Ballot,
@@ -170,7 +170,7 @@ pub struct Recorded {
 }
 
 /// The [summary](crate::register::Summary) of one register.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SlotResponse {
     /// The step of the request.
     pub asked: Step,
@@ -198,7 +198,7 @@ impl SlotResponse {
 }
 
 /// What a node knows about the leader, the members and itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct NodeState {
     /// Whether the sender leads its epoch.
     pub leads: bool,
@@ -219,7 +219,7 @@ pub struct NodeState {
 }
 
 /// How well a node serves as the leader, or would serve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaderScore {
     /// The number of voters that respond to the node, including itself.
     pub reached: u32,
@@ -228,7 +228,7 @@ pub struct LeaderScore {
 }
 
 /// A request for decided values. If it is repeated, the source sends only an empty last page after the other pages.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LearnRequest {
     /// The id of the request.
     pub nonce: Nonce,
@@ -239,7 +239,7 @@ pub struct LearnRequest {
 }
 
 /// A page of decided values.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Learned {
     /// The values.
     pub page: Page,
@@ -248,7 +248,7 @@ pub struct Learned {
 }
 
 /// The decided values of consecutive slots.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Page {
     /// The values themselves. The list may be empty.
     Entries(Entries),
@@ -259,7 +259,7 @@ pub enum Page {
 }
 
 /// The response to a `ReadQuery`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReadReport {
     /// The id of the query.
     pub nonce: Nonce,

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use consensus_api::{Ballot, Entry, LogIndex, LogTime, NodeId, Payload, SharedEntry};
+use serde::{Deserialize, Serialize};
 
 /// A step of the protocol in one slot: four times the round, plus the phase.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Step(pub u64);
 
 impl Step {
@@ -26,7 +26,7 @@ impl Step {
 }
 
 /// The priority of a proposal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Priority(pub u64);
 
 impl Priority {
@@ -36,7 +36,7 @@ impl Priority {
 
 /// Names a value within one slot and epoch. A process introduces at most one value of each kind there, and no two
 /// processes of a node have the same boot id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ValueId {
     /// The value that this process has proposed with a random priority.
     Proposer {
@@ -50,7 +50,7 @@ pub enum ValueId {
 }
 
 /// What a slot may decide: an entry without its index and ballot.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Value {
     /// The timestamp that the value was given when it was appended.
     pub log_time: LogTime,
@@ -92,7 +92,7 @@ impl Value {
 
 /// The place of a proposal in the order of all proposals: by priority, and then by value, so that different values
 /// never tie.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Rank {
     /// The priority.
     pub priority: Priority,
@@ -108,7 +108,7 @@ impl Rank {
 }
 
 /// A value with a priority.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposal {
     /// The priority and the id of the value.
     pub rank: Rank,

@@ -1,6 +1,6 @@
 //! A recorder's state for one slot: the paper's interval summary register (Tennage et al., SOSP 2023, §4.2).
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 use crate::proposal::{Proposal, Rank, Step, Value, ValueId};
 
@@ -90,7 +90,7 @@ impl Register {
 
 /// A register without the value of its favourite, which is the slot's entry. Unless proposals compete, it has no value
 /// at all, so a step writes only a few bytes.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct StoredRegister {
     step: Step,
     first: Rank,

@@ -3,15 +3,15 @@
 //! The slots that a proposer drives together mostly have equal requests, responses and decisions, because these only
 //! name their values. So the size of a message does not grow with the number of its slots.
 
-use bincode::{Decode, Encode};
 use consensus_api::LogIndex;
+use serde::{Deserialize, Serialize};
 
 /// Items by slot, in the order in which they were added.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SlotRuns<T>(Vec<SlotRun<T>>);
 
 /// The item of each slot in `first..=last`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SlotRun<T> {
     /// The first slot.
     pub first: LogIndex,

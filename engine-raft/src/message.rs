@@ -23,12 +23,12 @@
 
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::{Ballot, Entries, Lane, LogId, LogIndex};
 use engine_core::leader_transfer::TimeoutNow;
+use serde::{Deserialize, Serialize};
 
 /// A message between two Raft nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     /// Asks a voter whether it would support a campaign.
     PreVote(PreVote),
@@ -72,7 +72,7 @@ impl Message {
 }
 
 /// Asks a voter whether it would vote for the sender (thesis §9.6). It changes no state and does not wait for a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PreVote {
     /// The ballot in which the sender would campaign. It has not entered that term.
     pub ballot: Ballot,
@@ -81,7 +81,7 @@ pub struct PreVote {
 }
 
 /// The reply to a [`PreVote`]. It promises nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PreVoteReply {
     /// The ballot of the request.
     pub ballot: Ballot,
@@ -93,7 +93,7 @@ pub struct PreVoteReply {
 
 /// Requests a vote (paper §5.2). It is sent once the candidate's own vote is durable. Otherwise a candidate that
 /// restarts could use the ballot twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RequestVote {
     /// The candidate's term and id.
     pub ballot: Ballot,
@@ -108,7 +108,7 @@ pub struct RequestVote {
 }
 
 /// The reply to a [`RequestVote`]. It is sent once the vote is durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Vote {
     /// The ballot of the request.
     pub ballot: Ballot,
@@ -117,7 +117,7 @@ pub struct Vote {
 }
 
 /// Replicates the entries that follow `prev` (paper §5.3). It does not wait for the leader's own disk (thesis §10.2.1).
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Append {
     /// The leader's term and id.
     pub ballot: Ballot,
@@ -137,7 +137,7 @@ impl Append {
 }
 
 /// The reply to an [`Append`]. `Matched` is sent once everything that it acknowledges is durable.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppendReply {
     /// The ballot of the `Append`.
     pub ballot: Ballot,
@@ -146,7 +146,7 @@ pub struct AppendReply {
 }
 
 /// The result of an [`Append`] at the follower.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AppendOutcome {
     /// The follower's log durably equals the leader's up to `through`. One reply may acknowledge several messages.
     Matched {
@@ -168,7 +168,7 @@ pub enum AppendOutcome {
 
 /// Describes where the follower's log differs, so that the leader can skip a whole term per round trip (paper §5.3,
 /// last paragraphs).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Conflict {
     /// The index of the missing `prev`. It distinguishes the reply to this probe from the reply to an older probe.
     pub prev: LogIndex,
@@ -182,7 +182,7 @@ pub struct Conflict {
 
 /// Asserts the sender's leadership. It is sent every heartbeat interval, for every read round, and if the commit index
 /// has advanced and no entries carry it in time ([`engine_core::commit_notice`]).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The leader's term and id.
     pub ballot: Ballot,
@@ -196,7 +196,7 @@ pub struct Heartbeat {
 }
 
 /// The reply to the first [`Heartbeat`] of each round.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HeartbeatReply {
     /// The ballot of the heartbeat.
     pub ballot: Ballot,
@@ -209,7 +209,7 @@ pub struct HeartbeatReply {
 }
 
 /// Tells a node that its term is over. A receiver that still leads or campaigns in that ballot steps down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Nack {
     /// The rejected ballot.
     pub ballot: Ballot,
@@ -218,7 +218,7 @@ pub struct Nack {
 }
 
 /// Asks a voter where its log ends. One query serves all waiting quorum reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReadQuery {
     /// The sender's boot id. It is needed because earlier processes used the same round numbers.
     pub boot: u64,
@@ -227,7 +227,7 @@ pub struct ReadQuery {
 }
 
 /// The reply to a [`ReadQuery`]. It promises nothing and does not wait for a write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ReadReport {
     /// The boot id in the query.
     pub boot: u64,
@@ -240,7 +240,7 @@ pub struct ReadReport {
 }
 
 /// Requests a page of committed entries from any peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fetch {
     /// The first index to send. `None` makes this a loss query, which asks whether the reply to the last request is
     /// lost: an empty reply that arrives first on the same lane shows that it is.
@@ -248,7 +248,7 @@ pub struct Fetch {
 }
 
 /// The reply to a [`Fetch`]. It does not wait for a write, because committed entries are durable on a quorum.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fetched {
     /// The sender's term.
     pub term: u64,

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use bincode::Encode;
 use consensus_api::record::Record;
 use consensus_api::{LogCounter, LogIndex, StoreId, codec};
 use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{ColumnFamily, DB, WriteBatch, WriteOptions, properties};
+use serde::Serialize;
 
 use crate::archive::{Archive, Located};
 use crate::error::StorageError;
@@ -235,7 +235,7 @@ impl Drop for Database {
 
 impl Batch<'_> {
     /// Puts a record into the default column family.
-    pub(crate) fn put(&mut self, key: &[u8], value: &impl Encode) -> Result<(), StorageError> {
+    pub(crate) fn put(&mut self, key: &[u8], value: &impl Serialize) -> Result<(), StorageError> {
         encode(|| format!("the log's '{}'", key.escape_ascii()), value, self.buffer)?;
         self.batch.put(key, &self.buffer);
         Ok(())

@@ -9,10 +9,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use bincode::{Decode, Encode};
 use consensus_api::codec;
 use nix::errno::Errno;
 use nix::sys::statvfs::fstatvfs;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::error::StorageError;
 
@@ -60,7 +61,7 @@ pub(crate) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, StorageErro
 }
 
 /// Reads a note, or returns `None` if it is missing or damaged.
-pub(crate) fn read_note<T: Decode<()>>(path: &Path) -> Result<Option<T>, StorageError> {
+pub(crate) fn read_note<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, StorageError> {
     let Some(bytes) = read_if_exists(path)? else { return Ok(None) };
     let note = codec::decode(&bytes).inspect_err(|error| {
         tracing::warn!(path = %path.display(), %error, "ignored a damaged note, which is not needed to start");
@@ -69,7 +70,7 @@ pub(crate) fn read_note<T: Decode<()>>(path: &Path) -> Result<Option<T>, Storage
 }
 
 /// Writes or replaces a note durably.
-pub(crate) fn write_note(path: &Path, note: &impl Encode) -> Result<(), StorageError> {
+pub(crate) fn write_note(path: &Path, note: &impl Serialize) -> Result<(), StorageError> {
     let bytes = codec::encode(note)
         .map_err(|source| StorageError::NotEncodable { what: path.display().to_string(), source })?;
     replace(path, &bytes)

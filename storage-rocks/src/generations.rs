@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bincode::{Decode, Encode};
 use consensus_api::{LogId, SnapshotFile};
 use parking_lot::Mutex;
 use rocksdb::DB;
+use serde::{Deserialize, Serialize};
 
 use crate::database::open_error;
 use crate::directory;
@@ -42,7 +42,7 @@ const IMMUTABLE: [&str; 2] = ["sst", "blob"];
 const READ_ONLY_FILES_MAX: i32 = 20;
 
 /// The content of the pointer file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LivePointer {
     pub(crate) number: u64,
     /// The last entry that the installed snapshot covers.

@@ -23,14 +23,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use bincode::{Decode, Encode};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::directory;
 use crate::error::StorageError;
 use crate::files;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum State {
     Running,
     Closed,
@@ -41,7 +41,7 @@ enum State {
 /// The state, the lock file, and the last batch with content if the state is `Closed`, or else zero.
 type Note = (State, FileId, u64);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct FileId {
     inode: u64,
     /// The creation time in nanoseconds since 1970, or `None` if the file system does not report it.

@@ -31,7 +31,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 use crate::error::StorageError;
 use crate::files;
@@ -45,7 +45,7 @@ const FIRST_PARTS: [u8; 2] = [1, 2];
 const LAST_PARTS: [u8; 2] = [1, 4];
 
 /// The number of bytes of a manifest that are known to be synced.
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug, Serialize, Deserialize)]
 struct SyncedLength {
     name: String,
     bytes: u64,

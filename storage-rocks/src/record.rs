@@ -15,10 +15,11 @@
 //! A checksum cannot detect a misplaced record, such as a block written to the wrong sector or a file copied from
 //! another node. So each record contains its store's id and its index, which are checked when it is read.
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::record::Record;
 use consensus_api::{Data, LogIndex, StoreId, codec};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::error::StorageError;
 
@@ -35,7 +36,7 @@ pub(crate) const LOCATED_BYTES_MIN: usize = 1 << 10;
 pub(crate) const LOCATOR_TAG: u8 = 0xff;
 
 /// The record that every batch begins with. Each mark overwrites the previous mark.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BatchMark {
     /// The batch's number, which increases by one with each batch, even across restarts.
     pub(crate) number: u64,
@@ -46,7 +47,7 @@ pub(crate) struct BatchMark {
 }
 
 /// The place of a record with one entry in the [archive](crate::archive).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Locator {
     pub(crate) index: LogIndex,
     /// The number of the batch that contains the record.
@@ -105,7 +106,7 @@ pub(crate) fn decode_slot_state(store: StoreId, key: &[u8], bytes: &[u8]) -> Res
 }
 
 /// Decodes a record, and checks that it belongs to `store`.
-pub(crate) fn decode_value<T: Decode<()>>(store: StoreId, what: &str, bytes: &[u8]) -> Result<T, StorageError> {
+pub(crate) fn decode_value<T: DeserializeOwned>(store: StoreId, what: &str, bytes: &[u8]) -> Result<T, StorageError> {
     let (owner, value): (StoreId, T) = decode(what, bytes)?;
     if owner != store {
         let found = format!("a record of store {owner}");
@@ -124,7 +125,7 @@ pub(crate) fn decode_record(store: StoreId, key: &[u8], bytes: &[u8]) -> Result<
     decode_under(store, key, bytes, Record::last_index)
 }
 
-fn decode_under<T: Decode<()>>(
+fn decode_under<T: DeserializeOwned>(
     store: StoreId,
     key: &[u8],
     bytes: &[u8],
@@ -142,12 +143,12 @@ fn decode_under<T: Decode<()>>(
 }
 
 /// Decodes a value that is stored without a store id.
-pub(crate) fn decode<T: Decode<()>>(what: &str, bytes: &[u8]) -> Result<T, StorageError> {
+pub(crate) fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, StorageError> {
     codec::decode(bytes).map_err(|source| StorageError::DamagedRecord { what: what.to_owned(), source })
 }
 
 /// Replaces the content of `buffer` by the encoded `value`.
-pub(crate) fn encode<T: Encode>(
+pub(crate) fn encode<T: Serialize>(
     what: impl FnOnce() -> String,
     value: &T,
     buffer: &mut Vec<u8>,

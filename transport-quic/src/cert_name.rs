@@ -10,10 +10,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bincode::de::{Decode, Decoder};
-use bincode::enc::{Encode, Encoder};
-use bincode::error::{DecodeError, EncodeError};
 use consensus_api::NodeId;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use x509_parser::extensions::GeneralName;
 
 use crate::error::TransportError;
@@ -114,19 +113,17 @@ impl fmt::Display for CertificateName {
 }
 
 /// Encodes the name as text. Decoding validates the text, because a peer's name may be logged.
-impl Encode for CertificateName {
-    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        self.to_string().encode(encoder)
+impl Serialize for CertificateName {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.to_string())
     }
 }
 
-impl<Context> Decode<Context> for CertificateName {
-    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<CertificateName, DecodeError> {
-        String::decode(decoder)?.parse().map_err(|_| DecodeError::Other("invalid certificate name"))
+impl<'de> Deserialize<'de> for CertificateName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<CertificateName, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(|_| Error::custom("invalid certificate name"))
     }
 }
-
-bincode::impl_borrow_decode!(CertificateName);
 
 impl FromStr for CertificateName {
     type Err = TransportError;

@@ -5,7 +5,7 @@
 //! cluster's version allows, and may raise that version once every member supports a higher one. From then on, this
 //! build is refused.
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 use crate::handshake_rejection::HandshakeRejection;
 
@@ -13,7 +13,7 @@ use crate::handshake_rejection::HandshakeRejection;
 pub const CLUSTER_VERSION: u8 = 1;
 
 /// The versions that a node names in its hello.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterVersions {
     /// The version at which the cluster runs, as far as the node knows.
     current: u8,

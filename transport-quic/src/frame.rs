@@ -10,9 +10,9 @@
 //! Every frame contains its scope, because a connection may be older than its nodes' membership in a cluster. There is
 //! no checksum: QUIC authenticates every packet, and the codec adds its own.
 
-use bincode::{Decode, Encode};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::{ClusterId, EngineName, Lane};
+use serde::{Deserialize, Serialize};
 
 /// The version of the handshake, the frames and the messages in them. Nodes with different versions do not connect.
 pub const PROTOCOL_VERSION: u8 = 14;
@@ -25,14 +25,14 @@ const BUFFER_BYTES: usize = 64 << 10;
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// The log that a frame belongs to. Both ends must agree on all fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Scope {
     pub(crate) engine: EngineName,
     pub(crate) cluster: ClusterId,
 }
 
 /// An invalid frame. The error is sent to the peer as the close reason, and contains no text because the peer logs it.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("not a frame of this protocol")]
     NotAFrame,

@@ -1,8 +1,8 @@
 //! The hello, in which a node describes itself to a peer during the [handshake](crate::handshake).
 
-use bincode::{Decode, Encode};
 use consensus_api::identity::StoreStart;
 use consensus_api::{AgreedOptions, ClusterId, EngineName, NodeId, SnapshotId, StoreId, WriteQuorum};
+use serde::{Deserialize, Serialize};
 
 use crate::cluster_version::ClusterVersions;
 
@@ -10,7 +10,7 @@ use crate::cluster_version::ClusterVersions;
 pub const SERVICE_ADDRESS_BYTES_MAX: usize = 300;
 
 /// A node's description of itself.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) engine: EngineName,
     pub(crate) node: NodeId,

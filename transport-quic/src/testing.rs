@@ -1,8 +1,8 @@
 //! Gives the fuzz targets access to the formats of hellos and frames, without a connection.
 
-use bincode::{Decode, Encode};
 use bytes::{Bytes, BytesMut};
 use consensus_api::{ClusterId, EngineName, Lane};
+use serde::{Deserialize, Serialize};
 
 use crate::frame::{self, FrameError, FrameReader, Scope};
 use crate::handshake::{self, PREFIX_BYTES};
@@ -12,11 +12,11 @@ const SCOPE: Scope = Scope { engine: EngineName::new("any"), cluster: ClusterId(
 const FRAME_BYTES_MAX: usize = 1 << 20;
 
 /// The body of a hello.
-#[derive(Debug, Encode, Decode)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct PeerHello(Hello);
 
 /// The reason why a stream of frames is rejected. A node sends it to its peer as the close reason.
-#[derive(Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error(transparent)]
 pub struct InvalidFrame(FrameError);
 

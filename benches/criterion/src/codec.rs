@@ -3,7 +3,6 @@
 
 use std::hint::black_box;
 
-use bincode::{Decode, Encode};
 use consensus_api::Data;
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput};
@@ -11,6 +10,8 @@ use kv_api::{Command, Expect, Reply, SessionId, SessionTag};
 use kv_client::wire::{
     Answer, ClientAnswer, ClientRequest, FrameReader, Request, Requests, ServerMessage, append_frame,
 };
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::encodable::Encodable;
 use crate::entries::commands;
@@ -36,7 +37,7 @@ fn both_ways(group: &mut BenchmarkGroup<'_, WallTime>, value: &dyn Encodable, id
 }
 
 /// Measures a value in a frame of the client protocol, read from a stream.
-fn framed<T: Encode + Decode<()>>(criterion: &mut Criterion, name: &str, value: &T) {
+fn framed<T: Serialize + DeserializeOwned>(criterion: &mut Criterion, name: &str, value: &T) {
     let mut group = criterion.benchmark_group(format!("codec/{name}"));
     let mut frame = Vec::new();
     append_frame(value, &mut frame).unwrap();

@@ -2,9 +2,10 @@
 
 use std::hint::black_box;
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::codec;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// A value for the bench `codec`.
 pub(crate) trait Encodable {
@@ -18,7 +19,7 @@ pub(crate) trait Encodable {
     fn decode_shared(&self, encoded: &Bytes);
 }
 
-impl<T: Encode + Decode<()>> Encodable for T {
+impl<T: Serialize + DeserializeOwned> Encodable for T {
     fn encoded(&self) -> Bytes {
         codec::encode(self).unwrap()
     }

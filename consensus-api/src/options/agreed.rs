@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use bincode::de::Decoder;
-use bincode::error::DecodeError;
-use bincode::{Decode, Encode};
+use serde::Deserializer;
+use serde::de::Error;
+use serde::{Deserialize, Serialize};
 
 use super::{EngineOption, EngineOptions, OptionError, OptionValue};
 
@@ -17,7 +17,7 @@ const OPTIONS_MAX: usize = 8;
 const NAME_BYTES_MAX: usize = 40;
 
 /// Values of options that must agree, by name. The names are safe to log, even if a peer has sent them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct AgreedOptions(BTreeMap<String, OptionValue>);
 
 impl AgreedOptions {
@@ -79,11 +79,9 @@ impl fmt::Display for AgreedOptions {
     }
 }
 
-impl<Context> Decode<Context> for AgreedOptions {
-    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<AgreedOptions, DecodeError> {
-        let options = AgreedOptions(BTreeMap::decode(decoder)?);
-        if options.is_valid() { Ok(options) } else { Err(DecodeError::Other("invalid engine options")) }
+impl<'de> Deserialize<'de> for AgreedOptions {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<AgreedOptions, D::Error> {
+        let options = AgreedOptions(BTreeMap::deserialize(deserializer)?);
+        if options.is_valid() { Ok(options) } else { Err(Error::custom("invalid engine options")) }
     }
 }
-
-bincode::impl_borrow_decode!(AgreedOptions);

@@ -22,13 +22,13 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use consensus_api::{
     Ballot, Data, EngineName, Membership, NodeId, ReadMode, ReadReady, Rejected, Rejection, RequestId, Serial,
 };
+use serde::{Deserialize, Serialize};
 
 /// A client's command that a follower forwards to the leader.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposal {
     /// The request's id, which the leader uses to detect duplicates.
     pub id: RequestId,
@@ -42,7 +42,7 @@ pub struct Proposal {
 }
 
 /// An operator's request.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AdminRequest {
     /// Change to these members.
     ChangeMembership(Arc<Membership>),
@@ -53,7 +53,7 @@ pub enum AdminRequest {
 }
 
 /// A request from a follower to the leader, or the leader's response.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Forwarded {
     /// Append these commands.
     Propose {

@@ -15,11 +15,11 @@
 
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::{Ballot, MonoTime, NodeId, Timing};
+use serde::{Deserialize, Serialize};
 
 /// Requests an immediate campaign. The sender has given up its lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TimeoutNow {
     /// The ballot in which the sender leads.
     pub ballot: Ballot,

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::{Ballot, LogIndex, MonoTime, NodeId};
+use serde::{Deserialize, Serialize};
 
 /// A probe or its response.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Probe {
     /// Requests a report. A node whose disk hangs does not respond, since it can neither vote nor acknowledge entries.
     Request {
@@ -25,7 +25,7 @@ pub enum Probe {
 }
 
 /// The state of a node that was probed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
     /// When the request was sent, by the clock of its sender.
     pub requested_at_micros: u64,

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::{
     Ballot, Data, Engine, EngineConfig, EngineError, EngineInfo, EngineStatus, Entry, Input, Leadership, LogIndex,
     LogTime, Membership, MonoTime, NodeId, Payload, Protocol, ProtocolInput, ProtocolOutput, ReadMode, ReadReady,
@@ -14,6 +13,7 @@ use consensus_api::{
 use engine_core::EngineMessage;
 use engine_core::forwarding::{AdminRequest, Forwarded, Proposal};
 use engine_core::log_writer::LogWriter;
+use serde::{Deserialize, Serialize};
 use testkit::node::{Disk, Node, ballot, config, members, request, voters};
 
 /// A protocol that changes its leader, commit index and read index on request.
@@ -30,7 +30,7 @@ struct Scripted {
     output: ProtocolOutput<Script>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Script {
     SetLeader(Ballot),
     Commit(LogIndex),

@@ -23,8 +23,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::{AppliedState, LogIndex, Membership, NodeId};
+use serde::{Deserialize, Serialize};
 
 use crate::error::{Difference, Divergence};
 
@@ -38,7 +38,7 @@ pub(crate) const SEND_INTERVAL: Duration = Duration::from_secs(1);
 const UNDECIDED_REPORTS_MAX: u32 = 5;
 
 /// The hashes of the entries up to an index, and of the state there.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppliedHash {
     pub(crate) index: LogIndex,
     hash: u64,
@@ -48,7 +48,7 @@ pub(crate) struct AppliedHash {
 }
 
 /// What a replica sends to all members.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HashReport {
     pub(crate) hashes: Vec<AppliedHash>,
     /// The highest index at which a majority of the voters has agreed with the sender.

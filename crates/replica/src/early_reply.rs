@@ -11,11 +11,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::codec::{self, CodecError};
 use consensus_api::{Data, Lane, LogIndex, NodeId, RequestId, SharedEntry, Transport};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 /// The first byte of these messages. An engine's message begins with [`codec::VERSION`].
 const TAG: u8 = 0xe1;
@@ -24,7 +24,7 @@ const WANTED_MAX: usize = 4096;
 /// A longer reply is not sent, because it would delay heartbeats.
 const REPLY_BYTES_MAX: usize = 32 << 10;
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum EarlyReplyMessage {
     /// The sender wants the reply to this request.
     Wanted(RequestId),

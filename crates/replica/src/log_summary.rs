@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::ballot_index::BallotRange;
 use consensus_api::{Ballot, EngineName, EngineSet, LogIndex, Membership, MonoTime, NodeId};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use crate::holes::StoredIndexes;
 
@@ -18,7 +18,7 @@ use crate::holes::StoredIndexes;
 const RANGES_MAX: usize = 32;
 
 /// The ballots of the newest part of a node's durable log.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSummary {
     /// The last trimmed index.
     pub base_index: LogIndex,
@@ -31,7 +31,7 @@ pub struct LogSummary {
 }
 
 /// Consecutive entries with the same ballot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SummaryRange {
     /// The first index of the range.
     pub first: LogIndex,

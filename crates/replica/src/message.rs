@@ -1,13 +1,13 @@
 //! The messages between replicas that do not concern their engines. They use the bulk lane.
 
-use bincode::{Decode, Encode};
 use consensus_api::LogIndex;
+use serde::{Deserialize, Serialize};
 
 use crate::consistency_check::HashReport;
 use crate::log_summary::LogSummary;
 use crate::transfer::{CatchUpPosition, TransferMessage};
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReplicaMessage {
     /// Part of the transfer of a snapshot.
     Transfer(TransferMessage),

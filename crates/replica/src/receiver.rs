@@ -57,7 +57,7 @@ pub(crate) async fn run<E: Engine>(
 }
 
 /// Decodes a message. Forwards it and returns `None` if it is for the transfers thread.
-fn decode<M: bincode::Decode<()>>(
+fn decode<M: serde::de::DeserializeOwned>(
     incoming: &Incoming,
     tasks: &SyncSender<TransferTask>,
 ) -> Result<Option<PeerContent<M>>, CodecError> {

@@ -14,7 +14,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use consensus_api::hard_state::{decode_ballot, encode_ballot};
 use consensus_api::{
     Ballot, EngineConfig, EngineError, EngineInfo, EngineStatus, Entries, Entry, Lane, Leadership, LogIndex, LogRead,
@@ -24,10 +23,11 @@ use consensus_api::{
 use engine_core::ProtocolEngine;
 use engine_core::entry_cache::EntryCache;
 use engine_core::log_writer::LogWriter;
+use serde::{Deserialize, Serialize};
 
 pub type FixedLeader = ProtocolEngine<FixedLeaderProtocol>;
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     /// The leader sends consecutive entries that its disk holds, and its commit index. A heartbeat has no entries.
     Append { ballot: Ballot, entries: Entries, commit: LogIndex },

@@ -1,15 +1,15 @@
 //! The messages between nodes: the library's messages in this project's types, and four messages that this crate adds.
 
-use bincode::{Decode, Encode};
 use consensus_api::{Ballot, Entries, LogId, LogIndex, NodeId};
 use omnipaxos::ballot_leader_election::Ballot as LibraryBallot;
+use serde::{Deserialize, Serialize};
 
 /// The members never change, so there is one configuration.
 pub(crate) const CONFIGURATION: u32 = 1;
 
 /// A message between nodes. A `sequence` holds the library's session and counter, which let a follower detect lost
 /// messages.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     // Ballot Leader Election.
     ElectionRequest { round: u32 },
@@ -32,7 +32,7 @@ pub enum Message {
 }
 
 /// Describes how recent the sender's log is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogState {
     pub accepted: Ballot,
     pub last: LogIndex,
@@ -40,7 +40,7 @@ pub struct LogState {
 }
 
 /// All entries of the sender's log after `prev`.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Suffix {
     pub prev: LogId,
     pub entries: Entries,

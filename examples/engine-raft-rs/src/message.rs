@@ -1,15 +1,15 @@
 //! The library's messages and entries in this project's encoding. Commands are shared, not copied.
 
-use bincode::{Decode, Encode};
 use consensus_api::{
-    Ballot, Data, Entries, Entry, Lane, LogIndex, LogTime, NodeId, Outgoing, Payload, SharedEntry, WriteId,
+    Ballot, Data, Entries, Entry, Lane, LogIndex, LogTime, NodeId, Outgoing, Payload, SharedEntry, WriteId, codec,
 };
 use raft::eraftpb::{self, EntryType, MessageType};
+use serde::{Deserialize, Serialize};
 
 use crate::RaftRsProtocol;
 
 /// The message types that cross the network. Proposals, reads and snapshots take the same path as with every engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Kind {
     Append,
     AppendResponse,
@@ -36,7 +36,7 @@ const KINDS: [(Kind, MessageType); 9] = [
 ];
 
 /// The fields of `eraftpb::Message` that are in use.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Message {
     pub kind: Kind,
     pub term: u64,
@@ -129,9 +129,8 @@ pub(crate) fn to_library(entry: &Entry) -> eraftpb::Entry {
         Payload::Membership { .. } => (EntryType::EntryConfChangeV2, Data::default()),
         _ => (EntryType::EntryNormal, Data::default()),
     };
-    let Ok(context) = bincode::encode_to_vec(&rest, bincode::config::standard()) else {
-        unreachable!("every entry can be encoded")
-    };
+    let mut context = Vec::new();
+    let Ok(_) = codec::encode_payload(&rest, &mut context) else { unreachable!("every entry can be encoded") };
     let (index, term) = (entry.index.0, entry.ballot.round);
     eraftpb::Entry { entry_type, index, term, data: data.0, context: context.into(), ..eraftpb::Entry::default() }
 }
@@ -143,7 +142,7 @@ pub(crate) fn from_library(entry: &eraftpb::Entry, me: NodeId) -> SharedEntry {
         let (index, ballot) = (LogIndex(entry.index), Ballot::new(entry.term, me));
         return SharedEntry::new(Entry { index, ballot, log_time: LogTime::default(), payload: Payload::Noop });
     }
-    let Ok((mut whole, _)) = bincode::decode_from_slice::<Entry, _>(&entry.context, bincode::config::standard()) else {
+    let Ok(mut whole) = codec::decode_payload::<Entry>(&entry.context) else {
         unreachable!("this process has encoded entry {}", entry.index)
     };
     if let Payload::Command { data, .. } | Payload::Hedged { data, .. } = &mut whole.payload {

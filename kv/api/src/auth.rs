@@ -2,14 +2,13 @@
 
 use std::fmt;
 
-use bincode::{Decode, Encode};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
 use crate::KeyRange;
 
 /// A role defines what a user may do with the keys under a prefix.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum UserRole {
     /// Allows gets, scans, watches and comparisons.
@@ -32,7 +31,7 @@ impl fmt::Display for UserRole {
 }
 
 /// A role granted on all keys with a given prefix.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// What the user may do with the keys.
     pub role: UserRole,

@@ -17,17 +17,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use bincode::de::Decoder;
-use bincode::error::DecodeError;
-use bincode::{Decode, Encode};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
-use crate::decode::claimed;
 use crate::{Relation, SessionId, mvcc};
 
 /// A command that the state machine executes atomically.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Sets the value of a key, creating the key if necessary.
     Put {
@@ -137,7 +133,7 @@ impl Command {
 }
 
 /// The condition on a put, an append or a delete outside a transaction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expect {
     /// The command is unconditional.
     #[default]
@@ -158,7 +154,7 @@ pub enum Expect {
 /// let txn = Txn::new().when(Compare::absent("name")).then(Operation::put("name", "mine")).otherwise(Operation::get("name"));
 /// assert_eq!(txn.compare.len(), 1);
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Txn {
     /// The comparisons that must all hold. An empty list always holds.
@@ -176,20 +172,18 @@ pub struct Txn {
 ///
 /// In JSON the target is one field beside the key: `"version": 3`, `"create_revision": 3`, `"mod_revision": 3` or
 /// `"value": "dg=="` (`null`: the key does not exist).
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
     /// The key to examine. It must not be empty.
     pub key: Data,
     /// The property to compare, and the constant.
-    #[serde(flatten)]
     pub target: Target,
     /// The relation to test. It has no default, so that a misspelt field is an error.
     pub relation: Relation,
 }
 
 /// A property of a key, and the constant to compare with. A missing key has version and revisions zero.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
     /// Compares the number of writes since the key was created.
@@ -203,8 +197,7 @@ pub enum Target {
 }
 
 /// One step of a transaction. Later steps see the effects of earlier ones.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Reads a key.
     Get {
@@ -240,10 +233,8 @@ pub enum Operation {
     /// Reads a range of keys in order.
     Scan {
         /// The inclusive lower bound. If it is empty, the scan starts at the first key.
-        #[serde(default)]
         start: Data,
         /// The exclusive upper bound, or `None` for no bound.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
         end: Option<Data>,
         /// The maximum number of keys to return.
         limit: u32,
@@ -283,13 +274,6 @@ impl Txn {
         operations.any(|operation| matches!(operation, Operation::PutEphemeral { .. }))
     }
 }
-
-impl<C> Decode<C> for Txn {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Txn, DecodeError> {
-        Ok(Txn { compare: claimed(decoder)?, then: claimed(decoder)?, otherwise: claimed(decoder)? })
-    }
-}
-bincode::impl_borrow_decode!(Txn);
 
 impl Compare {
     /// Creates a comparison that holds if `key` does not exist.
@@ -350,7 +334,7 @@ mod tests {
     use crate::{OperationResult, TxnReply};
 
     #[test]
-    fn a_transaction_round_trips_through_json_and_bincode() {
+    fn a_transaction_round_trips_through_json_and_the_codec() {
         let body = json!({
             "compare": [
                 {"key": "aw==", "version": 3, "relation": "="},

@@ -4,11 +4,10 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// A password or a token. `Debug` does not show it.
-#[derive(Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(pub String);
 
@@ -25,7 +24,7 @@ impl From<String> for Secret {
 }
 
 /// A password or token that identifies a client. It takes precedence over the name in the client's certificate.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credentials {
     /// A user name and password, sent over HTTP with the `Basic` scheme.
     Password {

@@ -7,7 +7,6 @@
 //!
 //! Until the import is finished, the cluster is empty for all clients. A repeated step changes nothing.
 
-use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::mvcc::{LeaseId, Rejection};
@@ -21,7 +20,7 @@ const NUMBER_MAX: u64 = 1 << 62;
 const QUOTED_BYTES_MAX: usize = 128;
 
 /// A step of an import, and the body of `POST /v1/import`.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImportRequest {
     /// A random number that all steps of one import share.
@@ -31,8 +30,7 @@ pub struct ImportRequest {
 }
 
 /// What an [`ImportRequest`] does.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[serde(tag = "action", rename_all = "snake_case", deny_unknown_fields)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImportStep {
     /// Begins the import, and discards any other unfinished import. The cluster must have no keys and no leases.
     Begin,
@@ -57,7 +55,7 @@ pub enum ImportStep {
 }
 
 /// A lease as the source of an import has it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImportedLease {
     /// The id of the lease, which is not zero.
@@ -69,7 +67,7 @@ pub struct ImportedLease {
 }
 
 /// The state of an import after a step.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportReply {
     /// The number of keys that were added.
     pub keys: u64,
@@ -78,7 +76,7 @@ pub struct ImportReply {
 }
 
 /// The reason why a step of an import was rejected. Nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ImportError {
     /// The cluster has keys or leases.
     #[error("the cluster has keys or leases; import into an empty cluster, and start its clients afterwards")]

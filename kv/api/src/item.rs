@@ -1,13 +1,12 @@
 //! Items, which are values with their metadata, and the forms in which scans and watches return them.
 
-use bincode::{Decode, Encode};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
 use crate::{ITEM_OVERHEAD_BYTES, SessionId};
 
 /// The value of a key, with its metadata.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     /// The stored bytes.
     pub value: Data,
@@ -18,17 +17,15 @@ pub struct Item {
     /// The revision of the last change.
     pub mod_revision: u64,
     /// The session that owns an ephemeral key, which is deleted when the session ends. `None` for a permanent key.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,
 }
 
 /// A key and its item, which form a single object in JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScanItem {
     /// The key under which the item is stored.
     pub key: Data,
     /// The key's value and metadata.
-    #[serde(flatten)]
     pub item: Item,
 }
 
@@ -40,7 +37,7 @@ impl ScanItem {
 }
 
 /// One page of a scan.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanPage {
     /// The items, in key order.
     pub items: Vec<ScanItem>,
@@ -51,7 +48,7 @@ pub struct ScanPage {
 }
 
 /// A change of one key.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// The revision of the change. All changes of one transaction have the same revision.
     pub revision: u64,

@@ -5,7 +5,7 @@
 //!             ◀── Reply ───             ◀── Replies ────────────
 //! ```
 //!
-//! The same types travel over QUIC, are stored in the log (both bincode), and form the JSON of the HTTP API (serde). A
+//! The same types travel over QUIC, are stored in the log, and form the JSON of the HTTP API. A
 //! new operation is another variant of [`Operation`] or [`Command`], executed in `kv-machine`.
 //!
 //! [`protocol`] has the other bodies, the headers and the error codes of the HTTP API. [`wire`] has the frames of the client
@@ -21,10 +21,10 @@ mod auth;
 mod check;
 mod command;
 mod credentials;
-mod decode;
 mod engine_catalog;
 mod import;
 mod item;
+mod json;
 mod limits;
 pub mod mvcc;
 pub mod protocol;

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The fixed overhead charged for each item or operation, so that many tiny items are bounded too. It is about the size
 /// of an item in memory, and more than its encoded size.
@@ -72,7 +72,7 @@ impl Default for KvLimits {
 }
 
 /// The quantity that a size limit applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Quantity {
     /// The length of a key, in bytes.
     KeyBytes,

@@ -12,7 +12,6 @@ mod members;
 mod quorum;
 mod status;
 
-use bincode::{Decode, Encode};
 use consensus_api::Data;
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +85,7 @@ pub const REQUEST_ID_HEADER: &str = "x-request-id";
 pub const LAST_EVENT_ID_HEADER: &str = "last-event-id";
 
 /// The consistency of a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
     /// The read sees every write that was acknowledged to any client before the read began.
@@ -258,7 +257,7 @@ impl WatchEvent {
 }
 
 /// The reason why a request failed. JSON uses the name in snake case, such as `version_mismatch`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorCode {
     /// 307: another node leads; see `Location`. Only sent for `redirect=1`.

@@ -1,8 +1,8 @@
-use bincode::{Decode, Encode};
 use consensus_api::Data;
+use serde::{Deserialize, Serialize};
 
 /// A range of keys from `start` (inclusive) to `end` (exclusive).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeyRange {
     /// The inclusive lower bound. If it is empty, the range starts at the first key.
     pub start: Data,

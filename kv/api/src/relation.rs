@@ -2,11 +2,10 @@
 
 use std::cmp::Ordering;
 
-use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// The relation that a comparison tests between a key's property and a constant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Relation {
     /// The property equals the constant.
     #[serde(rename = "=", alias = "equal")]

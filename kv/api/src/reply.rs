@@ -1,6 +1,5 @@
 //! The replies to commands.
 
-use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{Quantity, ScanItem, SessionId, mvcc};
@@ -35,7 +34,7 @@ pub struct TxnReply {
 }
 
 /// The reply to a command. It is the same on all replicas.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// A put or an append succeeded; see [`Written`].
     Written {
@@ -118,7 +117,7 @@ pub enum Reply {
 }
 
 /// A limit on sessions that a request has reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SessionLimit {
     /// The cluster has the maximum number of open sessions.
     #[error(
@@ -173,11 +172,9 @@ pub enum SessionLimit {
 }
 
 /// The result of one operation of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[serde(tag = "op", rename_all = "snake_case")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationResult {
     /// The result of a get.
-    #[serde(rename = "get")]
     Got {
         /// The item, or `None` if the key does not exist.
         item: Option<ScanItem>,
@@ -193,7 +190,6 @@ pub enum OperationResult {
         deleted: bool,
     },
     /// The result of a scan.
-    #[serde(rename = "scan")]
     Scanned {
         /// The items, in key order.
         items: Vec<ScanItem>,

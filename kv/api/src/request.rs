@@ -9,14 +9,14 @@
 //! A batch is not a transaction: its requests are executed in order, independently, each at its own revision. It lets
 //! one entry, one disk write and one message carry all waiting requests.
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::codec::{self, CodecError};
+use serde::{Deserialize, Serialize};
 
 use crate::{Command, Reply, SessionTag};
 
 /// A command, with the tag that lets its session detect duplicates.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// The request's session and number. Without a session, a retry counts as a new request. Commands that open, renew
     /// or close a session ignore the tag.
@@ -33,14 +33,14 @@ impl From<Command> for Request {
 }
 
 /// The requests of one entry, executed in order.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The requests: at least one, and at most [`Batch::REQUESTS_MAX`].
     pub requests: Vec<Request>,
 }
 
 /// The replies to a batch, in the order of its requests.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replies {
     /// One reply for each request, or a single [`Reply::Malformed`] if the bytes are not a batch.
     pub replies: Vec<Reply>,

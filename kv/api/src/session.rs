@@ -4,7 +4,6 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 /// The id that the cluster issues when it opens a session. In text and JSON it has 32 hexadecimal digits.
@@ -13,8 +12,7 @@ use serde::{Deserialize, Serialize};
 /// ended session is never reused. If clients chose the ids, the cluster would have to remember all ended sessions: in a
 /// reopened session, a late copy of an old request would be applied a second time. The lower half is random, so that a
 /// client cannot guess another client's session, and a client of another cluster finds no session here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u128);
 
 /// The error for text that is not a valid [`SessionId`].
@@ -83,20 +81,6 @@ impl FromStr for SessionId {
     }
 }
 
-impl From<SessionId> for String {
-    fn from(session: SessionId) -> String {
-        session.to_string()
-    }
-}
-
-impl TryFrom<String> for SessionId {
-    type Error = SessionIdError;
-
-    fn try_from(text: String) -> Result<SessionId, SessionIdError> {
-        text.parse()
-    }
-}
-
 /// An open session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionInfo {
@@ -123,7 +107,7 @@ pub struct SessionPage {
 
 /// Identifies a request within its session. A duplicate of an executed request gets the original reply, until the
 /// client acknowledges that reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionTag {
     /// The session, which must be open.
     pub session: SessionId,

@@ -12,8 +12,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bincode::{Decode, Encode};
 use consensus_api::ClusterId;
+use serde::{Deserialize, Serialize};
 
 /// A position in the changes that a watch delivers.
 ///
@@ -22,7 +22,7 @@ use consensus_api::ClusterId;
 /// | `7@3f2a9c01` | everything up to revision 7, in the cluster whose id begins with `3f2a9c01` |
 /// | `7.0@3f2a9c01` | the first change of revision 7, but not the others |
 /// | `7` | everything up to revision 7, in whichever cluster receives the request |
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WatchPosition {
     /// The first 32 bits of the cluster's id, or `None` if the position was made from a plain revision.
     pub cluster: Option<u32>,

@@ -15,11 +15,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::Data;
 use consensus_api::codec::{self, CodecError};
 use kv_api::{Batch, Grant, ImportRequest, UserRole};
+use serde::{Deserialize, Serialize};
 
 /// The reply to a void entry. Nothing changed; check the permissions again.
 pub const AUTH_CHANGED_REPLY: &[u8] = b"auth changed";
@@ -35,7 +35,7 @@ const IMPORT_TAG: u8 = 0xa3;
 
 /// The users, and whether authentication is enabled. The node that proposes a change limits the number and size of the
 /// users.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthState {
     /// The number of changes so far. At zero the tables have no record of this state.
     pub version: u32,
@@ -50,7 +50,7 @@ pub struct AuthState {
 }
 
 /// A user's credentials and permissions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// The version that added the user. A later user with the same name has another id.
     pub id: u32,
@@ -63,7 +63,7 @@ pub struct User {
 }
 
 /// The result of PBKDF2 with HMAC-SHA-256 (RFC 8018 §5.2).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PasswordHash {
     /// The iteration count (`c` in the RFC).
     pub iterations: std::num::NonZeroU32,
@@ -74,7 +74,7 @@ pub struct PasswordHash {
 }
 
 /// A change to the [`AuthState`]. Each change increments the version.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuthChange {
     /// Enables or disables authentication.
     SetEnabled(bool),
@@ -140,7 +140,7 @@ impl AuthState {
         self.encode_tagged(IMPORT_TAG, request)
     }
 
-    fn encode_tagged(&self, tag: u8, content: &impl Encode) -> Result<Bytes, CodecError> {
+    fn encode_tagged(&self, tag: u8, content: &impl Serialize) -> Result<Bytes, CodecError> {
         let mut out = Vec::with_capacity(1 + size_of::<u32>() + codec::encoded_bytes(content)?);
         out.push(tag);
         out.extend(self.version.to_le_bytes());

@@ -14,8 +14,9 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use bincode::{Decode, Encode};
 use consensus_api::{AgreedOptions, EngineName, InitialCluster, NodeId, StoreId, StoreIdent, WriteQuorum, codec};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::error::StartError;
 use super::settings::Settings;
@@ -25,7 +26,7 @@ use super::settings::Settings;
 ///
 /// `to_string` and `parse` convert both messages to and from one line of text. Neither contains a secret: the new node
 /// still needs a certificate for its id.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     /// The new node's id.
     pub node: NodeId,
@@ -59,7 +60,7 @@ impl JoinRequest {
 }
 
 /// A member's confirmation that it has added a node. It tells the node which cluster it belongs to.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinTicket {
     store: StoreId,
     cluster: InitialCluster,
@@ -88,13 +89,13 @@ pub struct ParseJoinError {
     kind: &'static str,
 }
 
-fn write_text(f: &mut fmt::Formatter<'_>, kind: &str, message: &impl Encode) -> fmt::Result {
+fn write_text(f: &mut fmt::Formatter<'_>, kind: &str, message: &impl Serialize) -> fmt::Result {
     // Encoding only fails for a message of many megabytes.
     let bytes = codec::encode(message).map_err(|_| fmt::Error)?;
     write!(f, "{kind}-{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
-fn parse_text<T: Decode<()>>(kind: &'static str, text: &str) -> Result<T, ParseJoinError> {
+fn parse_text<T: DeserializeOwned>(kind: &'static str, text: &str) -> Result<T, ParseJoinError> {
     let encoded = text.trim().strip_prefix(kind).and_then(|rest| rest.strip_prefix('-'));
     let bytes = encoded.and_then(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok());
     bytes.and_then(|bytes| codec::decode(&bytes).ok()).ok_or(ParseJoinError { kind })

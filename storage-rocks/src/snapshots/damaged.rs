@@ -12,9 +12,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use bincode::{Decode, Encode};
 use consensus_api::{SnapshotFile, SnapshotManifest, codec};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::manifest;
 use crate::error::StorageError;
@@ -33,7 +33,7 @@ pub(crate) struct DamagedFiles {
 /// Identifies a file across hard links in any directory. RocksDB never reuses a file name in the same tables, and an
 /// inode number is not reused while the file exists. The device number is left out because it may change with a
 /// restart.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct DamagedFile {
     name: String,
     inode: u64,

@@ -9,11 +9,11 @@
 
 use std::sync::Arc;
 
-use bincode::Encode;
 use bytes::Bytes;
 use consensus_api::{Ballot, Data, Entry, LogIndex, LogTime, NodeId, Payload, RequestId, StateMachine};
 use kv_api::{BATCH_WRITTEN_BYTES_MAX, Batch, Command, Compare, Operation, Reply, Request, SessionTag, Txn, mvcc};
 use kv_machine::{AuthChange, KvMachine};
+use serde::Serialize;
 
 use crate::encoding::{SEPARATOR, decode, parts, payload_of, values};
 use crate::metered_tables::MeteredTables;
@@ -141,7 +141,7 @@ fn run(input: &[u8]) -> bool {
     is_valid
 }
 
-fn part(kind: u8, flags: u8, seconds: u8, value: &impl Encode) -> Vec<u8> {
+fn part(kind: u8, flags: u8, seconds: u8, value: &impl Serialize) -> Vec<u8> {
     [vec![kind, flags, seconds], payload_of(value)].concat()
 }
 

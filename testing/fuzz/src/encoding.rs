@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::codec::{self, CodecError};
 use consensus_api::random::SeededRandom;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::Format;
 
@@ -22,7 +23,7 @@ const PAYLOAD_BYTES_MAX: usize = 128;
 
 impl Format {
     /// Creates the format whose inputs are payloads of `T`.
-    pub(crate) const fn of<T: Encode + Decode<()>>() -> Format {
+    pub(crate) const fn of<T: Serialize + DeserializeOwned>() -> Format {
         Format { run: is_value::<T>, seeds: payloads::<T>, memory_bytes_max: DECODING_BYTES_MAX }
     }
 }
@@ -33,12 +34,12 @@ pub(crate) fn framed(payload: &[u8]) -> Bytes {
     [&[codec::VERSION][..], &length.to_le_bytes()[..], &checksum.to_le_bytes()[..], payload].concat().into()
 }
 
-pub(crate) fn payload_of<T: Encode>(value: &T) -> Vec<u8> {
+pub(crate) fn payload_of<T: Serialize>(value: &T) -> Vec<u8> {
     codec::encode(value).unwrap()[codec::HEADER_BYTES..].to_vec()
 }
 
 /// Decodes a payload. Asserts that a valid value can be encoded, and that another round trip changes nothing.
-pub(crate) fn decode<T: Encode + Decode<()>>(payload: &[u8]) -> Option<T> {
+pub(crate) fn decode<T: Serialize + DeserializeOwned>(payload: &[u8]) -> Option<T> {
     let value: T = codec::decode_shared(&framed(payload)).ok()?;
     let encoded = codec::encode(&value).expect("a decoded value can be encoded");
     drop(value);
@@ -47,24 +48,24 @@ pub(crate) fn decode<T: Encode + Decode<()>>(payload: &[u8]) -> Option<T> {
     Some(again)
 }
 
-fn is_value<T: Encode + Decode<()>>(payload: &[u8]) -> bool {
+fn is_value<T: Serialize + DeserializeOwned>(payload: &[u8]) -> bool {
     decode::<T>(payload).is_some()
 }
 
 /// Generates distinct values by decoding random bytes, so the seeds follow the types when these get new fields or
 /// variants. Every call returns the same values.
-pub(crate) fn values<T: Encode + Decode<()>>() -> Vec<T> {
+pub(crate) fn values<T: Serialize + DeserializeOwned>() -> Vec<T> {
     let (mut random, mut seen) = (SeededRandom::new(1), BTreeSet::new());
     let attempts = (0..ATTEMPTS_MAX).filter_map(|_| random_value::<T>(&mut random));
     attempts.filter(|value| seen.insert(payload_of(value))).take(VALUES_MAX).collect()
 }
 
 /// Returns the payloads of [`values`].
-pub(crate) fn payloads<T: Encode + Decode<()>>() -> Vec<Vec<u8>> {
+pub(crate) fn payloads<T: Serialize + DeserializeOwned>() -> Vec<Vec<u8>> {
     values::<T>().iter().map(payload_of).collect()
 }
 
-fn random_value<T: Decode<()>>(random: &mut SeededRandom) -> Option<T> {
+fn random_value<T: DeserializeOwned>(random: &mut SeededRandom) -> Option<T> {
     // Small numbers are valid as flags, variants and lengths.
     let mut small_number = || {
         let bound = [2, 2, 4, 20][random.below(4) as usize];

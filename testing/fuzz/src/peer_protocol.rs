@@ -2,9 +2,10 @@
 
 use std::fmt::Display;
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::Lane;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use transport_quic::HandshakeRejection;
 use transport_quic::testing::{InvalidFrame, PeerHello, accepts_hello, read_frames, with_hello_prefix, write_frames};
 
@@ -37,7 +38,7 @@ fn hello_streams() -> Vec<Vec<u8>> {
 }
 
 /// Asserts that the reason for closing a connection cannot forge a line in the receiver's log.
-fn read_close_reason<T: Encode + Decode<()> + Display>(payload: &[u8]) -> bool {
+fn read_close_reason<T: Serialize + DeserializeOwned + Display>(payload: &[u8]) -> bool {
     let Some(reason) = decode::<T>(payload) else { return false };
     let text = reason.to_string();
     assert!(!text.contains(char::is_control), "a peer can put control characters into the log: {text:?}");

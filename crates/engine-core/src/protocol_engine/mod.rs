@@ -17,11 +17,11 @@ mod leadership;
 mod reads;
 mod requests;
 
-use bincode::{Decode, Encode};
 use consensus_api::{
     Ballot, Effects, Engine, EngineConfig, EngineError, EngineOption, EngineSet, EngineStatus, Era, Input, Leadership,
     LogIndex, MonoTime, Outgoing, Payload, Protocol, ProtocolInput, ProtocolOutput, Recovered, RoleChange, options,
 };
+use serde::{Deserialize, Serialize};
 
 use self::deferred::DeferredCommands;
 use self::hedged::HedgedCommands;
@@ -40,7 +40,7 @@ const SHARED_OPTIONS: &[EngineOption] =
     &[options::UNCOMMITTED_ENTRIES_MAX, options::INFLIGHT_MESSAGES_MAX, SLOW_DISK_HANDOVER];
 
 /// The messages between the nodes of an engine.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EngineMessage<M> {
     /// A message of the wrapped protocol.
     Protocol(M),

@@ -1,10 +1,10 @@
 //! The messages between nodes that may be in different eras.
 
-use bincode::{Decode, Encode};
 use consensus_api::{Entries, Era, LogIndex};
+use serde::{Deserialize, Serialize};
 
 /// A value that belongs to one of the three protocols.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum OneOf<A, B, C> {
     /// The value for the protocol `A`.
     First(A),
@@ -29,7 +29,7 @@ impl<A, B, C> OneOf<A, B, C> {
 }
 
 /// A message between two [`Switchable`](super::Switchable) nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EraMessage<A, B, C> {
     /// A message of the protocol that runs in `era`.
     Protocol {
@@ -60,7 +60,7 @@ pub enum EraMessage<A, B, C> {
 }
 
 /// What a [`Fetch`](EraMessage::Fetch) asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wanted {
     /// A page of entries from this index on, or a snapshot if they are trimmed.
     Entries(LogIndex),

@@ -1,11 +1,11 @@
 //! The messages of a snapshot transfer, on the bulk lane.
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::{Data, LogIndex, SnapshotId, SnapshotManifest};
+use serde::{Deserialize, Serialize};
 
 /// A message of a snapshot transfer. Each message names its snapshot, so that transfers do not mix.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransferMessage {
     /// The sender offers a snapshot.
     Offer {
@@ -47,7 +47,7 @@ pub enum TransferMessage {
 }
 
 /// The reason why a receiver rejected a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RejectReason {
     /// The receiver is busy with a snapshot from another node.
     #[error("it is receiving a snapshot from another node")]

@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use consensus_api::{LogIndex, Membership, MonoTime, NodeId};
+use serde::{Deserialize, Serialize};
 
 /// If writes use three quarters of a link and go first, the log grows by three times the size of a snapshot during its
 /// transfer.
@@ -27,7 +27,7 @@ const INTERVAL_BYTES: (u64, u64) = (32 << 20, 256 << 20);
 const PARTS: u64 = 64;
 
 /// A node's report of where its state machine continues in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatchUpPosition {
     /// The node needs the entries after this index: its applied index, or the index of the snapshot that it receives.
     pub index: LogIndex,

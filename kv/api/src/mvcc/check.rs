@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use super::{Command, DeleteRange, Op, Range, Rejection, Target, Txn};
 use crate::{KeyRange, KvLimits, Quantity};
 
+// The deepest valid transaction and its reply must be decodable. Each transaction adds a list and an enum, and the
+// messages around it add a few more levels.
+const _: () = assert!(2 * (KvLimits::APPLIED.txn_operations_max + 1) + 32 <= consensus_api::codec::DEPTH_MAX);
+
 /// The maximum total number of operations and comparisons in a transaction, across all branches and nesting levels.
 pub const TXN_PARTS_MAX: usize = 8192;
 const URL_BYTES_MAX: usize = 1024;

@@ -1,7 +1,7 @@
 //! Leases, whose keys are deleted together unless a client renews the lease in time.
 
-use bincode::{Decode, Encode};
 use consensus_api::{Ballot, Data, LogTime};
+use serde::{Deserialize, Serialize};
 
 use crate::SessionId;
 
@@ -12,7 +12,7 @@ pub const LEASE_TTL_S_MAX: u64 = 9_000_000_000;
 
 /// The id of a lease, which is never zero. Unlike a session id, a client may choose it, and reuse it after the lease
 /// has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaseId(pub i64);
 
 /// A log position that no request has, so no session id begins with it.
@@ -32,7 +32,7 @@ impl LeaseId {
 }
 
 /// A command that grants, renews or ends leases.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseCommand {
     /// Creates a lease.
     Grant {

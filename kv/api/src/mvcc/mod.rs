@@ -2,7 +2,6 @@
 //! transactions, compaction and leases. It shares its keys and revisions with the other commands.
 
 mod check;
-mod decode;
 mod event;
 mod lease;
 mod op;
@@ -10,8 +9,8 @@ mod reply;
 mod size;
 mod user;
 
-use bincode::{Decode, Encode};
 use consensus_api::NodeId;
+use serde::{Deserialize, Serialize};
 
 pub use check::TXN_PARTS_MAX;
 pub use event::{Event, EventPage, EventQuery};
@@ -21,7 +20,7 @@ pub use reply::{Outcome, Rejection, Reply};
 pub use size::{KEY_WORK_BYTES, LEASE_CHECK_WORK_BYTES, VALUE_WORK_BYTES};
 
 /// A command with the semantics of etcd's v3 API.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Executes an operation. All its changes get the same revision.
     Op(Op),

@@ -2,14 +2,14 @@
 
 use std::ops::RangeInclusive;
 
-use bincode::{Decode, Encode};
 use consensus_api::Data;
+use serde::{Deserialize, Serialize};
 
 use super::LeaseId;
 use crate::{KeyRange, Relation};
 
 /// An operation on keys, like etcd's `RequestOp`.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
     /// Reads a range of keys.
     Range(Range),
@@ -22,7 +22,7 @@ pub enum Op {
 }
 
 /// A read of a key range, like etcd's `RangeRequest`.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Range {
     /// The keys to read.
     pub keys: KeyRange,
@@ -65,7 +65,7 @@ impl Range {
 }
 
 /// The property by which a range is sorted. Items that compare equal stay in key order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SortBy {
     /// Sorts by key, bytewise.
     Key,
@@ -80,7 +80,7 @@ pub enum SortBy {
 }
 
 /// A write of one key, like etcd's `PutRequest`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Put {
     /// The key to write. It must not be empty.
     pub key: Data,
@@ -95,7 +95,7 @@ pub struct Put {
 }
 
 /// A delete of a key range, like etcd's `DeleteRangeRequest`.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRange {
     /// The keys to delete.
     pub keys: KeyRange,
@@ -105,7 +105,7 @@ pub struct DeleteRange {
 
 /// A transaction, like etcd's `TxnRequest`. All comparisons, including nested comparisons, see the state before the
 /// outermost transaction. Operations see the effects of earlier operations.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Txn {
     /// The comparisons that must all hold. An empty list always holds.
     pub compare: Vec<Compare>,
@@ -117,7 +117,7 @@ pub struct Txn {
 
 /// A comparison that must hold for each key in a range. If the range has no keys, numbers are compared as zero, and a
 /// comparison of values never holds.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compare {
     /// The keys to examine.
     pub keys: KeyRange,
@@ -128,7 +128,7 @@ pub struct Compare {
 }
 
 /// A property of a key, and the constant to compare it with.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     /// Compares the number of writes since the key was created.
     Version(i64),

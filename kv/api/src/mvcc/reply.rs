@@ -1,11 +1,11 @@
 //! Replies to commands and reads.
 
-use bincode::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 use crate::{Quantity, ScanItem};
 
 /// The reply to a successful command or read.
-#[derive(Clone, Debug, PartialEq, Eq, Encode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     /// The store's revision after the operation. Within a transaction, it is the old revision until the first change.
     pub revision: u64,
@@ -14,7 +14,7 @@ pub struct Reply {
 }
 
 /// The result of a command or a read, by kind of operation.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The result of a range read.
     Range {
@@ -54,7 +54,7 @@ pub enum Outcome {
 }
 
 /// The reason why a command or a read was rejected. Nothing changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// A key, or the start of a range, is empty.
     #[error("the key is empty; use a key of at least one byte")]

@@ -1,8 +1,9 @@
 //! Frames: a length and an encoded message. The codec adds a version and a checksum.
 
-use bincode::{Decode, Encode};
 use bytes::{Buf, BytesMut};
 use consensus_api::codec::{self, CodecError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// The maximum size of a frame in bytes, without its length prefix. A scan page and the largest command each fit in a
 /// frame.
@@ -30,7 +31,7 @@ pub enum FrameError {
 ///
 /// # Errors
 /// Fails if the message cannot be encoded or exceeds [`FRAME_BYTES_MAX`]. `out` is then unchanged.
-pub fn append_frame<T: Encode>(message: &T, out: &mut Vec<u8>) -> Result<(), FrameError> {
+pub fn append_frame<T: Serialize>(message: &T, out: &mut Vec<u8>) -> Result<(), FrameError> {
     let start = out.len();
     out.reserve(PREFIX_BYTES + codec::encoded_bytes(message)?);
     out.extend_from_slice(&[0; PREFIX_BYTES]);
@@ -85,7 +86,7 @@ impl FrameReader {
     ///
     /// # Errors
     /// Fails if the frame exceeds [`FRAME_BYTES_MAX`] or cannot be decoded. The stream cannot be read any further.
-    pub fn next_message<T: Decode<()>>(&mut self) -> Result<Option<T>, FrameError> {
+    pub fn next_message<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
         let Some(prefix) = self.buffer.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let length = u32::from_le_bytes(*prefix) as usize;
         if length > FRAME_BYTES_MAX {

@@ -2,10 +2,9 @@
 
 use std::fmt::Display;
 
-use bincode::de::Decoder;
-use bincode::error::DecodeError;
-use bincode::{Decode, Encode};
 use consensus_api::{ClusterId, EngineName, NodeId, codec};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::PROTOCOL_VERSION;
 use crate::credentials::Credentials;
@@ -18,7 +17,7 @@ const BODY_BYTES_MAX: usize = 4096;
 pub const WELCOME_MEMBERS_MAX: usize = 10;
 
 /// The first message that a client sends on a connection.
-#[derive(Clone, Debug, PartialEq, Eq, Encode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientHello {
     /// The cluster that the client uses; `None` until its first connection.
     pub cluster: Option<ClusterId>,
@@ -26,17 +25,8 @@ pub struct ClientHello {
     pub credentials: Option<Credentials>,
 }
 
-impl<C> Decode<C> for ClientHello {
-    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<ClientHello, DecodeError> {
-        let cluster = Decode::decode(decoder)?;
-        // Lowers the decoder's limit: a length in the hello must not make a node allocate megabytes.
-        decoder.claim_bytes_read(codec::VALUE_BYTES_MAX - BODY_BYTES_MAX)?;
-        Ok(ClientHello { cluster, credentials: Decode::decode(decoder)? })
-    }
-}
-
 /// The leader as one node knows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
     /// The leader's id, if it is known.
     pub node: Option<NodeId>,
@@ -45,7 +35,7 @@ pub struct Leader {
 }
 
 /// The hello of a node that accepts the client.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     /// The node's id.
     pub node: NodeId,
@@ -62,7 +52,7 @@ pub struct Welcome {
 }
 
 /// The reason why a node rejects a client.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum HelloRejection {
     /// The node is not a member of the cluster that the client connected to before.
     #[error("the node belongs to cluster {node}, but the client uses cluster {client}; give endpoints of one cluster")]
@@ -81,7 +71,7 @@ pub enum HelloRejection {
 }
 
 /// A node's response to a [`ClientHello`].
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerHello {
     /// The node accepts the client.
     Welcome(Welcome),
@@ -132,7 +122,7 @@ impl HelloError {
 ///
 /// # Errors
 /// [`HelloError::Malformed`] if the hello cannot be encoded, or its body exceeds 4,096 bytes.
-pub fn encode<T: Encode>(hello: &T) -> Result<Vec<u8>, HelloError> {
+pub fn encode<T: Serialize>(hello: &T) -> Result<Vec<u8>, HelloError> {
     let mut out = vec![MAGIC[0], MAGIC[1], PROTOCOL_VERSION, 0, 0, 0];
     codec::encode_into(hello, &mut out).map_err(HelloError::malformed)?;
     // The cast is exact after the check.
@@ -160,7 +150,7 @@ pub fn body_bytes(prefix: [u8; PREFIX_BYTES]) -> Result<usize, HelloError> {
 ///
 /// # Errors
 /// [`HelloError::Malformed`].
-pub fn decode<T: Decode<()>>(body: &[u8]) -> Result<T, HelloError> {
+pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, HelloError> {
     codec::decode(body).map_err(HelloError::malformed)
 }
 

@@ -24,8 +24,8 @@ pub mod hello;
 pub use frame::{FRAME_BYTES_MAX, FrameError, FrameReader, append_frame};
 pub use hello::{ClientHello, HelloError, HelloRejection, Leader, ServerHello, Welcome};
 
-use bincode::{Decode, Encode};
 use consensus_api::Data;
+use serde::{Deserialize, Serialize};
 
 use crate::protocol::{Consistency, ErrorCode};
 use crate::watch_position::WatchPosition;
@@ -59,7 +59,7 @@ pub mod close {
 }
 
 /// A frame of requests.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requests {
     /// The time in milliseconds after which the node should fail the requests. The node also has its own limit.
     pub timeout_ms: u32,
@@ -69,7 +69,7 @@ pub struct Requests {
 }
 
 /// A request with the id that matches it to its response.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientRequest {
     /// The id that the client chose. The response repeats it.
     pub id: u64,
@@ -78,7 +78,7 @@ pub struct ClientRequest {
 }
 
 /// An operation that a client asks a node to execute.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// Changes the store, or opens or closes a session.
     Write(crate::Request),
@@ -113,7 +113,7 @@ impl Request {
 }
 
 /// A frame from a node.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerMessage {
     /// Responses to requests, in any order.
     Answers(Vec<ClientAnswer>),
@@ -122,7 +122,7 @@ pub enum ServerMessage {
 }
 
 /// A response with the id of its request.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientAnswer {
     /// The request's id.
     pub id: u64,
@@ -131,7 +131,7 @@ pub struct ClientAnswer {
 }
 
 /// A node's response to a [`Request`].
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     /// The state machine's reply to a write. A repeated write gets the same reply.
     Reply(Reply),
@@ -145,7 +145,7 @@ pub enum Answer {
 
 /// The reason why a request failed. After [`ErrorCode::UnknownOutcome`] a write may have been applied, or may still be.
 /// After every other code this copy of the request was not applied.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     /// The machine-readable cause.
     pub code: ErrorCode,
@@ -154,7 +154,7 @@ pub struct Failure {
 }
 
 /// The only frame that a client sends on a watch's stream.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchRequest {
     /// The keys to watch.
     pub range: KeyRange,
@@ -163,7 +163,7 @@ pub struct WatchRequest {
 }
 
 /// A frame on a watch's stream.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchEvent {
     /// The watch has started. This is the first event.
     Started {

@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::{Ballot, Data, LogTime};
 use kv_api::mvcc::{LEASE_TTL_S_MAX, LEASE_TTL_S_MIN, LeaseId, LeaseInfo, Rejection};
 use kv_api::{ImportedLease, KeyRange};
+use serde::{Deserialize, Serialize};
 
 use super::expiry::{Deadlines, deadline};
 
@@ -35,7 +35,7 @@ pub const LEASE_KEY_BYTES_MAX: usize = 64 << 20;
 const TICK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// The stored state of a lease.
-#[derive(Clone, Copy, Debug, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct LeaseRecord {
     ttl_s: u64,
     renewed_at: LogTime,
@@ -68,7 +68,7 @@ impl LeaseRecord {
 }
 
 /// The leader that expires leases. One record covers all leases, so a new leader need not rewrite each lease.
-#[derive(Clone, Copy, Debug, Default, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LeaderRecord {
     pub(crate) ballot: Ballot,
     pub(crate) since: LogTime,

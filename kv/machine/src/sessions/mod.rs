@@ -29,10 +29,10 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use bytes::Bytes;
 use consensus_api::LogTime;
 use kv_api::{Command, Reply, SessionId, SessionInfo, SessionLimit, SessionPage, SessionTag};
+use serde::{Deserialize, Serialize};
 
 use self::accounts::{Account, Accounts};
 use self::expiry::{Deadlines, deadline};
@@ -78,7 +78,7 @@ const REPLY_BYTES: usize = 128;
 const RESULT_BYTES: usize = 32;
 
 /// The stored state of a session, without its replies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     /// The address that opened the session.
     pub(crate) client: IpAddr,

@@ -13,10 +13,10 @@
 
 use std::borrow::Cow;
 
-use bincode::Decode;
 use bytes::Bytes;
 use consensus_api::{TableBatch, TableRead, codec};
 use kv_api::{Reply, SessionId};
+use serde::de::DeserializeOwned;
 
 use super::leases::LeaseRecord;
 use super::{Head, ModifiedRecords, PAGE_NUMBERS, Session, Sessions};
@@ -89,7 +89,7 @@ fn damaged(key: &[u8], reason: impl ToString) -> KvError {
     KvError::damaged(format!("the session or lease record \"{}\"", key.escape_ascii()), reason)
 }
 
-fn decoded<R: Decode<()>>(key: &[u8], value: &[u8]) -> Result<R, KvError> {
+fn decoded<R: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<R, KvError> {
     codec::decode(value).map_err(|error| damaged(key, error))
 }
 

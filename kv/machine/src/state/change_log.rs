@@ -22,8 +22,8 @@
 
 use std::collections::VecDeque;
 
-use bincode::{Decode, Encode};
 use consensus_api::LogTime;
+use serde::{Deserialize, Serialize};
 
 use super::retention::{Extension, HistoryRetention, HistoryUsage};
 use crate::tables::block::Footprint;
@@ -41,7 +41,7 @@ const KEPT_PER_BATCH_MAX: usize = 4096;
 const CHANGE_MEMORY_BYTES: usize = 2 * size_of::<Logged>();
 
 /// The beginning of a segment. A revision never spans two segments.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Segment {
     /// The number of its first change.
     pub(crate) number: u64,

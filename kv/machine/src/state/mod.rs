@@ -32,9 +32,9 @@ mod value_cache;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bincode::{Decode, Encode};
 use consensus_api::{AppliedMembership, LogTime, NodeId, TableRead};
 use kv_api::{Change, Item, KeyRange};
+use serde::{Deserialize, Serialize};
 
 use self::blocks::Blocks;
 use self::change_log::{ChangeLog, Kind, Replaced, Segment};
@@ -116,7 +116,7 @@ impl IndexedItem {
 }
 
 /// Replicated state that exists from the first mvcc command on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MvccState {
     /// The revision of the last compaction.
     pub(crate) compacted: Option<u64>,

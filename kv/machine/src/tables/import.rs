@@ -5,9 +5,9 @@
 
 use std::ops::Range;
 
-use bincode::{Decode, Encode};
 use consensus_api::{Data, TableBatch, TableRead};
 use kv_api::ImportReply;
+use serde::{Deserialize, Serialize};
 
 use super::read;
 use super::record::number_key;
@@ -15,7 +15,7 @@ use super::schema::{CHANGES, IMPORT_KEY, META, VALUES};
 use crate::error::KvError;
 
 /// The progress of an import. It is equal on all replicas, and so makes the digest cover the added items.
-#[derive(Clone, Debug, Default, Encode, Decode)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ImportRecord {
     pub(crate) id: u64,
     /// The change number of the first item.

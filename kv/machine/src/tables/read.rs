@@ -2,19 +2,19 @@
 
 use std::ops::ControlFlow;
 
-use bincode::Decode;
 use bytes::Bytes;
 use consensus_api::{Table, TableRead, codec};
+use serde::de::DeserializeOwned;
 
 use super::schema::META;
 use crate::error::KvError;
 
 /// Reads and decodes the record with this key from the meta table.
-pub(crate) fn meta<R: Decode<()>>(tables: &(impl TableRead + ?Sized), key: &[u8]) -> Result<Option<R>, KvError> {
+pub(crate) fn meta<R: DeserializeOwned>(tables: &(impl TableRead + ?Sized), key: &[u8]) -> Result<Option<R>, KvError> {
     decode(key, tables.get(META, key).map_err(KvError::Tables)?)
 }
 
-pub(crate) fn decode<R: Decode<()>>(key: &[u8], record: Option<Bytes>) -> Result<Option<R>, KvError> {
+pub(crate) fn decode<R: DeserializeOwned>(key: &[u8], record: Option<Bytes>) -> Result<Option<R>, KvError> {
     let damaged = |error| KvError::damaged(format!("the record \"{}\"", key.escape_ascii()), error);
     record.map(|bytes| codec::decode(&bytes)).transpose().map_err(damaged)
 }

@@ -20,8 +20,8 @@
 //! hold the same value under different ballots. The digest also skips the changes, since each node keeps as many
 //! old changes as it is configured to. The progress record contains a hash of the current items instead.
 
-use bincode::{Decode, Encode};
 use consensus_api::{LogIndex, LogTime, Table};
+use serde::{Deserialize, Serialize};
 
 /// The names of the tables, by number. Open a store with these.
 pub const TABLES: [&str; 5] = ["changes", "meta", "sessions", "values", "remaining"];
@@ -58,7 +58,7 @@ pub const IMPORT_KEY: &[u8] = b"import";
 pub const LOCAL_PREFIX: &[u8] = b"local/";
 
 /// The record of how far the tables have advanced. It is equal on all replicas that have applied the same entries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The index of the last entry that the tables include.
     pub index: LogIndex,

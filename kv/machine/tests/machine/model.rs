@@ -476,8 +476,12 @@ proptest! {
 /// Encodes bytes without a length, to get any payload into a frame.
 struct RawBytes(Vec<u8>);
 
-impl bincode::Encode for RawBytes {
-    fn encode<E: bincode::enc::Encoder>(&self, encoder: &mut E) -> Result<(), bincode::error::EncodeError> {
-        bincode::enc::write::Writer::write(encoder.writer(), &self.0)
+impl serde::Serialize for RawBytes {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        use serde::ser::SerializeTuple;
+
+        let mut bytes = serializer.serialize_tuple(self.0.len())?;
+        self.0.iter().try_for_each(|byte| bytes.serialize_element(byte))?;
+        bytes.end()
     }
 }
