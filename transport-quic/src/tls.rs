@@ -220,6 +220,7 @@ fn verifies(authority: &CertificateDer<'static>, chain: &[CertificateDer<'static
 }
 
 /// Returns the crypto provider. It is named explicitly, because another crate may set the process-wide default.
+#[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -140,9 +140,7 @@ impl Programs {
 
 /// Returns the SHA-256 of a file, in hexadecimal.
 pub(crate) fn digest(path: &Path) -> io::Result<String> {
-    let mut hash = Sha256::new();
-    io::copy(&mut File::open(path)?, &mut hash)?;
-    Ok(hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(Sha256::digest(std::fs::read(path)?).iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Returns the output of a command, or its error output if it fails.

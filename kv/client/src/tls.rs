@@ -180,6 +180,7 @@ fn config(ca_path: &Path, ca: &[u8], identity: Option<Identity>) -> Result<Clien
         roots.add(certificate).map_err(|error| invalid(ca_path, "CA certificate", &error))?;
     }
     // Do not use the process-wide default provider, which another crate may have chosen.
+    #[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
     let provider: Arc<CryptoProvider> = Arc::new(rustls::crypto::ring::default_provider());
     let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone())
         .build()

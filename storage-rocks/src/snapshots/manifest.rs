@@ -3,6 +3,7 @@
 //! A manifest may come from an untrusted source. Nothing in it is used before [`check`] has accepted it. Its file names
 //! are restricted, so that none can be a path.
 
+use std::io::BufRead;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader};
@@ -171,7 +172,11 @@ pub(crate) fn damaged_file(id: SnapshotId, file: &str, what: &str) -> StorageErr
 fn hash(path: &Path) -> io::Result<[u8; 32]> {
     let mut file = BufReader::with_capacity(READ_BYTES, File::open(path)?);
     let mut hash = Sha256::new();
-    io::copy(&mut file, &mut hash)?;
+    while let bytes @ [_, ..] = file.fill_buf()? {
+        hash.update(bytes);
+        let length = bytes.len();
+        file.consume(length);
+    }
     Ok(hash.finalize().into())
 }
 

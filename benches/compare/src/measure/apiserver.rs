@@ -183,6 +183,7 @@ fn flags(cluster: &Cluster<'_>, address: SocketAddr, files: &Path) -> Vec<String
 }
 
 fn client(roots: RootCertStore) -> Result<Client<HttpsConnector<HttpConnector>, String>, BoxError> {
+    #[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
     let tls = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
         .with_safe_default_protocol_versions()?
         .with_root_certificates(roots)

@@ -70,6 +70,7 @@ fn connector(cacert: &Path, identity: Option<(&Path, &Path)>) -> Result<TlsConne
     for certificate in certificates(cacert)? {
         roots.add(certificate).map_err(|error| unusable(cacert, error))?;
     }
+    #[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| unusable(cacert, error))?

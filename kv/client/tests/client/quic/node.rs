@@ -74,6 +74,7 @@ impl TestCa {
     /// A node with a certificate for `name`.
     pub fn node_named(&self, id: u64, name: &str) -> Node {
         let (certificate, key) = self.sign(name);
+        #[allow(deprecated, reason = "the alternative to ring adds minutes to the first build")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut roots = rustls::RootCertStore::empty();
         roots.add(self.ca.clone()).unwrap();
