@@ -107,6 +107,12 @@ pub struct StoreId(pub u128);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
+impl StoreId {
+    /// The store of a learner that was added before its node joined. No real store has this id, so no node can connect
+    /// as that member.
+    pub const NONE: StoreId = StoreId(0);
+}
+
 impl fmt::Display for StoreId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)

@@ -10,7 +10,7 @@ use futures_core::Stream;
 
 use crate::engine::{EngineStatus, Rejection, RoleChange};
 use crate::ids::{EngineName, Era, LogIndex, NodeId};
-use crate::membership::Membership;
+use crate::membership::{AppliedMembership, Membership};
 use crate::read_mode::ReadMode;
 
 /// The result of a command.
@@ -92,6 +92,9 @@ pub enum Event {
 /// A stream of a replica's events. A slow observer misses some events, but never the latest.
 pub type EventStream = Pin<Box<dyn Stream<Item = Event> + Send>>;
 
+/// The condition that [`ReplicatedLog::wait_until`] waits for.
+pub type StatusPredicate<'a> = &'a (dyn Fn(&ReplicaStatus) -> bool + Sync);
+
 /// A replicated state machine: every node applies the same commands in the same order.
 ///
 /// Any node accepts any request and forwards it to the leader. A request waits for a leader up to its `timeout`. If the
@@ -115,10 +118,22 @@ pub trait ReplicatedLog: Send + Sync {
     /// Returns the replica's current state, as this node sees it.
     fn status(&self) -> ReplicaStatus;
 
+    /// Waits until `predicate` holds for the status, and returns that status. The predicate is called again whenever
+    /// the status may have changed. The wait has no time limit; drop the future to give up.
+    ///
+    /// # Errors
+    /// [`RequestError::Stopped`] if the replica stops first.
+    async fn wait_until(&self, predicate: StatusPredicate<'_>) -> Result<ReplicaStatus, RequestError>;
+
+    /// Returns the members as of the last applied entry, with every node that has ever voted. Returns `None` if the
+    /// state machine has recorded no members.
+    fn applied_membership(&self) -> Option<AppliedMembership>;
+
     /// Changes the members, step by step if necessary: new voters are first added as learners and catch up. Returns
     /// once the change is in effect and this node has applied it.
     ///
-    /// `target` must have the version of the current members. If they have changed since, or change in the meantime,
+    /// `target` must have the version of the current members; [`AppliedMembership::with_changes`] derives it.
+    /// If they have changed since, or change in the meantime,
     /// the result is [`Rejection::MembershipChanged`].
     ///
     /// Waits up to `timeout` for an election, another change, or a lagging learner, but only a few seconds for a

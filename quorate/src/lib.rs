@@ -45,7 +45,7 @@ pub mod machine;
 mod node;
 
 pub use consensus_api as api;
-pub use consensus_api::{Applied, NodeId, Rejection, ReplicatedLog, RequestError, Timing};
+pub use consensus_api::{Applied, MemberChange, MemberError, NodeId, Rejection, ReplicatedLog, RequestError, Timing};
 pub use engine_core;
 pub use engine_multipaxos;
 pub use engine_quepaxa;

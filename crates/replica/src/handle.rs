@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::{
+use consensus_api::{StatusPredicate, 
     Applied, AppliedMembership, EngineName, EngineSet, Era, Event, EventStream, LogIndex, Membership, NodeId, ReadMode,
     Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange,
 };
@@ -88,12 +88,6 @@ impl Replica {
             Ok(outcome) => outcome.clone().unwrap_or(Ok(())),
             Err(_) => Err(FatalError::WorkerEnded { worker: "supervisor" }),
         }
-    }
-
-    /// Returns the members as of the last applied entry, with every node that has ever voted. Returns `None` if the
-    /// state machine has recorded no members.
-    pub fn applied_membership(&self) -> Option<AppliedMembership> {
-        self.shared.applied_membership.lock().clone()
     }
 
     /// Returns the replica's current metrics, without waiting for the engine's task.
@@ -309,6 +303,26 @@ impl ReplicatedLog for Replica {
         ReplicaStatus { engine_name, node, engine, applied_index, snapshot_index, stalls }
     }
 
+    async fn wait_until(&self, predicate: StatusPredicate<'_>) -> Result<ReplicaStatus, RequestError> {
+        let mut changes = self.shared.status.subscribe();
+        loop {
+            let status = self.status();
+            if predicate(&status) {
+                return Ok(status);
+            }
+            tokio::select! {
+                biased;
+                _ = self.stopped() => return Err(self.stopped_error()),
+                // The sender lives as long as this handle.
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    fn applied_membership(&self) -> Option<AppliedMembership> {
+        self.shared.applied_membership.lock().clone()
+    }
+
     async fn change_membership(&self, target: Arc<Membership>, timeout: Duration) -> Result<LogIndex, RequestError> {
         self.change_to(&target, Instant::now() + timeout).await
     }
@@ -400,6 +414,18 @@ mod tests {
             harness.applied(second, b"");
         });
         assert_eq!(read, Ok(LogIndex(1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_ends_with_the_status_that_satisfies_it_and_does_not_poll() {
+        let (harness, since) = (Harness::new(), Instant::now());
+        let is_led_by_three = |status: &ReplicaStatus| status.engine.leader == Some(NodeId(3));
+        let (status, ()) = tokio::join!(harness.replica.wait_until(&is_led_by_three), async {
+            harness.set_role(led_by(2));
+            tokio::task::yield_now().await;
+            harness.set_role(led_by(3));
+        });
+        assert!(is_led_by_three(&status.unwrap()) && since.elapsed().is_zero());
     }
 
     #[tokio::test]

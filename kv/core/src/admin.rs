@@ -21,7 +21,7 @@ use crate::space::SpaceMonitor;
 use backup::Downloads;
 
 pub use backup::Backups;
-pub use members::{NO_STORE, drop_member, member_id};
+pub use members::member_id;
 
 /// Serves the administrative requests of all front ends.
 ///

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::membership::VOID_REPLY;
-use consensus_api::{
+use consensus_api::{AppliedMembership, StatusPredicate, 
     Applied, Ballot, ClusterId, Data, EngineInfo, EngineName, EngineSet, EngineStatus, Entry, Era, EventStream,
     InitialCluster, LogIndex, LogTime, Member, Membership, NodeId, Payload, ReadMode, Rejection, ReplicaStatus,
     ReplicatedLog, RequestError, RequestId, Role, Stalls, StateMachine, StoreId,
@@ -322,6 +322,20 @@ impl ReplicatedLog for FakeLog {
 
     fn status(&self) -> ReplicaStatus {
         self.status.lock().clone()
+    }
+
+    async fn wait_until(&self, predicate: StatusPredicate<'_>) -> Result<ReplicaStatus, RequestError> {
+        // Tests write to the status directly, so nothing announces a change.
+        loop {
+            match self.status() {
+                status if predicate(&status) => return Ok(status),
+                _ => tokio::time::sleep(Duration::from_millis(2)).await,
+            }
+        }
+    }
+
+    fn applied_membership(&self) -> Option<AppliedMembership> {
+        self.kv.membership()
     }
 
     async fn change_membership(&self, target: Arc<Membership>, timeout: Duration) -> Result<LogIndex, RequestError> {

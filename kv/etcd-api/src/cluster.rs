@@ -16,7 +16,7 @@ use crate::backend::split;
 use crate::convert::header;
 use crate::error::AdminError;
 use crate::{Error, Store};
-use members::MemberChange;
+use members::MemberCall;
 
 pub(crate) struct ClusterService {
     store: Arc<Store>,
@@ -43,7 +43,7 @@ impl Cluster for ClusterService {
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>> {
         let (client, request) = split(request);
         let address = peer_address(&request.peer_ur_ls)?;
-        let members = members::change(&client, MemberChange::Add { address: address.clone() }).await?;
+        let members = members::change(&client, MemberCall::Add { address: address.clone() }).await?;
         let added = members.iter().find(|member| member.peer_ur_ls == [members::peer_url(&address)]);
         let added = added.ok_or_else(|| Error::Unknown("the members have changed again".to_owned()))?;
         let member = Some(added.clone());
@@ -52,20 +52,20 @@ impl Cluster for ClusterService {
 
     async fn member_promote(&self, request: Request<MemberPromoteRequest>) -> Result<Response<MemberPromoteResponse>> {
         let (client, request) = split(request);
-        let members = members::change(&client, MemberChange::Promote { id: request.id }).await?;
+        let members = members::change(&client, MemberCall::Promote { id: request.id }).await?;
         Ok(Response::new(MemberPromoteResponse { header: header(&self.store, 0), members }))
     }
 
     async fn member_update(&self, request: Request<MemberUpdateRequest>) -> Result<Response<MemberUpdateResponse>> {
         let (client, request) = split(request);
-        let change = MemberChange::Update { id: request.id, address: peer_address(&request.peer_ur_ls)? };
+        let change = MemberCall::Update { id: request.id, address: peer_address(&request.peer_ur_ls)? };
         let members = members::change(&client, change).await?;
         Ok(Response::new(MemberUpdateResponse { header: header(&self.store, 0), members }))
     }
 
     async fn member_remove(&self, request: Request<MemberRemoveRequest>) -> Result<Response<MemberRemoveResponse>> {
         let (client, request) = split(request);
-        let members = members::change(&client, MemberChange::Remove { id: request.id }).await?;
+        let members = members::change(&client, MemberCall::Remove { id: request.id }).await?;
         Ok(Response::new(MemberRemoveResponse { header: header(&self.store, 0), members }))
     }
 }

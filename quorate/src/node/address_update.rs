@@ -8,7 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{Membership, NodeId, ReplicatedLog, StoreIdent};
+use consensus_api::{MemberChange, ReadMode, Membership, NodeId, ReplicatedLog, StoreIdent};
+use replica::StableMembers;
+use tokio::time::Instant;
 use transport_quic::QuicTransport;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,9 +47,14 @@ pub(super) async fn run(log: &dyn ReplicatedLog, transport: &QuicTransport, iden
             }
             continue;
         }
-        let target = moved(&status.membership, node, &address, |peer| transport.advertised_address(peer));
-        match log.change_membership(Arc::new(target), CHANGE_TIMEOUT).await {
-            Ok(_) => return tracing::info!(before = listed, address, "the membership lists this node's new address"),
+        let update = async {
+            let members =
+                StableMembers::read(log, ReadMode::Index, CHANGE_TIMEOUT, Instant::now() + CHANGE_TIMEOUT).await?;
+            let changes = moves(&members.applied().latest, node, &address, |peer| transport.advertised_address(peer));
+            members.change(&changes).await
+        };
+        match update.await {
+            Ok(()) => return tracing::info!(before = listed, address, "the membership lists this node's new address"),
             Err(error) if error.to_string() == last_error => {}
             Err(error) => {
                 tracing::info!(%error, address, "the new address is not listed yet, retrying");
@@ -70,22 +77,22 @@ async fn is_reachable(transport: &QuicTransport, membership: &Membership, node: 
     is_alone
 }
 
-/// Returns the membership with `node` at `address`. Addresses must be unique, so a member that was listed there moves
+/// Returns the changes that put `node` at `address`. Addresses must be unique, so a member that was listed there moves
 /// to the address that it advertises, and so on. Otherwise two nodes that have swapped their addresses would wait for
 /// each other.
-fn moved(
+fn moves(
     current: &Membership,
     node: NodeId,
     address: &str,
     advertised: impl Fn(NodeId) -> Option<String>,
-) -> Membership {
-    let mut target = current.clone();
+) -> Vec<MemberChange> {
+    let (mut unmoved, mut changes) = (current.members.clone(), Vec::new());
     let mut next = Some((node, address.to_owned()));
-    for _ in 0..current.members.len() {
-        let Some((node, address)) = next else { break };
-        let displaced = target.members.iter().find(|(other, member)| **other != node && member.address == address);
+    while let Some((node, address)) = next {
+        unmoved.remove(&node);
+        let displaced = unmoved.iter().find(|(_, member)| member.address == address);
         next = displaced.and_then(|(other, _)| Some((*other, advertised(*other)?)));
-        target.members.entry(node).and_modify(|member| member.address = address);
+        changes.push(MemberChange::SetAddress(node, address));
     }
-    target
+    changes
 }

@@ -1,7 +1,7 @@
 //! The errors of a node. Each message says what failed, the value, and what to do.
 
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{
+use consensus_api::{MemberError, 
     ClusterId, EngineName, NodeId, OptionError, Rejection, RequestError, SnapshotId, StoreId, StoreOwner, WriteQuorum,
 };
 use replica::{FatalError, ReplicaError};
@@ -214,20 +214,9 @@ pub enum MembershipError {
     /// The new node's write quorum or engine options contradict the cluster's values.
     #[error("the new node's settings do not fit: {0}")]
     OtherSettings(#[source] Box<StartError>),
-    /// The id belongs to another store, whose votes the new node would lack.
-    #[error("node id {node} belongs to store {store}; join under an id that was never used")]
-    IdInUse {
-        /// The requested id.
-        node: NodeId,
-        /// The store that is a member under this id, or has voted under it.
-        store: StoreId,
-    },
-    /// The node to promote is not a member.
-    #[error("node {node} is not a member; add it as a learner first")]
-    NotAMember {
-        /// The requested node.
-        node: NodeId,
-    },
+    /// A change does not fit the current members, for example because the id belongs to another store.
+    #[error(transparent)]
+    Member(#[from] MemberError),
     /// The cluster has rejected the change, or its outcome is unknown. It is safe to repeat the call.
     #[error(transparent)]
     Request(#[from] RequestError),

@@ -18,7 +18,7 @@ use super::context::CommandContext;
 use super::flags::seconds;
 use super::output::{BAD, GOOD, PLAIN, paint, table};
 use crate::error::CliError;
-use steps::{MemberChange, Next, Request, Step, Waits};
+use steps::{MemberCommand, Next, Request, Step, Waits};
 
 /// The interval at which a change polls the members.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,7 +31,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Args, Clone, Debug)]
 pub struct MembersArgs {
     #[command(subcommand)]
-    change: Option<MemberChange>,
+    change: Option<MemberCommand>,
     /// How long the whole change may take, in seconds or with a unit
     #[arg(long, global = true, value_name = "TIME", default_value = "600", value_parser = seconds(1..=86_400))]
     timeout: Duration,
@@ -82,7 +82,7 @@ fn role(member: &MemberReply) -> &'static str {
 }
 
 /// Requests one step after another until the change is complete, or until `allowed` has passed.
-async fn apply(change: &MemberChange, allowed: Duration, context: &CommandContext) -> Result<(), CliError> {
+async fn apply(change: &MemberCommand, allowed: Duration, context: &CommandContext) -> Result<(), CliError> {
     let deadline = Instant::now() + allowed;
     let mut progress = Progress::new();
     let mut members = context.client.members(context.timeout()).await?;

@@ -1,13 +1,11 @@
-//! Computes the membership that a `POST /v1/members` request asks for.
+//! Derives the changes that a `POST /v1/members` request asks for.
 
-use std::collections::BTreeMap;
-
-use consensus_api::{AppliedMembership, Member, Membership, NodeId, StoreId};
+use consensus_api::{AppliedMembership, MemberChange, NodeId, Rejection, StoreId};
 use kv_api::protocol::{ErrorCode, MemberRequest, check_address};
 use tokio::time::Instant;
 
 use super::Admin;
-use super::members::{NO_STORE, drop_member, member_id, no_such_member};
+use super::members::{member_id, no_such_member, refusal};
 use crate::auth::Principal;
 use crate::backend::Settings;
 use crate::error::Error;
@@ -25,9 +23,8 @@ impl Admin {
         deadline: Instant,
     ) -> Result<(), Error> {
         check_settings(&self.backend.settings, &request)?;
-        let (expect_version, change) = (request.expect_version, MemberChange::of(request)?);
-        self.change_members(principal, expect_version, deadline, |current, applied| change.target(current, applied))
-            .await
+        let request = CheckedRequest::of(request)?;
+        self.change_members(principal, deadline, |applied| request.changes(applied)).await
     }
 }
 
@@ -50,108 +47,64 @@ fn check_settings(settings: &Settings, request: &MemberRequest) -> Result<(), Er
     options.map(drop).map_err(Error::bad_input)
 }
 
-#[derive(Debug)]
-struct MemberChange {
+/// A request that has passed the checks which do not depend on the current members.
+struct CheckedRequest {
     node: NodeId,
-    address: Option<String>,
     store: Option<StoreId>,
-    learner: bool,
-    priority: Option<u8>,
     /// The member to remove in the same change.
     replaces: Option<NodeId>,
+    body: MemberRequest,
 }
 
-impl MemberChange {
-    /// Checks everything that does not depend on the current members.
-    fn of(request: MemberRequest) -> Result<MemberChange, Error> {
-        let node = member_id(request.id)?;
-        let store = request.store.as_deref().map(parse_store).transpose()?;
-        if let Some(address) = &request.address {
+impl CheckedRequest {
+    fn of(body: MemberRequest) -> Result<CheckedRequest, Error> {
+        let node = member_id(body.id)?;
+        let store = body.store.as_deref().map(parse_store).transpose()?;
+        if let Some(address) = &body.address {
             check_address(node, address).map_err(Error::bad_input)?;
         }
-        let replaces = request.replaces.map(member_id).transpose()?;
+        let replaces = body.replaces.map(member_id).transpose()?;
         if replaces == Some(node) {
             return Err(Error::bad_input(format!("node {node} cannot replace itself; remove \"replaces\"")));
         }
-        Ok(MemberChange {
-            node,
-            address: request.address,
-            store,
-            learner: request.learner,
-            priority: request.priority,
-            replaces,
-        })
+        Ok(CheckedRequest { node, store, replaces, body })
     }
 
-    /// Returns the new membership.
-    fn target(&self, current: &Membership, applied: &AppliedMembership) -> Result<Membership, Error> {
-        let node = self.node;
-        let member = self.member(current, applied)?;
-        // A new address or a priority does not make a learner a voter. In a retry, the address is no longer new.
-        let is_move = self.address.is_some() && self.store.is_none() && self.replaces.is_none();
-        let has_moved = current.members.get(&node).is_some_and(|known| known.address != member.address);
-        let stays_learner = (is_move || has_moved || self.priority.is_some()) && current.learners.contains(&node);
-        let mut target = current.clone();
-        target.members.insert(node, member);
-        let (joined, left) = match self.learner || stays_learner {
-            true => (&mut target.learners, &mut target.voters),
-            false => (&mut target.voters, &mut target.learners),
-        };
-        joined.insert(node);
-        left.remove(&node);
-        // The member to replace is missing. That is acceptable only for a retry of a request that was already applied,
-        // in which case nothing else changes.
-        if let Some(replaced) = self.replaces
-            && !drop_member(&mut target, replaced)
-            && !target.same_members(current)
-        {
+    /// Returns the changes, if the members are as the request expects.
+    fn changes(&self, applied: &AppliedMembership) -> Result<Vec<MemberChange>, Error> {
+        let (current, changes) = (&applied.latest, self.wanted_changes(applied)?);
+        // This is the retry of a request that was applied. Its version is old, and the member that it replaces is gone.
+        if applied.with_changes(&changes).map_err(refusal)?.same_members(current) {
+            return Ok(changes);
+        }
+        if let Some(replaced) = self.replaces.filter(|replaced| !current.contains(*replaced)) {
             return Err(no_such_member(replaced));
         }
-        Ok(target)
+        match self.body.expect_version.filter(|expected| *expected != current.version) {
+            Some(expected) => Err(Error::Log(Rejection::MembershipChanged { expected, present: current.version })),
+            None => Ok(changes),
+        }
     }
 
-    /// Returns the member's new address, store and priority. A node id that is bound to a store cannot change its
-    /// store.
-    fn member(&self, current: &Membership, applied: &AppliedMembership) -> Result<Member, Error> {
-        let node = self.node;
+    fn wanted_changes(&self, applied: &AppliedMembership) -> Result<Vec<MemberChange>, Error> {
+        let (node, body, current) = (self.node, &self.body, &applied.latest);
         let known = current.members.get(&node);
-        let member = match (known, &self.address, self.store) {
-            (Some(known), address, store) => Member {
-                address: address.clone().unwrap_or_else(|| known.address.clone()),
-                store: store.unwrap_or(known.store),
-                priority: self.priority.unwrap_or(known.priority),
-            },
-            (None, Some(address), Some(store)) => {
-                Member { address: address.clone(), store, priority: self.priority.unwrap_or(0) }
-            }
-            (None, ..) => {
-                let message = format!(
-                    "node {node} is not a member, and a new member needs an address and a store; start the node with --join, \
-                     or get its store id from 'kv-service inspect'"
-                );
-                return Err(Error::bad_input(message));
-            }
+        let address = body.address.clone().or_else(|| Some(known?.address.clone()));
+        let (Some(address), Some(store)) = (address, self.store.or_else(|| Some(known?.store))) else {
+            return Err(Error::bad_input(format!(
+                "node {node} is not a member, and a new member needs an address and a store; start the node with \
+                 --join, or get its store id from 'kv-service inspect'"
+            )));
         };
-        let alone = Membership { members: BTreeMap::from([(node, member.clone())]), ..Membership::default() };
-        if let Some((node, voted)) = applied.replaced_store(&alone) {
-            let message = format!(
-                "node {node} has voted with another disk (store {voted}), and a node id is bound to the disk that it has voted \
-                 with; use a node id that was never used, and if node {node} has lost its disk, remove it with \
-                 DELETE /v1/members/{node}"
-            );
-            return Err(Error::refused(ErrorCode::IdInUse, message));
-        }
-        match known {
-            Some(known) if known.store != member.store && known.store != NO_STORE => {
-                let message = format!(
-                    "node {node} is a learner at {} with store {}, but the request has store {}; if its disk was replaced, \
-                     remove the member first with DELETE /v1/members/{node}, otherwise use another node id",
-                    known.address, known.store, member.store
-                );
-                Err(Error::refused(ErrorCode::IdInUse, message))
-            }
-            _ => Ok(member),
-        }
+        // A new address or a priority does not make a learner a voter. In a retry, the address is no longer new.
+        let is_move = body.address.is_some() && self.store.is_none() && self.replaces.is_none();
+        let has_moved = known.is_some_and(|known| known.address != address);
+        let stays_learner = (is_move || has_moved || body.priority.is_some()) && current.learners.contains(&node);
+        let role = if body.learner || stays_learner { MemberChange::Demote(node) } else { MemberChange::Promote(node) };
+        let mut changes = vec![MemberChange::Add { node, address, store }, role];
+        changes.extend(body.priority.map(|priority| MemberChange::SetPriority(node, priority)));
+        changes.extend(self.replaces.map(MemberChange::Remove));
+        Ok(changes)
     }
 }
 

@@ -7,16 +7,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{AppliedMembership, EngineStatus, Membership, ReplicatedLog, RequestError};
+use consensus_api::{MemberChange, ReplicaStatus, AppliedMembership, EngineStatus, Membership, ReplicatedLog, RequestError};
 use kv_api::protocol::Consistency;
 use tokio::time::Instant;
 
 use crate::backend::{Backend, Identity, NOT_A_MEMBER};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval at which a learner checks whether it can request promotion. It is short, because an unstable cluster
-/// may have a leader only briefly.
-const PROMOTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause after a failed attempt. It is short, because an unstable cluster may have a leader only briefly.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A node that is not a member counts as removed after this time without a leader.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 /// How long one attempt to become a voter may take. A new node may need to receive a snapshot first.
@@ -49,15 +48,14 @@ async fn become_voter(backend: &Backend) {
     let node = backend.settings.identity.node;
     let mut last_error = String::new();
     let mut is_current = false;
-    loop {
-        let status = backend.log.status().engine;
-        let applied = backend.applied_members();
-        match next_step(&backend.settings.identity, &status, &applied) {
+    let step = |status: &ReplicaStatus| next_step(&backend.settings.identity, &status.engine, &backend.applied_members());
+    while let Ok(status) = backend.log.wait_until(&|status| step(status) != NextStep::Wait).await {
+        match step(&status) {
             // After a restart, the stored membership may lack a demotion that was committed before the restart.
             NextStep::Done if !is_current => {
                 is_current = backend.barrier(Consistency::Linearizable, PROMOTION_TIMEOUT).await.is_ok();
             }
-            NextStep::Done => return tracing::info!(version = status.membership.version, "this node votes"),
+            NextStep::Done => return tracing::info!(version = status.engine.membership.version, "this node votes"),
             NextStep::HasVoted => {
                 let promote = format!("kv-service members promote {node}");
                 return tracing::info!(
@@ -81,7 +79,7 @@ async fn become_voter(backend: &Backend) {
                 }
             },
         }
-        tokio::time::sleep(PROMOTION_POLL_INTERVAL).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
@@ -113,10 +111,7 @@ fn next_step(identity: &Identity, status: &EngineStatus, applied: &AppliedMember
     if !identity.is_in(members) || status.leader.is_none() {
         return NextStep::Wait;
     }
-    let mut target = Membership::clone(members);
-    target.learners.remove(&node);
-    target.voters.insert(node);
-    NextStep::Request(target)
+    applied.with_changes(&[MemberChange::Promote(node)]).map_or(NextStep::Wait, NextStep::Request)
 }
 
 /// Detects that the node was removed.

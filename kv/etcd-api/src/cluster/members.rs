@@ -3,17 +3,16 @@
 //! A member is bound to its store id, which MemberAdd does not carry. So MemberAdd adds an unstarted learner, and the
 //! node supplies its store id when it joins.
 
-use consensus_api::membership_change::new_voters;
-use consensus_api::{AppliedMembership, Member, Membership, NodeId};
+use consensus_api::{MemberChange, StoreId, AppliedMembership, Member, Membership, NodeId};
 use kv_core::Service;
-use kv_core::admin::{NO_STORE, drop_member};
 use tokio::time::Instant;
 
 use crate::Client;
 use crate::error::AdminError;
 
+/// A call of etcd's API that changes a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum MemberChange {
+pub(super) enum MemberCall {
     /// Reserves a new id for the node that will join with this address, as a learner.
     Add {
         address: String,
@@ -36,7 +35,7 @@ pub(super) fn list(service: &Service) -> Vec<etcd_proto::Member> {
     let (membership, mut client_urls) = (service.status().replica().engine.membership, service.read().client_urls());
     let message = |(node, member): (&NodeId, &Member)| etcd_proto::Member {
         id: node.0,
-        name: if member.store == NO_STORE { String::new() } else { format!("node{node}") },
+        name: if member.store == StoreId::NONE { String::new() } else { format!("node{node}") },
         peer_ur_ls: vec![peer_url(&member.address)],
         client_ur_ls: client_urls.remove(node).into_iter().collect(),
         is_learner: !membership.is_voter(*node),
@@ -49,62 +48,50 @@ pub(super) fn peer_url(address: &str) -> String {
 }
 
 /// Changes the membership. Returns the members once the change is in force at this node.
-pub(super) async fn change(client: &Client, change: MemberChange) -> Result<Vec<etcd_proto::Member>, AdminError> {
+pub(super) async fn change(client: &Client, change: MemberCall) -> Result<Vec<etcd_proto::Member>, AdminError> {
     let (service, action) = (&client.store.service, describe(&change));
     let work = async {
-        let wanted = |current: &Membership, applied: &AppliedMembership| {
-            let target = target(change, current, applied)?;
+        let wanted = |applied: &AppliedMembership| match member_change(change, applied)? {
             // The leader would reject this too, but only after most clients have given up.
-            let has_absent_voter = new_voters(current, &target).any(|node| !service.status().is_connected(node));
-            if has_absent_voter { Err(AdminError::LearnerLags) } else { Ok(target) }
+            MemberChange::Promote(node) if !service.status().is_connected(node) => Err(AdminError::LearnerLags),
+            change => Ok(vec![change]),
         };
         let deadline = Instant::now() + service.settings().request_timeout;
-        service.admin().change_members(&client.principal, None, deadline, wanted).await?;
+        service.admin().change_members(&client.principal, deadline, wanted).await?;
         Ok(list(service))
     };
     client.administer(&action, work).await
 }
 
 /// Returns the action for the audit line.
-fn describe(change: &MemberChange) -> String {
+fn describe(change: &MemberCall) -> String {
     match change {
-        MemberChange::Add { address } => format!("MemberAdd: {address}"),
-        MemberChange::Promote { id } => format!("MemberPromote: node {id}"),
-        MemberChange::Update { id, address } => format!("MemberUpdate: node {id} at {address}"),
-        MemberChange::Remove { id } => format!("MemberRemove: node {id}"),
+        MemberCall::Add { address } => format!("MemberAdd: {address}"),
+        MemberCall::Promote { id } => format!("MemberPromote: node {id}"),
+        MemberCall::Update { id, address } => format!("MemberUpdate: node {id} at {address}"),
+        MemberCall::Remove { id } => format!("MemberRemove: node {id}"),
     }
 }
 
-/// Returns the membership after the change. This makes only the checks that have an etcd error message; the service
+/// Returns the change that the call asks for. This makes only the checks that have an etcd error message; the service
 /// checks that the change is safe.
-fn target(change: MemberChange, current: &Membership, applied: &AppliedMembership) -> Result<Membership, AdminError> {
-    let member = |id| current.members.get(&NodeId(id)).ok_or(AdminError::MemberNotFound);
-    let mut target = current.clone();
-    match change {
-        MemberChange::Add { address } => {
+fn member_change(call: MemberCall, applied: &AppliedMembership) -> Result<MemberChange, AdminError> {
+    let current = &*applied.latest;
+    let member = |id| Some(NodeId(id)).filter(|node| current.contains(*node)).ok_or(AdminError::MemberNotFound);
+    Ok(match call {
+        MemberCall::Add { address } => {
             let node = unused_id(current, applied);
             check_address(current, node, &address)?;
-            target.members.insert(node, Member { address, store: NO_STORE, priority: 0 });
-            target.learners.insert(node);
+            MemberChange::Add { node, address, store: StoreId::NONE }
         }
-        MemberChange::Promote { id } => {
-            member(id)?;
-            if !target.learners.remove(&NodeId(id)) {
-                return Err(AdminError::NotALearner);
-            }
-            target.voters.insert(NodeId(id));
+        MemberCall::Promote { id } if current.is_voter(member(id)?) => return Err(AdminError::NotALearner),
+        MemberCall::Promote { id } => MemberChange::Promote(NodeId(id)),
+        MemberCall::Update { id, address } => {
+            check_address(current, member(id)?, &address)?;
+            MemberChange::SetAddress(NodeId(id), address)
         }
-        MemberChange::Update { id, address } => {
-            let known = member(id)?.clone();
-            check_address(current, NodeId(id), &address)?;
-            target.members.insert(NodeId(id), Member { address, ..known });
-        }
-        MemberChange::Remove { id } => {
-            member(id)?;
-            drop_member(&mut target, NodeId(id));
-        }
-    }
-    Ok(target)
+        MemberCall::Remove { id } => MemberChange::Remove(member(id)?),
+    })
 }
 
 /// Returns the lowest id that no member has, and no voter has ever had.
@@ -125,7 +112,7 @@ fn check_address(current: &Membership, node: NodeId, address: &str) -> Result<()
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use consensus_api::{Rejection, RequestError, StoreId};
+    use consensus_api::{Rejection, RequestError};
     use kv_core::testing::{FakeLog, Outcome};
     use tonic::Code;
 
@@ -146,7 +133,7 @@ mod tests {
             (Rejection::NoLiveMajority { voters: 1, answering: 0 }.into(), Code::FailedPrecondition, 400),
         ] {
             *node.log.change_failure.lock() = Some(failure.clone());
-            let error = change(&node.client, MemberChange::Remove { id: 2 }).await.unwrap_err();
+            let error = change(&node.client, MemberCall::Remove { id: 2 }).await.unwrap_err();
             assert_eq!((error.code(), error.audit_code().status()), (code, status));
             node.log.outcomes.lock().push_back(Outcome::Error(failure));
             assert_eq!(move_leader(&node.client, 2).await.unwrap_err().code(), code);

@@ -16,7 +16,7 @@ use kv_client::protocol::{MemberReply, MemberRequest, MembersReply};
 use crate::error::CliError;
 
 #[derive(Clone, Debug, Subcommand)]
-pub(crate) enum MemberChange {
+pub(crate) enum MemberCommand {
     /// Add a node: as a learner, and once it has caught up as a voter
     Add {
         /// The node's id
@@ -120,7 +120,7 @@ pub(super) struct Step {
     pub(super) removes_voter: Option<u64>,
 }
 
-impl MemberChange {
+impl MemberCommand {
     /// Rejects arguments that the cluster would reject.
     pub(super) fn check(&self) -> Result<(), CliError> {
         let valid = |id: u64, address: &str| {
@@ -128,16 +128,16 @@ impl MemberChange {
                 .map_err(|refusal| CliError::Usage(refusal.to_string()))
         };
         match self {
-            MemberChange::Add { id, store: None, .. } => Err(CliError::Usage(format!(
+            MemberCommand::Add { id, store: None, .. } => Err(CliError::Usage(format!(
                 "node {id} needs the id of its data directory: start the node with --join HTTP_ADDRESS, which adds it by \
                  itself, or give --store HEX, which 'kv-service inspect DIR' shows"
             ))),
-            MemberChange::Add { id, address, .. } => valid(*id, address),
-            MemberChange::Replace { old, new, .. } if old == new => Err(CliError::Usage(format!(
+            MemberCommand::Add { id, address, .. } => valid(*id, address),
+            MemberCommand::Replace { old, new, .. } if old == new => Err(CliError::Usage(format!(
                 "node {old} cannot replace itself; if it lost its disk, start a node under a new id with --join \
                  HTTP_ADDRESS --learner, and give that id here"
             ))),
-            MemberChange::Replace { new, address: Some(address), .. } => valid(*new, address),
+            MemberCommand::Replace { new, address: Some(address), .. } => valid(*new, address),
             _ => Ok(()),
         }
     }
@@ -146,7 +146,7 @@ impl MemberChange {
     pub(super) fn next(&self, now: &MembersReply) -> Result<Next, CliError> {
         let member = |id: u64| now.members.iter().find(|member| member.id == id);
         Ok(match self {
-            MemberChange::Add { id, address, store, learner } => match member(*id) {
+            MemberCommand::Add { id, address, store, learner } => match member(*id) {
                 // If the member has another data directory, send the request anyway: the cluster's rejection says why.
                 found if found.is_none_or(|found| Some(&found.store) != store.as_ref()) => {
                     add_learner(*id, Some(address), store.as_ref())
@@ -163,22 +163,22 @@ impl MemberChange {
                 Some(found) if !*learner && !found.voter => promote(now, found, None),
                 _ => in_effect(now),
             },
-            MemberChange::Promote { id } => match member(*id).ok_or_else(|| no_member(*id))? {
+            MemberCommand::Promote { id } => match member(*id).ok_or_else(|| no_member(*id))? {
                 found if found.voter => in_effect(now),
                 found => promote(now, found, None),
             },
-            MemberChange::Demote { id } => match member(*id).ok_or_else(|| no_member(*id))? {
+            MemberCommand::Demote { id } => match member(*id).ok_or_else(|| no_member(*id))? {
                 found if found.voter => {
                     let request = MemberRequest { id: *id, learner: true, ..Default::default() };
                     add(request, format!("node {id} is a learner"), Some(*id))
                 }
                 _ => in_effect(now),
             },
-            MemberChange::Priority { id, priority } => {
+            MemberCommand::Priority { id, priority } => {
                 set_priority(now, member(*id).ok_or_else(|| no_member(*id))?, *priority)
             }
-            MemberChange::Remove { id } => member(*id).map_or_else(|| in_effect(now), remove),
-            MemberChange::Replace { old, new, address, store } => match (member(*new), member(*old)) {
+            MemberCommand::Remove { id } => member(*id).map_or_else(|| in_effect(now), remove),
+            MemberCommand::Replace { old, new, address, store } => match (member(*new), member(*old)) {
                 (Some(new), None) if new.voter => in_effect(now),
                 (_, None) => return Err(no_member(*old)),
                 (Some(new), Some(old)) if new.voter => remove(old),
@@ -197,12 +197,12 @@ impl MemberChange {
     pub(super) fn result(&self, changed: bool) -> String {
         let already = if changed { "" } else { " already" };
         match self {
-            MemberChange::Add { id, learner: true, .. } => format!("node {id} is a member{already}"),
-            MemberChange::Add { id, .. } | MemberChange::Promote { id } => format!("node {id} votes{already}"),
-            MemberChange::Demote { id } => format!("node {id} is a learner{already}"),
-            MemberChange::Priority { id, priority } => format!("node {id} has priority {priority}{already}"),
-            MemberChange::Remove { id } => format!("node {id} is removed{already}"),
-            MemberChange::Replace { old, new, .. } => format!("node {new} votes instead of node {old}{already}"),
+            MemberCommand::Add { id, learner: true, .. } => format!("node {id} is a member{already}"),
+            MemberCommand::Add { id, .. } | MemberCommand::Promote { id } => format!("node {id} votes{already}"),
+            MemberCommand::Demote { id } => format!("node {id} is a learner{already}"),
+            MemberCommand::Priority { id, priority } => format!("node {id} has priority {priority}{already}"),
+            MemberCommand::Remove { id } => format!("node {id} is removed{already}"),
+            MemberCommand::Replace { old, new, .. } => format!("node {new} votes instead of node {old}{already}"),
         }
     }
 }
@@ -293,11 +293,11 @@ mod tests {
         MembersReply { version: 3, changing: false, leader_id: Some(1), cluster_id: "c".into(), members }
     }
 
-    fn add_fourth() -> MemberChange {
-        MemberChange::Add { id: 4, address: "h:4".into(), store: Some(format!("{:032x}", 4)), learner: false }
+    fn add_fourth() -> MemberCommand {
+        MemberCommand::Add { id: 4, address: "h:4".into(), store: Some(format!("{:032x}", 4)), learner: false }
     }
 
-    fn request(change: &MemberChange, now: &MembersReply) -> Request {
+    fn request(change: &MemberCommand, now: &MembersReply) -> Request {
         let Next::Request(step) = change.next(now).unwrap() else { panic!("nothing is requested") };
         step.request
     }
@@ -326,12 +326,12 @@ mod tests {
         let mut changing = MembersReply { changing: true, ..with(member(4, true, Some(9000))) };
         assert_eq!(add_fourth().next(&changing).unwrap(), Next::Wait(Waits::Change));
         (changing.members[3].voter, changing.members[3].outgoing) = (false, true);
-        assert_eq!(MemberChange::Remove { id: 4 }.next(&changing).unwrap(), Next::Wait(Waits::Change));
+        assert_eq!(MemberCommand::Remove { id: 4 }.next(&changing).unwrap(), Next::Wait(Waits::Change));
     }
 
     #[test]
     fn a_replacement_that_votes_already_leaves_the_removal() {
-        let replace = MemberChange::Replace { old: 2, new: 4, address: None, store: None };
+        let replace = MemberCommand::Replace { old: 2, new: 4, address: None, store: None };
         assert_eq!(request(&replace, &with(member(4, true, Some(9000)))), Request::Remove(2));
     }
 }
