@@ -100,8 +100,8 @@ impl Service {
 
     /// Starts the tasks that batch multi-version writes on the current runtime. They stop when the returned writer is
     /// dropped.
-    pub fn start_mvcc_writer(&self) -> MvccWriter {
-        MvccWriter::start(self.writer.clone(), &self.memory)
+    pub fn mvcc_writer(&self) -> MvccWriter {
+        MvccWriter::new(self.writer.clone(), &self.memory)
     }
 
     /// Returns the interface for reads.

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   requests of a connection ─▶ admission ─▶ batcher ─▶ permissions ─▶ the log ─▶ replies
-//!   single request ─▶ admission ─▶ permissions ─▶ under load: batcher ─▶ the log ─▶ reply
-//!   multi-version command ─▶ permissions ─▶ admission ─▶ batcher ─▶ a session of the node ─▶ the log
+//!   single request ─▶ admission ─▶ permissions ─▶ under load: queue ─▶ the log ─▶ reply
+//!   multi-version command ─▶ permissions ─▶ admission ─▶ queue ─▶ a session of the node ─▶ the log
 //! ```
 //!
 //! An entry records the version of the users that authorized it. If the users change before the entry is applied, the
@@ -16,11 +16,13 @@ mod batcher;
 mod import;
 mod mvcc;
 mod node_session;
+mod queue;
 mod renewal;
 mod routing;
-mod shared_entry;
+mod single;
 #[cfg(test)]
 mod tests;
+mod waiter;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +38,7 @@ use crate::error::{AuthError, Error, Unknown};
 use crate::metrics::Limit;
 use crate::read::Reader;
 use crate::space::SpaceMonitor;
-use shared_entry::SharedQueue;
+use queue::WriteQueue;
 
 pub use admission::Admitted;
 pub use batcher::{Batcher, WriteBatch};
@@ -54,13 +56,14 @@ pub struct Writer {
     auth: Arc<Auth>,
     reader: Arc<Reader>,
     space: Arc<SpaceMonitor>,
-    shared: SharedQueue,
+    /// The queue for single requests.
+    queue: Arc<WriteQueue>,
     rejection_logged_at: Mutex<Option<Instant>>,
 }
 
 impl Writer {
     pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, reader: Arc<Reader>, space: Arc<SpaceMonitor>) -> Writer {
-        Writer { backend, auth, reader, space, shared: SharedQueue::default(), rejection_logged_at: Mutex::default() }
+        Writer { backend, auth, reader, space, queue: WriteQueue::proposing_once(), rejection_logged_at: Mutex::default() }
     }
 
     /// Proposes the authorized requests as one entry, and returns a reply or a denial for each request, in order. An

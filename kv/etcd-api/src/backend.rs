@@ -34,7 +34,7 @@ pub(crate) struct Store {
 impl Store {
     /// Spawns tasks on the current runtime, which end when the store is dropped.
     pub(crate) fn start(service: Arc<Service>) -> Arc<Store> {
-        Arc::new(Store { writer: service.start_mvcc_writer(), service })
+        Arc::new(Store { writer: service.mvcc_writer(), service })
     }
 
     pub(crate) fn node(&self) -> NodeState {

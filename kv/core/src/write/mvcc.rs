@@ -4,25 +4,32 @@ use std::sync::Arc;
 
 use consensus_api::Rejection;
 use kv_api::mvcc::{Command, LeaseCommand, Op, Reply, Txn};
+use tokio::time::Instant;
 
 use super::Writer;
-use super::node_session::{NodeSessions, Response};
+use super::node_session::outcome_in;
+use super::queue::WriteQueue;
+use super::waiter::Response;
 use crate::auth::{ATTEMPTS_MAX, Need, Permissions, Principal};
 use crate::error::{AuthError, Error};
-use crate::memory::Memory;
+use crate::memory::{Memory, MemoryPool};
+
+/// The memory charged for a queued write in addition to its command, so that the pool also bounds the length of the
+/// queue.
+const WRITE_BYTES: usize = 512;
 
 /// Executes multi-version commands in batches. Each command is executed at most once.
 pub struct MvccWriter {
     writer: Arc<Writer>,
-    writes: NodeSessions,
+    writes: (Arc<WriteQueue>, MemoryPool),
     /// Lease renewals have their own queue. Otherwise leases would expire behind a backlog of writes.
-    renewals: NodeSessions,
+    renewals: (Arc<WriteQueue>, MemoryPool),
 }
 
 impl MvccWriter {
-    pub(crate) fn start(writer: Arc<Writer>, memory: &Memory) -> MvccWriter {
-        let writes = NodeSessions::start(writer.clone(), memory.writes.clone());
-        MvccWriter { writes, renewals: NodeSessions::start(writer.clone(), memory.renewals.clone()), writer }
+    pub(crate) fn new(writer: Arc<Writer>, memory: &Memory) -> MvccWriter {
+        let writes = (WriteQueue::with_retries(), memory.writes.clone());
+        MvccWriter { writer, writes, renewals: (WriteQueue::with_retries(), memory.renewals.clone()) }
     }
 
     /// Checks the limits and the permissions, and executes the command. A compaction is written to the audit log.
@@ -68,16 +75,19 @@ impl MvccWriter {
     async fn submit(&self, principal: &Principal, command: &Command) -> Result<Reply, Error> {
         let writer = &self.writer;
         let is_renewal = matches!(command, Command::Lease(LeaseCommand::Renew { .. }));
-        let sessions = if is_renewal { &self.renewals } else { &self.writes };
+        let (queue, memory) = if is_renewal { &self.renewals } else { &self.writes };
         for _ in 0..ATTEMPTS_MAX {
             let check = |permissions: &Permissions| permissions.check(Need::Mvcc(command));
             let permissions = writer.auth.permissions_for(principal, &check).await?;
             check(&permissions)?;
             let admitted = writer.admit_mvcc(permissions.name_user(command.clone())).await?;
-            let (account, timeout) = (permissions.account(), writer.backend.settings.request_timeout);
-            match sessions.write(account, admitted, permissions.state, timeout).await {
-                Response::Done(outcome) => return outcome,
-                Response::UsersChanged => {}
+            let bytes = WRITE_BYTES + admitted.command().bytes();
+            let memory = memory.for_account(permissions.account()).try_reserve(bytes)?;
+            // The response comes within twice the timeout, because a batch has the deadline of its last write.
+            let deadline = Instant::now() + writer.backend.settings.request_timeout;
+            match queue.write(writer, admitted, permissions.state, deadline, Some(memory)).await {
+                Response::Done(outcome) => return outcome_in(outcome?),
+                Response::NotExecuted => {}
             }
         }
         Err(AuthError::Changing.into())

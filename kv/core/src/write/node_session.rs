@@ -1,4 +1,4 @@
-//! Proposes the writes of all etcd clients in batches, and executes each write at most once.
+//! Repeats a batch of the [queue](super::queue) until it gets a reply, and executes each write at most once.
 //!
 //! The clients of etcd's API have no sessions, so the node opens its own (Raft thesis §6.3). If a batch gets no reply,
 //! for example because the leader failed, the node proposes it again with the same sequence numbers. For writes that
@@ -11,126 +11,22 @@
 //! ```
 
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_api::RequestError;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use kv_api::{Batch, Command, Reply, Request, SessionId, SessionOwner, SessionTag, mvcc};
 use kv_machine::{AuthState, SESSION_TTL_MS_DEFAULT};
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::{Admitted, Batcher, WriteBatch, Writer};
+use super::waiter::{Response, Waiter};
+use super::{Admitted, Writer};
 use crate::error::{AuthError, Error, Unknown};
-use crate::fairness::Account;
-use crate::memory::{MemoryPool, Reservation};
 
-/// The maximum number of batches in progress. Each batch has a session.
-const BATCHES_MAX: usize = 4;
-/// The memory charged for a queued write in addition to its command, so that the pool also bounds the length of the
-/// queue.
-const WRITE_BYTES: usize = 512;
 const SESSIONS_FULL: Error = Error::Busy("the sessions of the cluster are full; retry later");
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Response {
-    Done(Result<mvcc::Reply, Error>),
-    /// Nothing was applied. Check the permissions again.
-    UsersChanged,
-}
-
-/// The client of a write.
-struct Waiter {
-    /// The version of the users that authorized the write.
-    users: Arc<AuthState>,
-    deadline: Instant,
-    response: oneshot::Sender<Response>,
-    _memory: Reservation,
-}
-
-impl Waiter {
-    fn respond(self, response: Response) {
-        // The client may be gone.
-        let _ = self.response.send(response);
-    }
-}
-
-pub(super) struct NodeSessions {
-    queue: mpsc::UnboundedSender<(Admitted, Waiter)>,
-    memory: MemoryPool,
-}
-
-impl NodeSessions {
-    /// Spawns the batching task, which stops when the returned value is dropped.
-    pub(super) fn start(writer: Arc<Writer>, memory: MemoryPool) -> NodeSessions {
-        let (queue, writes) = mpsc::unbounded_channel();
-        tokio::spawn(run(writer, writes));
-        NodeSessions { queue, memory }
-    }
-
-    /// Proposes a write. Returns within twice the timeout, because a batch has the deadline of its last write.
-    pub(super) async fn write(
-        &self,
-        account: Account,
-        request: Admitted,
-        users: Arc<AuthState>,
-        timeout: Duration,
-    ) -> Response {
-        let memory = match self.memory.for_account(account).try_reserve(WRITE_BYTES + request.command().bytes()) {
-            Ok(memory) => memory,
-            Err(error) => return Response::Done(Err(error)),
-        };
-        let (response, responded) = oneshot::channel();
-        let waiter = Waiter { users, deadline: Instant::now() + timeout, response, _memory: memory };
-        if self.queue.send((request, waiter)).is_err() {
-            return Response::Done(Err(Error::stopping()));
-        }
-        responded.await.unwrap_or_else(|_| Response::Done(Err(Unknown::Abandoned("the node has stopped").into())))
-    }
-}
-
-async fn run(writer: Arc<Writer>, mut queue: mpsc::UnboundedReceiver<(Admitted, Waiter)>) {
-    let (mut waiting, mut idle, mut batches) = (Batcher::default(), Vec::<Session>::new(), FuturesUnordered::new());
-    loop {
-        tokio::select! {
-            biased;
-            Some(session) = batches.next() => idle.push(session),
-            write = queue.recv(), if batches.len() < BATCHES_MAX => match write {
-                Some((request, waiter)) => waiting.push(request, waiter),
-                None => return,
-            },
-        }
-        // Yield, so that requests which have arrived meanwhile join the batch.
-        tokio::task::yield_now().await;
-        while let Ok((request, waiter)) = queue.try_recv() {
-            waiting.push(request, waiter);
-        }
-        while batches.len() < BATCHES_MAX
-            && let Some(batch) = waiting.next_batch_of(|first, next| first.users.version == next.users.version)
-        {
-            batches.push(idle.pop().unwrap_or_default().execute(&writer, still_wanted(batch)));
-        }
-    }
-}
-
-/// Fails the writes that have timed out in the queue or whose clients have left, and returns the others.
-fn still_wanted(batch: WriteBatch<Waiter>) -> Vec<(Admitted, Waiter)> {
-    let (now, mut wanted) = (Instant::now(), Vec::with_capacity(batch.tags.len()));
-    for (request, waiter) in batch.requests.into_iter().zip(batch.tags) {
-        if waiter.deadline <= now || waiter.response.is_closed() {
-            waiter.respond(Response::Done(Err(Error::Unavailable("earlier writes took too long; retry".into()))));
-        } else {
-            wanted.push((request, waiter));
-        }
-    }
-    wanted
-}
 
 /// A session that executes one batch at a time. It is opened on demand, and may expire while it is idle.
 #[derive(Default)]
-struct Session {
+pub(super) struct NodeSession {
     id: Option<SessionId>,
     last_number: u64,
     /// The outstanding writes of the batch, with their sequence numbers.
@@ -140,11 +36,11 @@ struct Session {
     is_in_doubt: bool,
 }
 
-impl Session {
+impl NodeSession {
     /// Executes the writes, and sends each result to its client.
-    async fn execute(mut self, writer: &Writer, writes: Vec<(Admitted, Waiter)>) -> Session {
+    pub(super) async fn execute(&mut self, writer: &Writer, writes: Vec<(Admitted, Waiter)>) {
         let Some((users, deadline)) = writes.last().map(|(_, last)| (last.users.clone(), last.deadline)) else {
-            return self;
+            return;
         };
         self.writes = (self.last_number + 1..).zip(writes).collect();
         self.last_number += self.writes.len() as u64;
@@ -157,7 +53,6 @@ impl Session {
                 Some(id) => self.propose(writer, id, &users, timeout).await,
             }
         }
-        self
     }
 
     async fn open(&mut self, writer: &Writer, timeout: Duration) {
@@ -182,7 +77,7 @@ impl Session {
         match writer.propose(users, &batch, timeout).await {
             Ok(Some(replies)) => self.on_replies(replies),
             Ok(None) if self.is_in_doubt => self.fail(AuthError::Changing.into()),
-            Ok(None) => self.respond_to_all(&Response::UsersChanged),
+            Ok(None) => self.respond_to_all(&Response::NotExecuted),
             Err(Error::Unknown(Unknown::Log(RequestError::Unknown { .. }))) => self.is_in_doubt = true,
             Err(error) => self.fail(error),
         }
@@ -197,7 +92,7 @@ impl Session {
             if reply == Reply::SessionExpired || reply.is_retryable() {
                 self.writes.push((number, (request, waiter)));
             } else {
-                waiter.respond(Response::Done(outcome_in(reply)));
+                waiter.respond(Response::Done(Ok(reply)));
             }
         }
         match self.id {
@@ -233,17 +128,20 @@ pub(super) fn outcome_in(reply: Reply) -> Result<mvcc::Reply, Error> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::sync::Arc;
+
     use consensus_api::Rejection;
     use futures_util::future::join_all;
     use kv_machine::AuthChange;
 
     use super::*;
     use crate::testing::{FakeLog, Outcome};
+    use crate::write::queue::WriteQueue;
 
     struct Node {
         log: Arc<FakeLog>,
         writer: Arc<Writer>,
-        sessions: NodeSessions,
+        queue: Arc<WriteQueue>,
     }
 
     impl Node {
@@ -251,8 +149,7 @@ mod tests {
         async fn start() -> Node {
             let log = FakeLog::alone();
             let service = log.service();
-            let sessions = NodeSessions::start(service.writer.clone(), service.memory().requests.clone());
-            let node = Node { log, writer: service.writer.clone(), sessions };
+            let node = Node { log, writer: service.writer.clone(), queue: WriteQueue::with_retries() };
             assert!(matches!(node.put([]).await, Response::Done(Ok(_))));
             node
         }
@@ -261,7 +158,8 @@ mod tests {
             self.log.outcomes.lock().extend(outcomes);
             let put = mvcc::Put { key: "k".into(), value: Some("v".into()), ..Default::default() };
             let request = self.writer.admit_mvcc(mvcc::Command::Op(mvcc::Op::Put(put))).await.unwrap();
-            self.sessions.write(Account::Unlimited, request, self.log.kv.auth(), Duration::from_secs(60)).await
+            let deadline = Instant::now() + Duration::from_secs(60);
+            self.queue.write(&self.writer, request, self.log.kv.auth(), deadline, None).await
         }
 
         fn version(&self) -> u64 {
@@ -287,7 +185,8 @@ mod tests {
     async fn a_write_without_a_reply_is_repeated_and_applied_once() {
         let node = Node::start().await;
         let response = node.put([lost(), Outcome::AppliedUnknown, Outcome::AppliedUnknown]).await;
-        assert!(matches!(response, Response::Done(Ok(mvcc::Reply { revision: 3, .. }))), "{response:?}");
+        let Response::Done(Ok(reply)) = response else { panic!("{response:?}") };
+        assert_eq!(outcome_in(reply).unwrap().revision, 3);
         assert_eq!(node.version(), 2);
     }
 
@@ -317,7 +216,7 @@ mod tests {
     async fn a_write_in_doubt_is_not_submitted_anew_for_other_users() {
         let node = Node::start().await;
         node.change_users();
-        assert_eq!(node.put([]).await, Response::UsersChanged);
+        assert_eq!(node.put([]).await, Response::NotExecuted);
         node.change_users();
         assert!(matches!(node.put([lost()]).await, Response::Done(Err(Error::Unknown(_)))));
         assert_eq!(node.version(), 1);

@@ -34,7 +34,7 @@ mod tests {
         let (log, lease) = (FakeLog::alone(), LeaseId(1));
         let publish = mvcc::Command::Publish { node: consensus_api::NodeId(1), client_url: None };
         log.apply_command(Command::from(publish).encode().unwrap());
-        let (writer, principal) = (log.service().start_mvcc_writer(), anonymous());
+        let (writer, principal) = (log.service().mvcc_writer(), anonymous());
         // The first write and the first renewal each open a session too.
         for (command, early_proposals) in [
             (LeaseCommand::Grant { lease, ttl_s: 5 }, 1),

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use consensus_api::Rejection;
-use kv_api::{Expect, Replies};
+use kv_api::{Command, Expect, Replies};
 use kv_machine::AuthChange;
 
 use super::*;
@@ -24,7 +24,7 @@ fn written(version: u64) -> Result<Reply, Error> {
 async fn under_load(log: &Arc<FakeLog>, commands: Vec<(Command, Duration)>) -> Vec<Result<Reply, Error>> {
     let (service, principal) = (log.service(), anonymous());
     let writer = service.write();
-    let _permits = writer.shared.permits.try_acquire_many(PERMITS as u32).unwrap();
+    let _permits = writer.queue.permits.try_acquire_many(PERMITS as u32).unwrap();
     join_all(commands.into_iter().map(|(command, timeout)| writer.execute(&principal, command.into(), timeout))).await
 }
 

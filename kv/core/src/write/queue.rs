@@ -1,0 +1,185 @@
+//! Lets concurrent writes of different clients share an entry.
+//!
+//! ```text
+//!   writes ─▶ queue ─▶ the next free permit ─▶ batcher ─▶ shared entries
+//! ```
+//!
+//! A write is authorized before it is queued, and shares an entry only with writes that have the same version of the
+//! users. A queue proposes in one of two ways:
+//!
+//! | | [once](WriteQueue::proposing_once) | [with retries](WriteQueue::with_retries) |
+//! | --- | --- | --- |
+//! | an entry gets no reply | the outcome is unknown | it is repeated in a [session](super::node_session) |
+//! | no permit is free | the writes wait for [`WAIT_MAX`] at most | the writes wait, because sessions are limited |
+//! | the deadline of an entry | its earliest, so the deadlines must be close | its latest |
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kv_api::{Batch, Quantity, Reply, SessionLimit};
+use kv_machine::AuthState;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
+use tokio::time::Instant;
+
+use super::node_session::NodeSession;
+use super::waiter::{Response, Waiter};
+use super::{Admitted, Batcher, WriteBatch, Writer};
+use crate::error::{Error, Unknown};
+use crate::memory::Reservation;
+
+/// The number of proposals in progress at which further writes wait.
+const PERMITS: usize = 2;
+/// The same number for a queue with retries, in which each proposal has a session.
+const SESSIONS_MAX: usize = 4;
+/// The maximum time that writes wait for a permit, so that a slow or lost entry does not hold up later writes.
+const WAIT_MAX: Duration = Duration::from_millis(5);
+/// The maximum difference between the deadlines in an entry that is proposed once.
+const DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
+
+/// The writes that wait for a shared entry.
+pub(super) struct WriteQueue {
+    permits: Semaphore,
+    /// While this list is not empty, one task is about to take it. Its length is bounded by the memory that the writes
+    /// have reserved, or by [`WAIT_MAX`] and the front end's limit on requests in progress.
+    waiting: Mutex<Vec<(Admitted, Waiter)>>,
+    /// The sessions that have no batch, or `None` if the queue proposes each entry once.
+    idle_sessions: Option<Mutex<Vec<NodeSession>>>,
+}
+
+impl WriteQueue {
+    /// Creates a queue that never repeats an entry.
+    pub(super) fn proposing_once() -> Arc<WriteQueue> {
+        Arc::new(WriteQueue { permits: Semaphore::new(PERMITS), waiting: Mutex::default(), idle_sessions: None })
+    }
+
+    /// Creates a queue that repeats an entry without a reply, and still executes each write at most once.
+    pub(super) fn with_retries() -> Arc<WriteQueue> {
+        let (permits, idle_sessions) = (Semaphore::new(SESSIONS_MAX), Some(Mutex::default()));
+        Arc::new(WriteQueue { permits, waiting: Mutex::default(), idle_sessions })
+    }
+
+    /// Returns a permit for an entry that the caller proposes itself, if a permit is free.
+    pub(super) fn try_permit(&self) -> Option<SemaphorePermit<'_>> {
+        self.permits.try_acquire().ok()
+    }
+
+    /// Queues a write that `users` have authorized, and waits for its response. `memory` is released with the response.
+    pub(super) async fn write(
+        self: &Arc<Self>,
+        writer: &Arc<Writer>,
+        request: Admitted,
+        users: Arc<AuthState>,
+        deadline: Instant,
+        memory: Option<Reservation>,
+    ) -> Response {
+        let (response, responded) = oneshot::channel();
+        let is_first = {
+            let mut waiting = self.waiting.lock();
+            waiting.push((request, Waiter { users, deadline, response, _memory: memory }));
+            waiting.len() == 1
+        };
+        if is_first {
+            // The proposal needs a task of its own, because each client may leave at any time.
+            tokio::spawn(self.clone().propose_waiting(writer.clone()));
+        }
+        responded.await.unwrap_or_else(|_| Response::Done(Err(Unknown::Abandoned("the node has stopped").into())))
+    }
+
+    /// Waits for a permit, and then proposes all queued writes.
+    async fn propose_waiting(self: Arc<Self>, writer: Arc<Writer>) {
+        let Some(idle_sessions) = &self.idle_sessions else {
+            let _permit = tokio::time::timeout(WAIT_MAX, self.permits.acquire()).await;
+            let batches = self.take_batches(Some(DEADLINE_SPREAD_MAX));
+            join_all(batches.into_iter().map(|batch| propose_once(&writer, still_wanted(batch)))).await;
+            return;
+        };
+        let mut first_permit = Some(self.permits.acquire().await);
+        // Yield, so that requests which have arrived meanwhile join the batch.
+        tokio::task::yield_now().await;
+        let mut proposals = Vec::new();
+        for batch in self.take_batches(None) {
+            let (permit, permits, writer) = (first_permit.take(), &self.permits, &writer);
+            proposals.push(async move {
+                let _permit = match permit {
+                    Some(permit) => permit,
+                    None => permits.acquire().await,
+                };
+                let mut session = idle_sessions.lock().pop().unwrap_or_default();
+                session.execute(writer, still_wanted(batch)).await;
+                idle_sessions.lock().push(session);
+            });
+        }
+        join_all(proposals).await;
+    }
+
+    /// Packs the queued writes. Within a batch, the deadlines ascend and differ by at most `deadline_spread`.
+    fn take_batches(&self, deadline_spread: Option<Duration>) -> Vec<WriteBatch<Waiter>> {
+        let mut waiting = std::mem::take(&mut *self.waiting.lock());
+        // The writes are concurrent, so any order is valid.
+        waiting.sort_by_key(|(_, waiter)| (waiter.users.version, waiter.deadline));
+        let mut batcher = Batcher::default();
+        for (request, waiter) in waiting {
+            batcher.push(request, waiter);
+        }
+        let matches = |first: &Waiter, next: &Waiter| {
+            first.users.version == next.users.version
+                && deadline_spread.is_none_or(|spread| next.deadline <= first.deadline + spread)
+        };
+        std::iter::from_fn(|| batcher.next_batch_of(matches)).collect()
+    }
+}
+
+/// Fails the writes that have timed out in the queue or whose clients have left, and returns the others.
+fn still_wanted(batch: WriteBatch<Waiter>) -> Vec<(Admitted, Waiter)> {
+    let (now, mut wanted) = (Instant::now(), Vec::with_capacity(batch.tags.len()));
+    for (request, waiter) in batch.requests.into_iter().zip(batch.tags) {
+        if waiter.deadline <= now || waiter.response.is_closed() {
+            waiter.respond(Response::Done(Err(Error::Unavailable("earlier writes took too long; retry".into()))));
+        } else {
+            wanted.push((request, waiter));
+        }
+    }
+    wanted
+}
+
+/// Proposes one entry, and responds to its clients. Gives up once all of these clients have left.
+async fn propose_once(writer: &Writer, writes: Vec<(Admitted, Waiter)>) {
+    let (requests, mut waiters): (Vec<_>, Vec<_>) =
+        writes.into_iter().map(|(request, waiter)| (request.into_request(), waiter)).unzip();
+    let Some(first) = waiters.first() else { return };
+    let (users, timeout) = (first.users.clone(), first.deadline.saturating_duration_since(Instant::now()));
+    let batch = Batch { requests };
+    let outcome = tokio::select! {
+        biased;
+        outcome = writer.propose(&users, &batch, timeout) => outcome,
+        () = all_left(&mut waiters) => return,
+    };
+    let mut outcome = outcome.map(|replies| replies.unwrap_or_default().into_iter());
+    for waiter in waiters {
+        waiter.respond(match outcome.as_mut().map(Iterator::next) {
+            Ok(Some(reply)) if !exceeds_entry(&reply) => Response::Done(Ok(reply)),
+            // There is no reply if the users have changed.
+            Ok(_) => Response::NotExecuted,
+            Err(error) => Response::Done(Err(Error::clone(error))),
+        });
+    }
+}
+
+async fn all_left(waiters: &mut [Waiter]) {
+    for waiter in waiters {
+        waiter.response.closed().await;
+    }
+}
+
+/// Returns whether a request was rejected because its entry as a whole has reached a limit.
+fn exceeds_entry(reply: &Reply) -> bool {
+    matches!(
+        reply,
+        Reply::SessionFull { limit: SessionLimit::Entry } | Reply::TooLarge { what: Quantity::BatchBytes, .. }
+    )
+}
+
+#[cfg(test)]
+mod tests;
