@@ -24,6 +24,7 @@ mod backend;
 pub mod certificates;
 mod error;
 pub mod fairness;
+mod limit;
 pub mod listener;
 pub mod memory;
 pub mod metrics;
@@ -40,5 +41,6 @@ pub mod write;
 
 pub use backend::{Identity, Peers, Settings};
 pub use error::{AuthError, BoxError, Error, NoSpace, RoleError, Unknown};
+pub use limit::Limit;
 pub use service::{Parts, Service};
 pub use status::Status;

@@ -7,7 +7,6 @@ mod events;
 mod families;
 mod format;
 mod history;
-mod limits;
 mod process;
 mod reading;
 mod requests;
@@ -28,7 +27,6 @@ use crate::space::{Space, Usage};
 
 pub use format::Format;
 pub use history::Recent;
-pub use limits::Limit;
 pub use reading::{CountsSource, Metrics, Reading};
 pub use replica::{ReportedLog, SummaryRange};
 pub use requests::{Interface, Operation, Outcome, Series, Timer};

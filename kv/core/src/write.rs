@@ -35,7 +35,7 @@ use tokio::time::Instant;
 use crate::auth::{ATTEMPTS_MAX, AuditLine, Auth, Need, Permissions, Principal};
 use crate::backend::Backend;
 use crate::error::{AuthError, Error, Unknown};
-use crate::metrics::Limit;
+use crate::limit::Limit;
 use crate::read::Reader;
 use crate::space::SpaceMonitor;
 use queue::WriteQueue;

@@ -6,7 +6,7 @@ use kv_api::protocol::{ErrorCode, MemberReply, missing_quorum, quorums_of};
 
 use super::Backend;
 use crate::error::Error;
-use crate::metrics::Limit;
+use crate::limit::Limit;
 
 impl Backend {
     /// Converts the error of a request that changes nothing.

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::Backend;
 use crate::error::Error;
-use crate::metrics::Limit;
+use crate::limit::Limit;
 
 const WAITING_MAX: usize = 65_536;
 

@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 use super::anonymous::AnonymousRequests;
 use crate::error::Error;
 use crate::fairness::{Account, AccountLimits, AccountPermit};
-use crate::metrics::Limit;
+use crate::limit::Limit;
 
 /// The number of requests in progress that a connection may always have, regardless of other clients.
 const OWN_REQUESTS: usize = 8;

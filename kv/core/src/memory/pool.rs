@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::Error;
 use crate::fairness::{Account, AccountLimits};
-use crate::metrics::Limit;
+use crate::limit::Limit;
 
 const ACCOUNT_EXHAUSTED: Error =
     Error::Busy("this user's requests take as much of the node's memory as they may; retry later");

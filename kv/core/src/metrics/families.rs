@@ -12,7 +12,8 @@ use prometheus_client::registry::Registry;
 use replica::Histogram;
 
 use super::format::{Format, to_classic};
-use super::{Limit, Reading, process};
+use super::{Reading, process};
+use crate::limit::Limit;
 
 impl Reading {
     /// Encodes all metrics.

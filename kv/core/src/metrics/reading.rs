@@ -12,7 +12,8 @@ use replica::Histogram;
 
 use super::history::{History, Recent};
 use super::requests::{Interface, Operation, RequestDurations, Series, Timer};
-use super::{Counts, Limit};
+use super::Counts;
+use crate::limit::Limit;
 use crate::backend::Backend;
 use crate::certificates::Certificates;
 use crate::memory::{Memory, ShareUsage};

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::metrics::Limit;
+use crate::limit::Limit;
 
 const WAITING_MAX: usize = 65_536;
 /// The maximum number of batches in progress. Each batch occupies a thread, and its results may take megabytes.

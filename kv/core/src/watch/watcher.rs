@@ -18,7 +18,7 @@ use super::{CountedWatch, Cursor, Subscription, Watches};
 use crate::auth::{Need, Principal};
 use crate::error::Error;
 use crate::fairness::AccountPermit;
-use crate::metrics::Limit;
+use crate::limit::Limit;
 
 /// The maximum number of watchers per node, over HTTP and QUIC together.
 pub const WATCHERS_MAX: usize = 1024;

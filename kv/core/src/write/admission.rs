@@ -18,7 +18,7 @@ use kv_api::{Command, Operation, Request, SessionTag};
 use super::Writer;
 use crate::auth::{Need, Principal};
 use crate::error::{Error, NoSpace};
-use crate::metrics::Limit;
+use crate::limit::Limit;
 use crate::space::Growth;
 
 /// A request that has passed admission. Only such requests can be proposed.

@@ -12,7 +12,7 @@ use kv_api::{ImportError, ImportReply, ImportRequest, ImportStep};
 use super::Writer;
 use crate::auth::{ATTEMPTS_MAX, Need, Permissions, Principal};
 use crate::error::{AuthError, Error, Unknown};
-use crate::metrics::Limit;
+use crate::limit::Limit;
 use crate::space::Usage;
 
 impl Writer {

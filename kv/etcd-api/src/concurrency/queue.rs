@@ -9,7 +9,7 @@ use kv_api::mvcc::{
 };
 use kv_api::{KeyRange, Relation, ScanItem};
 use kv_core::fairness::AccountLimits;
-use kv_core::metrics::Limit;
+use kv_core::Limit;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tonic::Status;

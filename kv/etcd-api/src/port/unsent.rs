@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_core::listener::STALL_MAX;
-use kv_core::metrics::Limit;
+use kv_core::Limit;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 

@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use kv_api::mvcc::Rejection;
 use kv_core::fairness::AccountLimits;
 use kv_core::memory::Reservation;
-use kv_core::metrics::Limit;
+use kv_core::Limit;
 use kv_core::watch::{PAGE_BYTES_MAX, Subscription, Turn};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior};

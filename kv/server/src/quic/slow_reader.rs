@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_core::metrics::Limit;
+use kv_core::Limit;
 use tokio::time::timeout;
 use transport_quic::{SendStream, WriteError};
 

@@ -85,7 +85,7 @@ impl Limit {
     }
 
     /// Works like [`Limit::report`], for a limit that the transport counts itself.
-    pub(super) fn report_total(self, total: u64) {
+    pub(crate) fn report_total(self, total: u64) {
         if COUNTS[self as usize].fetch_max(total, Ordering::Relaxed) < total {
             self.log(total);
         }
@@ -107,7 +107,7 @@ impl Limit {
     }
 
     /// Returns the label and the count of each limit.
-    pub(super) fn counts() -> [(&'static str, u64); LIMITS.len()] {
+    pub(crate) fn counts() -> [(&'static str, u64); LIMITS.len()] {
         LIMITS.map(|(limit, label, _)| (label, limit.count()))
     }
 
