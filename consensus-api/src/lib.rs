@@ -92,7 +92,9 @@ pub use protocol::{Leadership, Protocol, ProtocolInput, ProtocolOutput, ReadStat
 pub use quorum::{Quorums, VoteResult, Votes};
 pub use read_mode::ReadMode;
 pub use record::Record;
-pub use replicated_log::{Applied, Event, EventStream, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate};
+pub use replicated_log::{
+    Applied, Event, EventStream, ReplicaStatus, ReplicatedLog, RequestError, Stalls, StatusPredicate,
+};
 pub use snapshot::{SnapshotFile, SnapshotId, SnapshotManifest, SnapshotStore};
 pub use state_machine::{AppliedState, DigestTask, EntryAction, StateMachine};
 pub use store::{LogCounter, LogCounts, ReadApplied, ScrubCounts, ScrubStep, Store, StoreCounts};

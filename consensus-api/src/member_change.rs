@@ -169,7 +169,10 @@ mod tests {
     #[test]
     fn an_id_that_has_voted_is_bound_to_its_store_for_good() {
         let replaced = after(&[add(TWO, 22), Promote(TWO), Remove(ONE)]);
-        assert_eq!(replaced.with_changes(&[add(ONE, 12)]), Err(MemberError::HasVoted { node: ONE, store: StoreId(11) }));
+        assert_eq!(
+            replaced.with_changes(&[add(ONE, 12)]),
+            Err(MemberError::HasVoted { node: ONE, store: StoreId(11) })
+        );
         assert!(replaced.with_changes(&[add(ONE, 11)]).is_ok());
     }
 

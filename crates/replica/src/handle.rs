@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::{StatusPredicate, 
+use consensus_api::{
     Applied, AppliedMembership, EngineName, EngineSet, Era, Event, EventStream, LogIndex, Membership, NodeId, ReadMode,
-    Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange,
+    Rejection, ReplicaStatus, ReplicatedLog, RequestError, RequestId, RoleChange, StatusPredicate,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};

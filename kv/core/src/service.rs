@@ -98,8 +98,7 @@ impl Service {
         &self.writer
     }
 
-    /// Starts the tasks that batch multi-version writes on the current runtime. They stop when the returned writer is
-    /// dropped.
+    /// Creates a writer of multi-version commands, which has its own queues.
     pub fn mvcc_writer(&self) -> MvccWriter {
         MvccWriter::new(self.writer.clone(), &self.memory)
     }

@@ -10,10 +10,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::membership::VOID_REPLY;
-use consensus_api::{AppliedMembership, StatusPredicate, 
-    Applied, Ballot, ClusterId, Data, EngineInfo, EngineName, EngineSet, EngineStatus, Entry, Era, EventStream,
-    InitialCluster, LogIndex, LogTime, Member, Membership, NodeId, Payload, ReadMode, Rejection, ReplicaStatus,
-    ReplicatedLog, RequestError, RequestId, Role, Stalls, StateMachine, StoreId,
+use consensus_api::{
+    Applied, AppliedMembership, Ballot, ClusterId, Data, EngineInfo, EngineName, EngineSet, EngineStatus, Entry, Era,
+    EventStream, InitialCluster, LogIndex, LogTime, Member, Membership, NodeId, Payload, ReadMode, Rejection,
+    ReplicaStatus, ReplicatedLog, RequestError, RequestId, Role, Stalls, StateMachine, StatusPredicate, StoreId,
 };
 use kv_api::protocol::MembersReply;
 use kv_api::{Batch, EngineCatalog, KvLimits};

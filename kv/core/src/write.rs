@@ -63,7 +63,14 @@ pub struct Writer {
 
 impl Writer {
     pub(crate) fn new(backend: Arc<Backend>, auth: Arc<Auth>, reader: Arc<Reader>, space: Arc<SpaceMonitor>) -> Writer {
-        Writer { backend, auth, reader, space, queue: WriteQueue::proposing_once(), rejection_logged_at: Mutex::default() }
+        Writer {
+            backend,
+            auth,
+            reader,
+            space,
+            queue: WriteQueue::proposing_once(),
+            rejection_logged_at: Mutex::default(),
+        }
     }
 
     /// Proposes the authorized requests as one entry, and returns a reply or a denial for each request, in order. An

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{MemberChange, ReadMode, Membership, NodeId, ReplicatedLog, StoreIdent};
+use consensus_api::{MemberChange, Membership, NodeId, ReadMode, ReplicatedLog, StoreIdent};
 use replica::StableMembers;
 use tokio::time::Instant;
 use transport_quic::QuicTransport;

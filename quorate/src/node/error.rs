@@ -1,8 +1,9 @@
 //! The errors of a node. Each message says what failed, the value, and what to do.
 
 use consensus_api::store::REPLACE_NODE;
-use consensus_api::{MemberError, 
-    ClusterId, EngineName, NodeId, OptionError, Rejection, RequestError, SnapshotId, StoreId, StoreOwner, WriteQuorum,
+use consensus_api::{
+    ClusterId, EngineName, MemberError, NodeId, OptionError, Rejection, RequestError, SnapshotId, StoreId, StoreOwner,
+    WriteQuorum,
 };
 use replica::{FatalError, ReplicaError};
 use transport_quic::{HandshakeRejection, TransportError};

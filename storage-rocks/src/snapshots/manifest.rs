@@ -3,9 +3,9 @@
 //! A manifest may come from an untrusted source. Nothing in it is used before [`check`] has accepted it. Its file names
 //! are restricted, so that none can be a path.
 
-use std::io::BufRead;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::io::BufRead;
 use std::io::{self, BufReader};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

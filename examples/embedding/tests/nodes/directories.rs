@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use quorate::storage_rocks::StorageError;
-use quorate::{Builder, EngineFactory, MULTI_PAXOS, MembershipError, NodeId, RAFT, StartError, StopError};
+use quorate::{Builder, EngineFactory, MULTI_PAXOS, MemberError, MembershipError, NodeId, RAFT, StartError, StopError};
 
 use crate::cluster::{Cluster, POLL_INTERVAL, Words, add, words};
 use crate::common::{unique_address, within_limit};
@@ -82,7 +82,7 @@ async fn a_node_that_has_lost_its_directory_returns_only_under_a_new_id(engine: 
     assert!(matches!(error, StartError::StoreReplaced { node: NodeId(3), .. }), "{error}");
     assert!(error.to_string().contains("join under a new id"), "{error}");
     let error = rejection(cluster.join(cluster.builder(3), 3, &one).await);
-    assert!(matches!(error, MembershipError::IdInUse { node: NodeId(3), .. }), "{error}");
+    assert!(matches!(error, MembershipError::Member(MemberError::HasVoted { node: NodeId(3), .. })), "{error}");
 
     one.remove(NodeId(3)).await.unwrap();
     let four = cluster.join(cluster.builder(4), 4, &two).await.unwrap();

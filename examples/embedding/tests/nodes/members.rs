@@ -2,8 +2,8 @@
 
 use quorate::api::{Role, StoreId, WriteQuorum};
 use quorate::{
-    Builder, EngineFactory, JoinRequest, JoinTicket, MULTI_PAXOS, MembershipError, Node, NodeId, RAFT, ReplicatedLog,
-    SnapshotSettings, StartError,
+    Builder, EngineFactory, JoinRequest, JoinTicket, MULTI_PAXOS, MemberError, MembershipError, Node, NodeId, RAFT,
+    ReplicatedLog, SnapshotSettings, StartError,
 };
 
 use crate::cluster::{Cluster, POLL_INTERVAL, Words, add, until, words};
@@ -30,7 +30,10 @@ async fn a_node_joins_by_snapshot_votes_and_outlives_the_founder(engine: EngineF
     assert_eq!(words(&two).await, "a");
     assert!(two.status().snapshot_index >= covered);
     assert_eq!(two.status().engine.role, Role::Learner);
-    assert!(matches!(one.promote(NodeId(3)).await, Err(MembershipError::NotAMember { node: NodeId(3) })));
+    assert!(matches!(
+        one.promote(NodeId(3)).await,
+        Err(MembershipError::Member(MemberError::NotAMember { node: NodeId(3) }))
+    ));
     two.promote(NodeId(2)).await.unwrap();
     two.remove(NodeId(1)).await.unwrap();
     one.shutdown().await.unwrap();
@@ -45,7 +48,7 @@ async fn a_node_joins_by_snapshot_votes_and_outlives_the_founder(engine: EngineF
     // The founder is no member any more, but it has voted.
     std::fs::remove_dir_all(cluster.directory(1)).unwrap();
     let error = rejection(cluster.join(cluster.builder(1), 1, &two).await);
-    assert!(matches!(error, MembershipError::IdInUse { node: NodeId(1), .. }), "{error}");
+    assert!(matches!(error, MembershipError::Member(MemberError::HasVoted { node: NodeId(1), .. })), "{error}");
     two.shutdown().await.unwrap();
 }
 
@@ -81,7 +84,7 @@ async fn a_join_can_be_repeated_but_only_with_the_same_directory(engine: EngineF
     let stolen = builder.join(cluster.directory(9), Words::default(), async |_| Ok(first_ticket.unwrap())).await;
     assert!(matches!(stolen, Err(StartError::OtherTicket { .. })), "{stolen:?}");
     let error = rejection(cluster.join(cluster.builder(2), 9, &one).await);
-    assert!(matches!(error, MembershipError::IdInUse { node: NodeId(2), .. }), "{error}");
+    assert!(matches!(error, MembershipError::Member(MemberError::OtherStore { node: NodeId(2), .. })), "{error}");
 
     let two = cluster.join(cluster.builder(2), 2, &one).await.unwrap();
     assert_eq!(words(&two).await, "a");

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{RequestError, AppliedMembership, MemberChange, MemberError, NodeId, Rejection};
+use consensus_api::{AppliedMembership, MemberChange, MemberError, NodeId, Rejection, RequestError};
 use kv_api::protocol::ErrorCode;
 use replica::{ChangeError, StableMembers};
 use tokio::time::Instant;

@@ -10,12 +10,12 @@ use kv_api::protocol::BallotWord;
 use kv_machine::HistoryUsage;
 use replica::Histogram;
 
+use super::Counts;
 use super::history::{History, Recent};
 use super::requests::{Interface, Operation, RequestDurations, Series, Timer};
-use super::Counts;
-use crate::limit::Limit;
 use crate::backend::Backend;
 use crate::certificates::Certificates;
+use crate::limit::Limit;
 use crate::memory::{Memory, ShareUsage};
 use crate::space::SpaceMonitor;
 use crate::watch::Watches;

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{MemberChange, ReplicaStatus, AppliedMembership, EngineStatus, Membership, ReplicatedLog, RequestError};
+use consensus_api::{
+    AppliedMembership, EngineStatus, MemberChange, Membership, ReplicaStatus, ReplicatedLog, RequestError,
+};
 use kv_api::protocol::Consistency;
 use tokio::time::Instant;
 
@@ -48,7 +50,8 @@ async fn become_voter(backend: &Backend) {
     let node = backend.settings.identity.node;
     let mut last_error = String::new();
     let mut is_current = false;
-    let step = |status: &ReplicaStatus| next_step(&backend.settings.identity, &status.engine, &backend.applied_members());
+    let step =
+        |status: &ReplicaStatus| next_step(&backend.settings.identity, &status.engine, &backend.applied_members());
     while let Ok(status) = backend.log.wait_until(&|status| step(status) != NextStep::Wait).await {
         match step(&status) {
             // After a restart, the stored membership may lack a demotion that was committed before the restart.

@@ -3,7 +3,7 @@
 //! A member is bound to its store id, which MemberAdd does not carry. So MemberAdd adds an unstarted learner, and the
 //! node supplies its store id when it joins.
 
-use consensus_api::{MemberChange, StoreId, AppliedMembership, Member, Membership, NodeId};
+use consensus_api::{AppliedMembership, Member, MemberChange, Membership, NodeId, StoreId};
 use kv_core::Service;
 use tokio::time::Instant;
 

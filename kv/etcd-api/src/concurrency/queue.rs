@@ -8,8 +8,8 @@ use kv_api::mvcc::{
     Command, Compare, DeleteRange, LeaseId, Op, Outcome, Put, Range, Rejection, Reply, SortBy, Target, Txn,
 };
 use kv_api::{KeyRange, Relation, ScanItem};
-use kv_core::fairness::AccountLimits;
 use kv_core::Limit;
+use kv_core::fairness::AccountLimits;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tonic::Status;

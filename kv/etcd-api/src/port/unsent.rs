@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_core::listener::STALL_MAX;
 use kv_core::Limit;
+use kv_core::listener::STALL_MAX;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
