@@ -79,8 +79,8 @@ pub use sessions::{
     SESSION_TTL_MS_MAX, SESSION_TTL_MS_MIN, SESSIONS_MAX, SESSIONS_PER_CLIENT_MAX, SESSIONS_REPLY_BYTES_MAX,
 };
 pub use state::IndexProgress;
-pub use state::change_log::CHANGE_LOG_BYTES_DEFAULT;
-pub use state::retention::{HistoryRetention, HistoryUsage};
+pub use state::history::change_log::CHANGE_LOG_BYTES_DEFAULT;
+pub use state::history::retention::{HistoryRetention, HistoryUsage};
 pub use state::scan::ScanLimits;
 pub use tables::digest::digest_of;
 pub use tables::schema;

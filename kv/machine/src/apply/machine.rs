@@ -33,7 +33,7 @@ use crate::auth::{AUTH_CHANGED_REPLY, AuthState, EntryContent};
 use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
-use crate::state::retention::HistoryRetention;
+use crate::state::history::retention::HistoryRetention;
 use crate::state::store::{Store, read_progress};
 use crate::state::{IndexProgress, MvccState, ReportProgress, compacted, flush};
 use crate::tables::import::ImportRecord;

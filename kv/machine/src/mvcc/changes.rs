@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 use kv_api::{Change, KeyRange};
 
 use super::history::{ChangeRef, History, Record};
-use crate::state::change_log::Segment;
+use crate::state::history::change_log::Segment;
 use crate::state::scan::{ScanLimits, charge_bytes};
 use crate::state::store::{ReadError, Store};
 use crate::tables::record::change_bytes;

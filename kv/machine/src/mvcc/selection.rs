@@ -7,7 +7,7 @@ use kv_api::mvcc::{Range, SortBy};
 use super::ordered::items_max;
 use super::overlay::ItemMeta;
 use super::view::LazyItem;
-use crate::state::index_key::IndexKey;
+use crate::state::index::index_key::IndexKey;
 use crate::state::scan::charge_bytes;
 
 /// The number of items beyond twice the limit that may accumulate before the next sort.

@@ -14,7 +14,7 @@ use super::OpError;
 use super::history::History;
 use super::overlay::ItemMeta;
 use crate::error::KvError;
-use crate::state::index_key::IndexKey;
+use crate::state::index::index_key::IndexKey;
 use crate::state::store::{ReadError, Store, locate};
 use crate::state::{IndexedItem, State};
 use crate::tables::record::item_hash;

@@ -22,7 +22,7 @@ use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::mvcc::changes::{self, ChangePosition, Changes};
 use crate::sessions::Sessions;
-use crate::state::retention::HistoryUsage;
+use crate::state::history::retention::HistoryUsage;
 use crate::state::scan::ScanLimits;
 use crate::state::store::Store;
 

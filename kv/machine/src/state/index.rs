@@ -1,14 +1,21 @@
-//! The in-memory index, which maps each key to its current item. One [counted tree](super::counted_tree) of
-//! [packed items](super::packed_item) serves lookups, ranges and counts. The stamp of a key is the revision at which
+//! The in-memory index, which maps each key to its current item. One [counted tree](self::counted_tree) of
+//! [packed items](self::packed_item) serves lookups, ranges and counts. The stamp of a key is the revision at which
 //! the key was created.
+
+pub(super) mod counted_tree;
+pub(crate) mod index_key;
+mod packed_item;
+pub(super) mod packed_list;
+pub(super) mod restored_items;
+mod sorted_runs;
 
 use kv_api::KeyRange;
 
+use self::counted_tree::{CountedTree, TreeBuilder, tree_bytes};
+use self::packed_item::{TYPICAL_ITEM_BYTES, pack, unpack, unpack_owner};
+use self::packed_list::Entry;
 use super::IndexedItem;
-use super::counted_tree::{CountedTree, TreeBuilder, tree_bytes};
 use super::owner::Owner;
-use super::packed_item::{TYPICAL_ITEM_BYTES, pack, unpack, unpack_owner};
-use super::packed_list::Entry;
 
 /// Returns the approximate memory of an index of `keys` keys that have `key_bytes` together.
 pub(crate) fn estimate_index_bytes(keys: u64, key_bytes: u64) -> u64 {
@@ -125,8 +132,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::state::counted_tree::tests::any_key;
-    use crate::state::packed_item::tests::any_item;
+    use crate::state::index::counted_tree::tests::any_key;
+    use crate::state::index::packed_item::tests::any_item;
 
     proptest! {
         #[test]

@@ -11,8 +11,8 @@ use std::ops::{ControlFlow, Range};
 use consensus_api::TableRead;
 use parking_lot::Mutex;
 
-use super::index_key::IndexKey;
-use super::restored_items::RestoredItems;
+use super::index::index_key::IndexKey;
+use super::index::restored_items::RestoredItems;
 use super::{IndexProgress, IndexedItem, ReportProgress, threads};
 use crate::error::KvError;
 use crate::tables::block::{self, Block, Footprint, Members};

@@ -7,23 +7,12 @@
 //!   blocks    number of a change → its block in the tables
 //! ```
 
-mod blocks;
-pub(crate) mod change_log;
-pub(crate) mod compacted;
-mod counted_tree;
-pub(crate) mod deletions;
 mod fetch;
-pub(crate) mod flush;
+pub(crate) mod history;
 pub(crate) mod index;
-pub(crate) mod index_key;
 mod load;
 pub(crate) mod owner;
-mod packed_item;
-mod packed_list;
-mod restored_items;
-pub(crate) mod retention;
 pub(crate) mod scan;
-mod sorted_runs;
 pub(crate) mod store;
 mod summary;
 mod threads;
@@ -36,14 +25,14 @@ use consensus_api::{AppliedMembership, LogTime, NodeId, TableRead};
 use kv_api::{Change, Item, KeyRange};
 use serde::{Deserialize, Serialize};
 
-use self::blocks::Blocks;
-use self::change_log::{ChangeLog, Kind, Replaced, Segment};
-use self::deletions::{Deletion, Deletions};
+use self::history::blocks::Blocks;
+use self::history::change_log::{ChangeLog, Kind, Replaced, Segment};
+use self::history::deletions::{Deletion, Deletions};
+use self::history::retention::HistoryUsage;
 use self::index::Index;
-use self::index_key::IndexKey;
+use self::index::index_key::IndexKey;
 use self::load::{Loader, ScannedChange};
 use self::owner::Owner;
-use self::retention::HistoryUsage;
 use crate::auth::AuthState;
 use crate::error::KvError;
 use crate::tables::block::Footprint;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use consensus_api::AppliedMembership;
 
-use super::retention::HistoryUsage;
+use super::history::retention::HistoryUsage;
 use super::{MvccState, State};
 use crate::auth::AuthState;
 

@@ -405,7 +405,7 @@ impl ChangeLog {
     }
 
     /// Returns the obsolete changes to drop now, in a batch that adds or keeps `added` changes.
-    pub(super) fn take_obsolete(&mut self, added: usize) -> Vec<Replaced> {
+    pub(in crate::state) fn take_obsolete(&mut self, added: usize) -> Vec<Replaced> {
         if !self.is_removing && self.evicted_bytes > self.bytes_max / 2 {
             (self.is_removing, self.evicted_bytes) = (true, 0);
         }

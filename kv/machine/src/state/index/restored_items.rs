@@ -1,13 +1,13 @@
 //! Builds the index from the stored changes before the change log, which are most of the changes in a large store.
 //! Sorting them and building the tree from left to right avoids the cache misses of inserting each key.
 
-use super::change_log::Replaced;
-use super::index::IndexBuilder;
 use super::index_key::IndexKey;
 use super::packed_item::{pack, unpack};
 use super::packed_list::{PackedList, PackedValue};
 use super::sorted_runs::SortedRuns;
-use super::{IndexedItem, State, threads};
+use crate::state::history::change_log::Replaced;
+use crate::state::index::IndexBuilder;
+use crate::state::{IndexedItem, State, threads};
 use crate::tables::block::Footprint;
 
 /// The number of merged blocks that pass to the thread that builds the tree at a time.
@@ -16,30 +16,30 @@ const BATCH_BLOCKS: usize = 8;
 /// The changes that are not in the index yet. The value of a put is its packed item. The value of a deletion is its
 /// number in eight bytes, which is shorter than any packed item.
 #[derive(Default)]
-pub(super) struct RestoredItems(SortedRuns);
+pub(in crate::state) struct RestoredItems(SortedRuns);
 
 impl RestoredItems {
     /// Adds a change, whose number must be the highest so far. `indexed` is `None` for a deletion.
-    pub(super) fn push(&mut self, number: u64, key: IndexKey, indexed: Option<IndexedItem>) {
+    pub(in crate::state) fn push(&mut self, number: u64, key: IndexKey, indexed: Option<IndexedItem>) {
         let value = indexed.map_or_else(|| PackedValue::new(&number.to_le_bytes()), |indexed| pack(&indexed));
         self.0.push(key, &value);
     }
 
     /// Sorts the changes so far and frees the buffers, so that [`RestoredItems::append`] has little to do.
-    pub(super) fn sorted(self) -> RestoredItems {
+    pub(in crate::state) fn sorted(self) -> RestoredItems {
         let mut sorted = RestoredItems::default();
         sorted.append(self);
         sorted
     }
 
     /// Adds changes whose numbers are higher than all numbers so far.
-    pub(super) fn append(&mut self, later: RestoredItems) {
+    pub(in crate::state) fn append(&mut self, later: RestoredItems) {
         self.0.append(later.0);
     }
 
     /// Moves the changes, if there are any, into a state that has no keys yet. The change log learns which changes are
     /// obsolete, for each key in the order of their numbers.
-    pub(super) fn move_into(&mut self, state: &mut State) {
+    pub(in crate::state) fn move_into(&mut self, state: &mut State) {
         let count = self.0.count();
         if count == 0 {
             return;
@@ -70,8 +70,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::state::counted_tree::tests::any_key;
-    use crate::state::packed_item::tests::any_item;
+    use crate::state::index::counted_tree::tests::any_key;
+    use crate::state::index::packed_item::tests::any_item;
     use crate::tables::schema::Progress;
 
     fn empty_state() -> State {

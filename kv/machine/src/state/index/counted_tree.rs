@@ -21,12 +21,12 @@ const NO_VALUE: &[u8] = &[];
 
 /// Returns the approximate memory that a tree needs for `entries` entries whose keys and values have `bytes` together.
 /// It adds a quarter for the spare capacity of the leaves, the branches and the allocator's fragmentation.
-pub(super) fn tree_bytes(entries: usize, bytes: usize) -> usize {
+pub(in crate::state) fn tree_bytes(entries: usize, bytes: usize) -> usize {
     (entries * ENTRY_OVERHEAD_BYTES + bytes) * 5 / 4
 }
 
 #[derive(Debug, Default)]
-pub(super) struct CountedTree {
+pub(in crate::state) struct CountedTree {
     root: Node,
     /// The size of all keys and values.
     bytes: usize,
@@ -46,16 +46,16 @@ struct Node {
 }
 
 impl CountedTree {
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::state) fn len(&self) -> usize {
         self.root.len
     }
 
     /// Returns the approximate memory use, which depends only on the current entries.
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(in crate::state) fn memory_bytes(&self) -> usize {
         tree_bytes(self.len(), self.bytes)
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
+    pub(in crate::state) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let mut node = &self.root;
         while !node.is_leaf() {
             node = &node.children[node.child_for(key)];
@@ -65,7 +65,7 @@ impl CountedTree {
 
     /// Loads the entries of these keys into the CPU's cache. A lookup waits for several cache misses, one after
     /// another. Here all keys descend together, so that their misses overlap.
-    pub(super) fn prefetch(&self, keys: &[&[u8]]) {
+    pub(in crate::state) fn prefetch(&self, keys: &[&[u8]]) {
         let mut nodes = vec![&self.root; keys.len()];
         // All leaves have the same depth.
         while nodes.first().is_some_and(|node| !node.is_leaf()) {
@@ -77,7 +77,7 @@ impl CountedTree {
     }
 
     /// Inserts an entry or replaces its value, and returns the previous value. The value must fit a [`PackedValue`].
-    pub(super) fn insert(&mut self, key: &[u8], value: &[u8], stamp: u64) -> Option<PackedValue> {
+    pub(in crate::state) fn insert(&mut self, key: &[u8], value: &[u8], stamp: u64) -> Option<PackedValue> {
         let previous = self.root.insert(key, value, stamp);
         self.bytes += key.len() + value.len();
         self.bytes -= previous.as_ref().map_or(0, |previous| key.len() + previous.len());
@@ -89,7 +89,7 @@ impl CountedTree {
     }
 
     /// Removes a key, and returns its value.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<PackedValue> {
+    pub(in crate::state) fn remove(&mut self, key: &[u8]) -> Option<PackedValue> {
         let value = self.root.remove(key)?;
         self.bytes -= key.len() + value.len();
         if self.root.children.len() == 1 {
@@ -100,7 +100,7 @@ impl CountedTree {
     }
 
     /// Returns the number of keys below `key`.
-    pub(super) fn count_before(&self, key: &[u8]) -> usize {
+    pub(in crate::state) fn count_before(&self, key: &[u8]) -> usize {
         let (mut node, mut count) = (&self.root, 0_usize);
         while !node.is_leaf() {
             let at = node.child_for(key);
@@ -112,7 +112,7 @@ impl CountedTree {
 
     /// Iterates in order from the key `start` on. The iterator yields every entry whose stamp is at least `stamp_min`,
     /// and may yield the neighbours of those entries too.
-    pub(super) fn iter_from(&self, start: &[u8], stamp_min: u64) -> Iter<'_> {
+    pub(in crate::state) fn iter_from(&self, start: &[u8], stamp_min: u64) -> Iter<'_> {
         let mut node = &self.root;
         let mut iter = Iter { branches: Vec::new(), leaf: &node.list, positions: 0..0, stamp_min };
         while node.stamp >= stamp_min {
@@ -239,7 +239,7 @@ fn separator_list(separators: &[Vec<u8>]) -> PackedList {
 
 /// Builds a tree from entries with distinct keys in ascending order, much faster than inserting them.
 #[derive(Debug, Default)]
-pub(super) struct TreeBuilder {
+pub(in crate::state) struct TreeBuilder {
     /// The finished leaves, each with the separator before it.
     leaves: Vec<(Vec<u8>, Node)>,
     leaf: ListBuilder,
@@ -249,7 +249,7 @@ pub(super) struct TreeBuilder {
 }
 
 impl TreeBuilder {
-    pub(super) fn push(&mut self, key: &[u8], value: &[u8], stamp: u64) {
+    pub(in crate::state) fn push(&mut self, key: &[u8], value: &[u8], stamp: u64) {
         if self.leaf.len() == WIDTH_BUILT {
             self.finish_leaf();
         }
@@ -265,7 +265,7 @@ impl TreeBuilder {
         self.stamp = 0;
     }
 
-    pub(super) fn finish(mut self) -> CountedTree {
+    pub(in crate::state) fn finish(mut self) -> CountedTree {
         // The last leaf is empty only if it is the only leaf.
         self.finish_leaf();
         let mut level = self.leaves;
@@ -282,7 +282,7 @@ impl TreeBuilder {
 }
 
 /// See [`CountedTree::iter_from`].
-pub(super) struct Iter<'a> {
+pub(in crate::state) struct Iter<'a> {
     /// The nodes that are still to be visited, for each level from the root down.
     branches: Vec<slice::Iter<'a, Node>>,
     leaf: &'a PackedList,
@@ -318,7 +318,7 @@ impl<'a> Iterator for Iter<'a> {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-pub(super) mod tests {
+pub(in crate::state) mod tests {
     use std::collections::BTreeMap;
 
     use proptest::collection::{btree_map, vec};

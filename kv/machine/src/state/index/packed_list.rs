@@ -16,22 +16,22 @@ use std::ops::{Deref, Range};
 const VALUE_BYTES_MAX: usize = 71;
 const SLOT_BYTES: usize = 8;
 /// The size of an entry beyond its key and its value.
-pub(super) const ENTRY_OVERHEAD_BYTES: usize = SLOT_BYTES + 1;
+pub(in crate::state) const ENTRY_OVERHEAD_BYTES: usize = SLOT_BYTES + 1;
 
 /// A key and its value.
-pub(super) type Entry<'a> = (&'a [u8], &'a [u8]);
+pub(in crate::state) type Entry<'a> = (&'a [u8], &'a [u8]);
 type Slot = [u8; SLOT_BYTES];
 
 /// A value outside a list. It needs no allocation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PackedValue {
+pub(in crate::state) struct PackedValue {
     length: u8,
     bytes: [u8; VALUE_BYTES_MAX],
 }
 
 impl PackedValue {
     #[inline]
-    pub(super) fn new(bytes: &[u8]) -> PackedValue {
+    pub(in crate::state) fn new(bytes: &[u8]) -> PackedValue {
         let mut value = PackedValue { length: 0, bytes: [0; VALUE_BYTES_MAX] };
         value.append(bytes);
         value
@@ -39,7 +39,7 @@ impl PackedValue {
 
     /// Appends bytes. The value must stay within [`VALUE_BYTES_MAX`].
     #[inline]
-    pub(super) fn append(&mut self, bytes: &[u8]) {
+    pub(in crate::state) fn append(&mut self, bytes: &[u8]) {
         self.bytes[usize::from(self.length)..][..bytes.len()].copy_from_slice(bytes);
         // The cast is exact: the bytes fit.
         self.length += bytes.len() as u8;
@@ -57,7 +57,7 @@ impl Deref for PackedValue {
 
 /// The list. Its values have at most [`VALUE_BYTES_MAX`] each, and its records less than 4 GiB together.
 #[derive(Debug, Default)]
-pub(super) struct PackedList {
+pub(in crate::state) struct PackedList {
     bytes: Vec<u8>,
     len: usize,
     /// The length of a prefix that all keys share.
@@ -65,32 +65,32 @@ pub(super) struct PackedList {
 }
 
 impl PackedList {
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::state) fn len(&self) -> usize {
         self.len
     }
 
     #[inline]
-    pub(super) fn get(&self, at: usize) -> Entry<'_> {
+    pub(in crate::state) fn get(&self, at: usize) -> Entry<'_> {
         let record = &self.bytes[self.start(at)..self.start(at + 1)];
         let last = record.len() - 1;
         record[..last].split_at(last - usize::from(record[last]))
     }
 
-    pub(super) fn key(&self, at: usize) -> &[u8] {
+    pub(in crate::state) fn key(&self, at: usize) -> &[u8] {
         self.get(at).0
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = Entry<'_>> {
+    pub(in crate::state) fn iter(&self) -> impl Iterator<Item = Entry<'_>> {
         (0..self.len).map(move |at| self.get(at))
     }
 
     /// Copies the entries at these positions to a new list.
-    pub(super) fn copy(&self, positions: Range<usize>) -> PackedList {
+    pub(in crate::state) fn copy(&self, positions: Range<usize>) -> PackedList {
         positions.map(|at| self.get(at)).collect()
     }
 
     /// Returns the position of the key, or as the error, the position at which the key would be inserted.
-    pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
+    pub(in crate::state) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         if self.len == 0 {
             return Err(0);
         }
@@ -114,14 +114,14 @@ impl PackedList {
 
     /// Loads what a search reads first into the CPU's cache: the prefix and the slots.
     #[inline]
-    pub(super) fn prefetch_slots(&self) {
+    pub(in crate::state) fn prefetch_slots(&self) {
         black_box(self.bytes.first().copied());
         prefetch(self.slots().as_flattened());
     }
 
     /// Loads the first record with the head of this key into the CPU's cache.
     #[inline]
-    pub(super) fn prefetch_record(&self, key: &[u8]) {
+    pub(in crate::state) fn prefetch_record(&self, key: &[u8]) {
         let at = self.count_heads_below(head_of(key, self.prefix_bytes));
         if at < self.len {
             black_box([self.bytes[self.start(at)], self.bytes[self.start(at + 1) - 1]]);
@@ -136,7 +136,7 @@ impl PackedList {
 
     /// Inserts an entry or replaces its value, and returns the previous value. A value of the same length moves no
     /// other entry.
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) -> Option<PackedValue> {
+    pub(in crate::state) fn put(&mut self, key: &[u8], value: &[u8]) -> Option<PackedValue> {
         match self.search(key) {
             Ok(at) => {
                 let previous = PackedValue::new(self.get(at).1);
@@ -167,7 +167,7 @@ impl PackedList {
     }
 
     /// Removes the entry at a position, and returns its value.
-    pub(super) fn remove(&mut self, at: usize) -> PackedValue {
+    pub(in crate::state) fn remove(&mut self, at: usize) -> PackedValue {
         let value = PackedValue::new(self.get(at).1);
         self.resize_record(at, 0);
         let offset = self.slots_start() + at * SLOT_BYTES;
@@ -260,17 +260,17 @@ impl<'a> FromIterator<Entry<'a>> for PackedList {
 
 /// Builds lists from entries in ascending order.
 #[derive(Debug, Default)]
-pub(super) struct ListBuilder {
+pub(in crate::state) struct ListBuilder {
     records: Vec<u8>,
     slots: Vec<Slot>,
 }
 
 impl ListBuilder {
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::state) fn len(&self) -> usize {
         self.slots.len()
     }
 
-    pub(super) fn push(&mut self, key: &[u8], value: &[u8]) {
+    pub(in crate::state) fn push(&mut self, key: &[u8], value: &[u8]) {
         self.records.extend_from_slice(key);
         self.records.extend_from_slice(value);
         // The cast is exact: at most VALUE_BYTES_MAX.
@@ -279,7 +279,7 @@ impl ListBuilder {
     }
 
     /// Returns the list, and leaves the builder empty for the next list.
-    pub(super) fn finish(&mut self) -> PackedList {
+    pub(in crate::state) fn finish(&mut self) -> PackedList {
         let len = self.slots.len();
         let mut bytes = Vec::with_capacity(capacity_for(self.records.len() + len * SLOT_BYTES));
         bytes.append(&mut self.records);
@@ -293,7 +293,7 @@ impl ListBuilder {
 }
 
 /// Returns the length of the longest prefix that two keys share.
-pub(super) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
+pub(in crate::state) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
     const CHUNK_BYTES: usize = 16;
     let chunks = one.as_chunks::<CHUNK_BYTES>().0.iter().zip(other.as_chunks::<CHUNK_BYTES>().0);
     let start = CHUNK_BYTES * chunks.take_while(|(left, right)| left == right).count();

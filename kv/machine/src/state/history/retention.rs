@@ -54,7 +54,7 @@ struct Mark {
 
 /// The bytes that the change log keeps in addition to its base size.
 #[derive(Debug, Default)]
-pub(super) struct Extension {
+pub(in crate::state) struct Extension {
     /// The marks that are younger than the age, oldest first.
     marks: VecDeque<Mark>,
     /// The size of all changes that are known to be older than the age.
@@ -65,16 +65,16 @@ pub(super) struct Extension {
 }
 
 impl Extension {
-    pub(super) fn bytes(&self) -> u64 {
+    pub(in crate::state) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(in crate::state) fn clear(&mut self) {
         self.bytes = 0;
     }
 
     /// Records that all changes have the size `end_bytes` now. Returns the size of the changes older than `age`.
-    pub(super) fn advance(&mut self, now: LogTime, end_bytes: u64, age: Duration) -> u64 {
+    pub(in crate::state) fn advance(&mut self, now: LogTime, end_bytes: u64, age: Duration) -> u64 {
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let elapsed_ms = |mark: &Mark| now.millis.saturating_sub(mark.time.millis);
         if self.marks.back().is_none_or(|last| elapsed_ms(last) > age_ms / MARKS) {
@@ -90,7 +90,7 @@ impl Extension {
     }
 
     /// Grows to `wanted_bytes` at once, or shrinks towards it. The extension never exceeds `bytes_max`.
-    pub(super) fn resize(&mut self, wanted_bytes: u64, bytes_max: u64, end_bytes: u64) {
+    pub(in crate::state) fn resize(&mut self, wanted_bytes: u64, bytes_max: u64, end_bytes: u64) {
         let step_bytes = SHRINK_FACTOR.saturating_mul(end_bytes - self.resized_at_bytes);
         self.bytes = wanted_bytes.max(self.bytes.saturating_sub(step_bytes)).min(bytes_max);
         self.resized_at_bytes = end_bytes;

@@ -10,8 +10,8 @@
 use std::ops::ControlFlow;
 
 use super::change_log::Segment;
-use super::store::Store;
 use crate::error::KvError;
+use crate::state::store::Store;
 use crate::tables::block::scan_changes;
 use crate::tables::record::change_bytes;
 

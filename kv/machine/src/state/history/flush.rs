@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use consensus_api::{TableBatch, Tables};
 
 use super::blocks::BlockEdit;
-use super::store::{ReadError, Store};
 use crate::error::KvError;
+use crate::state::store::{ReadError, Store};
 use crate::tables::block::{self, Block, BlockWriter};
 use crate::tables::record::number_key;
 use crate::tables::schema::{CHANGES, REMAINING, VALUES};

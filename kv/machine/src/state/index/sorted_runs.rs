@@ -15,7 +15,7 @@ const RUN_KEY_BYTES_MAX: usize = 16 << 20;
 const BLOCK_ENTRIES_MAX: usize = if cfg!(test) { 3 } else { 512 };
 
 #[derive(Default)]
-pub(super) struct SortedRuns {
+pub(in crate::state) struct SortedRuns {
     runs: Vec<Run>,
     /// The keys of the next run, each with the start and the end of its value in `values`.
     keys: Vec<(IndexKey, u32, u32)>,
@@ -26,19 +26,19 @@ pub(super) struct SortedRuns {
 
 impl SortedRuns {
     /// Returns the number of entries.
-    pub(super) fn count(&self) -> u64 {
+    pub(in crate::state) fn count(&self) -> u64 {
         self.count
     }
 
     /// Adds entries that count as having arrived after the entries so far.
-    pub(super) fn append(&mut self, mut later: SortedRuns) {
+    pub(in crate::state) fn append(&mut self, mut later: SortedRuns) {
         self.finish_run();
         later.finish_run();
         self.runs.append(&mut later.runs);
         self.count += later.count;
     }
 
-    pub(super) fn push(&mut self, key: IndexKey, value: &PackedValue) {
+    pub(in crate::state) fn push(&mut self, key: IndexKey, value: &PackedValue) {
         // The casts are exact: a run has a few megabytes of values.
         let start = self.values.len() as u32;
         self.values.extend_from_slice(value);
@@ -71,7 +71,7 @@ impl SortedRuns {
 
     /// Returns all entries in key order, in blocks. Entries with equal keys are in the same block, in the order of
     /// their arrival.
-    pub(super) fn merge(mut self) -> MergedRuns {
+    pub(in crate::state) fn merge(mut self) -> MergedRuns {
         self.finish_run();
         let next_keys = self.runs.iter().enumerate().filter_map(|(at, run)| Some(Reverse((run.key()?, at)))).collect();
         MergedRuns { runs: self.runs, next_keys, block: ListBuilder::default() }
@@ -107,7 +107,7 @@ impl Run {
 }
 
 /// See [`SortedRuns::merge`].
-pub(super) struct MergedRuns {
+pub(in crate::state) struct MergedRuns {
     runs: Vec<Run>,
     /// The next key of each unfinished run, with the position of that run.
     next_keys: BinaryHeap<Reverse<(IndexKey, usize)>>,

@@ -8,8 +8,8 @@ use std::collections::VecDeque;
 
 use kv_api::KeyRange;
 
-use super::counted_tree::{CountedTree, tree_bytes};
-use super::index_key::IndexKey;
+use crate::state::index::counted_tree::{CountedTree, tree_bytes};
+use crate::state::index::index_key::IndexKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deletion {
@@ -56,7 +56,7 @@ pub(crate) struct Deletions {
 
 impl Deletions {
     /// Creates an empty set that will get all deletions from the change `number` on.
-    pub(super) fn starting_at(number: u64) -> Deletions {
+    pub(in crate::state) fn starting_at(number: u64) -> Deletions {
         let (by_key, by_number) = (CountedTree::default(), VecDeque::new());
         Deletions { by_key, by_number, forgotten: 0, complete_from: number, bytes: 0 }
     }
@@ -67,12 +67,12 @@ impl Deletions {
     }
 
     /// Returns the approximate memory use.
-    pub(super) fn memory_bytes(&self) -> usize {
+    pub(in crate::state) fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
     /// Adds the newest deletion. The deletions before the change `needed_from` may be forgotten.
-    pub(super) fn push(&mut self, deletion: Deletion, needed_from: u64) {
+    pub(in crate::state) fn push(&mut self, deletion: Deletion, needed_from: u64) {
         self.bytes += deletion.memory_bytes();
         let earlier = self.forgotten + self.by_number.len() as u64;
         self.by_key.insert(&tree_key(deletion.key.as_bytes(), earlier), &[], deletion.number);
@@ -82,12 +82,12 @@ impl Deletions {
     }
 
     /// Records that the change `number` is a deletion that the set does not get.
-    pub(super) fn skip(&mut self, number: u64) {
+    pub(in crate::state) fn skip(&mut self, number: u64) {
         self.complete_from = number + 1;
     }
 
     /// Forgets at most `count_max` of the deletions before the change `end`, oldest first.
-    pub(super) fn forget_before(&mut self, end: u64, count_max: usize) {
+    pub(in crate::state) fn forget_before(&mut self, end: u64, count_max: usize) {
         let mut count = 0;
         while count < count_max && self.forget_oldest_before(end) {
             count += 1;
@@ -131,7 +131,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::state::counted_tree::tests::any_key;
+    use crate::state::index::counted_tree::tests::any_key;
 
     proptest! {
         #[test]

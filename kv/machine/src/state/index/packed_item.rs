@@ -9,17 +9,17 @@
 
 use kv_api::SessionId;
 
-use super::IndexedItem;
-use super::owner::Owner;
 use super::packed_list::PackedValue;
+use crate::state::IndexedItem;
+use crate::state::owner::Owner;
 use crate::tables::leb128;
 
 /// The size of a permanent item whose number and revisions are below 2^28, whose version is below 128, and whose value
 /// is shorter than 16 KiB. Lower numbers take less.
-pub(super) const TYPICAL_ITEM_BYTES: usize = 24;
+pub(in crate::state) const TYPICAL_ITEM_BYTES: usize = 24;
 
 #[inline]
-pub(super) fn pack(item: &IndexedItem) -> PackedValue {
+pub(in crate::state) fn pack(item: &IndexedItem) -> PackedValue {
     let mut packed = PackedValue::new(&[u8::from(item.owner.is_some())]);
     if let Some(owner) = item.owner {
         packed.append(&owner.to_stored().0.to_le_bytes());
@@ -32,7 +32,7 @@ pub(super) fn pack(item: &IndexedItem) -> PackedValue {
 }
 
 #[inline]
-pub(super) fn unpack(mut packed: &[u8]) -> IndexedItem {
+pub(in crate::state) fn unpack(mut packed: &[u8]) -> IndexedItem {
     let owner = take_owner(&mut packed);
     let hash = u64::from_le_bytes(take_bytes(&mut packed));
     let number = take_number(&mut packed);
@@ -46,7 +46,7 @@ pub(super) fn unpack(mut packed: &[u8]) -> IndexedItem {
 
 /// Unpacks only the owner.
 #[inline]
-pub(super) fn unpack_owner(mut packed: &[u8]) -> Option<Owner> {
+pub(in crate::state) fn unpack_owner(mut packed: &[u8]) -> Option<Owner> {
     take_owner(&mut packed)
 }
 
@@ -70,7 +70,7 @@ fn take_bytes<const N: usize>(rest: &mut &[u8]) -> [u8; N] {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-pub(super) mod tests {
+pub(in crate::state) mod tests {
     use proptest::prelude::*;
 
     use super::*;

@@ -1,0 +1,10 @@
+//! The changes that the store keeps for watches and for reads at older revisions.
+//!
+//! The [change log](change_log) decides which changes stay, and a [flush](mod@flush) writes them to the tables in [`blocks`].
+
+pub(super) mod blocks;
+pub(crate) mod change_log;
+pub(crate) mod compacted;
+pub(crate) mod deletions;
+pub(crate) mod flush;
+pub(crate) mod retention;
