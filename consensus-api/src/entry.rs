@@ -9,7 +9,6 @@ use bytes::Bytes;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::hedged::Serial;
 use crate::ids::{Ballot, EngineName, LogIndex, RequestId};
 use crate::membership::{Epoch, Membership};
 use crate::time::LogTime;
@@ -85,6 +84,19 @@ pub enum Payload {
     },
     /// Names the leader of the following slots, in a protocol that agrees on its leader through the log.
     Leader(Epoch),
+}
+
+/// The position of a [hedged](Payload::Hedged) command among the commands of its process. The numbers may start again
+/// in a new era.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Serial {
+    /// The number of the command. The numbers are consecutive.
+    pub number: u64,
+    /// The process knows all its commands with lower numbers to be committed, or has given them up.
+    pub pending_from: u64,
+    /// An index that was committed before the command was created, so that every copy has a higher index. It must be
+    /// the same in all copies.
+    pub after: LogIndex,
 }
 
 impl Payload {

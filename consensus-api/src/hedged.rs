@@ -15,25 +15,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::entry::Payload;
+use crate::entry::{Payload, Serial};
 use crate::ids::{LogIndex, NodeId, RequestId};
-use crate::membership_change::MEMBERS_MAX;
+use crate::membership::MEMBERS_MAX;
 
 /// The maximum number of processes that a [`DuplicateFilter`] remembers.
 pub const PROCESSES_MAX: usize = 2 * MEMBERS_MAX;
-
-/// The position of a [hedged](Payload::Hedged) command among the commands of its process. The numbers may start again
-/// in a new era.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Serial {
-    /// The number of the command. The numbers are consecutive.
-    pub number: u64,
-    /// The process knows all its commands with lower numbers to be committed, or has given them up.
-    pub pending_from: u64,
-    /// An index that was committed before the command was created, so that every copy has a higher index. It must be
-    /// the same in all copies.
-    pub after: LogIndex,
-}
 
 /// The hedged commands that have taken effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

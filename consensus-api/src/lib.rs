@@ -77,10 +77,10 @@ pub use engine::{
 };
 pub use engine_info::{EngineInfo, EngineSet};
 pub use entries::Entries;
-pub use entry::{Data, Entry, Payload, SharedEntry};
+pub use entry::{Data, Entry, Payload, Serial, SharedEntry};
 pub use error::EngineError;
 pub use hard_state::HardState;
-pub use hedged::{DuplicateFilter, Serial};
+pub use hedged::DuplicateFilter;
 pub use identity::{InitialCluster, StoreIdent, StoreOwner};
 pub use ids::{Ballot, ClusterId, EngineName, Era, LogId, LogIndex, LogReadId, NodeId, RequestId, StoreId, WriteId};
 pub use limits::Limits;

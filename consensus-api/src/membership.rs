@@ -9,6 +9,9 @@ use crate::ids::{Ballot, Era, LogIndex, NodeId, StoreId};
 use crate::quorum::Quorums;
 use crate::write_quorum::WriteQuorum;
 
+/// The maximum number of members, learners included.
+pub const MEMBERS_MAX: usize = 32;
+
 /// A voter or a learner.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Member {

@@ -12,11 +12,9 @@ use std::net::SocketAddr;
 
 use crate::engine::Rejection;
 use crate::ids::NodeId;
-use crate::membership::Membership;
+use crate::membership::{MEMBERS_MAX, Membership};
 use crate::write_quorum::WriteQuorum;
 
-/// The maximum number of members, learners included.
-pub const MEMBERS_MAX: usize = 32;
 /// The maximum length of a member's `host:port` address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 300;
 /// The maximum number of entries by which a learner may lag and still become a voter. It can catch up on this many

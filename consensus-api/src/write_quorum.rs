@@ -76,7 +76,7 @@ impl fmt::Display for WriteQuorum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership_change::MEMBERS_MAX;
+    use crate::membership::MEMBERS_MAX;
 
     #[test]
     fn an_election_quorum_is_the_smallest_that_intersects_all_quorums() {

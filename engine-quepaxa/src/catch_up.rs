@@ -24,7 +24,7 @@ use std::time::Duration;
 use consensus_api::{Lane, LogIndex, MonoTime, NodeId};
 
 use crate::QuePaxaProtocol;
-use crate::log_reads::pages_max;
+use crate::log_reads::{HELD_RANGES_MAX, pages_max};
 use crate::message::{Body, LearnRequest, Learned, Nonce, Page};
 use crate::proposer::DRIVEN_SLOTS_MAX;
 use crate::role::Peer;
@@ -34,9 +34,6 @@ const STANDSTILL_INTERVALS: u32 = 4;
 
 /// A source is silent if it has not responded for this many heartbeat intervals.
 const SILENT_INTERVALS: u32 = 2;
-
-/// The maximum number of held ranges that a request lists.
-pub(crate) const HELD_RANGES_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct CatchUp {

@@ -4,8 +4,10 @@ use consensus_api::ballot_index::BallotRange;
 use consensus_api::{Entries, Limits, LogIndex, LogRead, LogReadId, NodeId, SharedEntry};
 
 use crate::QuePaxaProtocol;
-use crate::catch_up::HELD_RANGES_MAX;
 use crate::message::{Body, LearnRequest, Learned, Page};
+
+/// The maximum number of held ranges that a request lists.
+pub(crate) const HELD_RANGES_MAX: usize = 64;
 
 /// A peer's latest request, and how far it is served.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -29,7 +29,8 @@ use kv_cli::CliError;
 use kv_cli::bench::{self, BenchArgs};
 use kv_cli::commands::cert::{self, CertCommand};
 use kv_cli::commands::client::ClientCommand;
-use kv_cli::commands::context::{CommandContext, Connection, SlowConnection};
+use kv_cli::commands::connection::{Connection, SlowConnection};
+use kv_cli::commands::context::CommandContext;
 use kv_cli::commands::lock::{self, LockArgs};
 use kv_cli::commands::output;
 use kv_cli::commands::session::{self, SessionCommand};
@@ -207,7 +208,14 @@ fn execute(matches: &ArgMatches) -> Result<ExitCode, ServiceError> {
     let wrong = |error: clap::Error| ServiceError::Usage(error.to_string());
     let Cli { command, settings, config, init, exit_with_parent } = Cli::from_arg_matches(matches).map_err(wrong)?;
     #[cfg(feature = "rocksdb")]
-    crate::commands::interruption::clean_up_on_signal(command.as_ref())?;
+    match &command {
+        // The schedule handles signals itself.
+        Some(Command::Snapshot(crate::commands::snapshot::SnapshotCommand::Save { every: Some(_), .. })) => {}
+        Some(Command::Snapshot(_) | Command::Inspect(_) | Command::Recover(_)) => {
+            crate::commands::interruption::clean_up_on_signal()?;
+        }
+        _ => {}
+    }
     match command {
         None => {
             let has_config_file = config.is_some();

@@ -8,7 +8,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use consensus_api::membership_change::MEMBERS_MAX;
+use consensus_api::membership::MEMBERS_MAX;
 use consensus_api::{EngineName, LeaseTiming, NodeId, ReadMode, Timing, WriteQuorum};
 use kv_core::memory::MemoryBudget;
 use kv_machine::KvLimits;

@@ -14,6 +14,7 @@ use consensus_api::{
     SnapshotId, StoreIdent,
 };
 
+use crate::damage_mark;
 use crate::directory;
 use crate::error::{REPAIR_TABLES, StorageError};
 use crate::generations::{self, Generation};
@@ -24,7 +25,6 @@ use crate::log::{LogReader, Recovery};
 use crate::manifest_repair::view_repaired;
 use crate::preflight::{self, ReadOnlyLog};
 use crate::record::IDENT_KEY;
-use crate::repair;
 use crate::settings::{DEFAULT, ENTRIES};
 use crate::slot_states;
 use crate::snapshots;
@@ -234,7 +234,7 @@ pub(crate) fn inspect_tables(inspection: &mut Inspection, root: &Path, names: &[
 /// Reads every record of the live tables.
 fn check_tables(root: &Path, names: &[&str]) -> Result<(), StorageError> {
     let path = generations::live_path(root, generations::read_pointer(root)?)?;
-    repair::check_mark(&path)?;
+    damage_mark::check_mark(&path)?;
     if !preflight::exists(&path)? {
         return Ok(());
     }

@@ -49,6 +49,7 @@
 
 mod archive;
 mod compaction;
+mod damage_mark;
 mod database;
 mod directory;
 mod error;
@@ -79,11 +80,11 @@ mod tables;
 mod temporary;
 mod wal;
 
+pub use damage_mark::has_marked_tables;
 pub use error::StorageError;
 pub use identity::{FORMAT, is_between_clusters};
 pub use inspect::{InspectedSnapshot, Inspection, inspect, inspect_members, read_ident};
 pub use log::RocksLog;
-pub use repair::has_marked_tables;
 pub use restore::{ChangeTables, Restore, read_export};
 pub use scrub::ScrubPass;
 pub use settings::{MEMORY_BYTES_DEFAULT, open_files_max};

@@ -36,7 +36,7 @@ pub(crate) use archive::unpack;
 pub use archive::{ExportOrigin, check_export, read_export_origin};
 pub(crate) use check::SnapshotCheck;
 pub(crate) use damaged::DamagedFiles;
-pub(crate) use manifest::{check_applied, check_files};
+pub(crate) use manifest::check_applied;
 pub(crate) use retained::{RetainedSnapshots, SNAPSHOTS, has_snapshot_name, list, load};
 
 use crate::database::check_background;
@@ -367,4 +367,9 @@ impl SnapshotStore for RocksSnapshots {
         let installed = self.generations.live().installed;
         Ok(installed.filter(|installed| installed.index > self.log.base().index))
     }
+}
+
+/// Checks every file of the snapshot in `directory` against its checksum.
+pub(crate) fn check_files(directory: &Path, manifest: &SnapshotManifest) -> Result<(), StorageError> {
+    background_io::check_all(directory, manifest.id, &manifest.files)
 }

@@ -9,6 +9,7 @@ use consensus_api::{
 };
 use parking_lot::Mutex;
 
+use crate::damage_mark;
 use crate::database::{Database, Durability, memory_bytes};
 use crate::directory;
 use crate::error::StorageError;
@@ -20,7 +21,6 @@ use crate::log::RocksLog;
 use crate::manifest_repair;
 use crate::preflight::{self, ReadOnlyLog};
 use crate::record::IDENT_KEY;
-use crate::repair;
 use crate::reserve::Reserve;
 use crate::settings;
 use crate::snapshots::{DamagedFiles, RetainedSnapshots, RocksSnapshots, SNAPSHOTS};
@@ -100,7 +100,7 @@ impl RocksStore {
         };
         // Without an identity the log is lost too, and the node must not start as if it were new.
         let (generations, tables) = match accepts_damaged_tables && ident.is_some() {
-            true => repair::open_tables(path, options)?,
+            true => damage_mark::open_tables(path, options.tables, options.memory_bytes)?,
             false => Generations::open(path, options.tables, options.memory_bytes)?,
         };
         if ident.is_none() && !tables.is_blank()? {

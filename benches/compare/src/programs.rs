@@ -4,7 +4,6 @@
 //! raft-rs. An option without any effect is an error, since the plan would otherwise compare an engine with itself.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;

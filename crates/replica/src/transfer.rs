@@ -16,6 +16,7 @@
 //! The receiver takes bytes only in order, so neither end buffers more than one chunk. Every message names its snapshot
 //! by the hash of its content, so two snapshots never mix.
 
+mod actions;
 mod manager;
 mod message;
 mod rate;
@@ -25,7 +26,8 @@ mod sender;
 
 use std::time::Duration;
 
-pub use manager::{TransferActions, TransferManager};
+pub use actions::TransferActions;
+pub use manager::TransferManager;
 pub use message::{RejectReason, TransferMessage};
 pub use rate::Rate;
 pub use receiver::SnapshotReceiver;

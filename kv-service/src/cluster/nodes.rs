@@ -6,12 +6,12 @@
 //!                                                                └▶ 7 has none here: it is reported as missing
 //! ```
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use consensus_api::{EngineName, Era};
 
-use super::{ClusterArgs, HTTP_OFFSET, relay};
+use super::{ClusterArgs, HTTP_OFFSET};
 
 /// The default port of etcd's clients. Only the node whose QUIC port is [`FIRST_DEFAULT_PORT`] uses it.
 const ETCD_DEFAULT_PORT: u16 = 2379;
@@ -129,7 +129,7 @@ fn new(arguments: &ClusterArgs, directory: Option<&Path>) -> Nodes {
 fn peers(arguments: &ClusterArgs, id: u16, founders: &[(u16, u16)]) -> Vec<(u16, String)> {
     let others = founders.iter().filter(|(peer, _)| *peer != id);
     let address = |(peer, port): &(u16, u16)| match arguments.relay {
-        true => relay::port(arguments, id, *peer).to_string(),
+        true => relay_port(arguments, id, *peer).to_string(),
         false => format!("127.0.0.1:{port}"),
     };
     others.map(|founder| (founder.0, address(founder))).collect()
@@ -198,4 +198,17 @@ fn existing(arguments: &ClusterArgs, directory: &Path) -> Option<Nodes> {
         nodes.missing.push(format!("node {id} ({}): {reason}", member.address));
     }
     Some(nodes)
+}
+
+/// The distance from the base port to the relay's ports, which are below the HTTP ports.
+const RELAY_OFFSET: u16 = 100;
+
+/// Returns the control port of the relay.
+pub(super) fn relay_control(arguments: &ClusterArgs) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, arguments.base_port + RELAY_OFFSET).into()
+}
+
+/// Returns the relay's port for a pair of nodes. Node ids have one digit, so no two pairs share a port.
+pub(super) fn relay_port(arguments: &ClusterArgs, from: u16, to: u16) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, arguments.base_port + RELAY_OFFSET + 10 * from + to).into()
 }

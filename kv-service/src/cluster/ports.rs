@@ -13,9 +13,9 @@ pub(super) fn check(arguments: &ClusterArgs, nodes: &Nodes) -> Result<(), Servic
     let mut udp: Vec<u16> = nodes.nodes.iter().map(|node| node.port).collect();
     let mut tcp: Vec<u16> = udp.iter().map(|port| port.saturating_add(HTTP_OFFSET)).collect();
     if arguments.relay {
-        tcp.push(relay::control(arguments).port());
+        tcp.push(super::nodes::relay_control(arguments).port());
         for node in &nodes.nodes {
-            udp.extend(node.peers.iter().map(|(peer, _)| relay::port(arguments, node.id, *peer).port()));
+            udp.extend(node.peers.iter().map(|(peer, _)| super::nodes::relay_port(arguments, node.id, *peer).port()));
         }
     }
     udp.retain(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, *port)).is_err());

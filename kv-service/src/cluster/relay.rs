@@ -12,20 +12,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use udp_fault_proxy::{LinkName, Relay, RelayConfig, RouteConfig};
 
 use super::ClusterArgs;
-use super::nodes::Node;
+use super::nodes::{Node, relay_control, relay_port};
 use crate::error::ServiceError;
-
-/// The distance from the base port to the relay's ports, which are below the HTTP ports.
-const OFFSET: u16 = 100;
-
-pub(super) fn control(arguments: &ClusterArgs) -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, arguments.base_port + OFFSET).into()
-}
-
-/// Returns the relay's port for a pair of nodes. Node ids have one digit, so no two pairs share a port.
-pub(super) fn port(arguments: &ClusterArgs, from: u16, to: u16) -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, arguments.base_port + OFFSET + 10 * from + to).into()
-}
 
 /// Starts a relay between the founders if `--relay` is set. Nodes that joined later are dialed directly.
 pub(super) async fn start(arguments: &ClusterArgs, nodes: &[Node]) -> Result<Option<Relay>, ServiceError> {
@@ -37,16 +25,17 @@ pub(super) async fn start(arguments: &ClusterArgs, nodes: &[Node]) -> Result<Opt
         let target = nodes.iter().find(|node| node.id == to)?;
         Some(RouteConfig {
             link: LinkName::new(from.into(), to.into()),
-            listen: port(arguments, from, to),
+            listen: relay_port(arguments, from, to),
             target: (Ipv4Addr::LOCALHOST, target.port).into(),
         })
     });
-    let config = RelayConfig { seed: arguments.relay_seed, control: control(arguments), routes: routes.collect() };
+    let config =
+        RelayConfig { seed: arguments.relay_seed, control: relay_control(arguments), routes: routes.collect() };
     Ok(Some(Relay::start(config).await?))
 }
 
 pub(super) fn welcome(arguments: &ClusterArgs, program: &str) -> String {
-    let (control, seed) = (control(arguments), arguments.relay_seed);
+    let (control, seed) = (relay_control(arguments), arguments.relay_seed);
     format!(
         "
 The nodes reach each other through a relay (control {control}, seed {seed}):

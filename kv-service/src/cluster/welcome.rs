@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use kv_cli::commands::context::DEFAULT_ENDPOINTS;
+use kv_cli::commands::connection::DEFAULT_ENDPOINTS;
 
 use super::nodes::{Node, Nodes, data_dir};
 use super::{BASE_PORT_DEFAULT, ClusterArgs, relay};

@@ -6,24 +6,13 @@
 use kv_cli::stop::Stop;
 use tokio::runtime::Builder;
 
-use super::snapshot::SnapshotCommand;
-use crate::cli::Command;
 use crate::error::ServiceError;
 use crate::store::disk::remove_temporary_paths;
 use crate::telemetry;
 
-/// If `command` makes temporary files, lets a request to stop remove them and end the process with status 1. Must be
-/// called outside a Tokio runtime.
-pub(crate) fn clean_up_on_signal(command: Option<&Command>) -> Result<(), ServiceError> {
-    match command {
-        // The schedule handles signals itself.
-        Some(Command::Snapshot(SnapshotCommand::Save { every: Some(_), .. })) => Ok(()),
-        Some(Command::Snapshot(_) | Command::Inspect(_) | Command::Recover(_)) => listen(),
-        _ => Ok(()),
-    }
-}
-
-fn listen() -> Result<(), ServiceError> {
+/// Lets a request to stop remove the temporary files, and end the process with status 1. Must be called outside a Tokio
+/// runtime.
+pub(crate) fn clean_up_on_signal() -> Result<(), ServiceError> {
     const FAILED: &str = "cannot start the thread that waits for signals";
     let runtime = Builder::new_current_thread().enable_all().build().map_err(ServiceError::io(FAILED))?;
     let mut stop = {

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use consensus_api::{Member, NodeId, SnapshotManifest, StoreOwner};
-use kv_cli::commands::context::{self, CommandContext, SlowConnection};
+use kv_cli::commands::connection::SlowConnection;
+use kv_cli::commands::context::{self, CommandContext};
 use kv_cli::commands::display::hex;
 use kv_cli::commands::output;
 use kv_client::HttpClient;

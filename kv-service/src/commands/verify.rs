@@ -1,7 +1,8 @@
 //! `kv-service verify`: makes a running node read all its data, and reports the damage.
 
 use hyper::Method;
-use kv_cli::commands::context::{CommandContext, SlowConnection};
+use kv_cli::commands::connection::SlowConnection;
+use kv_cli::commands::context::CommandContext;
 use kv_client::protocol::VerifyReply;
 
 use crate::error::ServiceError;

@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn each_limit_has_its_own_row_and_is_documented() {
-        let page = include_str!("../../../../docs/metrics.md");
+        let page = include_str!("../../../docs/metrics.md");
         for (at, (limit, label, _)) in LIMITS.into_iter().enumerate() {
             assert_eq!(limit as usize, at);
             assert!(page.contains(&format!("`{label}`")), "{label}");

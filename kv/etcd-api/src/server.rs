@@ -19,6 +19,7 @@ mod monitoring;
 mod pieces;
 mod read_ahead;
 mod response_body;
+mod responses;
 mod routed;
 #[cfg(test)]
 mod tests;
@@ -248,5 +249,5 @@ pub(crate) fn method_name(path: &str) -> Option<&'static str> {
 
 /// Builds the response to a request that must not reach the [`Server`].
 pub(crate) fn rejection<B>(request: &Request<B>, status: Status) -> Response<Body> {
-    if is_grpc(request) { status.into_http() } else { gateway::failure(status, json::error) }
+    if is_grpc(request) { status.into_http() } else { responses::failure(status, json::error) }
 }

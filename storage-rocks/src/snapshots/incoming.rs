@@ -129,7 +129,7 @@ impl Incoming {
         if let Some(partial) = &mut self.partial {
             partial.syncs.finish()?;
         }
-        manifest::check_files(&self.path, manifest)
+        super::check_files(&self.path, manifest)
     }
 
     pub(crate) fn give_up(&mut self) {

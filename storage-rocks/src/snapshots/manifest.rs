@@ -14,7 +14,6 @@ use consensus_api::codec::CodecError;
 use consensus_api::{AppliedState, Data, LogId, LogTime, Membership, SnapshotFile, SnapshotId, SnapshotManifest};
 use sha2::{Digest, Sha256};
 
-use super::background_io;
 use crate::error::StorageError;
 use crate::files;
 use crate::record::{decode, encode};
@@ -140,10 +139,6 @@ pub(crate) fn check_applied(manifest: &SnapshotManifest, found: &AppliedState) -
         ));
     }
     Ok(())
-}
-
-pub(crate) fn check_files(directory: &Path, manifest: &SnapshotManifest) -> Result<(), StorageError> {
-    background_io::check_all(directory, manifest.id, &manifest.files)
 }
 
 pub(crate) fn check_file(directory: &Path, id: SnapshotId, file: &SnapshotFile) -> Result<(), StorageError> {

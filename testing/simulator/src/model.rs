@@ -35,6 +35,7 @@ mod history;
 mod interner;
 mod node;
 mod report;
+mod searchable;
 mod slot;
 
 use std::hash::Hash;

@@ -16,6 +16,7 @@ use consensus_api::{
 };
 
 use super::TransferSettings;
+use super::actions::TransferActions;
 use super::message::{RejectReason, TransferMessage};
 use super::rate::Rate;
 use super::receiver::SnapshotReceiver;
@@ -24,23 +25,6 @@ use super::sender::{SnapshotSender, TransferOutcome};
 
 /// The maximum number of snapshots remembered as unusable.
 const UNUSABLE_MAX: usize = 8;
-
-/// The actions that the caller of [`TransferManager::poll`] must execute.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TransferActions {
-    /// The messages to send on the bulk lane, each with its recipient.
-    pub messages: Vec<(NodeId, TransferMessage)>,
-    /// A completely received snapshot to install. Report the outcome to [`TransferManager::installed`].
-    pub install: Option<Arc<SnapshotManifest>>,
-    /// Whether to take a new snapshot, because a peer needs a snapshot and no existing snapshot is suitable.
-    pub take: bool,
-}
-
-impl TransferActions {
-    pub(super) fn send(&mut self, to: NodeId, message: TransferMessage) {
-        self.messages.push((to, message));
-    }
-}
 
 /// Runs all snapshot transfers of one node: at most one to each peer, and one incoming. Outgoing transfers share a rate
 /// limit.

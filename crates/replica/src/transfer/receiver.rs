@@ -18,7 +18,7 @@ use bytes::Bytes;
 use consensus_api::{LogIndex, MonoTime, NodeId, SnapshotId, SnapshotManifest, SnapshotStore, StoreError};
 
 use super::TransferSettings;
-use super::manager::TransferActions;
+use super::actions::TransferActions;
 use super::message::{RejectReason, TransferMessage};
 use super::retention::CatchUpPosition;
 

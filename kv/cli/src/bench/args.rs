@@ -10,7 +10,7 @@ use super::etcd::{CLIENTS_PER_CONNECTION, EtcdSettings};
 use super::keys::Distribution;
 use super::pacing::{Arrivals, Measured};
 use super::workload::{Mix, Sizes, Ycsb};
-use crate::commands::context::Connection;
+use crate::commands::connection::Connection;
 use crate::commands::flags::{DAY, Freshness, MILLISECOND, SECOND, millis, seconds, time};
 use crate::error::CliError;
 

@@ -1,19 +1,17 @@
 //! The state that commands share: the client, the output format, and the session in which they write.
 
 use std::io;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::{Arg, Args};
+use clap::Args;
 use kv_client::protocol::{Consistency, ErrorCode};
-use kv_client::{ClientTls, HttpClient, HttpError, HttpSession, ReadOptions, SessionId, TlsFiles};
+use kv_client::{HttpClient, HttpError, HttpSession, ReadOptions, SessionId};
 use serde::Serialize;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use super::credentials::CredentialArgs;
+use super::connection::Connection;
 use super::diagnosis;
-use super::flags::millis;
 use super::output;
 use crate::error::CliError;
 
@@ -21,48 +19,6 @@ use crate::error::CliError;
 pub(crate) const SESSION_TTL: Duration = Duration::from_secs(60);
 /// The maximum time that a command waits to close its session. A session that was not closed expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The default value of `--endpoints`: the default HTTP addresses of nodes 1 to 3 on this machine.
-pub const DEFAULT_ENDPOINTS: &str = "127.0.0.1:8001,127.0.0.1:8002,127.0.0.1:8003";
-
-// This struct has no doc comment, because clap would use it to describe each command that has these flags.
-#[derive(Args, Clone, Debug)]
-pub struct Connection {
-    /// HTTP addresses of nodes (by default port 8000 + id; not the QUIC ports 7000 + id)
-    #[arg(
-        long,
-        global = true,
-        env = "QUORATE_ENDPOINTS",
-        value_name = "HOST:PORT,…",
-        value_delimiter = ',',
-        default_value = DEFAULT_ENDPOINTS
-    )]
-    pub endpoints: Vec<String>,
-    /// Use HTTPS: the directory with ca.pem and, optionally, the certificate and key of a client or node
-    #[arg(long, global = true, env = "QUORATE_TLS_DIR", value_name = "DIR")]
-    pub tls_dir: Option<PathBuf>,
-    #[command(flatten)]
-    pub credentials: CredentialArgs,
-    /// Print JSON
-    #[arg(long, global = true)]
-    pub json: bool,
-    // The default is longer than a node's own timeout, so that the node's more precise error arrives first.
-    /// How long to wait for a response, in milliseconds or with a unit
-    #[arg(id = "timeout_ms", long = "timeout-ms", global = true, value_name = "TIME", default_value = "10000", value_parser = millis(1..=3_600_000))]
-    pub timeout: Duration,
-}
-
-// These are the flags of a command whose request may take minutes. A doc comment would describe that command.
-#[derive(Args, Clone, Debug)]
-#[command(mut_arg("timeout_ms", with_long_timeout))]
-pub struct SlowConnection {
-    #[command(flatten)]
-    pub connection: Connection,
-}
-
-fn with_long_timeout(timeout: Arg) -> Arg {
-    timeout.default_value("600000").value_parser(millis(1..=86_400_000))
-}
 
 /// The client and the settings with which a command sends requests and prints results.
 #[derive(Debug)]
@@ -80,29 +36,6 @@ struct PromptSession {
     session: HttpSession,
     /// The task that keeps the session alive. Dropping the set aborts the task.
     keep_alive: JoinSet<HttpError>,
-}
-
-impl Connection {
-    /// Returns the files in `--tls-dir`. On a node's machine, the node's certificate serves as the client certificate.
-    pub(crate) fn tls_files(&self) -> Option<TlsFiles> {
-        let dir = self.tls_dir.as_ref()?;
-        let client = TlsFiles::in_dir(dir);
-        let node = TlsFiles { cert: dir.join("node.pem"), key: dir.join("node.key"), ..client.clone() };
-        Some(if !client.cert.exists() && node.cert.exists() { node } else { client })
-    }
-
-    /// Creates a client for these endpoints. A malformed endpoint is a usage error.
-    pub(crate) fn client_of<S: AsRef<str>>(&self, endpoints: &[S]) -> Result<HttpClient, CliError> {
-        let client = match self.tls_files() {
-            Some(files) => HttpClient::with_tls(endpoints, ClientTls::load(files)?),
-            None => HttpClient::new(endpoints),
-        };
-        let credentials = self.credentials.read()?;
-        client.map(|client| client.with_credentials(credentials)).map_err(|error| match error {
-            HttpError::Endpoint { .. } => CliError::Usage(error.to_string()),
-            other => other.into(),
-        })
-    }
 }
 
 impl CommandContext {

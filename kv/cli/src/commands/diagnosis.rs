@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-use super::context::Connection;
+use super::connection::Connection;
 use crate::error::CliError;
 
 /// The timeout of the status request to each node.

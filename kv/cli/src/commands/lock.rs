@@ -28,7 +28,8 @@ use kv_client::protocol::Consistency;
 use kv_client::{Change, HttpSession, ScanRequest, WatchPosition, WriteOptions};
 use tokio::process::Command;
 
-use super::context::{CommandContext, Connection};
+use super::connection::Connection;
+use super::context::CommandContext;
 use super::process_group::{ProcessGroup, Signals};
 use super::session::Lifetime;
 use crate::error::CliError;

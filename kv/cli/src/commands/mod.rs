@@ -2,6 +2,7 @@
 
 pub mod cert;
 pub mod client;
+pub mod connection;
 pub mod context;
 pub mod credentials;
 pub(crate) mod diagnosis;

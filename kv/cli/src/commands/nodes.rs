@@ -11,7 +11,8 @@ use kv_client::protocol::DaysLeft;
 use kv_client::protocol::{BallotWord, MemberReply, QuorumReply, RoleReply, StatusReply};
 use serde_json::{Value, json};
 
-use super::context::{CommandContext, DEFAULT_ENDPOINTS};
+use super::connection::DEFAULT_ENDPOINTS;
+use super::context::CommandContext;
 use super::diagnosis::{is_member, wrong_port};
 use super::one_cluster;
 use super::options;

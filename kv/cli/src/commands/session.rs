@@ -17,7 +17,8 @@ use kv_client::protocol::Consistency;
 use kv_client::{HttpSession, SessionId, SessionInfo, SessionPage};
 use serde_json::json;
 
-use super::context::{CommandContext, Connection};
+use super::connection::Connection;
+use super::context::CommandContext;
 use super::flags::seconds;
 use super::output::table;
 use crate::error::CliError;

@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use kv_client::protocol::{AuthReply, AuthRequest, ErrorCode, UserReply};
 use kv_client::{Grant, HttpError, UserRole};
 
-use super::context::{CommandContext, Connection};
+use super::connection::Connection;
+use super::context::CommandContext;
 use super::credentials::new_password;
 use super::output::table;
 use crate::error::CliError;

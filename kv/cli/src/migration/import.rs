@@ -17,7 +17,8 @@ use super::etcd::Etcd;
 use super::flags::SourceArgs;
 use super::report::{Progress, Report, note};
 use super::source::{Pages, current_revision, key_after, read_leases, split};
-use crate::commands::context::{CommandContext, Connection};
+use crate::commands::connection::Connection;
+use crate::commands::context::CommandContext;
 use crate::error::CliError;
 
 /// The maximum size of the items in one step, unless it has a single item.

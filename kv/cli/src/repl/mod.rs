@@ -16,7 +16,8 @@ use kv_client::protocol::StatusReply;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
-use crate::commands::context::{CommandContext, Connection};
+use crate::commands::connection::Connection;
+use crate::commands::context::CommandContext;
 use crate::commands::nodes::role_name;
 use crate::commands::output::{BAD, STRONG, paint};
 use crate::error::CliError;

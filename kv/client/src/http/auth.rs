@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use hyper::Method;
 
+use super::call::AUTH_PATH;
 use super::client::HttpClient;
 use crate::Credentials;
 use crate::error::HttpError;
 use crate::protocol::{AuthChangeReply, AuthReply, AuthRequest, UsersReply};
-
-/// The path for authentication requests, whose bodies may contain a password or a token.
-pub(super) const AUTH_PATH: &str = "/v1/auth";
 
 impl HttpClient {
     /// Sends these credentials with every request, including redirects to the leader. Without HTTPS, an endpoint must

@@ -13,7 +13,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::endpoints::{Answer, Call, Endpoints, Retry};
+use super::call::{Call, Retry};
+use super::endpoints::{Answer, Endpoints};
 use super::session::Tag;
 use crate::error::HttpError;
 use crate::protocol::{

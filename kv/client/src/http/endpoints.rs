@@ -36,12 +36,12 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, LOCATION};
 use hyper::http::request::Builder;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::Instant;
 
-use super::auth::AUTH_PATH;
+use super::call::{AUTH_PATH, Call, Retry};
 use super::connector::{Connector, Endpoint, not_sent};
 use super::failures::{Failures, millis, on_error_answer, on_lost_answer};
 use super::liveness::{Liveness, PROBE_DELAY, PROBE_INTERVAL_MAX, PROBE_PATH};
@@ -62,35 +62,6 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of idle connections to one node.
 const IDLE_CONNECTIONS_MAX: usize = 256;
-
-/// Whether a request may be sent again after its response was lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Retry {
-    /// The request is idempotent.
-    Safe,
-    /// A second copy could be applied as well.
-    Unsafe,
-    /// The request has a number in a session, so the cluster applies it once.
-    Deduplicated,
-}
-
-/// A request to any endpoint.
-#[derive(Clone, Debug)]
-pub(crate) struct Call {
-    pub(crate) retry: Retry,
-    pub(crate) method: Method,
-    pub(crate) path_and_query: String,
-    pub(crate) headers: Vec<(&'static str, String)>,
-    pub(crate) body: Bytes,
-    pub(crate) timeout: Duration,
-}
-
-impl Call {
-    /// An idempotent request without a body.
-    pub(crate) fn idempotent(method: Method, path_and_query: String, timeout: Duration) -> Call {
-        Call { retry: Retry::Safe, method, path_and_query, headers: vec![], body: Bytes::new(), timeout }
-    }
-}
 
 /// A successful response.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use hyper::Method;
 
+use super::call::Retry;
 use super::client::HttpClient;
-use super::endpoints::Retry;
 use crate::error::HttpError;
 use crate::protocol::{EngineReply, SwitchReply, SwitchRequest};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::endpoints::{Call, Retry};
+use super::call::{Call, Retry};
 use crate::error::{HttpError, without_advice};
 use crate::protocol::ErrorCode::{NoLeader, TransferFailed, VersionMismatch};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use hyper::Method;
 use kv_api::{ImportReply, ImportRequest};
 
+use super::call::Retry;
 use super::client::HttpClient;
-use super::endpoints::Retry;
 use crate::error::HttpError;
 
 impl HttpClient {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use hyper::Method;
 use tokio::time::{Instant, sleep};
 
+use super::call::{Call, Retry};
 use super::client::{HttpClient, json_of, push_parameter};
-use super::endpoints::{Call, Retry};
 use crate::error::HttpError;
 use crate::protocol::{ErrorCode, MemberAddedReply, MemberRequest, MembersReply, REDIRECT_PARAMETER, TransferReply};
 

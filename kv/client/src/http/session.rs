@@ -20,8 +20,8 @@ use kv_api::{Deleted, SessionId, SessionPage, Txn, TxnReply, Written};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::call::Retry;
 use super::client::{APPEND, HttpClient, ReadOptions, TXN_PATH, WriteOptions, key_path, push_parameter};
-use super::endpoints::Retry;
 use crate::error::HttpError;
 use crate::protocol::{
     AFTER_PARAMETER, CONSISTENCY_PARAMETER, ErrorCode, SessionEndReply, SessionReply, SessionRequest,

@@ -7,8 +7,9 @@ use http_body_util::BodyExt;
 use hyper::Method;
 use hyper::body::Incoming;
 
+use super::call::Call;
 use super::client::{HttpClient, json_of, push_parameter};
-use super::endpoints::{Call, root_cause};
+use super::endpoints::root_cause;
 use crate::error::HttpError;
 use crate::protocol::{CONSISTENCY_PARAMETER, Consistency, SNAPSHOT_ID_PARAMETER, SnapshotReply};
 

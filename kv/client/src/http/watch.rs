@@ -21,8 +21,9 @@ use kv_api::Change;
 use tokio_util::codec::{FramedRead, LinesCodec, LinesCodecError};
 use tokio_util::io::StreamReader;
 
+use super::call::Call;
 use super::client::{HttpClient, push_parameter};
-use super::endpoints::{Call, ROUND_BACKOFF, root_cause};
+use super::endpoints::{ROUND_BACKOFF, root_cause};
 use crate::WatchPosition;
 use crate::backoff::random;
 use crate::error::HttpError;

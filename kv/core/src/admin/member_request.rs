@@ -1,7 +1,7 @@
 //! Derives the changes that a `POST /v1/members` request asks for.
 
 use consensus_api::{AppliedMembership, MemberChange, NodeId, Rejection, StoreId};
-use kv_api::protocol::{ErrorCode, MemberRequest, check_address};
+use kv_api::protocol::{MemberRequest, check_address};
 use tokio::time::Instant;
 
 use super::Admin;

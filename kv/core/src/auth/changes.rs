@@ -9,11 +9,13 @@ use kv_api::protocol::{AuthChangeReply, AuthRequest, Consistency};
 use kv_machine::{AuthChange, AuthState, Grant, PasswordHash, User, UserRole};
 use tokio::time::Instant;
 
-use super::named_roles::{ROOT_USER, check_not_in_named_role};
 use super::permissions::{Enforcement, is_cluster_admin};
 use super::principal::{ADMIN, new_token, token_hash};
 use super::{ATTEMPTS_MAX, Auth, Need, Permissions, Principal};
-use crate::error::{AuthError, Error};
+use crate::error::{AuthError, Error, RoleError};
+
+/// The user that etcd's clients expect to be an admin.
+pub(super) const ROOT_USER: &str = "root";
 
 pub(super) const USERS_MAX: usize = 1024;
 /// The maximum number of grants per user, and per named role.
@@ -210,4 +212,16 @@ fn require(is_valid: bool, what: &'static str, rule: &'static str) -> Result<(),
 
 pub(super) fn check_count(count: usize, max: usize, what: &'static str) -> Result<(), AuthError> {
     if count <= max { Ok(()) } else { Err(AuthError::TooMany { what, max }) }
+}
+
+/// Checks that none of the user's named roles covers a grant that is to be revoked. The revocation would otherwise
+/// succeed without taking the right away.
+fn check_not_in_named_role(state: &AuthState, user: &User, revoked: &[Grant]) -> Result<(), AuthError> {
+    for role in state.roles_of(user) {
+        let held = state.grants_of_role(role);
+        if let Some(grant) = revoked.iter().find(|grant| held.iter().any(|own| own.covers(grant.role, &grant.prefix))) {
+            return Err(RoleError::StillGranted { grant: grant.clone(), role: role.clone() }.into());
+        }
+    }
+    Ok(())
 }

@@ -14,13 +14,11 @@ use consensus_api::Data;
 use kv_api::protocol::Consistency;
 use kv_machine::{AuthChange, AuthState, Grant, KeyRange, ROOT_ROLE, User, UserRole};
 
-use super::changes::{GRANTS_MAX, check_count, check_name, find, grants_of};
+use super::changes::{GRANTS_MAX, ROOT_USER, check_count, check_name, find, grants_of};
 use super::permissions::is_cluster_admin;
 use super::{Auth, Need, Permissions, Principal};
 use crate::error::{AuthError, Error, RoleError};
 
-/// The user that etcd's clients expect to be an admin.
-pub(super) const ROOT_USER: &str = "root";
 /// With a user's name, this forms the role that shows the user's direct grants. No stored role has a colon in its name.
 const DIRECT_ROLE_PREFIX: &str = "user:";
 const ROLES_MAX: usize = 1024;
@@ -180,18 +178,6 @@ impl Permissions {
         let (name, _) = self.state.users.iter().find(|(_, user)| user.id == own.id)?;
         Some((name.as_str(), own))
     }
-}
-
-/// Checks that none of the user's named roles covers a grant that is to be revoked. The revocation would otherwise
-/// succeed without taking the right away.
-pub(super) fn check_not_in_named_role(state: &AuthState, user: &User, revoked: &[Grant]) -> Result<(), AuthError> {
-    for role in state.roles_of(user) {
-        let held = state.grants_of_role(role);
-        if let Some(grant) = revoked.iter().find(|grant| held.iter().any(|own| own.covers(grant.role, &grant.prefix))) {
-            return Err(RoleError::StillGranted { grant: grant.clone(), role: role.clone() }.into());
-        }
-    }
-    Ok(())
 }
 
 fn is_root(grant: &Grant) -> bool {

@@ -8,7 +8,9 @@ use std::time::Duration;
 use consensus_api::{EngineStatus, LogIndex, NodeId, ReadMode, ReplicatedLog};
 use tokio::time::{Instant, sleep};
 
-use super::{Disk, DiskSpace, SpaceMonitor, Warning, defragment, on_disk};
+use super::defragment::Request;
+use super::{Disk, DiskSpace, SpaceMonitor, Warning, on_disk};
+use crate::backend::Backend;
 use crate::error::BoxError;
 
 /// The minimum time between two attempts to reclaim space.
@@ -62,7 +64,7 @@ pub(super) async fn run(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>) {
     loop {
         tokio::select! {
             Ok(()) = measurements.changed() => {}
-            Some(request) = requests.recv() => defragment::serve(&monitor.backend, disk, request).await,
+            Some(request) = requests.recv() => defragment(&monitor.backend, disk, request).await,
             else => return,
         }
         if let Err(error) = on_disk(disk, |disk| disk.allocate_reserve()).await
@@ -107,7 +109,7 @@ async fn compact(monitor: &SpaceMonitor, disk: &Arc<dyn Disk>, lagging: &mut Lag
 }
 
 /// Compacts the tables, and deletes the snapshots.
-pub(super) async fn compact_tables(disk: &Arc<dyn Disk>, live_bytes: u64) -> Result<(), BoxError> {
+async fn compact_tables(disk: &Arc<dyn Disk>, live_bytes: u64) -> Result<(), BoxError> {
     on_disk(disk, move |disk| disk.compact_tables(live_bytes)).await?;
     for _ in 0..STEPS_MAX {
         if !on_disk(disk, |disk| disk.rewrite_values()).await? {
@@ -141,6 +143,32 @@ async fn wait_until(log: &dyn ReplicatedLog, timeout: Duration, is_reached: impl
     while !is_reached(&log.status().engine) && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Serves a request to [defragment](super::defragment).
+async fn defragment(backend: &Backend, disk: &Arc<dyn Disk>, request: Request) {
+    if !request.is_closed() {
+        // The client may have gone.
+        let _ = request.send(compact_all(backend, disk).await);
+    }
+}
+
+async fn compact_all(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
+    backend.kv.request_purge_of_compacted();
+    // Taking a snapshot flushes the latest deletions to the tables.
+    backend.log.snapshot().await?;
+    on_disk(disk, |disk| disk.compact_log()).await?;
+    let compacted = purge_tables(backend, disk).await;
+    backend.log.snapshot().await?;
+    compacted
+}
+
+async fn purge_tables(backend: &Backend, disk: &Arc<dyn Disk>) -> Result<(), BoxError> {
+    compact_tables(disk, backend.kv.items_bytes()).await?;
+    if !on_disk(disk, |disk| disk.rewrite_all_values()).await? || !backend.kv.was_purge_complete() {
+        tracing::warn!("deleted values remain in the files; free space on the disk, and defragment again");
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
@@ -22,13 +22,12 @@ use super::memory::Memory;
 use super::methods::{self, Kind, Method};
 use super::monitoring::{Checks, is_monitoring_path};
 use super::pieces::AsJson;
+use super::responses::{JSON, TEXT, failure, respond, whole};
 use super::{HAS_LEADER, Server};
 use crate::{Client, ETCD_VERSION, REQUEST_BYTES_MAX};
 
 /// The maximum size of a JSON request: the largest request in base64, plus the names of its fields.
 const JSON_BYTES_MAX: usize = REQUEST_BYTES_MAX * 3 / 2;
-pub(super) const JSON: &str = "application/json";
-pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
 impl Server {
     pub(super) async fn call_json(&self, request: Request<Body>, sender: Arc<Client>) -> Response<Body> {
@@ -171,23 +170,6 @@ fn version() -> Response<Body> {
     respond(StatusCode::OK, JSON, whole(json!({ "etcdserver": ETCD_VERSION, "etcdcluster": cluster }).to_string()))
 }
 
-pub(super) fn failure(status: Status, format: fn(&Status) -> String) -> Response<Body> {
-    let mut response = respond(json::http_status(status.code()), JSON, whole(format(&status)));
-    response.extensions_mut().insert(status);
-    response
-}
-
 fn plain(status: StatusCode) -> Response<Body> {
     respond(status, TEXT, whole(format!("{}\n", status.canonical_reason().unwrap_or_default())))
-}
-
-pub(super) fn whole(text: impl Into<Bytes>) -> Body {
-    Body::new(Full::new(text.into()))
-}
-
-pub(super) fn respond(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
 }

@@ -9,8 +9,8 @@ use kv_core::metrics::Format;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::gateway::{TEXT, failure, respond, whole};
 use super::methods::Kind;
+use super::responses::{TEXT, failure, respond, whole};
 use super::{Server, json};
 use crate::Client;
 

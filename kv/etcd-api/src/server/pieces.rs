@@ -17,8 +17,8 @@ use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use super::converter::Converter;
-use super::gateway::JSON;
 use super::json;
+use super::responses::JSON;
 use crate::kv::LargeRange;
 use crate::{Client, Error};
 

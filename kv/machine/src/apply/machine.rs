@@ -34,8 +34,9 @@ use crate::error::KvError;
 use crate::reader::KvReader;
 use crate::sessions::{Sessions, session_store};
 use crate::state::history::retention::HistoryRetention;
+use crate::state::history::{compacted, flush};
 use crate::state::store::{Store, read_progress};
-use crate::state::{IndexProgress, MvccState, ReportProgress, compacted, flush};
+use crate::state::{IndexProgress, MvccState, ReportProgress};
 use crate::tables::import::ImportRecord;
 use crate::tables::schema::{
     AUTH_KEY, CHANGES, DUPLICATES_KEY, HISTORY_KEY, MEMBERS_KEY, META, MVCC_KEY, POSITION_KEY, PREVIOUS_KEY,

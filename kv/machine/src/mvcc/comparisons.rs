@@ -7,8 +7,8 @@
 use kv_api::mvcc::VALUE_WORK_BYTES;
 use kv_api::{CommandError, Compare, Quantity, TXN_ORDERED_BYTES_MAX, Target};
 
+use super::lazy_item::LazyItem;
 use super::overlay::ItemMeta;
-use super::view::LazyItem;
 use crate::state::store::{ReadError, Store};
 use crate::state::{IndexedItem, State};
 

@@ -10,10 +10,12 @@ use kv_api::mvcc::{
 };
 use kv_api::{BATCH_WRITTEN_BYTES_MAX, ITEM_OVERHEAD_BYTES, Item, KeyRange, Quantity, ScanItem, TXN_RESULT_BYTES_MAX};
 
-use super::ordered::{OrderedRead, is_ordered, items_max};
+use super::lazy_item::LazyItem;
+use super::ordered::{OrderedRead, is_ordered};
 use super::overlay::{ItemMeta, Overlay};
+use super::selection::items_max;
 use super::selection::{Selection, passes_filters};
-use super::view::{LazyItem, View, Visit};
+use super::view::{View, Visit};
 use super::{OpError, check_revision};
 use crate::state::owner::Owner;
 use crate::state::scan::{ScanLimits, charge_bytes};

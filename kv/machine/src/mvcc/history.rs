@@ -16,7 +16,7 @@ use kv_api::{Change, Item, KeyRange};
 use parking_lot::RwLockReadGuard;
 
 use super::OpError;
-use super::view::LazyItem;
+use super::lazy_item::LazyItem;
 use crate::state::store::{ReadError, Store};
 use crate::state::{IndexedItem, State};
 use crate::tables::block::scan_changes;

@@ -15,6 +15,7 @@ pub(crate) mod comparisons;
 mod evaluator;
 pub(crate) mod events;
 pub(crate) mod history;
+pub(crate) mod lazy_item;
 pub(crate) mod ordered;
 pub(crate) mod overlay;
 pub(crate) mod selection;

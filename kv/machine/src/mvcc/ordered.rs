@@ -14,13 +14,15 @@ use kv_api::{KeyRange, ScanItem};
 
 use super::OpError;
 use super::history::History;
+use super::lazy_item::LazyItem;
 use super::selection::passes_filters;
-use super::view::{LazyItem, View};
+use super::view::View;
 use crate::error::KvError;
 use crate::state::history::deletions::Deletion;
 use crate::state::index::index_key::IndexKey;
+use crate::state::scan::Located;
 use crate::state::scan::{ScanLimits, charge_bytes};
-use crate::state::store::{Located, ReadError, Store, locate};
+use crate::state::store::{ReadError, Store, locate};
 use crate::state::{IndexedItem, State};
 
 /// The minimum and maximum number of keys after which a step ends. The state machine waits during a step.
@@ -47,11 +49,6 @@ enum Source {
 /// Returns whether [`OrderedRead`] is the way to read this range. One current key needs only a lookup.
 pub(crate) fn is_ordered(range: &Range) -> bool {
     range.sort_by == SortBy::Key && !range.is_descending && (range.revision != 0 || range.keys.single_key().is_none())
-}
-
-/// Returns the limit of a range as a number of items.
-pub(crate) fn items_max(range: &Range) -> usize {
-    range.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
 }
 
 pub(crate) struct OrderedRead<'a> {

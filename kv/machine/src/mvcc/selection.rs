@@ -4,11 +4,15 @@ use std::cmp::Ordering;
 
 use kv_api::mvcc::{Range, SortBy};
 
-use super::ordered::items_max;
+use super::lazy_item::LazyItem;
 use super::overlay::ItemMeta;
-use super::view::LazyItem;
 use crate::state::index::index_key::IndexKey;
 use crate::state::scan::charge_bytes;
+
+/// Returns the limit of a range as a number of items.
+pub(crate) fn items_max(range: &Range) -> usize {
+    range.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
+}
 
 /// The number of items beyond twice the limit that may accumulate before the next sort.
 const SPARE_ITEMS: usize = 64;

@@ -8,65 +8,17 @@ use bytes::Bytes;
 use consensus_api::Data;
 use kv_api::mvcc::Rejection;
 use kv_api::{Item, KeyRange};
-use twox_hash::XxHash3_64;
 
 use super::OpError;
 use super::history::History;
-use super::overlay::ItemMeta;
+use super::lazy_item::LazyItem;
 use crate::error::KvError;
+use crate::state::State;
 use crate::state::index::index_key::IndexKey;
-use crate::state::store::{ReadError, Store, locate};
-use crate::state::{IndexedItem, State};
-use crate::tables::record::item_hash;
+use crate::state::store::{ReadError, Store};
 
 /// The maximum number of keys read at a time. The state machine waits meanwhile.
 const CHUNK_KEYS: usize = 1024;
-
-/// An item whose value is read only if it is needed.
-pub(crate) enum LazyItem {
-    Loaded(Item),
-    Stored(IndexedItem),
-}
-
-impl LazyItem {
-    pub(crate) fn meta(&self) -> ItemMeta {
-        match self {
-            LazyItem::Loaded(item) => item.into(),
-            LazyItem::Stored(indexed) => indexed.into(),
-        }
-    }
-
-    pub(crate) fn value_bytes(&self) -> usize {
-        match self {
-            LazyItem::Loaded(item) => item.value.len(),
-            LazyItem::Stored(indexed) => indexed.value_bytes(),
-        }
-    }
-
-    pub(super) fn without_value(self) -> Item {
-        match self {
-            LazyItem::Loaded(item) => Item { value: Data::default(), ..item },
-            LazyItem::Stored(indexed) => indexed.with_value(Data::default()),
-        }
-    }
-
-    pub(crate) fn hash(&self, key: &[u8]) -> u64 {
-        match self {
-            LazyItem::Loaded(item) => item_hash(key, item, XxHash3_64::oneshot(&item.value)),
-            LazyItem::Stored(indexed) => indexed.hash,
-        }
-    }
-
-    pub(super) fn load(self, store: &Store, key: &[u8]) -> Result<Item, ReadError> {
-        match self {
-            LazyItem::Loaded(item) => Ok(item),
-            LazyItem::Stored(indexed) => {
-                let located = locate(&store.read(), &indexed);
-                store.fetch(key, located)
-            }
-        }
-    }
-}
 
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], LazyItem) -> Result<(), OpError>;
 

@@ -11,9 +11,11 @@ use kv_api::{Item, KvLimits, Quantity, ScanItem};
 
 use super::KvReader;
 use crate::error::KvError;
-use crate::mvcc::ordered::{Found, OrderedRead, is_ordered, items_max};
+use crate::mvcc::lazy_item::LazyItem;
+use crate::mvcc::ordered::{Found, OrderedRead, is_ordered};
 use crate::mvcc::overlay::ItemMeta;
-use crate::mvcc::view::{LazyItem, View};
+use crate::mvcc::selection::items_max;
+use crate::mvcc::view::View;
 use crate::mvcc::{OpError, check_revision};
 use crate::state::owner::Owner;
 use crate::state::scan::{ScanLimits, charge_bytes};

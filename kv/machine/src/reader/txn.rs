@@ -12,8 +12,9 @@ use super::KvReader;
 use crate::error::KvError;
 use crate::mvcc::comparisons::Comparisons;
 use crate::state::State;
+use crate::state::scan::Located;
 use crate::state::scan::{PageBuilder, ScanLimits, charge_bytes};
-use crate::state::store::{Located, ReadError, Store, locate, merge};
+use crate::state::store::{ReadError, Store, locate, merge};
 
 /// The result of an operation, whose values may still be in the tables.
 enum PendingResult {

@@ -10,7 +10,8 @@ use consensus_api::{Data, Table};
 use kv_api::{Item, ScanItem};
 
 use super::IndexedItem;
-use super::store::{Located, ReadError, Store};
+use super::scan::Located;
+use super::store::{ReadError, Store};
 use crate::error::KvError;
 use crate::tables::block::{Block, scan_changes};
 use crate::tables::record::{StoredChange, StoredValue, is_long};

@@ -3,9 +3,25 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_api::{ITEM_OVERHEAD_BYTES, ScanItem};
+use kv_api::{ITEM_OVERHEAD_BYTES, Item, ScanItem};
 
-use super::store::Located;
+use super::IndexedItem;
+
+/// An item, or the location of its value in the tables.
+pub(crate) enum Located {
+    Here(Item),
+    /// The key of the record that has the value, and the item.
+    InTable(u64, IndexedItem),
+}
+
+impl Located {
+    pub(crate) fn value_bytes(&self) -> usize {
+        match self {
+            Located::Here(item) => item.value.len(),
+            Located::InTable(_, indexed) => indexed.value_bytes(),
+        }
+    }
+}
 
 /// The limits of a page. A scan returns the first item whatever its size; otherwise it could never advance past that
 /// item.

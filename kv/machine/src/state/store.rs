@@ -16,7 +16,7 @@ use consensus_api::Tables;
 use kv_api::{Item, KeyRange, KvLimits};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use super::scan::{Page, PageBuilder, ScanLimits};
+use super::scan::{Located, Page, PageBuilder, ScanLimits};
 use super::summary::Summary;
 use super::value_cache::ValueCache;
 use super::{IndexedItem, ReportProgress, State};
@@ -47,22 +47,6 @@ pub(crate) struct Store {
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Store").finish_non_exhaustive()
-    }
-}
-
-/// An item, or the location of its value in the tables.
-pub(crate) enum Located {
-    Here(Item),
-    /// The key of the record that has the value, and the item.
-    InTable(u64, IndexedItem),
-}
-
-impl Located {
-    pub(crate) fn value_bytes(&self) -> usize {
-        match self {
-            Located::Here(item) => item.value.len(),
-            Located::InTable(_, indexed) => indexed.value_bytes(),
-        }
     }
 }
 

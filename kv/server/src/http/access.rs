@@ -12,22 +12,17 @@ use hyper::Method;
 use hyper::header::AUTHORIZATION;
 use kv_api::Credentials;
 use kv_api::protocol::ErrorCode;
-use kv_core::AuthError;
 use kv_core::auth::{AuditLine, Caller, Need, Principal};
-use kv_core::fairness::Account;
 use kv_core::listener::{Busy, Connection, CountedBody};
 
 use super::context::Context;
 use super::errors::ApiError;
+use super::sender::{ACCOUNT, PRINCIPAL, principal};
 
 /// The caller of a request that comes from this process instead of a connection.
 const LOCAL: Caller = Caller { address: IpAddr::V4(Ipv4Addr::UNSPECIFIED), certificate: None, is_encrypted: false };
 
 tokio::task_local! {
-    /// The sender of the current request, unless its route is public.
-    static PRINCIPAL: Arc<Principal>;
-    /// The account of that sender.
-    static ACCOUNT: Account;
     /// The audit line of the current request, if the request is audited.
     static AUDIT: RefCell<AuditLine>;
 }
@@ -126,16 +121,6 @@ fn principal_of(request: &Request) -> Principal {
         .get(AUTHORIZATION)
         .map(|value| value.to_str().ok().and_then(Credentials::from_header).unwrap_or_else(|| Credentials::token("")));
     Principal::new(request.extensions().get().cloned().unwrap_or(LOCAL), credentials)
-}
-
-/// Returns the sender of the current request. Fails on a public route.
-pub(super) fn principal() -> Result<Arc<Principal>, ApiError> {
-    PRINCIPAL.try_with(Arc::clone).map_err(|_| AuthError::Anonymous.into())
-}
-
-/// Returns the account of the current request. Public routes reserve no memory, and have no account.
-pub(super) fn account() -> Account {
-    ACCOUNT.try_with(|account| *account).unwrap_or(Account::Unlimited)
 }
 
 /// Adds details from the body or the query to the request's audit line.

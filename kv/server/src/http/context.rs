@@ -19,6 +19,7 @@ use serde::Serialize;
 use super::errors::ApiError;
 use super::memory::{self, BodyMemory, HeldBody};
 use super::query::Query;
+use super::sender;
 use super::{access, deadline};
 
 /// The maximum number of bytes of a rejected body that are read before the connection is closed.
@@ -51,7 +52,7 @@ impl Context {
 
     /// Executes a command. Returns the reply if it is a success.
     pub(super) async fn write(&self, command: Command, session: Option<SessionTag>) -> Result<Reply, ApiError> {
-        let principal = access::principal()?;
+        let principal = sender::principal()?;
         let reply = self.service.write().execute(&principal, KvRequest { session, command }, self.timeout()).await;
         ApiError::check_reply(reply.map_err(|error| self.error(error))?)
     }

@@ -3,11 +3,12 @@
 use axum::extract::{Request, State};
 use kv_api::protocol::{EngineReply, REDIRECT_PARAMETER, SwitchRequest};
 
-use super::access::{audit_detail, principal};
+use super::access::audit_detail;
 use super::context::{ApiResult, Context, SharedContext, read_response, write_response};
 use super::errors::ApiError;
 use super::query::Query;
 use super::redirect;
+use super::sender::principal;
 
 const BODY_BYTES_MAX: usize = 4 << 10;
 

@@ -3,10 +3,11 @@
 use axum::extract::{Request, State};
 use kv_api::{ImportRequest, ImportStep};
 
-use super::access::{audit_detail, principal};
+use super::access::audit_detail;
 use super::context::{ApiResult, SharedContext, write_response};
 use super::errors::ApiError;
 use super::query::Query;
+use super::sender::principal;
 
 /// The maximum size of the body. It is enough for a last step with the maximum number of leases.
 const BODY_BYTES_MAX: usize = 24 << 20;

@@ -19,6 +19,7 @@ use super::conditions::{Conditions, ReadConditions, ReadOutcome, normalize_reply
 use super::context::{ApiResult, Context, SharedContext, write_response};
 use super::errors::ApiError;
 use super::query::{Query, decode};
+use super::sender;
 use super::{access, redirect, sessions};
 
 const VERSION: HeaderName = HeaderName::from_static(VERSION_HEADER);
@@ -36,7 +37,7 @@ pub(super) async fn get(State(context): SharedContext, request: Request) -> ApiR
     let key = key(request.uri(), "")?;
     redirect::unless_leader(&context, &request, &query)?;
     context.barrier(&query).await?;
-    let (reader, principal) = (context.service.read(), access::principal()?);
+    let (reader, principal) = (context.service.read(), sender::principal()?);
     let revision = reader.revision();
     let item = reader.get(&principal, Data(key)).await?;
     let item = item.ok_or_else(|| ApiError::new(ErrorCode::NotFound, "no such key; list the keys with GET /v1/kv"))?;

@@ -13,11 +13,12 @@ use kv_api::protocol::{
 use kv_core::admin::member_id;
 use tokio::time::Instant;
 
-use super::access::{audit_detail, principal};
+use super::access::audit_detail;
 use super::context::{ApiResult, Context, SharedContext, read_response, write_response};
 use super::errors::ApiError;
 use super::query::Query;
 use super::redirect;
+use super::sender::principal;
 
 const BODY_BYTES_MAX: usize = 64 << 10;
 /// The maximum timeout of a membership change. A new node may need to receive a snapshot first.

@@ -21,8 +21,8 @@ use hyper::body::{Body as _, Frame, SizeHint};
 use kv_api::protocol::ErrorCode;
 use kv_core::memory::{Memory, MemoryPool, Reservation};
 
-use super::access::account;
 use super::errors::ApiError;
+use super::sender::account;
 
 const FREE_BYTES: usize = 64 << 10;
 

@@ -37,6 +37,7 @@ mod redirect;
 mod request_ids;
 mod routes;
 mod scan;
+mod sender;
 mod server;
 mod sessions;
 mod snapshot;

@@ -13,6 +13,7 @@ use super::context::{ApiResult, SharedContext, read_response};
 use super::errors::ApiError;
 use super::memory::hold;
 use super::query::Query;
+use super::sender;
 use super::{access, redirect, sessions};
 
 const PARAMETERS: [&str; 6] =
@@ -32,7 +33,7 @@ pub(super) async fn scan(State(context): SharedContext, request: Request) -> Api
     redirect::unless_leader(&context, &request, &query)?;
     context.barrier(&query).await?;
 
-    let (reader, principal) = (context.service.read(), access::principal()?);
+    let (reader, principal) = (context.service.read(), sender::principal()?);
     // The page and its JSON exist at the same time, and Base64 encodes three bytes as four.
     let reservation = context.memory.wait(reader.page_bytes_max() / 3 * 7, context.timeout()).await?;
     Ok(hold(read_response(&reader.scan(&principal, range, limit).await?)?, reservation))

@@ -8,10 +8,11 @@ use kv_api::UserRole;
 use kv_api::protocol::{AuthReply, AuthRequest, Consistency, UserReply, UsersReply};
 use kv_core::auth::Need;
 
-use super::access::{audit_detail, principal};
+use super::access::audit_detail;
 use super::context::{ApiResult, SharedContext, read_response, write_response};
 use super::errors::ApiError;
 use super::query::Query;
+use super::sender::principal;
 
 const BODY_BYTES_MAX: usize = 8 << 10;
 

@@ -26,12 +26,12 @@ use kv_api::protocol::{FROM_REVISION_PARAMETER, LAST_EVENT_ID_HEADER, PREFIX_PAR
 use kv_core::Error;
 use kv_core::watch::Watcher;
 
-use super::access::principal;
 use super::context::{ApiResult, SharedContext};
 use super::errors::ApiError;
 use super::event_stream::{ENCODER, push_event};
 use super::headers::single;
 use super::query::Query;
+use super::sender::principal;
 use super::sessions::reject_session_headers;
 
 pub(super) async fn watch(State(context): SharedContext, request: Request) -> ApiResult {

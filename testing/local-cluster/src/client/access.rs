@@ -7,12 +7,7 @@ use std::time::Duration;
 use kv_client::{Client, ClientBuilder, Credentials, HttpClient, HttpError};
 
 use super::ApiClient;
-use super::command_line::CommandLine;
-use super::grpc::GrpcClient;
-use super::http::Http;
-use super::quic::Quic;
 use crate::cluster::LocalCluster;
-use crate::failure::Failure;
 use crate::program::certificates;
 
 /// The time to live of the sessions and leases that clients open explicitly.
@@ -107,21 +102,6 @@ impl Access {
     /// Fails like [`HttpClient::new`].
     pub fn http(&self) -> Result<HttpClient, HttpError> {
         Ok(HttpClient::new(self.nodes.iter().map(|node| &node.http))?.with_credentials(self.credentials()))
-    }
-
-    /// Creates a client of this API.
-    ///
-    /// # Errors
-    /// [`Api::Quic`] fails if it cannot connect, [`Api::HttpSession`] if it cannot open its session, and [`Api::Etcd`] if
-    /// no node has a port for that API.
-    pub async fn connect(&self, api: Api) -> Result<Box<dyn ApiClient>, Failure> {
-        Ok(match api {
-            Api::Quic => Box::new(Quic::connect(self.quic()).await?),
-            Api::Http => Box::new(Http::new(self.http()?, self.timeout)),
-            Api::HttpSession => Box::new(Http::new(self.http()?, self.timeout).in_session().await?),
-            Api::Etcd => Box::new(GrpcClient::new(self)?),
-            Api::CommandLine => Box::new(CommandLine(self.clone())),
-        })
     }
 
     fn credentials(&self) -> Option<Credentials> {

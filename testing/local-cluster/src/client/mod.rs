@@ -80,3 +80,20 @@ impl From<Change> for Event {
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
+
+impl Access {
+    /// Creates a client of this API.
+    ///
+    /// # Errors
+    /// [`Api::Quic`] fails if it cannot connect, [`Api::HttpSession`] if it cannot open its session, and [`Api::Etcd`] if
+    /// no node has a port for that API.
+    pub async fn connect(&self, api: Api) -> Result<Box<dyn ApiClient>, Failure> {
+        Ok(match api {
+            Api::Quic => Box::new(quic::Quic::connect(self.quic()).await?),
+            Api::Http => Box::new(http::Http::new(self.http()?, self.timeout)),
+            Api::HttpSession => Box::new(http::Http::new(self.http()?, self.timeout).in_session().await?),
+            Api::Etcd => Box::new(grpc::GrpcClient::new(self)?),
+            Api::CommandLine => Box::new(command_line::CommandLine(self.clone())),
+        })
+    }
+}

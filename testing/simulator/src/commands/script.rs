@@ -4,16 +4,13 @@
 //!   exit code  0 the script ran   1 an engine violated an invariant   2 wrong usage or an invalid script
 //! ```
 
-use std::fmt;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::seeds::{Engine, EngineRuns};
-use crate::diagram::{Page, PageError};
+use super::seeds::{Engine, EngineRuns, UNUSABLE, report_error, write_page};
+use crate::diagram::Page;
 use crate::script::{Script, ScriptFile};
-
-const UNUSABLE: u8 = 2;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
@@ -32,11 +29,11 @@ pub fn run(args: Args) -> ExitCode {
     // The failure of a command contains the panic's message.
     std::panic::set_hook(Box::new(|_| {}));
     if let Err(error) = super::check_page(args.page.as_deref(), &args.file) {
-        return report(&error, ExitCode::from(UNUSABLE));
+        return report_error(&error, ExitCode::from(UNUSABLE));
     }
     let file = match ScriptFile::read(&args.file) {
         Ok(file) => file,
-        Err(error) => return report(&error, ExitCode::from(UNUSABLE)),
+        Err(error) => return report_error(&error, ExitCode::from(UNUSABLE)),
     };
     let engines = args.engine.unwrap_or(if file.switches() { Engine::Switch } else { Engine::Each }).runs();
     match &args.page {
@@ -45,31 +42,10 @@ pub fn run(args: Args) -> ExitCode {
     }
 }
 
-fn report(error: &dyn fmt::Display, code: ExitCode) -> ExitCode {
-    let _ = writeln!(io::stderr(), "error: {error}");
-    code
-}
-
-/// Draws the engines, writes the page, and prints each engine's violation.
-pub(super) fn write_page(page: Page, engines: &[EngineRuns], path: &Path) -> ExitCode {
-    let drawn: Result<Page, PageError> = engines.iter().try_fold(page, |page, engine| (engine.draw)(page));
-    let page = match drawn.and_then(|page| page.write(path).map(|()| page)) {
-        Ok(page) => page,
-        Err(error) => return report(&error, ExitCode::from(UNUSABLE)),
-    };
-    let (failures, mut out) = (page.failures(), io::stdout().lock());
-    // If the output is closed, the exit code still tells the outcome.
-    for (engine, failure) in &failures {
-        let _ = writeln!(out, "{engine} fails: {failure}");
-    }
-    let _ = writeln!(out, "{}\npage: {}", page.summary(), path.display());
-    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
 fn print_transcript(file: &ScriptFile, engines: &[EngineRuns]) -> ExitCode {
     let mut script = match Script::of(engines.iter().map(|engine| engine.new_world)) {
         Ok(script) => script,
-        Err(violation) => return report(&violation, ExitCode::FAILURE),
+        Err(violation) => return report_error(&violation, ExitCode::FAILURE),
     };
     let print = |text: &str| drop(io::stdout().write_all(text.as_bytes()));
     let print_comment = |lines: &[String]| lines.iter().for_each(|line| print(&format!("# {line}\n")));
@@ -82,7 +58,7 @@ fn print_transcript(file: &ScriptFile, engines: &[EngineRuns]) -> ExitCode {
             Ok(transcript) => print(&format!("{transcript}\n")),
             Err(error) => {
                 let code = if error.is_failure() { ExitCode::FAILURE } else { ExitCode::from(UNUSABLE) };
-                return report(&file.error_at(step.line, &error), code);
+                return report_error(&file.error_at(step.line, &error), code);
             }
         }
     }

@@ -15,7 +15,6 @@ use engine_raft::Raft;
 use indicatif::{ProgressBar, ProgressStyle};
 use linearizability::{Limits, Model, page, write_history};
 
-use super::script::write_page;
 use super::totals::Totals;
 use crate::diagram::{Page, PageError};
 use crate::faults::Profile;
@@ -231,4 +230,28 @@ fn write_files(failure: &Failure, engine: &EngineRuns, folder: &Path) -> io::Res
     let verdict = linearizability::check(&failure.history, Model::Kv, &limits);
     fs::write(path.with_extension("html"), page(&failure.history, &verdict, &name))?;
     Ok(path)
+}
+
+/// Draws the engines, writes the page, and prints each engine's violation.
+pub(super) fn write_page(page: Page, engines: &[EngineRuns], path: &Path) -> ExitCode {
+    let drawn: Result<Page, PageError> = engines.iter().try_fold(page, |page, engine| (engine.draw)(page));
+    let page = match drawn.and_then(|page| page.write(path).map(|()| page)) {
+        Ok(page) => page,
+        Err(error) => return report_error(&error, ExitCode::from(UNUSABLE)),
+    };
+    let (failures, mut out) = (page.failures(), io::stdout().lock());
+    // If the output is closed, the exit code still tells the outcome.
+    for (engine, failure) in &failures {
+        let _ = writeln!(out, "{engine} fails: {failure}");
+    }
+    let _ = writeln!(out, "{}\npage: {}", page.summary(), path.display());
+    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// The exit status for a script or a page that cannot be used.
+pub(super) const UNUSABLE: u8 = 2;
+
+pub(super) fn report_error(error: &dyn std::fmt::Display, code: ExitCode) -> ExitCode {
+    let _ = writeln!(io::stderr(), "error: {error}");
+    code
 }

@@ -328,5 +328,9 @@ impl fmt::Display for FaultPlan {
     }
 }
 
+fn one_of<T: Copy>(random: &mut consensus_api::random::SeededRandom, choices: &[T]) -> T {
+    choices[random.below(choices.len() as u64) as usize]
+}
+
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@ use crate::model::changes::deciding;
 use crate::model::history::{History, HistoryUpdate, Invariant, InvariantSet};
 use crate::model::interner::{Interner, Memo};
 use crate::model::node::{Envelope, Event, NODES_MAX, Node, announces_decision, elect_first_node};
-use crate::model::report::Searchable;
+use crate::model::searchable::Searchable;
 use crate::model::{Checkable, Scope};
 use crate::protocol::Family;
 

@@ -2,40 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::hash::Hash;
 use std::time::{Duration, Instant};
 
 use consensus_api::EngineError;
 use stateright::{Checker, Expectation, HasDiscoveries, Model};
 
 use crate::model::cluster::Cluster;
+use crate::model::searchable::Searchable;
 use crate::model::slot::Slot;
 use crate::model::{Checkable, Invariant, Scope};
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-
-/// A model whose search can be stopped and reported.
-pub(crate) trait Searchable:
-    Model<State: Clone + PartialEq + Hash + Send + Sync, Action: Clone + PartialEq> + Send + Sync + 'static
-{
-    fn engine(&self) -> &'static str;
-
-    fn scope(&self) -> &Scope;
-
-    /// Describes the bounds that apply to this model.
-    fn bounds(&self) -> String;
-
-    /// Sets whether the search is stopped. Paths can be reconstructed only while this is `false`.
-    fn set_stopped(&self, stopped: bool);
-
-    /// The number of distinct node states.
-    fn local_states(&self) -> usize;
-
-    /// The descriptions of all distinct messages.
-    fn messages(&self) -> Vec<String>;
-
-    fn describe(&self, action: Self::Action) -> String;
-}
 
 #[derive(Clone, Debug)]
 pub struct Finding {

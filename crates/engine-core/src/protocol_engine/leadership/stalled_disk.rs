@@ -4,9 +4,9 @@
 //! another node should lead, but only if that helps. If nothing is committed without this disk although all voters
 //! respond, other disks hang too, and a transfer might leave no leader at all, not even for reads.
 
-use consensus_api::{LogIndex, MonoTime, NodeId, Protocol};
+use consensus_api::{NodeId, Protocol};
 
-use super::TransferReason;
+use super::transfer::{Extension, TransferReason};
 use crate::ProtocolEngine;
 use crate::detector::stall_timeout;
 
@@ -21,16 +21,6 @@ pub(super) enum StalledDisk {
     LeftBehind(Extension),
     /// Nothing is committed, but the others might commit without this leader.
     MayBlockOthers,
-}
-
-/// How long a transfer away from a hung disk is repeated with the same successor.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Extension {
-    since: MonoTime,
-    until: MonoTime,
-    // The end of the log at `since`. Later entries say nothing about slow disks: a busy QuePaxa leader keeps appending
-    // during a transfer, and so always has uncommitted entries.
-    last_index: LogIndex,
 }
 
 impl<P: Protocol> ProtocolEngine<P> {

@@ -2,11 +2,20 @@
 
 use std::cmp::Reverse;
 
-use consensus_api::{MonoTime, NodeId, Protocol, Rejected, Rejection, RequestId};
+use consensus_api::{LogIndex, MonoTime, NodeId, Protocol, Rejected, Rejection, RequestId};
 
-use super::stalled_disk::Extension;
 use crate::ProtocolEngine;
 use crate::leader_transfer::Transfer;
+
+/// How long a transfer away from a hung disk is repeated with the same successor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Extension {
+    pub(super) since: MonoTime,
+    pub(super) until: MonoTime,
+    // The end of the log at `since`. Later entries say nothing about slow disks: a busy QuePaxa leader keeps appending
+    // during a transfer, and so always has uncommitted entries.
+    pub(super) last_index: LogIndex,
+}
 
 /// Why a leader transfers its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -8,6 +8,7 @@ use consensus_api::NodeId;
 use consensus_api::random::SeededRandom;
 
 use super::failover::links_with_rate;
+use super::one_of;
 use super::{
     Burst, CrashPoint, Degradation, FAULTS, Failover, Fault, FaultKind, FaultPlan, PlannedFault, RequiredFault, Target,
 };
@@ -410,8 +411,4 @@ fn degradation(random: &mut SeededRandom) -> Degradation {
 fn burst(random: &mut SeededRandom) -> Burst {
     let (commands, value_bytes) = one_of(random, &[(100, 1), (8, 10_000), (3, 100_000), (1, 1_000_000)]);
     Burst { commands, value_bytes }
-}
-
-pub(super) fn one_of<T: Copy>(random: &mut SeededRandom, choices: &[T]) -> T {
-    choices[random.below(choices.len() as u64) as usize]
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus_api::random::SeededRandom;
 
-use super::draw::one_of;
+use super::one_of;
 use super::{Burst, CrashPoint, Fault, Target};
 use crate::network::{LinkFaults, Shape, SpanUs};
 

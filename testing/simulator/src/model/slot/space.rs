@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use stateright::{Model, Property};
 
 use crate::model::history::{Invariant, InvariantSet};
-use crate::model::report::Searchable;
+use crate::model::searchable::Searchable;
 use crate::model::slot::roles::{Effect, FIRST_STEP, ProposerRef, RECORDERS, RegisterRef, Response, Roles, ValueName};
 use crate::model::{Bug, Scope};
 
